@@ -27,6 +27,8 @@ FILES = {".json", ".model", ".txt", ".jinja", ".py"}
 _MODEL_FILES = {*FILES, ".safetensors", ".bin", ".pt"}
 _WEIGHTS = {".safetensors"}
 _TOKENIZERS = ("tokenizer", "chat_template", "special", "added", "vocab", "merges", "spiece", "tekken", "additional")
+_OF_WEIGHTS = (".index.json", "trainer_state.json", "_results.json")
+"""Ends of the names of files that are true of one set of weights alone: their index, and records of a training."""
 _SAMPLE, _SAMPLES = 1 << 20, 32
 
 
@@ -115,7 +117,7 @@ def tokenizer_files(folder: str | Path) -> list[Path]:
 def other_files(folder: str | Path) -> list[Path]:
     """What a model's folder holds beside weights and tokenizer: configs, processors' as well, and code of its own."""
     ours = (path for path in Path(folder).iterdir() if path.suffix in FILES and not path.name.startswith(_TOKENIZERS))
-    return [path for path in ours if not path.name.endswith(".index.json")]
+    return [path for path in ours if not path.name.endswith(_OF_WEIGHTS)]
 
 
 def copy_files(paths: Iterable[Path], folder: Path) -> None:
