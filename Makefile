@@ -41,7 +41,7 @@ endef
 .PHONY: help demo test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env lock browser clean
 
 help:
-	@echo 'make demo         fine-tune the embedded 135M model on chemistry facts with RAFT and SFT, and write the report'
+	@echo 'make demo         fine-tune a 135M model on chemistry facts with RAFT and SFT, and write the report'
 	@echo 'make test         unit and integration tests'
 	@echo 'make test-all     all tests: these and the suites below'
 	@echo 'make unit         unit tests only'

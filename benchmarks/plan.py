@@ -1,6 +1,6 @@
 """The memory plan against what processes take: a learner rank and a teacher on the CPU, each alone in a process.
 
-    python benchmarks/plan.py [--model embedded:smollm2-135m-instruct] [--dtype bfloat16] [--zero 1] [--rank 0] \
+    python benchmarks/plan.py [--model MODEL] [--dtype bfloat16] [--zero 1] [--rank 0] \
         [--tokens 2048] [--length 512] [--checkpointing]
 
 A child process does its role's work with the tiny model on few tokens, which brings in all libraries. Then it loads its
@@ -24,7 +24,7 @@ from rich.console import Console
 from rich.table import Table
 
 from raft_ray import models
-from raft_ray.config import Config, settings
+from raft_ray.config import DEFAULT_MODEL, Config, settings
 from raft_ray.distill.memory import Need, make_plan
 from raft_ray.machine import this_machine
 
@@ -113,7 +113,7 @@ def child(role: str, overrides: list[str]) -> None:
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("--model", default=models.EMBEDDED)
+    parser.add_argument("--model", default=DEFAULT_MODEL)
     parser.add_argument("--dtype", default="bfloat16")
     for name, default in (("zero", 1), ("rank", 0), ("tokens", 2048), ("length", 512)):
         parser.add_argument(f"--{name}", type=int, default=default)

@@ -20,9 +20,9 @@ import time
 from pathlib import Path
 from typing import Any
 
-from raft_ray.config import Config, DataConfig, ModelConfig, OnBadRow, RefineConfig, SimilarityOn
+from raft_ray.config import DEFAULT_MODEL, Config, DataConfig, ModelConfig, OnBadRow, RefineConfig, SimilarityOn
 from raft_ray.data import RowTable, read_table
-from raft_ray.models import EMBEDDED, load_chat, model_context, resolve
+from raft_ray.models import load_chat, model_context, resolve
 from raft_ray.models.prompts import PromptEncoder
 from raft_ray.models.templates import asking
 from raft_ray.refine.roles import load_prompts
@@ -100,7 +100,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("source", help="JSONL file with prompt and answer")
     parser.add_argument("--rows", type=int, default=300)
-    parser.add_argument("--model", default=EMBEDDED)
+    parser.add_argument("--model", default=DEFAULT_MODEL)
     parser.add_argument("--batch", type=int, default=64)
     parser.add_argument("--max-new-tokens", type=int, default=64)
     parser.add_argument("--repeats", type=int, default=2)
@@ -108,7 +108,7 @@ def main() -> None:
     arguments = parser.parse_args()
 
     config = Config(
-        model=ModelConfig(path=arguments.model, context=1024 if arguments.model == EMBEDDED else None),
+        model=ModelConfig(path=arguments.model, context=1024 if arguments.model == DEFAULT_MODEL else None),
         data=DataConfig(train=arguments.source, limit=arguments.rows, on_bad_row=OnBadRow.skip),
         refine=RefineConfig(
             fuser="none",

@@ -3,7 +3,7 @@
     python benchmarks/refinement.py DATA.jsonl ... [--rows 300] [--out docs] [KEY=VALUE ...]
 
 Takes rows that are spread evenly over each file (`rows.py`). A domain is called after its file's folder, or after the
-file where that is not called `train`. The model is the embedded one, and the settings those of the preset `demo`, with
+file where that is not called `train`. The model is the default one, and the settings those of the preset `demo`, with
 longer answers; other keys can be overridden. Runs lie in `--work`, and a second call goes on with what is there.
 
 Prints the table, and writes it to `OUT/benchmark-refinement.md` and all numbers to `OUT/benchmark-refinement.json`.

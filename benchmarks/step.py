@@ -1,4 +1,4 @@
-"""The learner's step on the embedded model: layouts and graph policies, measured in turn in one process.
+"""The learner's step on the default model: layouts and graph policies, measured in turn in one process.
 
     python benchmarks/step.py [--rounds 5] [--rows 16] [--prompt 45] [--answer 12] [--response 32] [--zero 1] \
         [--dtype bfloat16] [--only "one micro-batch"]

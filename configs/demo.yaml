@@ -1,5 +1,5 @@
-# `make demo`: RAFT and plain fine-tuning side by side on facts about the chemical elements, with a 135M model
-# that a package ships. Needs no GPU and no download.
+# `make demo`: RAFT and plain fine-tuning side by side on facts about the chemical elements, with a 135M model.
+# Needs no GPU. The model is downloaded once (270 MB); without a way to the hub, set model.path to a folder with it.
 extends: raft
 
 run:
@@ -8,7 +8,7 @@ run:
   baselines: [sft]
 
 model:
-  path: embedded:smollm2-135m-instruct
+  path: HuggingFaceTB/SmolLM2-135M-Instruct
   # Longest prompt + answer; the memory that an engine reserves grows with it.
   context: 1024
 

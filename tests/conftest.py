@@ -1,4 +1,4 @@
-"""What every test relies on: no hub is asked for anything, and the folder it works in is its own if it wants one.
+"""What every test relies on: a hub's cache with the default model and no way to the hub, and a folder of its own.
 
 The tests that use Ray share one local cluster in each test process (`pytest -n 2` has two of them, side by side) and
 one config that they vary. Tests that need a cluster of their own end the shared one, and so come after the others.
@@ -19,8 +19,9 @@ import hypothesis
 import pytest
 from filelock import FileLock
 
-from raft_ray.config import Config, settings
+from raft_ray.config import DEFAULT_MODEL, Config, settings
 
+USERS_ENVIRONMENT = dict(os.environ)
 # Before any test imports transformers or datasets, which read these once.
 os.environ.setdefault("HF_HUB_OFFLINE", "1")
 os.environ.setdefault("HF_DATASETS_OFFLINE", "1")
@@ -57,7 +58,7 @@ ROWS = [
 
 def pytest_configure(config: pytest.Config) -> None:
     """Before the test processes start: a temporary folder for what engines and trackers leave, which goes at the end;
-    and a token for Ray where there is none yet, since each process would make one."""
+    the default model; and a token for Ray where there is none yet, since each process would make one."""
     if hasattr(config, "workerinput"):
         return
     usual, own = tempfile.gettempdir(), tempfile.mkdtemp(prefix="raft-tests-")
@@ -67,9 +68,22 @@ def pytest_configure(config: pytest.Config) -> None:
     os.environ["HF_HUB_CACHE"] = f"{own}/hub"
     tempfile.tempdir = own
     config.add_cleanup(lambda: shutil.rmtree(own, ignore_errors=True))
+    downloaded = _default_model()
+    Path(own, "hub").mkdir()
+    Path(own, "hub", downloaded.name).symlink_to(downloaded)
     if not (Path.home() / ".ray" / "auth_token").exists():
         command = [str(Path(sys.executable).parent / "ray"), "get-auth-token", "--generate"]
         subprocess.run(command, check=True, capture_output=True)
+
+
+def _default_model() -> Path:
+    """Its folder in the user's own cache of the hub, to which the first session downloads it."""
+    code = "from raft_ray import config, models; model = config.ModelConfig(); "
+    code += "print(models.weights_folder(model.path, model))"
+    done = subprocess.run([sys.executable, "-c", code], env=USERS_ENVIRONMENT, capture_output=True, text=True)
+    if done.returncode:
+        raise pytest.UsageError(f"tests need {DEFAULT_MODEL}: {done.stderr.splitlines()[-1]}")
+    return Path(done.stdout.splitlines()[-1]).parents[1]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

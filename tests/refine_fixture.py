@@ -22,7 +22,7 @@ REASONS = ["similarity", "key_facts", "leak", "invented", "truncated"]
 TOPICS = ["cards", "transfers", "refunds", "top-ups", "exchange rates", "cash withdrawals", "accounts"]
 CONFIG = """\
 run: {dir: runs/refined, seed: 7}
-model: {path: "embedded:smollm2-135m-instruct"}
+model: {path: "HuggingFaceTB/SmolLM2-135M-Instruct"}
 data: {train: "train.jsonl"}
 refine: {tau: 0.8, embedder: wordllama, rewriter: self, fuser: self, judges: [embedding, key_facts]}
 """

@@ -9,6 +9,7 @@ from typing import Any
 from refine_fixture import read_refined
 
 from raft_ray.config import (
+    DEFAULT_MODEL,
     Config,
     DataConfig,
     Dtype,
@@ -21,7 +22,7 @@ from raft_ray.config import (
 )
 from raft_ray.config.settings import of_cpu
 from raft_ray.data import read_table
-from raft_ray.models import EMBEDDED, TINY
+from raft_ray.models import TINY
 from raft_ray.refine.schema import SUMMARY, RefinedRow
 
 Row = tuple[str, str]
@@ -53,10 +54,10 @@ def make_config(folder: Path, rows: list[Row], model: str = TINY, **refine: Any)
     path.write_text("".join(json.dumps({"prompt": prompt, "answer": answer}) + "\n" for prompt, answer in rows))
     return Config(
         run=RunConfig(dir=str(folder), local_cpus=4),
-        model=ModelConfig(path=model, dtype=of_cpu() if model == EMBEDDED else Dtype.float32),
+        model=ModelConfig(path=model, dtype=of_cpu() if model == DEFAULT_MODEL else Dtype.float32),
         data=DataConfig(train=str(path)),
         refine=RefineConfig(**refine),
-        rollout=RolloutConfig(kv_cache_gib=0.5 if model == EMBEDDED else 0.25, timeout=240.0, threads=1),
+        rollout=RolloutConfig(kv_cache_gib=0.5 if model == DEFAULT_MODEL else 0.25, timeout=240.0, threads=1),
     )
 
 

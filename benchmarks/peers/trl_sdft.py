@@ -4,7 +4,7 @@
     .venv/bin/python benchmarks/peers/trl_sdft.py rows.jsonl MODEL OUT --steps 60 --lr 1e-4 --template teacher.txt
     raft-ray compare runs/comparison --resume "compare.models={trl_sdft: [OUT]}"
 
-MODEL is a folder, or a built-in name such as `embedded:smollm2-135m-instruct`; rows are chats, or `prompt` and
+MODEL is a folder, or a name such as `HuggingFaceTB/SmolLM2-135M-Instruct`; rows are chats, or `prompt` and
 `answer`. The last answer is TRL's privileged context. What the two have in common is set to the demo's values (one
 answer per question, a constant rate after a warm-up, AdamW, clipping); what TRL alone has keeps its default, its
 divergence and its teacher's template too, unless `--template` gives a file with `{prompt}` and `{answer}`.

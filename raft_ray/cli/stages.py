@@ -223,7 +223,7 @@ def _read(
                 f"{target}: holds no model (config.json), adapter (adapter_config.json) or run (config.yaml)"
             )
     else:  # A built-in name, or one of the hub, which has a slash.
-        named = target.startswith(("embedded:", "random:")) or target.count("/") == 1
+        named = target.startswith("random:") or target.count("/") == 1
         is_model = named and not path.exists() and path.suffix not in (".yaml", ".yml")
     if is_model:
         if model is not None:

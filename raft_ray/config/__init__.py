@@ -14,6 +14,7 @@ from typing import ClassVar
 
 from raft_ray.config.refine import RefineConfig, RefineGuardsConfig, RefineModelConfig, SimilarityOn
 from raft_ray.config.run import (
+    DEFAULT_MODEL,
     ColumnsConfig,
     CompareConfig,
     DataConfig,

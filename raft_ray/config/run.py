@@ -8,6 +8,9 @@ from typing import Any
 
 from raft_ray.config.kinds import Fraction, NonNegativeFloat, NonNegativeInt, OpenFraction, PositiveFloat, PositiveInt
 
+DEFAULT_MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
+"""An instruction model that two CPU cores can train: 270 MB, Apache-2.0."""
+
 
 class Dtype(StrEnum):
     """Precision (`model.dtype`)."""
@@ -71,8 +74,8 @@ class RunConfig:
 
 @dataclass
 class ModelConfig:
-    path: str = "embedded:smollm2-135m-instruct"
-    """A Hugging Face folder or name; `embedded:smollm2-135m-instruct` (needs no hub); `random:tiny` (for tests)."""
+    path: str = DEFAULT_MODEL
+    """A Hugging Face folder or name, or `random:tiny`, which has two random layers and needs no download."""
     revision: str | None = None
     """Branch, tag or commit of a `model.path` on the hub, as in `model.path=owner/name@v1`; null takes main. All keys
     with names of the hub take such ones. A run notes the commit, and a resumed one keeps it."""

@@ -4,7 +4,7 @@
 `head` and `likelihood` compute what it says of them.
 """
 
-from raft_ray.models.builtin import EMBEDDED, TINY
+from raft_ray.models.builtin import TINY
 from raft_ray.models.loading import (
     adapted_model,
     check_adapter,

@@ -16,7 +16,7 @@ import torch
 
 from actors.evaluate.score_actor import encode_mmlu
 from raft_ray import models
-from raft_ray.config import Dtype, ModelConfig
+from raft_ray.config import DEFAULT_MODEL, Dtype, ModelConfig
 from raft_ray.evaluate.ifeval import IfevalPrompt, load_prompts, score
 from raft_ray.evaluate.mmlu import load_mmlu, scores
 from raft_ray.models.likelihood import choose
@@ -60,7 +60,7 @@ def reference(tmp_path_factory: pytest.TempPathFactory) -> tuple[list[IfevalProm
     (folder / "prompts.jsonl").write_text("".join(json.dumps(asdict(prompt)) + "\n" for prompt in prompts))
     _write_questions(folder)
     asked, test, dev = (str(folder / f"{name}.jsonl") for name in ("prompts", "test", "dev"))
-    arguments = [models.resolve(models.EMBEDDED), asked, "12", test, dev, SUBJECT, "0", "5"]
+    arguments = [models.weights_folder(DEFAULT_MODEL, ModelConfig()), asked, "12", test, dev, SUBJECT, "0", "5"]
     done = subprocess.run(
         [sys.executable, str(REFERENCE), *arguments],
         capture_output=True,
@@ -75,8 +75,8 @@ def reference(tmp_path_factory: pytest.TempPathFactory) -> tuple[list[IfevalProm
 
 def test_ifeval_is_asked_and_scored_as_by_lm_eval(reference: tuple[list[IfevalPrompt], Path, dict[str, Any]]) -> None:
     prompts, _, results = reference
-    theirs, folder = results["ifeval"], models.resolve(models.EMBEDDED)
-    config = ModelConfig(path=models.EMBEDDED)
+    theirs, folder = results["ifeval"], models.weights_folder(DEFAULT_MODEL, ModelConfig())
+    config = ModelConfig()
     chat = models.load_chat(folder, config)
     encoder = PromptEncoder(chat, models.model_context(folder, config))
     for prompt, context in zip(prompts, theirs["contexts"], strict=True):
@@ -96,8 +96,8 @@ def test_every_item_is_scored_as_by_lm_eval(
 ) -> None:
     _, questions_folder, results = reference
     theirs = results[str(shots)]
-    folder = models.resolve(models.EMBEDDED)
-    config = ModelConfig(path=models.EMBEDDED, dtype=Dtype.float32)
+    folder = models.weights_folder(DEFAULT_MODEL, ModelConfig())
+    config = ModelConfig(dtype=Dtype.float32)
     model, tokenizer = models.load_model(folder, config, torch.float32).eval(), models.load_tokenizer(folder, config)
     mmlu = load_mmlu(str(questions_folder), None, 0, [shots])
     assert [mmlu.prompt(question, shots) for question in mmlu.test] == theirs["contexts"]

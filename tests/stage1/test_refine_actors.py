@@ -10,9 +10,9 @@ import pytest
 from refine_fixture import read_refined
 from refine_runs import TINY_REFINE, make_config, refine, refined_folder, summary, tiny_rows
 
-from raft_ray.config import Config, RefineModelConfig, SimilarityOn
+from raft_ray.config import DEFAULT_MODEL, Config, RefineModelConfig, SimilarityOn
 from raft_ray.errors import ConfigError, ModelError
-from raft_ray.models import EMBEDDED, TINY
+from raft_ray.models import TINY
 from raft_ray.refine.generation import Request
 from raft_ray.refine.key_facts import missing_facts
 from raft_ray.refine.schema import REFINED_SCHEMA, RefinedRow, part_files
@@ -29,11 +29,11 @@ FACTS = [
 ]
 
 
-def test_the_embedded_model_refines_facts_without_losing_them(tmp_path: Path) -> None:
+def test_the_default_model_refines_facts_without_losing_them(tmp_path: Path) -> None:
     config = make_config(
         tmp_path / "run",
         FACTS,
-        EMBEDDED,
+        DEFAULT_MODEL,
         batch=3,
         max_new_tokens=32,
         similarity_on=SimilarityOn.question_answer,

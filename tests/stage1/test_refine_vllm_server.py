@@ -1,4 +1,4 @@
-"""The endpoint, a judge and all of stage 1 against a real vLLM server on loopback, with the embedded model."""
+"""The endpoint, a judge and all of stage 1 against a real vLLM server on loopback, with the default model."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from http_status import free_port, status_of
 from refine_runs import make_config, refine, summary
 
 from raft_ray import models
-from raft_ray.config import RefineModelConfig, SimilarityOn
+from raft_ray.config import DEFAULT_MODEL, ModelConfig, RefineModelConfig, SimilarityOn
 from raft_ray.config.settings import of_cpu
 from raft_ray.errors import ConfigError
 from raft_ray.refine.endpoint import Endpoint
@@ -37,7 +37,7 @@ def base_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     port = free_port()
     log = tmp_path_factory.mktemp("server") / "log"
     options = {
-        "model": models.resolve(models.EMBEDDED),
+        "model": models.weights_folder(DEFAULT_MODEL, ModelConfig()),
         "served-model-name": NAME,
         "host": "127.0.0.1",
         "port": port,
@@ -142,7 +142,7 @@ def test_stage_1_with_every_model_behind_the_server(base_url: str, tmp_path: Pat
     config = make_config(
         tmp_path / "run",
         [(case.question, case.gold) for case in CASES],
-        models.EMBEDDED,
+        DEFAULT_MODEL,
         rewriter="server",
         fuser="server",
         judges=["embedding", "server"],

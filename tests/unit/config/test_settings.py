@@ -109,7 +109,7 @@ def test_a_file_sets_what_it_names_on_top_of_what_it_extends(workspace: Path) ->
     config = settings.load("mine.yaml")
 
     assert (config.learner.global_batch_size, config.learner.lr) == (4, 1e-3)
-    assert config.model.path == "embedded:smollm2-135m-instruct"
+    assert config.model.path == "HuggingFaceTB/SmolLM2-135M-Instruct"
     assert config.rollout == settings.load("demo").rollout, "a section with all its keys commented out sets nothing"
 
 

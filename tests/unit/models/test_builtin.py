@@ -1,4 +1,4 @@
-"""The models that need no hub."""
+"""The model that needs no hub."""
 
 from __future__ import annotations
 
@@ -10,12 +10,11 @@ from pathlib import Path
 import pytest
 
 from raft_ray import models
-from raft_ray.models.builtin import EMBEDDED, TINY
+from raft_ray.models.builtin import TINY
 
 
-@pytest.mark.parametrize("name", [EMBEDDED, TINY])
-def test_a_model_that_is_made_the_first_time_prints_nothing_into_a_log(name: str, tmp_path: Path) -> None:
-    code = f"from raft_ray.models.builtin import builtin_folder; builtin_folder({name!r})"
+def test_a_model_that_is_made_the_first_time_prints_nothing_into_a_log(tmp_path: Path) -> None:
+    code = f"from raft_ray.models.builtin import builtin_folder; builtin_folder({TINY!r})"
     environment = os.environ | {"RAFT_RAY_CACHE": str(tmp_path)}
     environment.pop("DS_ACCELERATOR", None)
     made = subprocess.run([sys.executable, "-c", code], env=environment, capture_output=True, text=True, check=True)

@@ -37,7 +37,7 @@ def open_page(whole: Path, tmp_path_factory: pytest.TempPathFactory) -> Page:
 def test_it_says_what_was_trained_on_what(page: Page) -> None:
     head = page.sections[""]
     for text in (
-        "RAFT: embedded:smollm2-135m-instruct on domain:chemistry",
+        "RAFT: HuggingFaceTB/SmolLM2-135M-Instruct on domain:chemistry",
         "Rows 120",
         "Steps 60",
         "Batch 16",

@@ -54,7 +54,7 @@ def test_a_run_on_several_data_sets_is_called_by_all_their_names(run: Path) -> N
     config = (run / "config.yaml").read_text().replace('"domain:chemistry"', "[./data/a.jsonl, ./data/b.jsonl]")
     (run / "config.yaml").write_text(config)
     text = report(run).sections[""]
-    assert "embedded:smollm2-135m-instruct on a.jsonl, b.jsonl" in text
+    assert "HuggingFaceTB/SmolLM2-135M-Instruct on a.jsonl, b.jsonl" in text
     assert "Domain data ./data/a.jsonl, ./data/b.jsonl" in text
 
 
