@@ -17,6 +17,7 @@ from pathlib import Path
 from raft_ray import models
 from raft_ray.config import Config, DomainMetric, Method, OnBadRow, Target
 from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_source
+from raft_ray.data.messages import Messages
 from raft_ray.distill.rehearsal import given_prompts
 from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.evaluate.mmlu import LETTERS
@@ -264,7 +265,7 @@ def _training_rows(
     return read_table(data.train, data, split="train", check=check)
 
 
-def _count(chat: Chat, messages: list[dict[str, str]], answer: str) -> tuple[int, int]:
+def _count(chat: Chat, messages: Messages, answer: str) -> tuple[int, int]:
     """Tokens of prompt and answer. Raises `DataError` for a chat that the chat template does not take whole."""
     return len(chat.prompt(messages)), len(chat.turn(messages, answer))
 

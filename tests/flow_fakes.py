@@ -11,7 +11,7 @@ from actors.distill import slots
 from actors.distill.actor_group import ActorGroup
 from actors.distill.flow import Flow
 from actors.distill.metrics import Metrics
-from actors.distill.validation import Part
+from actors.distill.validation import ValidationBatch
 from actors.engine.weight_sync import WeightVersion
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder
@@ -75,7 +75,7 @@ class Actor:
         infos = [SampleInfo(place, self.version, 1, False, self.name, 6, 1.0) for place in batch.sample_ids]
         return infos, infos
 
-    async def _answer(self, part: Part) -> list[Answer]:
+    async def _answer(self, part: ValidationBatch) -> list[Answer]:
         assert self.version == part.step
         return [Answer(self.name, [1], False) for _ in part.questions]
 

@@ -26,7 +26,7 @@ from typing import Any
 
 import ray
 
-from actors.distill.validation import Part
+from actors.distill.validation import ValidationBatch
 from actors.runtime.remote import ActorLost, StartFailed, within
 from raft_ray.config import Config
 from raft_ray.distill.trajectory import RolloutBatch
@@ -38,7 +38,7 @@ MAX_FAILED_STARTS = 3
 """An actor that dies so often in a row before it was ever ready will not get better."""
 
 
-class State(StrEnum):
+class Activity(StrEnum):
     """What an actor does, in the words of `raft-ray status` and, of work, of `spans.jsonl`."""
 
     STARTING = "start"
@@ -57,12 +57,12 @@ class ActorState:
     handle: Any
     node: str = "?"
     """Its host, once it is ready."""
-    state: State = State.STARTING
+    state: Activity = Activity.STARTING
     since: float = field(default_factory=time.monotonic)
     ready: bool = False
     version: int | None = None
     """Of the weights that a rollout actor holds."""
-    batch: RolloutBatch | Part | None = None
+    batch: RolloutBatch | ValidationBatch | None = None
     """What it has to do."""
     called: asyncio.Event = field(default_factory=asyncio.Event)
     """Set when one that waits for work has some, or is to leave."""
@@ -75,7 +75,7 @@ class ActorState:
     loading: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while it takes up weights, so that no older version comes after a newer one."""
 
-    def now(self, state: State) -> None:
+    def now(self, state: Activity) -> None:
         self.state, self.since = state, time.monotonic()
 
     def has(self, version: int, handle: Any) -> None:

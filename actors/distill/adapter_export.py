@@ -15,7 +15,7 @@ from pathlib import Path
 import torch
 from torch import Tensor
 
-from actors.distill.checkpoint import TAG, State, newest_kept, weights_only
+from actors.distill.checkpoint import TAG, TrainingState, newest_kept, weights_only
 from actors.distill.export import adapter_folder
 from raft_ray import models
 from raft_ray.config import Config
@@ -85,7 +85,9 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
     return f"merged model of {said}, weight distance from its base {distance:.3g}"
 
 
-def _from_checkpoint(config: Config, run: Path, source: str, step: int | None) -> tuple[dict[str, bytes], State]:
+def _from_checkpoint(
+    config: Config, run: Path, source: str, step: int | None
+) -> tuple[dict[str, bytes], TrainingState]:
     """The files of a checkpoint's adapter, and what the checkpoint says of itself."""
     if (found := newest_kept(config, run, step)) is None:
         what = "no checkpoint" if step is None else f"no checkpoint of step {step}"

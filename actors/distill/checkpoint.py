@@ -3,7 +3,7 @@
 ```
  checkpoint_TIME/state/...          DeepSpeed's files: what is trained, optimizer, and every rank's shard under ZeRO
                  random-R.pt        random states of rank R
-                 part-R.json        what rank R has written, sealed (`actors.distill.storage`), and `State`
+                 part-R.json        what rank R has written, sealed (`actors.distill.storage`), and `TrainingState`
 ```
 
 The same number of ranks goes on bit for bit. Another number does so to rounding: without ZeRO every rank holds
@@ -53,7 +53,7 @@ TAG = "state"
 
 
 @dataclass(frozen=True)
-class State:
+class TrainingState:
     """What a checkpoint holds beside DeepSpeed's state and the random states."""
 
     step: int
@@ -122,7 +122,7 @@ def check_resumable(
 ) -> tuple[str | None, int]:
     """What the driver does before a run's actors start: clear up the storage, and refuse a checkpoint that its learners
     could not load. Returns the checkpoint to go on from and its step; none and 0 without one. Raises `RaftError`; see
-    `Storage.recover` and `State.check`."""
+    `Storage.recover` and `TrainingState.check`."""
     if not (name := storage.recover(config.learner.keep, key)):
         return None, 0
     state = read_state(storage, name, key)
@@ -131,7 +131,9 @@ def check_resumable(
     return name, state.step
 
 
-def newest_kept(config: Config, run_dir: Path, step: int | None = None) -> tuple[Storage, str, bytes, State] | None:
+def newest_kept(
+    config: Config, run_dir: Path, step: int | None = None
+) -> tuple[Storage, str, bytes, TrainingState] | None:
     """The newest whole checkpoint of the run in a folder, or that of a `step`: storage, name, key and state. None where
     there is none. Changes nothing. Raises `RaftError` where there are checkpoints and they cannot be read."""
     if config.run.storage is not None and not (run_dir / "storage.json").exists():
@@ -160,7 +162,7 @@ class Checkpoints:
         self._prefix = f"raft-ray-{hashlib.sha256(str(task.storage).encode()).hexdigest()[:12]}-"
         reported = ray.train.get_checkpoint()
         self._name = Path(reported.path).name if reported is not None else task.start
-        self._state: State | None = None
+        self._state: TrainingState | None = None
         if self._name is not None:
             self._state = read_state(task.storage, self._name, key)
             self._state.check(self._ranks, self._zero_stage, task.order, task.trained.rows)
@@ -172,14 +174,14 @@ class Checkpoints:
         return self._state is not None and self._state.ranks != self._ranks and self._zero_stage > 0
 
     def save(self, engine: Any, step: int, balancer: dict[str, float]) -> None:
-        """Write a checkpoint of `State.step` and `State.balancer` to the storage; all ranks. It is registered when rank
+        """Write a checkpoint of `step` and `balancer` to the storage; all ranks. It is registered when rank
         0's call returns."""
         with self._folder() as folder:
             with _writing(folder):
                 torch.save(random_state(), folder / f"random-{self._rank}.pt")
                 engine.save_checkpoint(str(folder), tag=TAG, exclude_frozen_parameters=True)
                 place, digest = self._task.order.done(step), self._task.trained.rows
-                state = State(step, balancer, self._ranks, self._zero_stage, place, digest, self._task.settings)
+                state = TrainingState(step, balancer, self._ranks, self._zero_stage, place, digest, self._task.settings)
                 seal(folder, self._key, self._rank, asdict(state))
             announce(f"learner-{self._rank}", "checkpoint", step)
             # Returns when this rank's part is uploaded. Ray Train's controller registers the checkpoint when it has
@@ -191,7 +193,7 @@ class Checkpoints:
             reported = ray.train.get_all_reported_checkpoints(ray.train.CheckpointConsistencyMode.COMMITTED)
             self._storage.register(Path(reported[-1].checkpoint.path).name, self._keep)
 
-    def restore(self, engine: Any) -> State | None:
+    def restore(self, engine: Any) -> TrainingState | None:
         """Load the last checkpoint into the engine and the random generators; None without one. All ranks. On another
         number of ranks the random states are left as they are: each belongs to a share of the rows that no rank has any
         more. Raises `RaftError` when a file is not what was sealed, or DeepSpeed cannot convert or load it."""
@@ -273,10 +275,10 @@ class Checkpoints:
             yield Path(folder)
 
 
-def read_state(storage: Storage, name: str, key: bytes) -> State:
+def read_state(storage: Storage, name: str, key: bytes) -> TrainingState:
     """What a checkpoint says of itself. Raises `RaftError` where it cannot be read."""
     try:
-        return State(**storage.state(name, key))
+        return TrainingState(**storage.state(name, key))
     except TypeError as error:
         raise RaftError(
             f"checkpoint {storage}/{name}: written by another version of raft-ray; go on with that, or start a new run "

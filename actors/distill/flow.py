@@ -27,10 +27,10 @@ from typing import Any
 
 import ray
 
-from actors.distill.actor_group import ActorGroup, ActorState, State
+from actors.distill.actor_group import Activity, ActorGroup, ActorState
 from actors.distill.metrics import Metrics
 from actors.distill.slots import Growth
-from actors.distill.validation import Evaluation, Part
+from actors.distill.validation import ValidationBatch, ValidationRound
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.loops import Loops
 from actors.runtime.remote import ActorLost, DataLost, StartFailed, within
@@ -73,7 +73,7 @@ class Flow:
         self.published = published
         self.last_loss = ""
         """Why a rollout batch was last given back by an engine that it may have killed."""
-        self.evaluation: Evaluation | None = None
+        self.evaluation: ValidationRound | None = None
         """Of the version published, until it is complete."""
         self.loops = Loops(config.learner.timeout)
         """Of the actors; the pipeline's waits see their failure."""
@@ -132,7 +132,7 @@ class Flow:
         self._held = None
         if self._config.sync.in_flight and published.packed is not None:
             for actor in self._rollouts:
-                if actor.state is State.GENERATING:
+                if actor.state is Activity.GENERATING:
                     self.loops.spawn(self._offer(actor))
         self._release()
         self._dispatch()
@@ -172,7 +172,7 @@ class Flow:
         """One actor's life: it starts, then works batch after batch, until it leaves; after a death, again."""
         while True:
             try:
-                with self._metrics.doing(actor, State.STARTING, self.published.version):
+                with self._metrics.doing(actor, Activity.STARTING, self.published.version):
                     ready = actor.handle.ready.remote()
                     group.serves(actor, await within(ready, group.timeout, actor.name, "starting"))
                 await (self._serve if group is self._rollouts else self._teach)(actor)
@@ -183,8 +183,8 @@ class Flow:
                 logging.warning("%s", error)
                 self._give_back(actor)
             except ActorLost as error:
-                self._give_back(actor, error if actor.state in (State.GENERATING, State.SCORING) else None)
-                actor.now(State.LOST)
+                self._give_back(actor, error if actor.state in (Activity.GENERATING, Activity.SCORING) else None)
+                actor.now(Activity.LOST)
                 if group is self._rollouts:
                     await self.loops.wait_for(lambda: self._phase is not Phase.training)
                 if not self._replaced(group, actor, error):
@@ -195,10 +195,10 @@ class Flow:
         while not actor.leaving and (batch := await self._next_work(actor)) is not None:
             await self._rollouts.answers(actor)
             if actor.version != self.published.version:
-                with self._metrics.doing(actor, State.LOADING, batch.step) as clock:
+                with self._metrics.doing(actor, Activity.LOADING, batch.step) as clock:
                     await self._load(actor)
                     self._metrics.longest(batch.step, "load", clock())
-            await (self._evaluate(actor, batch) if isinstance(batch, Part) else self._generate(actor, batch))
+            await (self._evaluate(actor, batch) if isinstance(batch, ValidationBatch) else self._generate(actor, batch))
             actor.batch = None
 
     async def _generate(self, actor: ActorState, batch: RolloutBatch) -> None:
@@ -207,7 +207,7 @@ class Flow:
         infos_ref, trajectories = actor.handle.generate.options(num_returns=2).remote(batch)
         self._metrics.seconds[batch.step]["dispatch"] += self._metrics.now() - begun
         rows = len(batch.sample_ids)
-        with self._metrics.doing(actor, State.GENERATING, batch.step) as clock:
+        with self._metrics.doing(actor, Activity.GENERATING, batch.step) as clock:
             limit = self._limits.of("generate", self._rollouts.timeout, rows)
             infos = await within(infos_ref, limit, actor.who, f"generating {batch}")
             self._metrics.longest(batch.step, "rollout", clock())
@@ -228,11 +228,11 @@ class Flow:
         if self.ledger.generated_whole(batch.step):
             self.loops.notify()
 
-    async def _evaluate(self, actor: ActorState, part: Part) -> None:
+    async def _evaluate(self, actor: ActorState, part: ValidationBatch) -> None:
         """A rollout actor answers a part of the evaluation."""
         longest, count = max(each.limit for each in part.questions.values()), len(part.questions)
         kind, most = f"answer {longest}", self._rollouts.timeout * max(1, longest / self._config.rollout.max_new_tokens)
-        with self._metrics.doing(actor, State.EVALUATING, part.step) as clock:
+        with self._metrics.doing(actor, Activity.EVALUATING, part.step) as clock:
             limit = self._limits.of(kind, most, count)
             call = actor.handle.answer.remote(part)
             answers = await within(call, limit, actor.who, f"answering an evaluation of version {part.step}")
@@ -247,14 +247,14 @@ class Flow:
     async def _teach(self, actor: ActorState) -> None:
         """A teacher's work, which has no end: it scores the rollout batch that has waited longest."""
         while True:
-            actor.now(State.IDLE)
+            actor.now(Activity.IDLE)
             batch, trajectories = await self._teachers.while_alive(actor, self._generated.get)
             actor.batch = batch
             try:
                 await self._teachers.answers(actor)
                 await self._score(actor, batch, trajectories)
             except ActorLost:
-                failures = batch.failures + (actor.state is State.SCORING)
+                failures = batch.failures + (actor.state is Activity.SCORING)
                 if failures < self._config.rollout.max_failures:  # Another teacher scores what is sampled already.
                     self._generated.put_nowait((replace(batch, failures=failures), trajectories))
                     actor.batch = None
@@ -267,7 +267,7 @@ class Flow:
         head, *samples = actor.handle.score.options(num_returns=1 + len(batch.sample_ids)).remote(trajectories)
         self._metrics.seconds[batch.step]["dispatch"] += self._metrics.now() - begun
         rows = len(batch.sample_ids)
-        with self._metrics.doing(actor, State.SCORING, batch.step) as clock:
+        with self._metrics.doing(actor, Activity.SCORING, batch.step) as clock:
             limit = self._limits.of("score", self._teachers.timeout, rows)
             infos, seconds = await within(head, limit, actor.who, f"scoring {batch}")
             self._limits.took("score", clock(), rows)
@@ -301,10 +301,10 @@ class Flow:
         except (DataLost, ActorLost) as error:  # The actor's own loop meets the same death, and mends it.
             logging.warning("%s", error)
 
-    async def _next_work(self, actor: ActorState) -> RolloutBatch | Part | None:
+    async def _next_work(self, actor: ActorState) -> RolloutBatch | ValidationBatch | None:
         """A part of the evaluation that goes on, else the next rollout batch in order once there are slots for it; none
         when the actor is to leave."""
-        actor.now(State.WAITING)
+        actor.now(Activity.WAITING)
         actor.called.clear()
         self._idle[actor.name] = actor
         self._dispatch()
@@ -337,7 +337,7 @@ class Flow:
             # Rows quarantined before were passed over, which may have completed a learner's shard.
             self.loops.notify()
 
-    def _take(self) -> RolloutBatch | Part | None:
+    def _take(self) -> RolloutBatch | ValidationBatch | None:
         """What comes next. Rollouts wait for the end of an evaluation, and find their engines as they would without."""
         if self.evaluation is not None:
             return self.evaluation.take() if self._phase in (None, Phase.evaluating) else None
@@ -358,7 +358,7 @@ class Flow:
         batch, actor.batch = actor.batch, None
         if batch is None:
             return
-        if isinstance(batch, Part):
+        if isinstance(batch, ValidationBatch):
             if self.evaluation is not None:
                 self.evaluation.returned(batch)
         elif died is not None:

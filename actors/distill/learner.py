@@ -36,7 +36,7 @@ from actors.distill.metrics import Clock
 from actors.distill.probes import DriftMeter, make_probe, may_share_prompts
 from actors.distill.storage import Storage
 from actors.distill.student_engine import make_engine
-from actors.distill.validation import Verdict
+from actors.distill.validation import Decision
 from actors.engine.weight_sync import Publisher, WeightVersion
 from actors.engine.weights import adapter_tensors
 from actors.runtime.cluster import here, log_to_file, on_node
@@ -334,7 +334,7 @@ class Rank:
         if self.drift is None:  # the original model's turn
             self.drift = DriftMeter(self.engine, self.config, self._call(pipeline.known_base.remote()))
         drift = self.drift.measure()
-        verdict: Verdict = self._call(pipeline.evaluated.remote(version, self.rank, drift if self.rank == 0 else None))
+        verdict: Decision = self._call(pipeline.evaluated.remote(version, self.rank, drift if self.rank == 0 else None))
         self.trained = replace(self.trained, weights_of=verdict.weights_of, why=verdict.why)
         if verdict.keeps is not None:
             self._export(version, verdict.keeps)

@@ -11,7 +11,7 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
 
-from actors.distill.actor_group import ActorState, State
+from actors.distill.actor_group import Activity, ActorState
 from actors.runtime.remote import Limits
 from raft_ray.distill.elastic import Load, bottleneck
 from raft_ray.runs.records import RunRecords
@@ -39,7 +39,7 @@ class Metrics:
         return time.perf_counter() - self._zero
 
     @contextmanager
-    def doing(self, actor: ActorState, what: State, step: int) -> Iterator[Callable[[], float]]:
+    def doing(self, actor: ActorState, what: Activity, step: int) -> Iterator[Callable[[], float]]:
         """An actor's state and span while the block runs. Yields a clock: seconds since it began."""
         actor.now(what)
         start = self.now()
@@ -51,7 +51,7 @@ class Metrics:
         at = self.now() - seconds.get("total", 0.0)
         for phase, length in seconds.items():
             if phase != "total":
-                what = State.SCORING.value if phase == "teacher" else phase
+                what = Activity.SCORING.value if phase == "teacher" else phase
                 self._note(Span("learner", what, step, at, at + length))
                 at += length
 

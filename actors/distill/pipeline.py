@@ -28,7 +28,7 @@ from actors.distill.actor_group import ActorGroup
 from actors.distill.flow import Flow
 from actors.distill.metrics import Metrics
 from actors.distill.storage import read_key
-from actors.distill.validation import Validation, Verdict
+from actors.distill.validation import Decision, Validation
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.cluster import log_to_file
 from raft_ray.announce import announce
@@ -220,7 +220,7 @@ class PipelineActor:
         """The original model's answers to general prompts, once an evaluation of version 0 has them."""
         return self._validation.base_pairs()
 
-    async def evaluated(self, version: int, rank: int, drift: Drift | None) -> Verdict:
+    async def evaluated(self, version: int, rank: int, drift: Drift | None) -> Decision:
         """What the evaluation of `version` decides, once it is complete; every rank asks, and rank 0 brings the drift.
         Raises `RaftError` after `learner.timeout`."""
         self._does(rank, f"waits for the evaluation of version {version}")

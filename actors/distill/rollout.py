@@ -12,7 +12,7 @@ from pathlib import Path
 
 import numpy as np
 
-from actors.distill.validation import Part
+from actors.distill.validation import ValidationBatch
 from actors.engine.vllm_engine import Engine
 from actors.engine.weight_sync import WeightReceiver
 from actors.runtime.cluster import here, log_to_file
@@ -57,7 +57,7 @@ class RolloutActor(WeightReceiver):
         """Of the model; for runs with evaluations, since others need no tokenizer here."""
         return models.load_chat(self._folder, self._config.model)
 
-    def answer(self, part: Part) -> list[Answer]:
+    def answer(self, part: ValidationBatch) -> list[Answer]:
         """Greedy answers to a part of an evaluation, and the verdicts on them. Raises `RaftError` when the actor holds
         another version than the part's."""
         with self._one:

@@ -55,7 +55,7 @@ _BRING = "bring it along with the run folder, or start a new run with --run-dir:
 
 
 @dataclass(frozen=True)
-class Part:
+class RankManifest:
     """What a rank has written of a checkpoint."""
 
     rank: int
@@ -69,7 +69,7 @@ class Part:
         return json.dumps({**asdict(self), "mac": self._mac(key)})
 
     @classmethod
-    def unpack(cls, text: bytes, key: bytes) -> Part | None:
+    def unpack(cls, text: bytes, key: bytes) -> RankManifest | None:
         """The part of a `part-R.json`; none where it was not written so with `key`."""
         try:
             value: dict[str, Any] = json.loads(text)
@@ -115,7 +115,7 @@ def seal(folder: Path, key: bytes, rank: int, state: dict[str, Any]) -> None:
             return (folder / name).stat().st_size, _copy(file, key)
 
     names = [str(path.relative_to(folder)) for path in folder.rglob("*") if path.is_file()]
-    (folder / f"part-{rank}.json").write_text(Part(rank, state, _at_once(measure, names)).pack(key))
+    (folder / f"part-{rank}.json").write_text(RankManifest(rank, state, _at_once(measure, names)).pack(key))
 
 
 @dataclass(frozen=True)
@@ -191,7 +191,7 @@ class Storage:
     def state(self, name: str, key: bytes) -> dict[str, Any]:
         """What a checkpoint is of. Raises `RaftError` where that is not what was sealed."""
         with self._reached(name):
-            part = Part.unpack(self._bytes(name, "part-0.json"), key)
+            part = RankManifest.unpack(self._bytes(name, "part-0.json"), key)
         if part is None:
             raise RaftError(f"checkpoint {self}/{name}: part-0.json is not what was written; put it back")
         return part.state
@@ -253,7 +253,7 @@ class Storage:
     def _sealed(self, name: str, key: bytes) -> dict[str, tuple[int, str]]:
         """Bytes and MAC of each file of a checkpoint; empty where anything is missing or of another length."""
         sizes = {i.path.removeprefix(f"{name}/"): i.size for i in self._listed(name, recursive=True) if i.is_file}
-        read = (Part.unpack(self._bytes(name, file), key) for file in sizes if file.startswith("part-"))
+        read = (RankManifest.unpack(self._bytes(name, file), key) for file in sizes if file.startswith("part-"))
         parts = [part for part in read if part]
         if not parts or any(part.state != parts[0].state for part in parts):
             return {}

@@ -3,7 +3,7 @@
 ```
  publish(v) ─> Evaluation of version v ─parts─> rollout actors, before any rollout of step v ─> answers ──┐
  learner:      DriftMeter on the original's own answers ── evaluated(v, drift) waits for the answers ─────┴─> line
-               <── Verdict: keep these weights, end here ──────────────────────────────────────────────────────┘
+               <── Decision: keep these weights, end here ──────────────────────────────────────────────────────┘
 ```
 
 Who waits for whom: no rollout is dispatched while parts are open, and the learners publish nothing before the verdict.
@@ -43,7 +43,7 @@ BEST = "best"
 
 
 @dataclass(frozen=True)
-class Part:
+class ValidationBatch:
     """The unit of work of a rollout actor in an evaluation: some questions to one version of the weights."""
 
     step: int
@@ -53,7 +53,7 @@ class Part:
 
 
 @dataclass(frozen=True)
-class Verdict:
+class Decision:
     """What an evaluation decides; the same for all ranks."""
 
     keeps: str | None
@@ -64,7 +64,7 @@ class Verdict:
     why: str | None
 
 
-class Evaluation:
+class ValidationRound:
     """That of one version, while it goes on."""
 
     def __init__(self, version: int, asked: ValidationSet) -> None:
@@ -74,17 +74,19 @@ class Evaluation:
         def cut(one: Question) -> Question:
             return replace(one, limit=min(one.limit, asked.context - len(one.prompt)))
 
-        self._open = deque(Part(version, {i: cut(asked.questions[i]) for i in part}) for part in asked.parts())
+        self._open = deque(
+            ValidationBatch(version, {i: cut(asked.questions[i]) for i in part}) for part in asked.parts()
+        )
         self.total = sum(len(part.questions) for part in self._open)
 
-    def take(self) -> Part | None:
+    def take(self) -> ValidationBatch | None:
         return self._open.popleft() if self._open else None
 
-    def returned(self, part: Part) -> None:
+    def returned(self, part: ValidationBatch) -> None:
         """Its actor went away."""
         self._open.appendleft(part)
 
-    def answered(self, part: Part, answers: list[Answer]) -> None:
+    def answered(self, part: ValidationBatch, answers: list[Answer]) -> None:
         self.answers |= zip(part.questions, answers, strict=True)
 
     @property
@@ -101,7 +103,7 @@ class Validation:
         self.questions: ValidationSet | None = None
         """Asked of every version that is due."""
         self.lines: dict[int, dict[str, Any]] = {}
-        self.going: Evaluation | None = None
+        self.going: ValidationRound | None = None
         self._start = 0
 
     def begin(self, step: int) -> None:
@@ -109,11 +111,11 @@ class Validation:
         self._start, self.going = step, None
         self.lines = {line["step"]: line for line in read_evaluations(self._run_dir)}
 
-    def evaluation_of(self, version: int) -> Evaluation | None:
+    def evaluation_of(self, version: int) -> ValidationRound | None:
         """A new evaluation of `version`; none where it is not due, or on record."""
         self.going = None
         if self.questions is not None and self._config.evaluates(version, self._steps) and version not in self.lines:
-            self.going = Evaluation(version, self.questions)
+            self.going = ValidationRound(version, self.questions)
         return self.going
 
     def base_pairs(self) -> list[Pair] | None:
@@ -135,18 +137,18 @@ class Validation:
         self._records.add_evaluation(line)
         self.lines[going.version] = line
 
-    def verdict(self, version: int) -> Verdict:
+    def verdict(self, version: int) -> Decision:
         """What follows from the evaluations up to `version`."""
         lines = [line for step, line in self.lines.items() if step <= version]
         chosen = best(lines, self._asked.max_drift)
         ends = version < self._steps and stops(lines, self._asked)
         if self._asked.keep is Keep.best and chosen is not None:
             keeps = _folder(self._run_dir, version) if chosen["step"] == version else None
-            return Verdict(keeps, ends, chosen["step"], reason(chosen, self._asked.max_drift))
+            return Decision(keeps, ends, chosen["step"], reason(chosen, self._asked.max_drift))
         if ends and chosen is not None:
             since = f"no better evaluation since step {chosen['step']} (eval.patience={self._asked.patience})"
-            return Verdict(None, True, version, f"training stopped: {since}")
-        return Verdict(None, ends, None, None)
+            return Decision(None, True, version, f"training stopped: {since}")
+        return Decision(None, ends, None, None)
 
     def status(self) -> dict[str, Any]:
         """What `raft-ray status` and the progress bar show of evaluations."""

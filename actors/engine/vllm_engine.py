@@ -25,7 +25,7 @@ from filelock import FileLock
 from raft_ray import models
 from raft_ray.config import LoraConfig, ModelConfig, RolloutConfig, SyncBackend
 from raft_ray.errors import ModelError, RaftError, first_line
-from raft_ray.evaluate.answers import Completion
+from raft_ray.evaluate.answers import SampledTokens
 from raft_ray.models import rope
 from raft_ray.models.adapters import FIELDS
 from raft_ray.models.architectures import trained_part
@@ -192,7 +192,7 @@ class Engine:
         schema: dict[str, Any] | None = None,
         stop_ids: list[int] | None = None,
         before_step: Callable[[list[int]], None] | None = None,
-    ) -> list[Completion]:
+    ) -> list[SampledTokens]:
         """One completion for each prompt (a list of token ids), in the prompts' order.
 
         Args:
@@ -235,7 +235,7 @@ class Engine:
             else:
                 outputs = self._generate_in_steps(inputs, params, before_step)
         return [
-            Completion(list(output.outputs[0].token_ids), output.outputs[0].finish_reason == "length")
+            SampledTokens(list(output.outputs[0].token_ids), output.outputs[0].finish_reason == "length")
             for output in outputs
         ]
 

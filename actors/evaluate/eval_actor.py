@@ -20,7 +20,7 @@ from raft_ray.config.references import shown
 from raft_ray.evaluate import domain, ifeval
 from raft_ray.evaluate.answers import Answer, Calls, length
 from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
-from raft_ray.evaluate.questions import KINDS, Place, Questions, sampled
+from raft_ray.evaluate.questions import KINDS, AnswerId, Questions, sampled
 from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.models.chat import Chat
 
@@ -107,7 +107,7 @@ class EvalActor:
         """Answers that were kept of the model and not taken: of other weights, questions or settings."""
         return sum(map(len, self.known.values()))
 
-    def _prompt(self, place: Place) -> list[int]:
+    def _prompt(self, place: AnswerId) -> list[int]:
         if place.turn == 0:
             return self.prompts[place]
         before = [self.answers[place._replace(turn=turn)].text for turn in range(place.turn)]
@@ -160,7 +160,7 @@ class EvalActor:
     def _texts(self, kind: str, sample: int = 0) -> list[str]:
         return [self.answers[place].text for place in self._of(kind, sample)]
 
-    def _of(self, kind: str, sample: int = 0) -> list[Place]:
+    def _of(self, kind: str, sample: int = 0) -> list[AnswerId]:
         """A kind's turns, in the kind's own order."""
         return sorted(place for place in self.places if (place.kind, place.sample) == (kind, sample))
 

@@ -49,7 +49,7 @@ from raft_ray.evaluate import domain
 from raft_ray.evaluate.answers import forget, keep, read_kept
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.evaluate.ifeval import measure_against_base
-from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, load_judge_prompts, open_part, opinions
+from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_answers, load_judge_prompts, open_part
 from raft_ray.evaluate.questions import Questions, load_questions
 from raft_ray.evaluate.subset import subset
 from raft_ray.files import write_whole
@@ -59,11 +59,9 @@ from raft_ray.models.architectures import computes_alike
 from raft_ray.models.head import Pair
 from raft_ray.printable import plain
 from raft_ray.refine.cache import CachedGenerate, Store
-from raft_ray.report.files import read_evaluation
+from raft_ray.report.files import Blocks, read_evaluation
 
-Blocks = dict[str, dict[str, Any]]
-"""By model, its part of `eval.json`."""
-Progress = Callable[[str, int, int], None]
+StageProgress = Callable[[str, int, int], None]
 
 _log = logging.getLogger(__name__)
 
@@ -131,7 +129,7 @@ def evaluate_models(
     models: dict[str, str],
     config: Config,
     test_rows: list[Row] | None,
-    progress: Progress = lambda stage, done, total: None,
+    progress: StageProgress = lambda stage, done, total: None,
     base_answers: Path | None = None,
 ) -> dict[str, dict[str, Any]]:
     """The `methods` part of `eval.json` (see `docs/design.md`): a block of measurements for each model.
@@ -185,7 +183,7 @@ class Evaluation:
     asked: Questions
     measured: dict[str, dict[str, Any]]
     """Blocks of `models`, but for a base that was measured before."""
-    report: Progress
+    report: StageProgress
 
     def weigh(self) -> None:
         """Weight distances from the base."""
@@ -278,7 +276,7 @@ class Evaluation:
         """What the judges say of every model's answers: `open`, and a verdict on each of the domain's questions."""
         prompts, asked = load_judge_prompts(self.config.eval), self.config.eval
         with cache_actor(Path(self.config.run.dir).absolute(), "judge") as cache:
-            said = {judge: self.opinions(judge, cache, answered) for judge in asked.judges}
+            said = {judge: self.judged_by(judge, cache, answered) for judge in asked.judges}
         for name, answers in answered.items():
             block = self.measured[name]
             if self.asked.domain:
@@ -292,7 +290,7 @@ class Evaluation:
                 )
                 block["open_answers"] = subset(samples, asked.samples, self.config.run.seed)
 
-    def opinions(self, judge: str, store: Store, answered: dict[str, Answered]) -> dict[str, dict[str, JudgeResult]]:
+    def judged_by(self, judge: str, store: Store, answered: dict[str, Answered]) -> dict[str, dict[str, JudgeResult]]:
         """What one judge says, by model and kind of answer."""
         config, found = self.config, {}
         with single_model(config, judge, str(Path(config.run.dir).absolute())) as model:
@@ -301,7 +299,7 @@ class Evaluation:
                 cached = partial(CachedGenerate, model, who, store, f"judge {judge}", scope=name)
                 with _timed(self.measured[name], f"judge {judge}"):
                     report = partial(self.report, f"{judge} on answers of {name}")
-                    found[name] = opinions(config, judge, cached, answers, report)
+                    found[name] = judge_answers(config, judge, cached, answers, report)
         return found
 
 

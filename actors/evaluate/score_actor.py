@@ -18,7 +18,7 @@ from actors.runtime.cluster import log_to_file
 from raft_ray import models as sources
 from raft_ray.config import Config, DomainMetric
 from raft_ray.errors import ModelError
-from raft_ray.evaluate.drift import Reference
+from raft_ray.evaluate.drift import DriftReference
 from raft_ray.evaluate.mmlu import LETTERS, Mmlu, lettered, scores
 from raft_ray.evaluate.questions import Questions
 from raft_ray.evaluate.subset import equal_parts
@@ -37,7 +37,7 @@ class ScoreActor:
 
     def __init__(self, folder: str, config: Config, asked: Questions) -> None:
         self.folder, self.config, self.asked = folder, config, asked
-        self.reference: Reference | None = None
+        self.reference: DriftReference | None = None
 
     def start(self) -> list[int]:
         """Returns how many questions each batch has."""
@@ -73,7 +73,7 @@ class ScoreActor:
     def drift(self, pairs: list[Pair]) -> dict[str, float | int]:
         """The drift of the loaded model from the first one, the base, on whose answers `pairs` it is measured."""
         if self.reference is None:
-            self.reference = Reference(self.model, pairs, tokens=self.config.teacher.tokens)
+            self.reference = DriftReference(self.model, pairs, tokens=self.config.teacher.tokens)
             return asdict(self.reference.unchanged())
         return asdict(self.reference.compare(self.model))
 

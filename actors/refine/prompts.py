@@ -21,10 +21,10 @@ from actors.refine.flow import Progress
 from actors.runtime.cluster import here
 from raft_ray.config import Config
 from raft_ray.config.references import shown
+from raft_ray.data.messages import Messages
 from raft_ray.data.normalise import visible
 from raft_ray.distill.rehearsal import (
     FILE,
-    Messages,
     Sieve,
     given_prompts,
     read_prompts,

@@ -20,7 +20,7 @@ from raft_ray.report import write_page
 from raft_ray.report.details import answers, details, kinds_table, unscored
 from raft_ray.report.figures import distance_figure, tradeoff_figures, training_figures
 from raft_ray.report.files import Run
-from raft_ray.report.parts import Line, Part, Section, Table, drawn
+from raft_ray.report.parts import Part, Section, Table, TableRow, drawn
 from raft_ray.report.verdict import BASE, Claim, Verdict, score_label
 from raft_ray.report.words import format_number, format_percent, labelled, method_label
 
@@ -93,7 +93,7 @@ def table(comparison: dict[str, Any]) -> Table:
         scores = [_score_cell(score, found, name) for score, found in result["scores"].items()]
         numbers = [_number_cell(result[key]) for key in NUMBERS]
         cells = [str(result["seeds"]), *scores, *numbers, "yes" * (name in comparison["front"])]
-        lines.append(Line(*labelled(name), cells, comparison["chosen"].get(name, "")))
+        lines.append(TableRow(*labelled(name), cells, comparison["chosen"].get(name, "")))
     return Table(["Method", "Seeds", *_measured(comparison["methods"].values()), "Front"], lines)
 
 
@@ -104,7 +104,7 @@ def points_table(comparison: dict[str, Any]) -> Table:
         cells = [point["point"] or "-", str(point["seeds"])]
         cells += [_number_cell(found, format_percent) for found in point["scores"].values()]
         cells += [*(_number_cell(point[key]) for key in NUMBERS), "yes" * point["chosen"], "yes" * point["front"]]
-        lines.append(Line(*labelled(point["method"]), cells))
+        lines.append(TableRow(*labelled(point["method"]), cells))
     return Table(["Method", "Point", "Seeds", *_measured(comparison["points"]), "Chosen", "Front"], lines)
 
 

@@ -169,12 +169,13 @@ def _learners_as_teacher(config: Config) -> Mapping[str, bool]:
 
 def _answers(config: Config) -> Mapping[str, bool]:
     """Distillation and rehearsal: whose answers are learned from."""
-    distill, rehearsal, distils = config.distill, config.distill.rehearsal, config.uses_distillation
+    distill, rehearsal, uses_distillation = config.distill, config.distill.rehearsal, config.uses_distillation
     rehearses, replays, kind = rehearsal.rows > 0, config.uses_replay, rehearsal.kind
     original = None if config.model.adapter else config.model.path
     return {
         "$distill.off_policy: needs the teacher of distill.method=opd, which does not see the answer that it scores, "
-        "not $distill.method; leave it out": distill.off_policy and not (distils and distill.method is Method.opd),
+        "not $distill.method; leave it out": distill.off_policy
+        and not (uses_distillation and distill.method is Method.opd),
         "$distill.balance: its drift is that of rehearsal rows which a teacher scores; set distill.rehearsal.rows=4 "
         "(with distill.rehearsal.kind=rollout), or distill.balance=ema": (
             distill.balance is Balance.budget and (not rehearses or replays)
@@ -185,11 +186,11 @@ def _answers(config: Config) -> Mapping[str, bool]:
         "$distill.rehearsal.count: a step would take some prompts twice ($distill.rehearsal.rows); raise it, or lower "
         "distill.rehearsal.rows": rehearsal.count < rehearsal.rows,
         "$distill.rehearsal.kind: is for methods without rollouts, not $distill.method; set "
-        "distill.rehearsal.kind=rollout, or distill.method=sft": replays and distils,
+        "distill.rehearsal.kind=rollout, or distill.method=sft": replays and uses_distillation,
         "$distill.rehearsal.kind: keeps answers without what the model thinks before them ($model.thinking), and the "
         "student would unlearn to think; $reset, or model.thinking=false": rehearses and config.model.thinking,
         "$distill.rehearsal.kind: answers to rows are sampled, and so must those to prompts be; $reset": (
-            rehearses and distils and not distill.off_policy and not replays
+            rehearses and uses_distillation and not distill.off_policy and not replays
         ),
         "$distill.rehearsal.kind: answers to rows are given ($distill.off_policy), and so must those to prompts be; "
         "set distill.rehearsal.kind=replay_kl": rehearses and distill.off_policy and kind is RehearsalKind.rollout,

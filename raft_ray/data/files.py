@@ -45,7 +45,7 @@ T = TypeVar("T")
 
 
 @dataclass(frozen=True)
-class Place:
+class SourceOffset:
     """Where a record stands."""
 
     line: int
@@ -59,7 +59,7 @@ class Place:
         return f"{self.unit} {self.line}" + (f" of {self.file}" if self.file else "")
 
 
-Records = Iterator[tuple[Place, "dict[str, Any] | Unusable"]]
+Records = Iterator[tuple[SourceOffset, "dict[str, Any] | Unusable"]]
 
 
 def ending(path: Path) -> str:
@@ -80,7 +80,7 @@ def read_file(path: Path, where: str) -> Records:
     try:
         if batches := _COLUMNAR.get(kind):
             for number, record in enumerate(chain.from_iterable(map(_rows, batches(path))), start=1):
-                yield Place(number), record
+                yield SourceOffset(number), record
         else:
             with path.open("rb") as file:
                 yield from _TEXTS.get(kind, _json)(_in_utf8(file, _COMPRESSION.get(path.suffix.lower())))
@@ -124,7 +124,7 @@ def _json(stream: io.BufferedReader) -> Records:
         yield from _array(stream)
     else:
         for number, _, record in read_objects(stream):
-            yield Place(number, "line"), record
+            yield SourceOffset(number, "line"), record
 
 
 def _array(stream: io.BufferedReader) -> Records:
@@ -173,7 +173,7 @@ def _array(stream: io.BufferedReader) -> Records:
                     raise broken(fault(error), error.pos) from error
             except RecursionError as error:
                 raise broken("nested too deeply") from error
-        yield Place(number), parse_object(rest[:end].encode("utf-8", "surrogateescape"))
+        yield SourceOffset(number), parse_object(rest[:end].encode("utf-8", "surrogateescape"))
         mark = after(end)
     if not mark:
         raise broken("the array is not closed")
@@ -192,7 +192,7 @@ def _table(delimiter: str, stream: io.BufferedReader) -> Records:
     lines = csv.reader(text, delimiter=separator, skipinitialspace=spaced, strict=True)
     names: list[str] = []
     while True:
-        place = Place(lines.line_num + 1, "line")
+        place = SourceOffset(lines.line_num + 1, "line")
         try:
             fields = next(lines)
         except StopIteration:

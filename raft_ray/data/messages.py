@@ -12,6 +12,9 @@ from typing import Any
 from raft_ray.data.normalise import visible
 from raft_ray.json_files import Unusable
 
+Messages = list[dict[str, str]]
+"""A chat: `role` and `content` of each message."""
+
 ROLES = ("system", "developer", "user", "assistant")
 _ROLE_OF = {"human": "user", "gpt": "assistant", "chatgpt": "assistant"}
 
@@ -30,7 +33,7 @@ _FIXES = {
 }
 
 
-def read_chat(value: Any, field: str) -> list[dict[str, str]]:
+def read_chat(value: Any, field: str) -> Messages:
     """The messages in `value`, the field `field` of a record: `role` and `content` each. Raises `Unusable`, naming
     message and field, for what cannot be honoured: other roles than `ROLES`, parts that are no text, and fields beside
     role and content that hold anything but `METADATA`. `weight` may be 0 (`train` or `loss` false) where nothing is

@@ -22,11 +22,9 @@ from typing import Any
 
 from raft_ray.config import ColumnsConfig
 from raft_ray.config.references import leaves
-from raft_ray.data.messages import checked, read_chat
+from raft_ray.data.messages import Messages, checked, read_chat
 from raft_ray.data.normalise import Passage, count_words, keys
 from raft_ray.json_files import Unusable, fields_once
-
-Chat = list[dict[str, str]]
 
 _USUAL = {
     "messages": ("messages", "conversations", "conversation"),
@@ -88,7 +86,7 @@ def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: 
     }
 
 
-def prompt_of(record: dict[str, Any], columns: ColumnsConfig) -> Chat:
+def prompt_of(record: dict[str, Any], columns: ColumnsConfig) -> Messages:
     """The chat before the answer, of a record that need not have one. Raises `Unusable`."""
     return _chat(_as_usual(record, columns), columns)[0]
 
@@ -124,7 +122,7 @@ def _as_usual(record: dict[str, Any], columns: ColumnsConfig) -> dict[str, Any]:
     return record
 
 
-def _chat(record: dict[str, Any], columns: ColumnsConfig) -> tuple[Chat, str | None]:
+def _chat(record: dict[str, Any], columns: ColumnsConfig) -> tuple[Messages, str | None]:
     """The messages before the answer, and the answer if the chat ends with it."""
     if field := _field(record, columns, "messages"):
         chat, given = read_chat(_listed(record[field]), field), columns.input
@@ -157,7 +155,9 @@ def _chat(record: dict[str, Any], columns: ColumnsConfig) -> tuple[Chat, str | N
     return chat, said
 
 
-def _check_beside(record: dict[str, Any], columns: ColumnsConfig, chat: str, before: Chat, said: str | None) -> None:
+def _check_beside(
+    record: dict[str, Any], columns: ColumnsConfig, chat: str, before: Messages, said: str | None
+) -> None:
     """Refuse a chat that ends with another answer than the one noted beside it, or that lacks the question there."""
     for key, roles, wrong, texts in (
         ("answer", ["assistant"], "end with another answer than the one", [said] if said else []),

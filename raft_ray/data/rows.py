@@ -17,14 +17,15 @@ from pathlib import Path
 
 from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.config.references import leaves
-from raft_ray.data.files import Place
+from raft_ray.data.files import SourceOffset
+from raft_ray.data.messages import Messages
 from raft_ray.data.record import MISCOUNTED, row_fields, unread_passages
 from raft_ray.data.sources import DOMAIN, Source, Split, records
 from raft_ray.errors import DataError
 from raft_ray.json_files import Unusable
 from raft_ray.printable import one_line
 
-CountTokens = Callable[[list[dict[str, str]], str], tuple[int, int]]
+CountTokens = Callable[[Messages, str], tuple[int, int]]
 
 _SHOWN = 5
 """Reasons that a message names."""
@@ -44,7 +45,7 @@ class Row:
     """0-based position among the good rows."""
     line: int
     """1-based line or row number in its file."""
-    messages: list[dict[str, str]]
+    messages: Messages
     """The chat before the answer, `role` and `content` each; the last message is the user's."""
     answer: str
     """The gold answer y; in a file with `prompt` and `fused` alone, the fused answer."""
@@ -67,11 +68,11 @@ class Row:
     @property
     def where(self) -> str:
         """Such as `row 3`, in words that follow the source."""
-        return str(Place(self.line, "row", self.file))
+        return str(SourceOffset(self.line, "row", self.file))
 
 
 @dataclass(frozen=True)
-class BadRow(Place):
+class BadRow(SourceOffset):
     """The place of a row that cannot be used."""
 
     reason: str = ""

@@ -16,7 +16,7 @@ from typing import Any
 
 from raft_ray.config import DataConfig
 from raft_ray.data.domains import Split, load
-from raft_ray.data.files import Place, Records, ending, is_known, read_file
+from raft_ray.data.files import Records, SourceOffset, ending, is_known, read_file
 from raft_ray.errors import DataError, first_line
 from raft_ray.files import home
 from raft_ray.hub import ask_hub, split_revision
@@ -109,7 +109,7 @@ def check_refined(folder: Path, where: str) -> None:
 
 
 def _numbered(found: Iterable[Any]) -> Records:
-    return ((Place(number), record) for number, record in enumerate(found, start=1))
+    return ((SourceOffset(number), record) for number, record in enumerate(found, start=1))
 
 
 def _data_set(

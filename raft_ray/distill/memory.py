@@ -84,7 +84,7 @@ class Need:
 
 
 @dataclass(frozen=True)
-class Place:
+class Device:
     """A GPU, or the machine's memory."""
 
     name: str
@@ -103,12 +103,12 @@ class Place:
 class Plan:
     parameters: int
     trained: int
-    places: list[Place]
+    places: list[Device]
     most: dict[str, int] = field(default_factory=dict)
     """Key -> the largest value of it that fits beside all else; 0 where none does."""
 
 
-Line = tuple[float, float]
+LinearFit = tuple[float, float]
 """Bytes of a pass by its tokens: start and slope."""
 
 
@@ -133,7 +133,7 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
     buffers = max(held.reduction, heads, _pushed(config, total))
     held = replace(held, host_weights=held.host_weights + head, reduction=buffers)
     tokens = {"learner": microbatch_tokens(config, length), "teacher": max(config.teacher.tokens, length)}
-    lines: dict[str, Line | None] = {}
+    lines: dict[str, LinearFit | None] = {}
     waiting = 0
     if passes:
         if other is not model:
@@ -252,7 +252,7 @@ def _training(config: Config, model: Any, tokens: int, length: int, held: Learne
     return max(0, found - held.left) + held.beside, host.bytes if host else 0
 
 
-def _line(measure: Callable[[int], int], length: int) -> Line | None:
+def _line(measure: Callable[[int], int], length: int) -> LinearFit | None:
     """Through a pass of one row and one of two; none where the model's passes need values."""
     try:
         one, two = measure(length), measure(2 * length)
@@ -296,7 +296,7 @@ def _weights(model: Any) -> int:
     return sum(parameter.nbytes for parameter in model.parameters())
 
 
-def _places(config: Config, needs: dict[str, Need], on_host: Need, machine: Machine, total: int) -> list[Place]:
+def _places(config: Config, needs: dict[str, Need], on_host: Need, machine: Machine, total: int) -> list[Device]:
     """Every process where it runs: in the machine's memory, or on the first GPU with room for its share. `on_host`:
     what a learner on a GPU takes of the machine's memory."""
     asked = [("learner", config.learner.num_workers, config.learner.num_gpus)]
@@ -317,8 +317,8 @@ def _places(config: Config, needs: dict[str, Need], on_host: Need, machine: Mach
     if config.uses_engines:
         memory.append(Need("object store", total * training_dtype(config).itemsize))
     sizes = dict(enumerate(machine.gpus))
-    places = [Place(f"GPU {at}", sizes.get(at), on_it) for at, on_it in gpus.items()]
-    return [*places, Place("memory", machine.memory, memory)]
+    places = [Device(f"GPU {at}", sizes.get(at), on_it) for at, on_it in gpus.items()]
+    return [*places, Device("memory", machine.memory, memory)]
 
 
 def _asleep(config: Config, need: Need) -> int:
@@ -329,7 +329,7 @@ def _asleep(config: Config, need: Need) -> int:
     return need.weights if need.awake and config.swaps_adapters else 0
 
 
-def _most(places: list[Place], role: str, line: Line) -> int | None:
+def _most(places: list[Device], role: str, line: LinearFit) -> int | None:
     """The most tokens with which a role's processes fit at each of their places; none if no size is known."""
     found = []
     for place in places:
@@ -342,7 +342,7 @@ def _most(places: list[Place], role: str, line: Line) -> int | None:
     return min(found, default=None)
 
 
-def _fix(config: Config, need: Need, place: Place) -> str:
+def _fix(config: Config, need: Need, place: Device) -> str:
     """Which keys make the largest need of a place smaller."""
     on_gpu, learner, rollout = place.name.startswith("GPU"), config.learner, config.rollout
     if need.role == "rollout engine" and on_gpu:

@@ -25,7 +25,7 @@ import numpy.typing as npt
 import yaml
 
 from raft_ray.config import ColumnsConfig, Config, OnBadRow
-from raft_ray.data.messages import checked, read_chat
+from raft_ray.data.messages import Messages, checked, read_chat
 from raft_ray.data.normalise import keys, visible
 from raft_ray.data.record import prompt_of
 from raft_ray.data.sources import records
@@ -44,8 +44,7 @@ LEAST_PAIRS = 8
 NEAR = 0.95
 """Cosine from which two of them count as one."""
 
-Messages = list[dict[str, str]]
-Answer = tuple[str, bool]
+ReplayedAnswer = tuple[str, bool]
 """A text, and whether the token limit ended it."""
 
 
@@ -200,7 +199,7 @@ def read_prompts(folder: Path, count: int) -> list[Messages]:
     return prompts
 
 
-def read_answers(folder: Path) -> list[Answer]:
+def read_answers(folder: Path) -> list[ReplayedAnswer]:
     """The original model's answers in `rehearsal.jsonl` of a run folder. Raises `RaftError` for a line without one."""
     answers = []
     for where, line in read_lines(folder / FILE):
@@ -219,7 +218,7 @@ def encode_prompts(
     context: int,
     max_new_tokens: int,
     first: int,
-    answers: Sequence[Answer] | None = None,
+    answers: Sequence[ReplayedAnswer] | None = None,
     scored: bool = False,
 ) -> dict[int, EncodedRow]:
     """Rehearsal rows by index, from `first` on: the teacher reads what the student reads, and there is no answer; or

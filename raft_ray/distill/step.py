@@ -82,7 +82,7 @@ def train_step(
     Raises `RaftError` for a loss that is not finite.
     """
     own, rehearsed = [0.0] * 4, [0.0] * 4
-    distils = any(batch.responses is not None for batch in batches)
+    uses_distillation = any(batch.responses is not None for batch in batches)
     budget = balancer if isinstance(balancer, BudgetBalancer) else None
     if budget:
         rehearsal_weight *= budget.weight
@@ -114,7 +114,7 @@ def train_step(
     graphs: Iterable[Tensor] = map(counted, batches)
     totals: list[float] = []
     weight = balancer.weight
-    if distils and isinstance(balancer, EmaBalancer):
+    if uses_distillation and isinstance(balancer, EmaBalancer):
         keeps = keep_graph or len(batches) == 1
         first, states = [], []
         with torch.set_grad_enabled(keeps):
@@ -134,9 +134,9 @@ def train_step(
     return StepLosses(
         loss=sft + weight * kl + rehearsal_weight * general,
         sft=sft,
-        kl=kl if distils else None,
-        weight=weight if distils or budget else None,
-        mass=mass if distils else None,
+        kl=kl if uses_distillation else None,
+        weight=weight if uses_distillation or budget else None,
+        mass=mass if uses_distillation else None,
         rehearsal=general if rehearsal else None,
         drift=drift if rehearsal else None,
     )

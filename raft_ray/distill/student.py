@@ -34,7 +34,7 @@ from torch.utils._pytree import tree_map_only
 
 from raft_ray.config import Config, Dtype, Loss
 from raft_ray.distill.losses import measured_kl, sft_loss
-from raft_ray.distill.teacher import Target, targets
+from raft_ray.distill.teacher import TopK, targets
 from raft_ray.distill.trajectory import Sample
 from raft_ray.models.adapters import adapter_off, add_adapter, load_adapter
 from raft_ray.models.checks import attend_by, checkpoint_layers
@@ -229,10 +229,10 @@ def answer_hidden(
 
 
 @torch.no_grad()
-def base_targets(forward: Callable[..., Any], pairs: Sequence[Pair], top_k: int) -> list[Target]:
+def base_targets(forward: Callable[..., Any], pairs: Sequence[Pair], top_k: int) -> list[TopK]:
     """As `targets`, by the frozen base under a student's adapter; `forward` as for `sharing_error`, called once."""
 
-    def read(student: Student) -> list[Target]:
+    def read(student: Student) -> list[TopK]:
         with adapter_off(student.model):
             return targets(student.model, pairs, top_k)
 

@@ -18,11 +18,11 @@ from torch import Tensor
 from raft_ray.distill.losses import CHUNK
 from raft_ray.models.head import Head, Pair, micro_batches, response_hidden
 
-Target = tuple[np.ndarray, np.ndarray, float]
+TopK = tuple[np.ndarray, np.ndarray, float]
 """Of a response: `(ids [L, K] int32, log-probabilities at temperature 1 [L, K] float16, mean top-K mass)`."""
 
 
-def targets(model: Any, pairs: Sequence[Pair], top_k: int) -> list[Target]:
+def targets(model: Any, pairs: Sequence[Pair], top_k: int) -> list[TopK]:
     """The targets of some rows by one forward pass, without gradients only, of a causal model in evaluation mode.
     `pairs`: what the teacher reads before each response, and the response. `top_k`: K; more than V gives all V."""
     head, lengths = Head.of(model), [len(response) for _, response in pairs]
@@ -42,11 +42,11 @@ def score(
     *,
     top_k: int,
     tokens: int,
-) -> list[Target]:
+) -> list[TopK]:
     """The targets of responses, [L] int32 each with L ≥ 1, whose ids are read verbatim after the teacher's `prompts`.
     `tokens`: padded tokens per forward pass. `model`, `top_k`: as for `targets`."""
     pairs = [(list(prompt), response.tolist()) for prompt, response in zip(prompts, responses, strict=True)]
-    found: dict[int, Target] = {}
+    found: dict[int, TopK] = {}
     for group in micro_batches([len(prompt) + len(response) for prompt, response in pairs], tokens):
         found |= zip(group, targets(model, [pairs[i] for i in group], top_k), strict=True)
     return [found[i] for i in range(len(pairs))]

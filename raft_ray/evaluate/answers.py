@@ -24,7 +24,7 @@ from raft_ray.json_files import append_lines, read_lines
 FOLDER = "answers"
 
 
-class Completion(NamedTuple):
+class SampledTokens(NamedTuple):
     """What an engine wrote after one prompt."""
 
     token_ids: list[int]
@@ -57,7 +57,7 @@ def length(answers: Sequence[Answer]) -> dict[str, float | int]:
     }
 
 
-Calls = dict[str, list[Completion]]
+Calls = dict[str, list[SampledTokens]]
 """By call, its answers, in the order of its prompts."""
 _COMPLETIONS = TypeAdapter(list[tuple[list[StrictInt], StrictBool]])
 
@@ -67,7 +67,7 @@ def read_kept(run_dir: Path, model: str) -> Calls:
     found: Calls = {}
     for where, line in read_lines(run_dir / FOLDER / f"{model}.jsonl"):
         try:
-            found[str(line["call"])] = [Completion(*one) for one in _COMPLETIONS.validate_python(line["answers"])]
+            found[str(line["call"])] = [SampledTokens(*one) for one in _COMPLETIONS.validate_python(line["answers"])]
         except (KeyError, ValidationError) as error:
             raise RaftError(f"{where}: no `call` with `answers` as token ids; repair or delete it") from error
     return found

@@ -53,7 +53,7 @@ class Drift:
     """Answers."""
 
 
-class Reference:
+class DriftReference:
     """The base model's side, computed once and compared with any number of tuned models. Holds the base's hidden states
     at the response positions and its head; the model itself is not kept. `sequences`: `(prompt_ids, response_ids)` of
     answers that the base wrote; every prompt has a token, and empty answers are left out. Raises `ValueError` when

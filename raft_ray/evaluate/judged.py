@@ -22,7 +22,7 @@ from raft_ray.evaluate.questions import OpenQuestion, chat_of
 from raft_ray.evaluate.subset import equal_parts
 from raft_ray.models.templates import load_prompt, prompt_hash
 from raft_ray.refine.cache import CachedGenerate, usage
-from raft_ray.refine.judges import JUDGE_FIELDS, Case, LlmJudge, Verdict, conversation
+from raft_ray.refine.judges import JUDGE_FIELDS, Case, JudgeScore, LlmJudge, conversation
 from raft_ray.refine.roles import SELF, check_model_judges, is_local, model_config
 
 RIGHT = 0.5
@@ -31,7 +31,7 @@ CHUNK_SIZE = 64
 """About how many answers a call of a judge gets: enough to fill an engine's batch, few enough to show progress."""
 NO_REFERENCE = "(none)"
 """Stands where a judge reads an open question's reference and there is none."""
-EMPTY = Verdict(score=0, reason="The answer is empty.")
+EMPTY = JudgeScore(score=0, reason="The answer is empty.")
 """Of what no judge need read."""
 
 Answered = dict[str, list[Case]]
@@ -103,7 +103,7 @@ def open_cases(questions: Sequence[OpenQuestion], answers: Sequence[Sequence[str
     ]
 
 
-def opinions(
+def judge_answers(
     config: Config,
     judge: str,
     make: Callable[[], CachedGenerate],
@@ -123,7 +123,7 @@ def opinions(
     for kind, cases in answers.items():
         model = make()
         judging = LlmJudge(model, prompts[kind], asked.judge_max_new_tokens, config.run.seed)
-        verdicts: dict[int, Verdict | None] = dict.fromkeys(range(len(cases)), EMPTY)
+        verdicts: dict[int, JudgeScore | None] = dict.fromkeys(range(len(cases)), EMPTY)
         written = [place for place, case in enumerate(cases) if visible(case.candidate)]
         for part in equal_parts(written, CHUNK_SIZE):  # For the same reason no last one of a single answer.
             report(done, total)
@@ -146,20 +146,18 @@ def majority(scores: Mapping[str, Sequence[float | None]]) -> tuple[list[bool], 
     return [2 * sum(one) > len(one) for one in votes], sum(not one for one in votes)
 
 
-def domain_part(
-    opinions: Mapping[str, JudgeResult], prompt_file: str, prompt: str
-) -> tuple[list[bool], dict[str, Any]]:
+def domain_part(results: Mapping[str, JudgeResult], prompt_file: str, prompt: str) -> tuple[list[bool], dict[str, Any]]:
     """The verdict on each of the domain's questions, and the `judged` part of a `domain` block (`docs/design.md`).
     There a judge's `right` is the share of votes for right among the answers that it judged, none if it judged none."""
-    correct, unjudged = majority({name: opinion.scores for name, opinion in opinions.items()})
-    judges = _judges(opinions, "right", lambda score: score >= RIGHT, prompt_file, prompt)
+    correct, unjudged = majority({name: result.scores for name, result in results.items()})
+    judges = _judges(results, "right", lambda score: score >= RIGHT, prompt_file, prompt)
     return correct, {"unjudged": unjudged, **judges}
 
 
 def open_part(
     questions: Sequence[OpenQuestion],
     answers: Sequence[Case],
-    opinions: Mapping[str, JudgeResult],
+    results: Mapping[str, JudgeResult],
     prompt_file: str,
     prompt: str,
 ) -> tuple[list[dict[str, Any]], dict[str, Any]]:
@@ -168,7 +166,7 @@ def open_part(
     turn was judged scores 0 and is `unjudged`. `answers`, and each judge's scores, are one per turn, question by
     question. Raises `ValueError` where the scores are not, or nothing was asked."""
     count = sum(len(question.turns) for question in questions)
-    if not count or any(len(opinion.scores) != count for opinion in opinions.values()):
+    if not count or any(len(result.scores) != count for result in results.values()):
         raise ValueError(f"open questions with {count} turns and other numbers of scores")
     places = iter(range(count))
     found: list[dict[str, Any]] = []
@@ -180,9 +178,7 @@ def open_part(
                 "prompt": asked,
                 "reference": reference,
                 "answer": answers[at].candidate,
-                "judges": {
-                    name: {"score": one.scores[at], "reason": one.reasons[at]} for name, one in opinions.items()
-                },
+                "judges": {name: {"score": one.scores[at], "reason": one.reasons[at]} for name, one in results.items()},
             }
             for asked, reference, at in zip(question.turns, question.references, places, strict=False)
         ]
@@ -199,17 +195,17 @@ def open_part(
         "scores": scores,
         "by_category": {name: fmean(some) for name, some in categories.items()},
         "unjudged": unjudged,
-        **_judges(opinions, "score", float, prompt_file, prompt),
+        **_judges(results, "score", float, prompt_file, prompt),
     }
 
 
 def _judges(
-    opinions: Mapping[str, JudgeResult], key: str, value: Callable[[float], float], prompt_file: str, prompt: str
+    results: Mapping[str, JudgeResult], key: str, value: Callable[[float], float], prompt_file: str, prompt: str
 ) -> dict[str, Any]:
     """The `prompt`; and of each judge the mean `value` of its scores, under `key`, none of none, and its work."""
     judges = {}
-    for name, opinion in opinions.items():
-        values = [value(score) for score in opinion.scores if score is not None]
-        trail = {"answered": len(values), "failures": opinion.failures, "usage": opinion.usage}
+    for name, result in results.items():
+        values = [value(score) for score in result.scores if score is not None]
+        trail = {"answered": len(values), "failures": result.failures, "usage": result.usage}
         judges[name] = {key: fmean(values) if values else None, **trail}
     return {"prompt": {"file": prompt_file, "hash": prompt_hash(prompt)}, "judges": judges}

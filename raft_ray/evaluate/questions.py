@@ -20,7 +20,7 @@ from raft_ray.config import Config, EvalConfig
 from raft_ray.data import Row
 from raft_ray.data.files import read_all
 from raft_ray.data.general import general_prompts
-from raft_ray.data.messages import checked
+from raft_ray.data.messages import Messages, checked
 from raft_ray.errors import DataError
 from raft_ray.evaluate.ifeval import IfevalPrompt, load_prompts
 from raft_ray.evaluate.mmlu import Mmlu, load_mmlu
@@ -44,15 +44,15 @@ class OpenQuestion:
     category: str | None = None
 
 
-def chat_of(question: OpenQuestion, answers: Sequence[str]) -> list[dict[str, str]]:
+def chat_of(question: OpenQuestion, answers: Sequence[str]) -> Messages:
     """The chat up to the turn that comes after `answers`."""
-    chat: list[dict[str, str]] = []
+    chat: Messages = []
     for turn, answer in zip(question.turns, answers, strict=False):
         chat += [{"role": "user", "content": turn}, {"role": "assistant", "content": answer}]
     return [*chat, {"role": "user", "content": question.turns[len(answers)]}]
 
 
-class Place(NamedTuple):
+class AnswerId(NamedTuple):
     """Whose answer it is, of those to a model's questions."""
 
     kind: str
@@ -76,12 +76,12 @@ class Questions:
         """Every domain question names choices."""
         return bool(self.domain) and all(row.choices is not None for row in self.domain)
 
-    def places(self, limits: EvalConfig) -> dict[Place, int]:
+    def places(self, limits: EvalConfig) -> dict[AnswerId, int]:
         """All that is to be answered in writing, with its limit of tokens: first turns, then second ones, which need
         the answers; samples apart, since a call of the engine has one temperature; long answers first, so that batches
         are alike."""
         found = {
-            Place(kind, index, turn, sample): getattr(limits, f"{kind}_max_new_tokens")
+            AnswerId(kind, index, turn, sample): getattr(limits, f"{kind}_max_new_tokens")
             for kind in KINDS
             for index, question in enumerate(getattr(self, kind))
             for turn in range(len(question.turns) if kind == "open" else 1)
@@ -89,7 +89,7 @@ class Questions:
         }
         return dict(sorted(found.items(), key=lambda item: (item[0].turn, sampled(item[0], limits), -item[1])))
 
-    def chat(self, place: Place, before: list[str]) -> list[dict[str, str]]:
+    def chat(self, place: AnswerId, before: list[str]) -> Messages:
         """The messages up to a turn that comes after the answers `before`."""
         question = getattr(self, place.kind)[place.question]
         if place.kind == "domain":
@@ -99,7 +99,7 @@ class Questions:
         return [{"role": "user", "content": question if place.kind == "general" else question.prompt}]
 
 
-def sampled(place: Place, limits: EvalConfig) -> bool:
+def sampled(place: AnswerId, limits: EvalConfig) -> bool:
     """The answer is one of several samples."""
     return place.kind == "ifeval" and limits.ifeval_samples > 1
 

@@ -38,7 +38,7 @@ CHUNK_SIZE = 32
 """Questions per call of an engine. Which of them share a call decides how floating-point numbers are rounded, so it
 does not depend on how many engines there are."""
 
-Line = dict[str, Any]
+ValidationRecord = dict[str, Any]
 """Of `evaluations.jsonl`."""
 
 
@@ -123,7 +123,7 @@ def evaluation_line(
     }
 
 
-def best(lines: Iterable[Line], max_drift: float | None) -> Line | None:
+def best(lines: Iterable[ValidationRecord], max_drift: float | None) -> ValidationRecord | None:
     """The most accurate line within `max_drift` nats per token, the earliest of equals; where none is within it, the
     one with the least drift. That of step 0, the original model's, is no candidate: none before the first step."""
     candidates = sorted((line for line in lines if line["step"] > 0), key=lambda line: line["step"])
@@ -133,7 +133,7 @@ def best(lines: Iterable[Line], max_drift: float | None) -> Line | None:
     return min(candidates, key=lambda line: line["drift"], default=None)
 
 
-def stops(lines: Sequence[Line], asked: EvalConfig) -> bool:
+def stops(lines: Sequence[ValidationRecord], asked: EvalConfig) -> bool:
     """Whether `eval.patience` evaluations have come after the best one."""
     chosen = best(lines, asked.max_drift)
     if asked.patience is None or chosen is None:
@@ -141,7 +141,7 @@ def stops(lines: Sequence[Line], asked: EvalConfig) -> bool:
     return sum(line["step"] > chosen["step"] for line in lines) >= asked.patience
 
 
-def reason(chosen: Line, max_drift: float | None) -> str:
+def reason(chosen: ValidationRecord, max_drift: float | None) -> str:
     """Why the weights of this step are taken, in words."""
     said = f"validation accuracy {chosen['accuracy']:.1%}, drift {chosen['drift']:.3g} nats per token"
     if max_drift is None:
@@ -151,7 +151,7 @@ def reason(chosen: Line, max_drift: float | None) -> str:
     return f"the least drift, since no evaluation lies within eval.max_drift={max_drift:g}: {said}"
 
 
-def kept_steps(lines: Iterable[Line], asked: EvalConfig, checkpoints: Iterable[int]) -> set[int]:
+def kept_steps(lines: Iterable[ValidationRecord], asked: EvalConfig, checkpoints: Iterable[int]) -> set[int]:
     """Steps whose weights a run that goes on from any of these `checkpoints` may have to take for its best."""
     found = [best([line for line in lines if line["step"] <= step], asked.max_drift) for step in checkpoints]
     return {line["step"] for line in found if line is not None}

@@ -10,7 +10,7 @@ date that a template prints and its mode of thinking are fixed; the time of day 
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Iterable, Sequence
 from datetime import date as Date
 from datetime import datetime, time
 from functools import cached_property
@@ -18,6 +18,7 @@ from typing import TYPE_CHECKING, Any
 
 import jinja2
 
+from raft_ray.data.messages import Messages
 from raft_ray.errors import DataError, ModelError, first_line
 from raft_ray.models.thinking import begins_with_thinking, open_block, without_thinking
 
@@ -25,7 +26,6 @@ if TYPE_CHECKING:
     from tokenizers import Tokenizer
     from transformers import PreTrainedTokenizerBase
 
-Messages = Sequence[Mapping[str, str]]
 
 _SWITCHES = {
     "enable_thinking": r"\benable_thinking\b",

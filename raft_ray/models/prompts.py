@@ -20,11 +20,10 @@ from typing import Any
 import numpy as np
 
 from raft_ray.config import OnLongReference, TeacherConfig
+from raft_ray.data.messages import Messages
 from raft_ray.errors import DataError
 from raft_ray.models.chat import Chat
 from raft_ray.models.templates import asking, load_prompt
-
-Messages = list[dict[str, str]]
 
 
 @dataclass(frozen=True)

@@ -11,6 +11,7 @@ import re
 from collections.abc import Sequence
 
 from raft_ray.config.settings import configs_dir
+from raft_ray.data.messages import Messages
 from raft_ray.errors import ConfigError
 from raft_ray.files import home
 
@@ -45,7 +46,7 @@ def fill(template: str, **values: str) -> str:
     return pattern.sub(lambda match: values[match.group(1)], template)
 
 
-def asking(template: str, messages: Sequence[dict[str, str]], **answers: str) -> list[dict[str, str]]:
+def asking(template: str, messages: Sequence[dict[str, str]], **answers: str) -> Messages:
     """A chat, its last question with these answers in a prompt file's text."""
     *before, last = messages
     return [*before, {"role": last["role"], "content": fill(template, prompt=last["content"], **answers)}]

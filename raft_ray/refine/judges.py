@@ -97,7 +97,7 @@ def judge_identity(cases: Sequence[Case]) -> list[float | None]:
     return [float(canonical(case.candidate) == canonical(case.gold)) for case in cases]
 
 
-class Verdict(BaseModel):
+class JudgeScore(BaseModel):
     """What a language model says of one candidate."""
 
     model_config = ConfigDict(strict=True, extra="ignore", allow_inf_nan=False)
@@ -124,7 +124,7 @@ class LlmJudge:
     def score(self, cases: Sequence[Case]) -> list[float | None]:
         return [verdict.score if verdict else None for verdict in self.verdicts(cases)]
 
-    def verdicts(self, cases: Sequence[Case]) -> list[Verdict | None]:
+    def verdicts(self, cases: Sequence[Case]) -> list[JudgeScore | None]:
         """The scores with the model's reasons."""
         prompts = [
             fill(self.template, prompt=case.chat or case.question, answer=case.gold, candidate=case.candidate)
@@ -139,10 +139,10 @@ class LlmJudge:
         )
         found = [read_verdict(completion) for completion in completions]
         self.failures.update(reason for reason in found if isinstance(reason, str))
-        return [verdict if isinstance(verdict, Verdict) else None for verdict in found]
+        return [verdict if isinstance(verdict, JudgeScore) else None for verdict in found]
 
 
-def read_verdict(completion: Completion) -> Verdict | str:
+def read_verdict(completion: Completion) -> JudgeScore | str:
     """The verdict that a model wrote: one JSON object, alone or in a code fence, thinking before it left out; or the
     reason why there is none, one of `LlmJudge.failures`."""
     if completion.trouble in ("failed", "too_long"):
@@ -151,7 +151,7 @@ def read_verdict(completion: Completion) -> Verdict | str:
     for text in (completion.text, without_thinking(completion.text)):
         fenced = _FENCE.fullmatch(text)
         try:
-            return Verdict.model_validate_json(fenced.group(1) if fenced else text)
+            return JudgeScore.model_validate_json(fenced.group(1) if fenced else text)
         except ValidationError as error:
             reason = _REASONS.get(error.errors()[0]["type"], "no_score")
     return completion.trouble or reason

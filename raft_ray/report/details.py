@@ -14,12 +14,9 @@ from raft_ray.data.normalise import count_words
 from raft_ray.evaluate.ifeval import KINDS, Kinds
 from raft_ray.evaluate.statistics import describe_retention, wilson
 from raft_ray.printable import printable
-from raft_ray.report.files import Record, at
-from raft_ray.report.parts import Column, Line, Part, Sample, Table
+from raft_ray.report.files import Blocks, Record, at
+from raft_ray.report.parts import Column, Example, Part, Table, TableRow
 from raft_ray.report.words import ABSENT, exact_percent, format_number, format_percent, in_order, labelled, method_label
-
-Blocks = Mapping[str, Mapping[str, Any]]
-"""By model, its part of eval.json."""
 
 NO_ROOM = "that leave no room for an answer in the context"
 UNSCORED = {
@@ -74,7 +71,7 @@ def results(methods: Blocks, main: str, notes: Mapping[str, str] | None = None, 
     lines = []
     for name, m in methods.items():
         cells = [[form(at(m, key)), *_below(name, key, methods)] for _, _, key, form in columns]
-        lines.append(Line(*labelled(name), cells, (notes or {}).get(name, ""), main=name == main))
+        lines.append(TableRow(*labelled(name), cells, (notes or {}).get(name, ""), main=name == main))
     return Table(["Method", *(column[1] for column in columns)], lines, [*Counter(one[0] for one in columns).items()])
 
 
@@ -133,7 +130,8 @@ def details(methods: Blocks) -> list[Part]:
     for heading, shares in (("Domain accuracy by", measures), ("Open questions on", categories)):
         if keys := list(dict.fromkeys(key for found in shares.values() for key in found)):
             lines = [
-                Line(*labelled(name), [exact_percent(found.get(key)) for key in keys]) for name, found in shares.items()
+                TableRow(*labelled(name), [exact_percent(found.get(key)) for key in keys])
+                for name, found in shares.items()
             ]
             parts.append(("table", Table([heading, *keys], lines)))
     work: defaultdict[str, Counter[str]] = defaultdict(Counter)
@@ -147,7 +145,7 @@ def details(methods: Blocks) -> list[Part]:
         lines = []
         for judge, done in work.items():
             counts = [f"{done[key]:,}" for key in ("answered", "failed", "input_tokens", "output_tokens")]
-            lines.append(Line(judge, "", [*counts, format_number(done["cost"]) if done["cost"] else ABSENT]))
+            lines.append(TableRow(judge, "", [*counts, format_number(done["cost"]) if done["cost"] else ABSENT]))
         parts.append(("table", Table(columns, lines)))
     return parts
 
@@ -165,7 +163,7 @@ def kinds_table(methods: Mapping[str, Kinds | None]) -> list[Part]:
             if one := kinds.get(kind):
                 gained = f", {round(100 * (one['share'] - base['share'])):+d} points" if base and name != "base" else ""
                 cells[-1] = [format_percent(one["share"], 0), f"{one['followed']:,.0f} of {one['n']:,.0f}{gained}"]
-        lines.append(Line(KINDS.get(kind, kind), "", cells))
+        lines.append(TableRow(KINDS.get(kind, kind), "", cells))
     return [("table", Table(["Kind", *map(method_label, counted)], lines)), ("quiet", KINDS_NOTE)] if lines else []
 
 
@@ -180,7 +178,7 @@ def answers(main: str, methods: dict[str, Record], part: str, limit: int = SHOWN
     for place, one in list(samples.get(main, next(iter(samples.values()))).items())[:limit]:
         names = {"gold": "Gold answer", "reference": "Reference"}
         gold = [(names[key], turn[key]) for turn in _turns(one) for key in names if turn.get(key)]
-        shown.append(Sample(place[0], [_column(name, found.get(place)) for name, found in samples.items()], gold))
+        shown.append(Example(place[0], [_column(name, found.get(place)) for name, found in samples.items()], gold))
     return [*([("quiet", JUDGED)] if part == "open_answers" else []), ("samples", shown)]
 
 

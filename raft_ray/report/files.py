@@ -36,6 +36,8 @@ ASIDE = {
     "quarantined.jsonl": "were quarantined, since engines died on them",
 }
 """Files that list rows with which something else happened than with the others, and what."""
+Blocks = dict[str, Record]
+"""By model, its part of `eval.json`."""
 
 
 @dataclass(frozen=True)

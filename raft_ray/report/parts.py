@@ -42,7 +42,7 @@ class Figure:
 
 
 @dataclass(frozen=True)
-class Line:
+class TableRow:
     """A line of a table. A cell is a text, or one with notes below it."""
 
     name: str
@@ -56,7 +56,7 @@ class Line:
 class Table:
     columns: Sequence[str]
     """The names' included."""
-    lines: Sequence[Line]
+    lines: Sequence[TableRow]
     groups: Sequence[tuple[str, int]] = ()
     """Headings over so many columns each, from the second on."""
 
@@ -74,7 +74,7 @@ class Column:
 
 
 @dataclass(frozen=True)
-class Sample:
+class Example:
     """A question, and what was answered."""
 
     prompt: str

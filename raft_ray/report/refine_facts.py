@@ -41,7 +41,7 @@ _SENTENCE_END = re.compile(r"[.!?…]+[\"'”’»)\]*_`]*(?=\s|$)|[。！？]")
 _FINISHED = re.compile(r"(?:[.!?…:;。！？]|```)[\"'”’»)\]*_`]*$")
 
 
-class Counts:
+class Histogram:
     """How many values fell into each of `bins` bins of equal width over [low, high]. Values outside count in the first
     or the last bin; those that are not finite do not count."""
 
@@ -66,7 +66,7 @@ class Counts:
         return [self.low + (place + 0.5) * self.width for place in range(len(self.bins))]
 
 
-def used_range(many: Sequence[Counts], every: int = 1) -> slice:
+def used_range(many: Sequence[Histogram], every: int = 1) -> slice:
     """The bins between the first and the last that any of `many` (alike in their bins) uses, in steps of `every`."""
     used = [place for place, counts in enumerate(zip(*(one.bins for one in many), strict=True)) if any(counts)]
     return slice(used[0] // every * every, math.ceil((used[-1] + 1) / every) * every) if used else slice(0, 0)
@@ -136,11 +136,11 @@ class Facts:
         """Accepted rows by rounds of fusion."""
         self.candidates: Counter[str] = Counter()
         """`judged` and `refused` (by a guard, or by every judge) candidates."""
-        self.similarity = {name: Counts(-1, 1, bins=100) for name in ("accepted", "refused")}
-        self.scores: dict[str, Counts] = {}
+        self.similarity = {name: Histogram(-1, 1, bins=100) for name in ("accepted", "refused")}
+        self.scores: dict[str, Histogram] = {}
         """By judge."""
         self._texts: dict[str, Reservoir[str]] = {kind: Reservoir(STYLED) for kind in KINDS}
-        self.likelihood = {kind: Counts(LEAST_LIKELIHOOD, 0, bins=100) for kind in KINDS}
+        self.likelihood = {kind: Histogram(LEAST_LIKELIHOOD, 0, bins=100) for kind in KINDS}
         self._judged: Reservoir[dict[str, float | None]] = Reservoir(SAMPLE)
         self._samples: defaultdict[str | None, Reservoir[Record]] = defaultdict(lambda: Reservoir(SAMPLES))
         self.nearest: tuple[list[Record], list[Record]] = ([], [])
@@ -175,7 +175,7 @@ class Facts:
             scores = candidate["scores"] or []
             found = {score["judge"]: score["score"] for score in scores if score["score"] is not None}
             for judge, value in found.items():
-                self.scores.setdefault(judge, Counts(0, 1, bins=20)).add(value)
+                self.scores.setdefault(judge, Histogram(0, 1, bins=20)).add(value)
             self.candidates["judged" if found else "refused"] += 1
             if found:
                 self._judged.offer(found)

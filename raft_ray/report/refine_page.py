@@ -9,8 +9,8 @@ from raft_ray.refine.gap import CONDITIONED, describe, describe_reference
 from raft_ray.refine.schema import source
 from raft_ray.report.charts import Series, line_chart, stacked_bars
 from raft_ray.report.files import Record, Run
-from raft_ray.report.parts import Bar, Column, Figure, Line, Part, Sample, Section, Table, drawn, left_out
-from raft_ray.report.refine_facts import BELOW_TAU, SEGMENT, STYLED, Counts, Facts, used_range
+from raft_ray.report.parts import Bar, Column, Example, Figure, Part, Section, Table, TableRow, drawn, left_out
+from raft_ray.report.refine_facts import BELOW_TAU, SEGMENT, STYLED, Facts, Histogram, used_range
 from raft_ray.report.verdict import Claim, Verdict
 from raft_ray.report.words import ABSENT, exact_percent, format_duration, format_number, last_part, whole_percent
 
@@ -154,7 +154,7 @@ def _rounds(facts: Facts) -> Figure | None:
     return Figure("Rounds of fusion", note, bars=bars) if bars else None
 
 
-def _histogram(groups: Sequence[tuple[str, str, Counts]], **others: Any) -> Figure:
+def _histogram(groups: Sequence[tuple[str, str, Histogram]], **others: Any) -> Figure:
     """Counts by bin of groups (label, css, counts, alike in their bins), stacked. `others`: of `stacked_bars`."""
     used = used_range([counts for _, _, counts in groups], every=5)
     return stacked_bars([Series(name, css, one.middles[used], one.bins[used]) for name, css, one in groups], **others)
@@ -225,11 +225,11 @@ def _gap(run: Run, facts: Facts) -> list[Part]:
     if run.gap is None:
         return [("absent", UNMEASURED)]
 
-    def line(key: str, interval: dict[str, Any]) -> Line:
+    def line(key: str, interval: dict[str, Any]) -> TableRow:
         low, high = interval["low"], interval["high"]
         between = ABSENT if low is None else f"{low:.3f} to {high:.3f}"
         mean = ABSENT if interval["mean"] is None else f"{interval['mean']:.3f}"
-        return Line(*LIKELIHOODS[key], [mean, between, f"{interval['n']:,}"])
+        return TableRow(*LIKELIHOODS[key], [mean, between, f"{interval['n']:,}"])
 
     parts: list[Part] = [("finding", words) for words in (describe(run.gap), describe_reference(run.gap)) if words]
     parts += drawn(_likelihood(facts))
@@ -259,7 +259,7 @@ STYLE: dict[str, tuple[str, Callable[[float | None], str]]] = {
 
 def _style(facts: Facts) -> list[Part]:
     lines = [
-        Line(*TEXTS[kind], [form(found[key]) for key, (_, form) in STYLE.items()])
+        TableRow(*TEXTS[kind], [form(found[key]) for key, (_, form) in STYLE.items()])
         for kind, found in facts.styles.items()
     ]
     note = (
@@ -275,11 +275,11 @@ def _cost(run: Run) -> list[Part]:
     if not summary:
         return left_out("no _summary.json in refined/; stage 1 has not finished.")
     stages = [
-        Line(name, "", [format_duration(one["seconds"]), format_number(one["rows_per_second"])])
+        TableRow(name, "", [format_duration(one["seconds"]), format_number(one["rows_per_second"])])
         for name, one in summary["stages"].items()
     ]
     models = [
-        Line(name, "", [f"{one['input_tokens']:,}", f"{one['output_tokens']:,}", format_number(one["cost"])])
+        TableRow(name, "", [f"{one['input_tokens']:,}", f"{one['output_tokens']:,}", format_number(one["cost"])])
         for name, one in summary["models"].items()
     ]
     cache = ", ".join(f"{count:,} {name}" for name, count in summary["cache"].items())
@@ -306,5 +306,5 @@ def _samples(rows: list[Record]) -> list[Part]:
             Column("The model's rewrite", "", [(row["rewrite"], [])]),
             Column("Fused, trained on", "m-raft", [(row["fused"], [])]),
         ]
-        found.append(Sample(row["prompt"], columns, tags=tags))
+        found.append(Example(row["prompt"], columns, tags=tags))
     return [("samples", found)]

@@ -18,7 +18,7 @@ from markupsafe import Markup
 from raft_ray.distill.elastic import bottleneck
 from raft_ray.report.charts import COLOUR, DARK, QUIET, SOFT, Chart, Series, stacked_bars, styled
 from raft_ray.report.files import Run
-from raft_ray.report.parts import Bar, Figure, Line, Part, Table, left_out
+from raft_ray.report.parts import Bar, Figure, Part, Table, TableRow, left_out
 from raft_ray.report.words import ABSENT, format_duration, format_number, format_percent, labelled, method_label
 from raft_ray.runs.spans import Span, loads, read_spans, step_starts, training_window
 
@@ -92,7 +92,7 @@ def time_parts(run: Run) -> list[Part]:
         cells: list[str | list[str]] = [f"{steps:,}", format_duration(seconds), format_duration(seconds / steps), speed]
         for own in recorded[phases].sum():
             cells.append([format_duration(own), format_percent(own / seconds, 0)] if own else ABSENT)
-        lines.append(Line(*labelled(name), cells))
+        lines.append(TableRow(*labelled(name), cells))
         waited, worked = (table[beside(run, name)].to_numpy().sum() for table in (wall, recorded))
         if worked > waited:
             hidden.append(f"{method_label(name)} {format_percent(1 - waited / worked)}")

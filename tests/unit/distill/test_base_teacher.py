@@ -16,7 +16,7 @@ from actors.distill.base_teacher import score_with_base
 from raft_ray.config import Config, LoraConfig, settings
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.student import Student, make_micro_batches
-from raft_ray.distill.teacher import Target, score
+from raft_ray.distill.teacher import TopK, score
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.models.adapters import add_adapter
 from raft_ray.models.prompts import EncodedRow, EncodedRows
@@ -49,14 +49,14 @@ def two_rollout_batches() -> tuple[list[EncodedRow], list[list[Trajectory]]]:
     return rows, [made[:4], made[4:]]
 
 
-def own_teacher(rows: list[EncodedRow], made: list[Trajectory], dtype: torch.dtype = torch.float32) -> list[Target]:
+def own_teacher(rows: list[EncodedRow], made: list[Trajectory], dtype: torch.dtype = torch.float32) -> list[TopK]:
     """What a teacher actor makes of a rollout batch."""
     model = tiny_model(0).to(dtype).eval()
     prompts = [rows[each.info.sample_id.row].teacher_prompt for each in made]
     return score(model, prompts, [each.token_ids for each in made], top_k=KEPT, tokens=TOKENS)
 
 
-def same(sample: Sample, target: Target) -> bool:
+def same(sample: Sample, target: TopK) -> bool:
     ids, logprobs, _ = target
     assert (sample.teacher_ids.dtype, sample.teacher_logprobs.dtype) == (np.int32, np.float16)
     return np.array_equal(sample.teacher_ids, ids) and np.array_equal(sample.teacher_logprobs, logprobs)

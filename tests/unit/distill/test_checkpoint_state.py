@@ -14,7 +14,7 @@ import torch
 from hypothesis import given
 from hypothesis import strategies as st
 
-from actors.distill.checkpoint import State, place_steps, weights_only
+from actors.distill.checkpoint import TrainingState, place_steps, weights_only
 from raft_ray.config import settings
 from raft_ray.config.resume import deciding
 from raft_ray.distill.order import RowOrder
@@ -26,8 +26,8 @@ LIKE_BEFORE = ["data.train=train.jsonl", "learner.lr=1e-3", "refine.guards.leaks
 ORDER = RowOrder(rows=10, batch=4, epochs=2, seed=3)
 
 
-def state(step: int) -> State:
-    return State(step, {}, ranks=2, zero_stage=1, order=ORDER.done(step), digest="same", settings={})
+def state(step: int) -> TrainingState:
+    return TrainingState(step, {}, ranks=2, zero_stage=1, order=ORDER.done(step), digest="same", settings={})
 
 
 def test_another_number_of_ranks_and_more_epochs_go_on_but_quantised_states_stay_with_as_many_ranks() -> None:
@@ -93,7 +93,7 @@ def test_what_decides_the_model_cannot_change_unless_that_is_asked_for() -> None
 def test_more_epochs_after_a_short_batch_would_leave_out_rows() -> None:
     # The fifth batch has three of its four rows.
     short = RowOrder(rows=19, batch=4, epochs=1, seed=3)
-    ended = State(5, {}, ranks=1, zero_stage=0, order=short.done(5), digest="same", settings={})
+    ended = TrainingState(5, {}, ranks=1, zero_stage=0, order=short.done(5), digest="same", settings={})
     ended.check(1, 0, short, "same")
     with pytest.raises(RaftError, match=r"learner\.epochs: .* short batch, after 19 rows; .* the 20th row"):
         ended.check(1, 0, replace(short, epochs=2), "same")

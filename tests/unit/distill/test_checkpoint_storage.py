@@ -11,7 +11,7 @@ from ray.train import CheckpointConfig
 from ray.train.v2._internal.execution.checkpoint.checkpoint_manager import CheckpointManager
 from ray.train.v2._internal.execution.storage import StorageContext
 
-from actors.distill.storage import Part, Storage, locate, make_key, read_key, seal
+from actors.distill.storage import RankManifest, Storage, locate, make_key, read_key, seal
 from raft_ray.config import settings
 from raft_ray.errors import RaftError
 
@@ -146,7 +146,7 @@ def test_registered_checkpoints_of_which_none_is_whole_or_this_runs_are_refused_
     root: Path, storage: Storage
 ) -> None:
     (only,) = register(root, 1)
-    parts = {file: Part.unpack(file.read_bytes(), KEY) for file in only.glob("part-*.json")}
+    parts = {file: RankManifest.unpack(file.read_bytes(), KEY) for file in only.glob("part-*.json")}
     (only / "part-0.json").unlink()
     for _ in range(2):
         with pytest.raises(RaftError, match=r"none is whole, .* or of another run"):

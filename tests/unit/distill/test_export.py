@@ -22,7 +22,7 @@ from typer.testing import CliRunner, Result
 
 from actors.distill import export
 from actors.distill.adapter_export import export_adapter
-from actors.distill.checkpoint import TAG, State
+from actors.distill.checkpoint import TAG, TrainingState
 from actors.distill.storage import Storage, make_key, read_key, seal
 from actors.engine.weight_sync import WeightVersion
 from actors.engine.weights import PackedWeights, adapter_tensors, full_tensors
@@ -225,7 +225,7 @@ def run(tmp_path: Path) -> Path:
     (checkpoint / TAG).mkdir(parents=True)
     module = {f"model.{name}": tensor for name, tensor in adapter_tensors(model, 0)}
     torch.save({"module": module}, checkpoint / TAG / "mp_rank_00_model_states.pt")
-    state = State(3, {}, ranks=1, zero_stage=0, order={}, digest="", settings={"files of model.path": "other"})
+    state = TrainingState(3, {}, ranks=1, zero_stage=0, order={}, digest="", settings={"files of model.path": "other"})
     seal(checkpoint, read_key(folder), 0, asdict(state))
     return folder
 

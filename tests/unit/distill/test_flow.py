@@ -14,8 +14,8 @@ import ray
 from flow_fakes import PACKED, Actor, Running
 
 from actors.distill import flow
-from actors.distill.actor_group import MAX_FAILED_STARTS, State
-from actors.distill.validation import Evaluation, Part
+from actors.distill.actor_group import MAX_FAILED_STARTS, Activity
+from actors.distill.validation import ValidationBatch, ValidationRound
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import ActorLost, DataLost
 from raft_ray.config import DomainMetric, settings
@@ -97,7 +97,7 @@ async def test_an_evaluation_goes_before_all_rollouts_and_loses_no_part_with_an_
 ) -> None:
     said: list[tuple[str, int]] = []
 
-    async def answer(actor: Actor, part: Part) -> Any:
+    async def answer(actor: Actor, part: ValidationBatch) -> Any:
         said.append(("answer", part.step))
         await asyncio.sleep(0)
         if len(said) == 2:
@@ -114,7 +114,7 @@ async def test_an_evaluation_goes_before_all_rollouts_and_loses_no_part_with_an_
     before = len(said)
     said.clear()
     asked = ValidationSet([Question("general", [1, 2], 4) for _ in range(100)], DomainMetric.auto, 10)
-    going = running.flow.evaluation = Evaluation(1, asked)
+    going = running.flow.evaluation = ValidationRound(1, asked)
     await running.train(0)
     await running.loops.wait_for(lambda: going.complete, lambda: "it")
     assert sorted(going.answers) == list(range(100))
@@ -132,7 +132,7 @@ async def test_without_rollouts_the_actors_answer_evaluations_alone(start: Start
 
     running = start(8, "distill.method=sft", "eval.every=1", generate=generate)
     asked = ValidationSet([Question("general", [1], 4)], DomainMetric.auto, 10)
-    going = running.flow.evaluation = Evaluation(0, asked)
+    going = running.flow.evaluation = ValidationRound(0, asked)
     await running.loops.wait_for(lambda: going.complete, lambda: "it")
     await running.settled()
     assert running.loops.error is None
@@ -285,7 +285,7 @@ async def test_an_actor_whose_version_was_lost_does_not_keep_a_push_waiting(star
     running = start(8, load_weights=load_weights)
     await running.settled()
     (member,) = running.rollouts
-    assert (member.state, member.version, running.flow.stranded(0)) == (State.WAITING, None, True)
+    assert (member.state, member.version, running.flow.stranded(0)) == (Activity.WAITING, None, True)
     assert list(await running.flow.hold(1)) == ["rollout-0"]
     running.made[0].version = 1
     running.flow.publish(WeightVersion(1))

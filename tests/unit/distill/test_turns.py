@@ -15,7 +15,7 @@ from step_fixture import tiny_model
 from actors.distill import learner_turns
 from actors.distill.learner_turns import LearnerTurns
 from actors.distill.probes import DriftMeter
-from actors.distill.validation import Evaluation, Part
+from actors.distill.validation import ValidationBatch, ValidationRound
 from actors.runtime.remote import ActorLost
 from raft_ray.config import Config, DomainMetric, settings
 from raft_ray.distill.live_memory import LiveTensors
@@ -83,7 +83,7 @@ class Shared:
         self.said.append(f"generate {batch.step}")
         return await actor._generate(batch)
 
-    async def _answer(self, actor: Actor, part: Part) -> Any:
+    async def _answer(self, actor: Actor, part: ValidationBatch) -> Any:
         assert actor.name in self.awake
         self.said.append(f"answer {part.step}")
         return await actor._answer(part)
@@ -117,7 +117,7 @@ async def test_an_evaluation_has_a_turn_of_its_own_after_which_nobody_samples_ye
 ) -> None:
     shared = Shared(monkeypatch)
     asked = ValidationSet([Question("general", [1], 4) for _ in range(40)], DomainMetric.auto, 10)
-    going = shared.flow.evaluation = Evaluation(0, asked)
+    going = shared.flow.evaluation = ValidationRound(0, asked)
     await shared.flow.pass_turn(Phase.evaluating)
     await shared.running.settled()
     assert going.complete

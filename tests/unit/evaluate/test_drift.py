@@ -12,7 +12,7 @@ from architectures.tokenizers import SIZE
 from transformers import PreTrainedModel
 
 from raft_ray.errors import ModelError
-from raft_ray.evaluate.drift import Drift, Reference
+from raft_ray.evaluate.drift import Drift, DriftReference
 from raft_ray.models.head import Head, Pair
 
 
@@ -33,7 +33,7 @@ def _perturbed(model: PreTrainedModel, size: float = 0.02) -> PreTrainedModel:
 def drift(
     base: PreTrainedModel, tuned: PreTrainedModel, pairs: list[Pair], chunk_size: int = 256, tokens: int = 4096
 ) -> Drift:
-    return Reference(base, pairs, tokens=tokens).compare(tuned, chunk_size=chunk_size)
+    return DriftReference(base, pairs, tokens=tokens).compare(tuned, chunk_size=chunk_size)
 
 
 def _by_definition(base: PreTrainedModel, tuned: PreTrainedModel, pairs: list[Pair]) -> tuple[float, float, float, int]:
@@ -79,7 +79,7 @@ def test_drift_grows_from_0_with_the_change_and_has_a_direction_and_one_referenc
 ) -> None:
     result = drift(base, copy.deepcopy(base), _pairs())
     assert (result.kl, result.kl_first, result.top1_agreement) == (0.0, 0.0, 1.0)
-    reference = Reference(base, _pairs())
+    reference = DriftReference(base, _pairs())
     assert reference.unchanged() == result
     small, large = (_perturbed(base, size) for size in (0.01, 0.1))
     assert 0 < reference.compare(small).kl < reference.compare(large).kl
@@ -95,7 +95,7 @@ def test_no_logits_of_more_than_a_chunk_exist(base: PreTrainedModel, monkeypatch
         seen.append(len(hidden))
         return own(head, hidden)
 
-    reference = Reference(base, _pairs())
+    reference = DriftReference(base, _pairs())
     tuned = _perturbed(base)
     monkeypatch.setattr(Head, "logits", watch)
     # The models' own heads must not run at all.

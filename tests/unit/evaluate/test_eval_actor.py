@@ -20,7 +20,7 @@ from raft_ray import models
 from raft_ray.config import Config, DomainMetric, settings
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, RaftError
-from raft_ray.evaluate.answers import Completion, forget, keep, read_kept
+from raft_ray.evaluate.answers import SampledTokens, forget, keep, read_kept
 from raft_ray.evaluate.ifeval import load_prompts, sample_seed
 from raft_ray.evaluate.questions import OpenQuestion, Questions
 
@@ -36,7 +36,7 @@ class Engine:
         self.options = options
         self.calls: list[dict[str, Any]] = []
 
-    def generate(self, prompts: list[list[int]], *, max_new_tokens: list[int], **options: Any) -> list[Completion]:
+    def generate(self, prompts: list[list[int]], *, max_new_tokens: list[int], **options: Any) -> list[SampledTokens]:
         if len(self.calls) == self.dies_at:
             raise RuntimeError("killed")
         self.calls.append({"prompts": prompts, **options})
@@ -44,7 +44,7 @@ class Engine:
         for ids, limit in zip(prompts, max_new_tokens, strict=True):
             assert 0 < limit <= self.options["context"] - len(ids)
             text = self.words or [len(ids) % 100 + 10]
-            completions.append(Completion(text[:limit], len(text) > limit))
+            completions.append(SampledTokens(text[:limit], len(text) > limit))
         return completions
 
 
@@ -218,7 +218,7 @@ def test_no_answer_of_other_weights_is_taken(config: Config, tmp_path: Path, tin
     assert _evaluated(config, str(tmp_path / "same"))[1:] == (3, 180)
 
 
-FIRST, SECOND = [Completion([5, 6], False), Completion([], True)], [Completion([7], True)]
+FIRST, SECOND = [SampledTokens([5, 6], False), SampledTokens([], True)], [SampledTokens([7], True)]
 
 
 def test_what_was_kept_is_found_again_by_model_and_call_until_it_is_forgotten(tmp_path: Path) -> None:

@@ -19,7 +19,7 @@ from actors.refine.engines import model_of, plan_pool
 from raft_ray.config import Config, RefineModelConfig
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, RaftError
-from raft_ray.evaluate.judged import CHUNK_SIZE, JudgeResult, opinions
+from raft_ray.evaluate.judged import CHUNK_SIZE, JudgeResult, judge_answers
 from raft_ray.evaluate.questions import OpenQuestion, Questions
 from raft_ray.refine.cache import CachedGenerate, CompletionStore
 from raft_ray.refine.generation import Completion, Generate, Request
@@ -66,7 +66,7 @@ def _judged(
     report: Callable[[int, int], None] = lambda done, total: None,
 ) -> dict[str, JudgeResult]:
     cached = partial(CachedGenerate, model, identity, store, "judge far", scope=whose)
-    return opinions(config, "far", cached, {"domain": domain, "open": list(opened)}, report)
+    return judge_answers(config, "far", cached, {"domain": domain, "open": list(opened)}, report)
 
 
 @pytest.fixture
@@ -192,7 +192,7 @@ def test_every_model_gets_what_every_judge_says_of_its_own_answers(monkeypatch: 
         }
 
     monkeypatch.setattr(module, "cache_actor", lambda *_: nullcontext())
-    monkeypatch.setattr(Evaluation, "opinions", said)
+    monkeypatch.setattr(Evaluation, "judged_by", said)
     measured: dict[str, dict[str, Any]] = {name: {"domain": {}} for name in ("base", "raft")}
     evaluation = Evaluation(dict.fromkeys(measured, "folder"), config, asked, measured, lambda *_: None)
     evaluation.judge({name: {"domain": [], "open": [Case("Sing.", "(none)", f"{name} sings")]} for name in measured})

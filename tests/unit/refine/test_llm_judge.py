@@ -15,7 +15,7 @@ from raft_ray.models.templates import load_prompt, prompt_hash
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.agreement import SAMPLE, agreement
 from raft_ray.refine.generation import Completion
-from raft_ray.refine.judges import JUDGE_FIELDS, VERDICT_SCHEMA, Case, LlmJudge, Verdict, read_verdict
+from raft_ray.refine.judges import JUDGE_FIELDS, VERDICT_SCHEMA, Case, JudgeScore, LlmJudge, read_verdict
 
 TEMPLATE = "Q {prompt}\nR {answer}\nC {candidate}"
 
@@ -29,7 +29,7 @@ def test_a_judge_asks_about_every_case_at_once_greedily_and_with_a_schema() -> N
     judge = LlmJudge(model, TEMPLATE, max_new_tokens=99, seed=4)
     cases = [Case("What {answer}?", "gold {candidate}", text) for text in ("Au", "Ag")]
     assert judge.score(cases) == [0.9, 0.1]
-    assert judge.verdicts(cases) == [Verdict(score=0.9, reason="so it is"), Verdict(score=0.1, reason="so it is")]
+    assert judge.verdicts(cases) == [JudgeScore(score=0.9, reason="so it is"), JudgeScore(score=0.1, reason="so it is")]
     assert model.asked[0] == [f"Q What {{answer}}?\nR gold {{candidate}}\nC {text}" for text in ("Au", "Ag")]
     options = {"temperature": 0.0, "max_new_tokens": 99, "seed": 4, "schema": VERDICT_SCHEMA}
     assert model.calls[0].items() >= options.items()
@@ -66,7 +66,7 @@ def test_nonsense_is_no_score_and_is_counted() -> None:
 )
 def test_a_verdict_is_read_alone_in_a_fence_or_after_thinking(text: str, score: float) -> None:
     found = read_verdict(Completion(text))
-    assert isinstance(found, Verdict)
+    assert isinstance(found, JudgeScore)
     assert found.score == score
 
 
@@ -98,7 +98,7 @@ def test_anything_else_is_no_verdict(text: str, reason: str) -> None:
 @given(st.floats(0, 1), st.text())
 @example(0.5, "<think>")
 def test_every_score_in_range_is_read_as_it_is(score: float, reason: str) -> None:
-    assert read_verdict(verdict(score, reason)) == Verdict(score=score, reason=reason)
+    assert read_verdict(verdict(score, reason)) == JudgeScore(score=score, reason=reason)
 
 
 @given(st.text())
@@ -112,9 +112,9 @@ def test_no_text_breaks_the_reading(text: str) -> None:
 def test_the_shipped_prompt_and_the_schema_ask_for_what_is_read() -> None:
     template = load_prompt("judge", JUDGE_FIELDS, "refine.judge_prompt")
     assert all(f'"{name}"' in template for name in VERDICT_SCHEMA["required"])
-    assert set(VERDICT_SCHEMA["required"]) == set(Verdict.model_fields)
+    assert set(VERDICT_SCHEMA["required"]) == set(JudgeScore.model_fields)
     for score in VERDICT_SCHEMA["properties"]["score"]["enum"]:
-        assert read_verdict(verdict(score)) == Verdict(score=score, reason="so it is")
+        assert read_verdict(verdict(score)) == JudgeScore(score=score, reason="so it is")
 
 
 def test_a_prompt_is_told_by_its_text() -> None:

@@ -19,7 +19,7 @@ from raft_ray.refine.gap import GAP, VALUES
 from raft_ray.refine.schema import SUMMARY as SUMMARY_FILE
 from raft_ray.refine.schema import RefinedRow, refined_table, write_summary
 from raft_ray.report import REFINE_REPORT, refine_facts, write_refine_report, write_report
-from raft_ray.report.refine_facts import NEAREST, SAMPLES, Counts, Facts, Reservoir, read_facts, style, used_range
+from raft_ray.report.refine_facts import NEAREST, SAMPLES, Facts, Histogram, Reservoir, read_facts, style, used_range
 
 
 def report(run: Path) -> Page:
@@ -235,7 +235,7 @@ def test_facts_keep_a_few_rows_of_each_kind() -> None:
 
 
 def test_counts_put_a_value_on_an_edge_into_the_bin_that_begins_there() -> None:
-    counts = Counts(-1, 1, 100)
+    counts = Histogram(-1, 1, 100)
     for value in (0.8, 0.8199, 1.0, 7.0, -9.0, float("nan"), None):
         counts.add(value)
     assert counts.bins[90] == 2
@@ -243,7 +243,7 @@ def test_counts_put_a_value_on_an_edge_into_the_bin_that_begins_there() -> None:
     assert counts.bins[0] == 1
     assert counts.total == 5
     assert used_range([counts]) == slice(0, 100)
-    assert used_range([Counts(0, 1, 10)]) == slice(0, 0)
+    assert used_range([Histogram(0, 1, 10)]) == slice(0, 0)
 
 
 def test_a_reservoir_is_a_uniform_sample_in_order() -> None:
