@@ -171,7 +171,8 @@ def test_merged_adapters_compute_what_the_learner_computes_under_the_models_name
     engine, learner, ids = copy.deepcopy(model), copy.deepcopy(model), torch.arange(3, 60)[None]
     add_adapter(learner, LoraConfig(rank=2, alpha=4), seed=0)
     with torch.no_grad():
-        assert torch.equal(learner(input_ids=ids).logits, model(input_ids=ids).logits)
+        # Both are copies: how a product rounds depends on where in memory its weights lie, such as in a mapped file.
+        assert torch.equal(learner(input_ids=ids).logits, engine(input_ids=ids).logits)
         learner = with_adapter(model)
         sent = dict(full_tensors(learner, 0))
         assert list(sent) == [name for name, _ in full_tensors(model, 0)]

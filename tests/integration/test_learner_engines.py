@@ -25,6 +25,8 @@ pytestmark = pytest.mark.usefixtures("ray_cluster")
 # Workers cannot import test modules.
 ray.cloudpickle.register_pickle_by_value(sys.modules[__name__])
 HALF, CHECKPOINTED = "model.dtype=bfloat16", "learner.gradient_checkpointing=true"
+UNCLIPPED = "learner.grad_clip=1e9"
+"""DeepSpeed sums the norm of offloaded gradients in another precision, so clipped ones may differ by an ulp."""
 
 
 def rows() -> list[EncodedRow]:
@@ -73,8 +75,9 @@ def trained(config: Config, folder: str, checkpoint: Path) -> list[torch.Tensor]
 @pytest.mark.parametrize(
     ("stage", "keys", "allowed"),
     [
-        (2, ("learner.offload=[optimizer]",), 0.0),
-        (2, ("learner.offload=[optimizer,activations]", CHECKPOINTED, HALF), 0.0),
+        (2, ("learner.offload=[optimizer]",), 1e-5),
+        (2, ("learner.offload=[optimizer]", UNCLIPPED), 0.0),
+        (2, ("learner.offload=[optimizer,activations]", CHECKPOINTED, HALF, UNCLIPPED), 0.0),
         (3, ("learner.offload=[optimizer,parameters]", HALF), 0.01),
         (0, ("learner.optimizer=adamw_8bit",), 0.3),
         (2, ("learner.optimizer=adamw_8bit", HALF), 0.3),
@@ -89,7 +92,7 @@ def test_it_trains_what_the_ordinary_learner_does_and_resumes_bit_for_bit(
     folder = resolve(TINY)
     options = actor_options(num_cpus=1, num_gpus=0, threads=1)
     run: Any = ray.remote(max_calls=1)(trained).options(**options)
-    common = [f"learner.zero_stage={stage}", *(key for key in keys if key == HALF)]
+    common = [f"learner.zero_stage={stage}", *(key for key in keys if key in (HALF, UNCLIPPED))]
     plain, other = (
         run.remote(make_config(tmp_path / name, "learner.threads=1", *more), folder, tmp_path / name)
         for name, more in (("plain", common), ("other", [*common, *keys]))
