@@ -37,7 +37,8 @@ from actors.runtime.progress import Bars
 from actors.runtime.remote import ActorLost, last_line, root_cause, understood
 from actors.runtime.watch import Watch
 from raft_ray import data
-from raft_ray.config import Config, OnBadRow, Target, settings
+from raft_ray.checks import needs_stage1
+from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.config.resume import unused
 from raft_ray.distill.memory import check_memory
@@ -69,7 +70,7 @@ console = Console(soft_wrap=True)
 def run(config: Config) -> Path:
     """Refine, train the baselines and the method, evaluate all, report. Returns the path of `report.html`."""
     baselines = {name: settings.for_method(config, name) for name in config.run.baselines}
-    config.refine.enabled &= any(each.target is not Target.gold for each in (config, *baselines.values()))
+    config.refine.enabled &= needs_stage1(config)
     prepared = prepare(config, others=baselines.values())
     methods = {name: (baseline, Path("methods", name)) for name, baseline in baselines.items()}
     methods[config.distill.method.value] = (config, Path())
@@ -301,6 +302,7 @@ def trained(
         chat = load_chat(prepared.folder, config.model)
         questions = make_validation_set(config, chat, prepared.context, prepared.validation)
         table.append(ray.put(questions))
+    attach.forget(run_dir)
     pipeline = start_pipeline(config, run_dir, order, prepared.folder, teacher_folder(config, prepared.folder))
     watch = Watch(pipeline, bars, phase, learner.timeout)
     try:

@@ -17,7 +17,7 @@ from operator import attrgetter
 from typing import Any
 from urllib.parse import urlsplit
 
-from raft_ray.config import Config, LearnerConfig, LoraBase, Method, Optimizer
+from raft_ray.config import Config, LearnerConfig, LoraBase, Method, Optimizer, Target
 from raft_ray.config.conflicts import conflicts
 from raft_ray.config.keys import assigned, nearest
 from raft_ray.config.settings import MISSING, for_method, make
@@ -59,6 +59,12 @@ def check_values(config: Config, *, trains: bool = True) -> None:
     rules = chain(_of_the_run(config, trains), conflicts(config), _of_baselines(config))
     for message in chain(rules, _of_local_cpus(config) if trains else ()):
         raise ConfigError(message)
+
+
+def needs_stage1(config: Config) -> bool:
+    """Whether the method of a run, or one of its baselines, trains on answers of stage 1."""
+    methods = (config, *(for_method(config, name) for name in config.run.baselines))
+    return any(each.target is not Target.gold for each in methods)
 
 
 def _check_vllm(config: Config) -> None:

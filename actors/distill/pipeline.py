@@ -30,6 +30,7 @@ from actors.distill.metrics import Metrics
 from actors.distill.storage import read_key
 from actors.distill.validation import Decision, Validation
 from actors.engine.weight_sync import WeightVersion
+from actors.runtime import attach
 from actors.runtime.cluster import log_to_file
 from raft_ray.announce import announce
 from raft_ray.config import Config
@@ -138,6 +139,8 @@ class PipelineActor:
         self._going = self._new_flow(weights)
         self._flow.evaluation = self._validation.evaluation_of(step)
         self._flow.start()
+        if rollouts := attach.noted_scale(self._run_dir):  # This actor may be another than the one that was asked.
+            await self.scale(rollouts)
 
     async def pass_turn(self, phase: Phase) -> None:
         """Where learners and rollout actors take turns the GPUs are for `phase` now. Returns once engines that had them
@@ -336,6 +339,7 @@ class PipelineActor:
         if rollouts < 1:
             raise RaftError(f"--rollouts {rollouts}: at least one rollout actor must stay")
         before = self._rollouts.wanted
+        attach.note_scale(self._run_dir, rollouts)
         self._elastic = ElasticPolicy(rollouts, rollouts)
         await self._flow.resize(rollouts)
         return {"before": before, "now": len(self._rollouts), "waits": self._flow.growth.waits}

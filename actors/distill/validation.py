@@ -1,7 +1,7 @@
 """Evaluations while a method trains, as the pipeline makes them.
 
 ```
- publish(v) ─> Evaluation of version v ─parts─> rollout actors, before any rollout of step v ─> answers ──┐
+ publish(v) ─> evaluation of version v ─parts─> rollout actors, before any rollout of step v ─> answers ──┐
  learner:      DriftMeter on the original's own answers ── evaluated(v, drift) waits for the answers ─────┴─> line
                <── Decision: keep these weights, end here ──────────────────────────────────────────────────────┘
 ```

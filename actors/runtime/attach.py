@@ -1,8 +1,9 @@
 """How another process finds a run that is going on: `raft-ray status` and `raft-ray scale`.
 
 While a method trains, its run folder holds `cluster.json` with the address of the Ray cluster and the name of the
-pipeline actor. No token is in it: Ray takes that from where it keeps it (`RAY_AUTH_TOKEN`, or the user's token file),
-and hands it to the address. A run folder may be another person's, so that address must be known from elsewhere, too.
+pipeline actor, and what `scale` has asked for. No token is in it: Ray takes that from where it keeps it
+(`RAY_AUTH_TOKEN`, or the user's token file), and hands it to the address. A run folder may be another person's, so that
+address must be known from elsewhere, too.
 """
 
 from __future__ import annotations
@@ -37,13 +38,28 @@ def reachable(run_dir: Path) -> Iterator[None]:
     """`cluster.json` stands in the run folder for the time of the block."""
     import ray
 
-    path = run_dir / _FILE
     address = ray.get_runtime_context().gcs_address
-    write_whole(path, json.dumps({"address": address, "pipeline": actor_name(run_dir)}))
+    write_whole(run_dir / _FILE, json.dumps({"address": address, "pipeline": actor_name(run_dir)}))
     try:
         yield
     finally:
-        path.unlink(missing_ok=True)
+        forget(run_dir)
+
+
+def forget(run_dir: Path) -> None:
+    """Remove `cluster.json`, which a driver that was killed leaves behind."""
+    (run_dir / _FILE).unlink(missing_ok=True)
+
+
+def note_scale(run_dir: Path, rollouts: int) -> None:
+    """Keep the number of rollout actors that was asked for, for a pipeline actor that starts again."""
+    if (path := run_dir / _FILE).exists():
+        write_whole(path, json.dumps(read_json(path) | {"rollouts": rollouts}))
+
+
+def noted_scale(run_dir: Path) -> int | None:
+    """What `note_scale` has kept during this training, if anything."""
+    return read_json(path).get("rollouts") if (path := run_dir / _FILE).exists() else None
 
 
 def find(run: Path) -> Path:

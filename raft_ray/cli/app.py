@@ -15,7 +15,7 @@ import typer
 from typer.core import TyperGroup
 
 from raft_ray import __version__
-from raft_ray.checks import check
+from raft_ray.checks import check, check_values, needs_stage1
 from raft_ray.config import Config, settings
 from raft_ray.config.keys import assigned, names
 from raft_ray.config.references import leaves, shown
@@ -180,6 +180,9 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
             raise ConfigError(f"{key}: is for `raft-ray {'run' if compares else 'compare'}` alone; {instead}")
     if trains:
         check_trackers(loaded.run.trackers)
+    if command == "run":  # A stage 1 that will not run needs no models and no API keys.
+        check_values(loaded)
+        loaded.refine.enabled &= needs_stage1(loaded)
     check(loaded, trains=trains or command == "refine")
     if trains and command != "train" and loaded.eval.enabled and not (loaded.run.resume and not is_new(folder)):
         _check_questions(config, loaded, overrides or [])

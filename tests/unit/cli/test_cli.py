@@ -20,7 +20,7 @@ from typer.testing import CliRunner, Result
 
 from actors.compare import _facts
 from raft_ray import cli
-from raft_ray.cli.app import load
+from raft_ray.cli.app import load, ready
 from raft_ray.cli.view import show_config
 from raft_ray.config import Config, settings
 from raft_ray.errors import ConfigError, DataError, RaftError
@@ -425,3 +425,10 @@ def test_given_models_are_compared_without_training_data(workspace: Path, monkey
     assert result.exit_code == 0, result.output
     assert not {"data", "seeds"} & _facts(seen[0], asked=0, validation=0).keys()
     assert "data.train is missing" in raft_ray(*given).stderr
+
+
+def test_a_run_asks_for_the_api_keys_of_stage_1_only_where_it_has_one(files: Path) -> None:
+    keys = ["eval.judges=[]", "refine.fuser=big", "distill.method=sft"]
+    assert not ready("run", "judged.yaml", [*keys, "run.baselines=[]"], False, None).refine.enabled
+    with pytest.raises(ConfigError, match="NO_SUCH_KEY"):
+        ready("run", "judged.yaml", [*keys, "run.baselines=[raft]"], False, None)

@@ -308,6 +308,21 @@ async def test_scaling_by_less_than_one_is_refused(start: Callable[..., Started]
         await pipeline.scale(0)
 
 
+@pytest.mark.parametrize("asked", [1, 3])
+async def test_a_pipeline_that_starts_again_has_the_rollout_actors_that_were_asked_for(
+    asked: int, start: Callable[..., Started], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("actors.distill.slots.free_slots", lambda *_: (4, 0))
+    (tmp_path / "cluster.json").write_text("{}")
+    first, second = (start("rollout.actors=2", "rollout.max_actors=4") for _ in range(2))
+    await first.begins()
+    await first.scale(asked)
+    await first.finish()
+    await second.begins()
+    assert len(await second.shard(0)) == 4
+    assert (len(second._rollouts), second._elastic.fixed) == (asked, True)
+
+
 async def test_actors_that_are_too_many_leave_also_while_another_waits_for_room(
     start: Callable[..., Started], monkeypatch: pytest.MonkeyPatch
 ) -> None:
