@@ -35,6 +35,8 @@ distill:
   max_lambda: 100.0
 
 eval:
+  # Each call lasts as long as its longest answer, however few others there are.
+  batch: 256
   domain_max_new_tokens: 256
   ifeval_max_new_tokens: 1024
   general_max_new_tokens: 512

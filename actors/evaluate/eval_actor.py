@@ -24,9 +24,6 @@ from raft_ray.evaluate.questions import KINDS, AnswerId, Questions, sampled
 from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.models.chat import Chat
 
-CHUNK_SIZE = 64
-"""About how many prompts a call of the engine gets: enough to fill a CPU's batch, few enough to show progress."""
-
 _TEMPLATE = 128
 """Tokens that other models' chat templates may write beyond the first one's."""
 
@@ -57,7 +54,7 @@ class EvalActor:
         self.engine = Engine(folder, model, self.config.rollout, context=self.context, own_seeds=several)
         self.loaded = self.folder
         groups = groupby(self.places, key=lambda place: (place.turn, sampled(place, self.config.eval)))
-        self.batches = [batch for _, group in groups for batch in equal_parts(list(group), CHUNK_SIZE)]
+        self.batches = [batch for _, group in groups for batch in equal_parts(list(group), self.config.eval.batch)]
         return [len(batch) for batch in self.batches]
 
     def load(self, folder: str, known: Calls) -> None:

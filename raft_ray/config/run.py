@@ -214,6 +214,9 @@ class EvalConfig:
     """A prompt file for the answers to open questions. The same fields; `{prompt}` is the chat before the answer."""
     temperature: NonNegativeFloat = 0.0
     """Of answers; 0 takes the likeliest token each time."""
+    batch: PositiveInt = 64
+    """About how many prompts the engine answers in one call. A GPU wants hundreds; on a CPU more than 64 want a larger
+    `rollout.kv_cache_gib`."""
     samples: NonNegativeInt = 5
     """Answers of each method kept for the report."""
     every: NonNegativeInt = 0

@@ -167,6 +167,8 @@ def test_samples_have_seeds_and_batches_of_their_own_and_leave_all_else_as_it_is
     expected = {sample_seed(prompt, sample, 0) for prompt in prompts for sample in range(4)}
     assert {seed for some in seeds for seed in some} == expected
     assert [temperature for _, temperature in asked(4, temperature=1.0)[1]] == [1.0] * 4
+    config.eval.batch = 256
+    assert asked(4)[1] == [(200, 0.7)]  # The other call is as it was, and known.
 
 
 def _evaluated(config: Config, folder: str = models.TINY, **asked: Any) -> tuple[dict[str, Any], int]:
