@@ -21,6 +21,9 @@ from torch.nn.utils.rnn import pad_sequence
 from raft_ray.errors import ModelError
 from raft_ray.models.architectures import LOGIT_FACTORS, MULTIPLIED, SOFT_CAPS
 
+PADDING = 256
+"""Tokens of padding from which a pass without gradients is cut in two: a further pass costs less."""
+
 Pair = tuple[list[int], list[int]]
 """Prompt ids and response ids."""
 
@@ -85,11 +88,13 @@ def probe(model: Any, tokens: int = 16) -> Tensor:
     return last_hidden(model, ids[None] % model.config.get_text_config().vocab_size)
 
 
-def micro_batches(lengths: Sequence[int], tokens: int) -> Iterator[list[int]]:
-    """Indices grouped so that a padded group has at most `tokens` tokens (one long row stands alone), longest first."""
+def micro_batches(lengths: Sequence[int], tokens: int, *, padding: int = PADDING) -> Iterator[list[int]]:
+    """Indices grouped, longest first, so that a padded group has at most `tokens` tokens (one long row stands alone),
+    and at most `padding` of them are padding."""
     group: list[int] = []
     for index in sorted(range(len(lengths)), key=lambda i: -lengths[i]):
-        if group and lengths[group[0]] * (len(group) + 1) > tokens:
+        padded = lengths[group[0]] * (len(group) + 1) if group else 0
+        if padded > min(tokens, padding + sum(lengths[i] for i in (*group, index))):
             yield group
             group = []
         group.append(index)

@@ -303,3 +303,9 @@ def test_micro_batches_hold_every_row_once_within_their_tokens(tokens: int) -> N
     assert sorted(i for group in groups for i in group) == list(range(6))
     for group in groups:
         assert len(group) == 1 or max(lengths[i] for i in group) * len(group) <= tokens
+
+
+def test_short_rows_are_not_padded_to_much_longer_ones() -> None:
+    lengths = [100, 400, 90, 380, 110, 95]
+    assert list(micro_batches(lengths, 4096)) == [[1, 3], [4, 0, 5, 2]]
+    assert list(micro_batches(lengths, 4096, padding=4096)) == [[1, 3, 4, 0, 5, 2]]
