@@ -42,7 +42,7 @@ INSTRUCTIONS = {"detectable_format": 62, "length_constraints": 55, "keywords": 4
 
 CONFIG = """\
 run: {dir: runs/elements, seed: 7, baselines: [sft, sdft, opd]}
-model: {path: "HuggingFaceTB/SmolLM2-135M-Instruct"}
+model: {path: "HuggingFaceTB/SmolLM2-135M-Instruct@0123456789012345678901234567890123456789"}
 data: {train: "domain:chemistry", test: "domain:chemistry"}
 refine: {tau: 0.8}
 learner: {global_batch_size: 16, lr: 0.0001}

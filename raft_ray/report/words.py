@@ -7,6 +7,8 @@ from collections.abc import Iterable
 from functools import partial
 from typing import Any, TypeGuard
 
+from raft_ray.hub import COMMIT
+
 ABSENT = "–"
 
 Number = float | int | None
@@ -92,10 +94,11 @@ def in_order(methods: Iterable[str]) -> list[str]:
 
 
 def last_part(value: Any) -> str:
-    """The last part of a path, or of each of several; names such as `domain:chemistry` or `owner/model` as they are."""
+    """The last part of a path, or of each of several; names such as `domain:chemistry` or `owner/model` as they are,
+    without their commit."""
     if isinstance(value, list):
         return ", ".join(map(last_part, value))
-    text = str(value)
+    text = COMMIT.sub("", str(value))
     return text.rstrip("/").rsplit("/", 1)[-1] if text.startswith((".", "/", "~")) or text.count("/") > 1 else text
 
 
