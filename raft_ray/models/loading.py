@@ -55,9 +55,16 @@ def _here(name: str, endings: Iterable[str] = FILES, told: Callable[[int, int], 
     weights."""
     if os.path.isdir(name):
         return name
-    fix = "; check the name, and that the hub answers; a gated or private model wants `hf auth login`"
-    with _foreign(name, "cannot be fetched", fix):
+    from huggingface_hub import constants
+
+    try:
         return fetch(name, endings, told)
+    except Exception as error:  # The hub's client, and the HTTP library beneath it, raise anything.
+        why, fix = first_line(error), "check the name on the hub; a gated or private model wants `hf auth login`"
+        if constants.HF_HUB_OFFLINE:  # The client blames that variable, also where `ask_hub` has set it.
+            why = "not in the cache, and the hub does not answer or HF_HUB_OFFLINE is set"
+            fix = "check the connection, or name a folder with the model"
+        raise refusal(name, f"cannot be fetched ({why}); {fix}") from error
 
 
 def adapted_model(folder: str, adapter: str, config: ModelConfig) -> Any:

@@ -221,7 +221,7 @@ def test_a_hub_that_does_not_answer_is_asked_once(monkeypatch: pytest.MonkeyPatc
 
     monkeypatch.setattr(constants, "HF_HUB_OFFLINE", False)
     monkeypatch.setattr("huggingface_hub.get_session", lambda: SimpleNamespace(head=asks))
-    with pytest.raises(RaftError, match=r"model\.path=nobody/nothing: cannot be fetched"):
+    with pytest.raises(RaftError, match=r"model\.path=nobody/nothing: cannot be fetched .* does not answer.* folder"):
         models.model_context("nobody/nothing", ModelConfig())
     assert (asked, constants.HF_HUB_OFFLINE) == ([constants.ENDPOINT], True)
 
