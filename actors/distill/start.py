@@ -7,13 +7,12 @@ import math
 import os
 import tempfile
 from collections.abc import Callable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
 import ray
 from ray.train import CheckpointConfig, FailureConfig, ScalingConfig
-from ray.train.torch import TorchConfig, TorchTrainer
+from ray.train.torch import TorchTrainer
 from tenacity import retry, retry_if_exception_type, stop_after_delay, wait_fixed
 
 from actors.distill.learner import LearnerTask, train_loop
@@ -22,7 +21,7 @@ from actors.distill.rollout import RolloutActor
 from actors.distill.teacher import TeacherActor
 from actors.runtime import attach
 from actors.runtime.cluster import actor_options, is_local, on_node, role_options
-from actors.runtime.loopback import LoopbackConfig
+from actors.runtime.process_group import ProcessGroupConfig
 from actors.runtime.remote import ActorLost, one_line
 from actors.runtime.watch import SILENCE
 from raft_ray.config import Config
@@ -83,11 +82,15 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
     resources = {"CPU": learner.num_cpus} | ({"GPU": learner.num_gpus} if learner.num_gpus else {})
     # The driver's, which outlives Ray Train's controller.
     folder = tempfile.TemporaryDirectory(prefix="raft-ray-group-")
-    meet: Any = partial(LoopbackConfig, folder=folder.name) if is_local() else TorchConfig
+    group = ProcessGroupConfig(
+        backend="nccl" if learner.num_gpus else "gloo",
+        timeout_s=max(1, math.ceil(learner.timeout)),
+        folder=folder.name if is_local() else None,
+    )
     trainer = Trainer(
         train_loop,
         train_loop_config={"task": task},
-        torch_config=meet(backend="nccl" if learner.num_gpus else "gloo", timeout_s=max(1, math.ceil(learner.timeout))),
+        torch_config=group,
         scaling_config=ScalingConfig(
             num_workers=learner.num_workers, use_gpu=learner.num_gpus > 0, resources_per_worker=resources
         ),

@@ -183,15 +183,17 @@ def _killed_for_memory(text: str) -> str | None:
     """What Ray's memory monitor says in a page: whom it killed, on how full a node, and what to lower."""
     if "running low on memory" not in text:
         return None
+    selected = r"Selected to kill: (?:.*name=(?:\S*:)?([\w.]+))?.*pid=(\d+), actual memory used=([\d.]+)"
+    killed = re.findall(selected, text)
+    # It takes small actors of Ray's own along.
     workers = [
-        f"{name or 'a worker'} (pid {pid}, {used} GB)"
-        for name, pid, used in re.findall(
-            r"\((?:[^()]*?name=([^,()]+), )?[^()]*?pid=(\d+), (?:actual )?memory used=([\d.]+) ?GB", text
-        )
+        f"{name.removesuffix('.__init__') or 'a worker'} (pid {pid}, {used} GB)"
+        for name, pid, used in sorted(killed, key=lambda each: -float(each[2]))[:2]
     ]
+    workers += [f"{len(killed) - 2} more"] * (len(killed) > 2)
     node = re.search(r"Memory on the node \(IP: ([^,]+),.*?was ([\d.]+) ?GB(?: used)? / ([\d.]+) ?GB", text, re.DOTALL)
     where = f" on {node[1]}, whose memory was full ({node[2]} of {node[3]} GB)" if node else ""
     return (
-        f"Ray killed {' and '.join(workers) or 'a worker'} for memory{where}; lower rollout.actors, "
+        f"Ray killed {', '.join(workers) or 'a worker'} for memory{where}; lower rollout.actors, "
         "learner.max_tokens_per_microbatch or rollout.kv_cache_gib, or end what else runs there"
     )

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import socket
 from types import SimpleNamespace
+from unittest.mock import MagicMock
 
 import pytest
 from ray.core.generated.common_pb2 import ActorDiedErrorContext
@@ -17,11 +18,13 @@ from ray.exceptions import (
     RayError,
     RayTaskError,
 )
+from ray.train.v2._internal.callbacks.backend_setup import BackendSetupCallback
 from ray.train.v2.api.exceptions import ControllerError, WorkerGroupError
 
 from actors.refine.cache import RemoteStore
 from actors.refine.flow import quiet_data
 from actors.runtime import cluster, remote
+from actors.runtime.process_group import ProcessGroupConfig
 from actors.runtime.remote import ActorLost, DataLost, failure, get, root_cause, understood
 from raft_ray.errors import ConfigError, DataError, RaftError
 
@@ -113,8 +116,8 @@ def test_who_waits_for_a_call_gets_a_refusal_a_defect_or_the_name_of_who_is_gone
 
 
 MEMORY_LINE = (
-    "Ray killed RolloutActor.generate (pid 41, 6.25 GB) and a worker (pid 42, 3.5 GB) for memory on 10.0.0.7, whose "
-    "memory was full (22.9 of 24.0 GB); lower rollout.actors"
+    "Ray killed RayTrainWorker (pid 41, 6.68 GB), PipelineActor (pid 42, 0.20 GB), 1 more for memory on "
+    "10.0.0.7, whose memory was full (22.9 of 24.0 GB); lower rollout.actors"
 )
 
 
@@ -159,11 +162,17 @@ def test_a_failure_of_ray_data_is_the_workers_own_error_or_one_line(
 
 FULL_MEMORY = """The actor died unexpectedly before finishing this task.
 \tclass_name: TeacherActor
-2 worker(s) were killed due to the node running low on memory. Memory on the node (IP: 10.0.0.7, ID: 1f) was 22.9GB \
+3 worker(s) were killed due to the node running low on memory. Memory on the node (IP: 10.0.0.7, ID: 1f) was 22.9GB \
 used / 24.0GB limit (0.953)
-Top users:
-(task name=RolloutActor.generate, pid=41, actual memory used=6.25GB, worker ID=ab)
-(actor ID=77, pid=42, actual memory used=3.5GB, worker ID=cd)
+Considered workers: [
+Selected to kill: (Actor(d7): job ID=01, lease ID=2f, task name=pipeline-d3:PipelineActor.__init__, required \
+resources={CPU: 1}, pid=42, actual memory used=0.20GB, worker ID=42)
+Selected to kill: (Worker with no lease granted: job ID=01, pid=40, actual memory used=0.11GB, worker ID=cb)
+Selected to kill: (Actor(cb): job ID=01, lease ID=35, task name=RayTrainWorker.__init__, required \
+resources={CPU_group_a: 1, bundle_group_a: 0.001}, pid=41, actual memory used=6.68GB, worker ID=82)
+(Actor(e3): job ID=01, lease ID=30, task name=RolloutActor.__init__, required resources={CPU: 1}, pid=43, actual \
+memory used=2.26GB, worker ID=8d)
+]
 Refer to the documentation on how to address the out of memory issue."""
 
 
@@ -182,6 +191,19 @@ def test_what_ray_tells_in_a_page_is_one_line(error: Exception, line: str) -> No
     found = str(understood(error))
     assert found.startswith(line)
     assert "\n" not in found
+
+
+def test_a_group_of_learners_is_left_also_where_one_was_killed_for_memory(monkeypatch: pytest.MonkeyPatch) -> None:
+    """Ray Train starts no further group after an error of this step."""
+    asked = []
+
+    def get(calls: object, timeout: float) -> None:
+        asked.append(calls)
+        raise OutOfMemoryError(FULL_MEMORY)
+
+    monkeypatch.setattr("ray.get", get)
+    BackendSetupCallback(ProcessGroupConfig(backend="gloo")).before_execution_group_shutdown(MagicMock())
+    assert len(asked) == 1
 
 
 def test_a_defect_in_an_actor_stays_a_defect() -> None:
