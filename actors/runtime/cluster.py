@@ -246,6 +246,10 @@ def actor_options(
         "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO": "1",
         _FOLDER: os.getcwd(),
     }
+    if num_gpus == 0:
+        # oneDNN compiles a kernel for each shape of a product in bfloat16, and it and PyTorch keep the last 1,024.
+        # Nearly every micro-batch has another length, and the kernels take gigabytes (docs/benchmarks.md).
+        env |= dict.fromkeys(("ONEDNN_PRIMITIVE_CACHE_CAPACITY", "LRU_CACHE_CAPACITY"), "32")
     if keep_memory and num_gpus == 0:
         # glibc gives large blocks back to the system at once, in threads' own arenas always (Ray trains in a thread),
         # and every step pays anew for their pages: a third of a learner's time (docs/benchmarks.md). Engines

@@ -230,3 +230,17 @@ def test_stage_1_has_no_more_engines_on_a_laptop_than_that_has_cpus_for(monkeypa
     monkeypatch.setattr(cluster, "_start_local", start)
     with pytest.raises(ConfigError, match=r"^the roles ask for 999 CPUs \(refine\.actors, "):
         cluster.start(settings.load("smoke", ["refine.enabled=true", "refine.actors=999"]))
+
+
+def test_a_process_on_the_cpu_does_not_grow_with_the_number_of_lengths_that_it_computes() -> None:
+    code = """
+import psutil, torch
+layer, sizes = torch.nn.Linear(256, 256, dtype=torch.bfloat16), []
+for length in range(300, 100, -1):
+    layer(torch.ones(length, 256, dtype=torch.bfloat16, requires_grad=True)).sum().backward()
+    sizes.append(psutil.Process().memory_info().rss)
+print((sizes[-1] - sizes[40]) >> 20)
+"""
+    variables = cluster.actor_options(num_cpus=1, num_gpus=0, threads=1)["runtime_env"]["env_vars"]
+    grown = subprocess.check_output([sys.executable, "-c", code], env=os.environ | variables)
+    assert int(grown) < 50, "MiB"
