@@ -20,8 +20,9 @@ from actors.distill.probes import evaluating
 from raft_ray.config import Config
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.student import base_targets
+from raft_ray.distill.teacher import forward_passes
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
-from raft_ray.models.head import Pair, micro_batches
+from raft_ray.models.head import Pair
 from raft_ray.models.prompts import EncodedRow
 
 _IDLE: list[Pair] = [([0], [0])]
@@ -48,7 +49,7 @@ def score_with_base(
     passes: list[tuple[list[Trajectory], list[Pair]]] = []
     for part in by_batch.values():
         pairs = [(table[each.info.sample_id.row].teacher_prompt, each.token_ids.tolist()) for each in part]
-        for group in micro_batches([len(prompt) + len(response) for prompt, response in pairs], config.teacher.tokens):
+        for group in forward_passes(pairs, config.teacher.tokens):
             passes.append(([part[i] for i in group], [pairs[i] for i in group]))
     # Before the first pass: a rank that has none left would wait here for one that gathers.
     idle = most(len(passes)) - len(passes) if config.learner.zero_stage == 3 else 0

@@ -259,8 +259,7 @@ def make_micro_batches(
         apart = 2 * (len(row.prompt) + max(answer, response))
         lengths.append(together if share_prompt or not responses or row.rehearses else apart)
     batches = []
-    # As few as there is room for: each costs a reduction of all gradients, and a second one a pass for λ.
-    for group in micro_batches(lengths, tokens, padding=tokens):
+    for group in micro_batches(lengths, tokens):
         replies = None if responses is None else [responses[i] for i in group]
         shared = share_prompt and replies is not None and not rows[group[0]].rehearses
         batch = _pack([rows[i] for i in group], replies, total, shared=shared)

@@ -8,7 +8,7 @@ Shapes: L response tokens, n positions of all responses in one list, D hidden, V
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from typing import Any
 
 import numpy as np
@@ -18,8 +18,17 @@ from torch import Tensor
 from raft_ray.distill.losses import CHUNK
 from raft_ray.models.head import Head, Pair, micro_batches, response_hidden
 
+PADDING = 256
+"""Tokens of padding in a forward pass at most: a further pass costs less than more of them."""
+
 TopK = tuple[np.ndarray, np.ndarray, float]
 """Of a response: `(ids [L, K] int32, log-probabilities at temperature 1 [L, K] float16, mean top-K mass)`."""
+
+
+def forward_passes(pairs: Sequence[Pair], tokens: int) -> Iterator[list[int]]:
+    """Indices of the rows that are read together, in at most `tokens` padded tokens. Rehearsal rows are often twice as
+    long as those of the domain, which are not padded to their length."""
+    return micro_batches([len(prompt) + len(response) for prompt, response in pairs], tokens, padding=PADDING)
 
 
 def targets(model: Any, pairs: Sequence[Pair], top_k: int) -> list[TopK]:
@@ -47,7 +56,7 @@ def score(
     `tokens`: padded tokens per forward pass. `model`, `top_k`: as for `targets`."""
     pairs = [(list(prompt), response.tolist()) for prompt, response in zip(prompts, responses, strict=True)]
     found: dict[int, TopK] = {}
-    for group in micro_batches([len(prompt) + len(response) for prompt, response in pairs], tokens):
+    for group in forward_passes(pairs, tokens):
         found |= zip(group, targets(model, [pairs[i] for i in group], top_k), strict=True)
     return [found[i] for i in range(len(pairs))]
 

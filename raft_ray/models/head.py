@@ -21,9 +21,6 @@ from torch.nn.utils.rnn import pad_sequence
 from raft_ray.errors import ModelError
 from raft_ray.models.architectures import LOGIT_FACTORS, MULTIPLIED, SOFT_CAPS
 
-PADDING = 256
-"""Tokens of padding from which a pass without gradients is cut in two: a further pass costs less."""
-
 Pair = tuple[list[int], list[int]]
 """Prompt ids and response ids."""
 
@@ -88,7 +85,7 @@ def probe(model: Any, tokens: int = 16) -> Tensor:
     return last_hidden(model, ids[None] % model.config.get_text_config().vocab_size)
 
 
-def micro_batches(lengths: Sequence[int], tokens: int, *, padding: int = PADDING) -> Iterator[list[int]]:
+def micro_batches(lengths: Sequence[int], tokens: int, *, padding: int = sys.maxsize) -> Iterator[list[int]]:
     """Indices grouped, longest first, so that a padded group has at most `tokens` tokens (one long row stands alone),
     and at most `padding` of them are padding."""
     group: list[int] = []

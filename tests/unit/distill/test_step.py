@@ -16,7 +16,7 @@ from raft_ray.distill.losses import Balancer, BudgetBalancer, EmaBalancer, topk_
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.step import StepLosses, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, make_micro_batches
-from raft_ray.distill.teacher import score
+from raft_ray.distill.teacher import forward_passes, score
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.errors import RaftError
 from raft_ray.models.head import micro_batches
@@ -305,7 +305,7 @@ def test_micro_batches_hold_every_row_once_within_their_tokens(tokens: int) -> N
         assert len(group) == 1 or max(lengths[i] for i in group) * len(group) <= tokens
 
 
-def test_short_rows_are_not_padded_to_much_longer_ones() -> None:
+def test_a_teacher_does_not_pad_short_rows_to_much_longer_ones() -> None:
     lengths = [100, 400, 90, 380, 110, 95]
-    assert list(micro_batches(lengths, 4096)) == [[1, 3], [4, 0, 5, 2]]
-    assert list(micro_batches(lengths, 4096, padding=4096)) == [[1, 3, 4, 0, 5, 2]]
+    assert list(forward_passes([([1] * (length - 5), [2] * 5) for length in lengths], 4096)) == [[1, 3], [4, 0, 5, 2]]
+    assert list(micro_batches(lengths, 4096)) == [[1, 3, 4, 0, 5, 2]]
