@@ -262,6 +262,16 @@ class BudgetBalancer(Balancer):
         error = self._error()
         self.weight = min(max(self.weight * math.exp(0.05 * error + error - before), 0.01), self.max_lambda)
 
+    def overrun(self) -> str | None:
+        """What to tell a user whose training ends more than a fifth above its budget; else none."""
+        if self._error() <= 0.2:
+            return None
+        capped = " or distill.max_lambda" if self.weight == self.max_lambda else ""
+        return (
+            f"the drift ends at {self.mean:.2g} nats per token, above distill.drift_budget={self.budget:g}, with "
+            f"λ = {self.weight:.3g}; lower learner.lr, or raise distill.rehearsal.rows{capped}"
+        )
+
     def _error(self) -> float:
         return min(self.mean / self.budget - 1, 1.0)
 
