@@ -169,7 +169,7 @@ class Rank:
             rows = self._unsampled(step) + [(self.table[info.sample_id.row], sample) for info, sample in batch]
             batches = self._micro_batches(rows, rehearsal=False)
             rehearsal = self._micro_batches(rows, rehearsal=True) if self.rehearses else []
-            lr = learning_rate(learner, step, steps)
+            lr = learning_rate(learner, step, steps) * self.balancer.lr_factor
             for group in self.engine.optimizer.param_groups:
                 group["lr"] = lr
             announce(self.name, "forward", step)

@@ -179,6 +179,11 @@ class Balancer:
         self.weight = weight
         """λ of the next step, where it is known before that one's losses."""
 
+    @property
+    def lr_factor(self) -> float:
+        """What the learning rate of the next step is multiplied with."""
+        return 1.0
+
     def state_dict(self) -> dict[str, float]:
         return {name: getattr(self, name) for name in self._kept}
 
@@ -230,6 +235,9 @@ class BudgetBalancer(Balancer):
     follows the error's change, which brakes before the budget is reached:
     `e_s = min(m̂_s / budget - 1, 1)`, `log λ_{s+1} = log λ_s + 0.05 e_s + (e_s - e_{s-1})`, with `λ_1 = 1`, `e_0 = -1`.
 
+    Above λ = 1 the learning rate is divided by √λ as well. AdamW's steps have the same size at any λ, and their noise
+    alone is a drift that no weight brings down (docs/results.md).
+
     Feed it the drift of the whole step (all ranks, all micro-batches), so that λ is one number.
 
     Args:
@@ -251,6 +259,10 @@ class BudgetBalancer(Balancer):
     def mean(self) -> float:
         """m̂, in nats per token; 0 before the first step."""
         return self.drift / (1 - self.beta**self.steps) if self.steps else 0.0
+
+    @property
+    def lr_factor(self) -> float:
+        return min(1.0, self.weight**-0.5)
 
     def update(self, drift: float) -> None:
         """Take in the drift of a step, in nats per token. Raises `ValueError` for one that is not finite."""
