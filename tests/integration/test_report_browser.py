@@ -149,7 +149,9 @@ def test_every_section_is_visible_and_every_figure_has_a_size(
     charts = sizes(browser, "svg.chart")
     assert len(charts) == page.charts
     assert all(chart["width"] > 250 and chart["height"] > 150 for chart in charts)
-    assert all(figure["width"] > 300 and figure["height"] > 100 for figure in sizes(browser, "figure"))
+    # The verdict's four are narrower, to stand in one row.
+    for which, least in (("figure:not(.claims ~ .figures *)", 300), (".claims ~ .figures figure", 250)):
+        assert all(figure["width"] > least and figure["height"] > 100 for figure in sizes(browser, which))
 
 
 @pytest.mark.parametrize("width", WIDTHS)
