@@ -61,7 +61,8 @@ class Balance(StrEnum):
     fixed = "fixed"
     """`distill.fixed_lambda`."""
     budget = "budget"
-    """`distill.drift_budget`: `L = L_SFT + λ (L_KL + w L_rehearsal)`, λ steered by the drift of the steps before."""
+    """`distill.drift_budget`: `L = L_SFT + λ (L_KL + w L_rehearsal)`, λ steered by the drift of the steps before;
+    above 1 it divides the learning rate by √λ."""
 
 
 class RehearsalKind(StrEnum):
@@ -336,8 +337,8 @@ class DistillConfig:
     balance: Balance = Balance.ema
     drift_budget: PositiveFloat = 0.05
     """With `distill.balance=budget` and rehearsal: how far the student may go from the original model, as their KL on
-    rehearsal rows at temperature 1, in nats per token. λ grows while a moving average is above it. It is an aim, not a
-    limit: a training that ends more than a fifth above it says so."""
+    rehearsal rows at temperature 1, in nats per token. While a moving average is above it, λ grows and the learning
+    rate falls. It is an aim, not a limit: a training that ends more than a fifth above it says so."""
     ema_beta: DecayRate = 0.9
     """β of the moving averages, of the losses or of the drift."""
     fixed_lambda: NonNegativeFloat = 1.0

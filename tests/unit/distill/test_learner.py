@@ -239,6 +239,17 @@ def test_a_rank_goes_on_from_its_checkpoint_and_packs_the_last_weights_alone_whe
     assert (run.published[0]["temperature"] is None) is (method == "sft")
 
 
+@pytest.mark.parametrize(("weight", "factor"), [(0.25, 1.0), (1.0, 1.0), (4.0, 0.5)])
+def test_a_drift_budget_lowers_the_learning_rate_where_lambda_is_above_1(
+    weight: float, factor: float, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    balancer = BudgetBalancer(0.05)
+    balancer.weight = weight
+    monkeypatch.setattr(learner, "make_balancer", lambda _: balancer)
+    run = Run(monkeypatch, "sft", 0, "learner.lr=1e-3", "learner.warmup_steps=0", "learner.schedule=constant")
+    assert [metrics["lr"] for metrics in run.published] == [1e-3 * factor] * 3
+
+
 @pytest.mark.parametrize(("drift", "told"), [(0.055, False), (0.07, True)])
 def test_a_training_that_ends_well_above_its_drift_budget_says_so(
     drift: float, told: bool, monkeypatch: pytest.MonkeyPatch
