@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 GIB = 2**30
 DEMO_GIB = 15
-"""Of the demo on a CPU that computes in float32; in bfloat16 it takes half of that."""
+"""Of the demo on a CPU that computes in float32; in bfloat16 it takes 12."""
 _SHOWN = ("torch", "transformers", "ray", "deepspeed")
 
 # (what for, module, a file pattern inside it, pip's name)
@@ -227,7 +227,7 @@ def _machine() -> Iterator[Finding]:
     yield _unless(compiler != "none", "C++ compiler", compiler, fix)
     yield _unless(cores() >= 2, "cores", str(cores()), "the demo wants 2")
     free = memory()[1] / GIB
-    fix = f"the demo takes 8 to {DEMO_GIB} GiB (the latter in float32); close other programs"
+    fix = f"the demo takes 12 to {DEMO_GIB} GiB (the latter in float32); close other programs"
     yield _unless(free >= DEMO_GIB, "free memory", f"{free:.1f} GiB", fix)
     free = shutil.disk_usage(Path.cwd()).free / GIB
     yield _unless(free >= 5, "free disk here", f"{free:.1f} GiB", "checkpoints of the demo take about 5 GiB")

@@ -1,0 +1,38 @@
+# What a drift budget buys, beside the paper's balance and plain fine-tuning: the demo's model and facts.
+#
+#     raft-ray compare benchmarks/front.yaml
+#
+# A row with rehearsal takes 25 minutes on two cores. docs/results.md has those that were run.
+extends: demo
+
+run:
+  dir: runs/front
+
+refine:
+  gap: false
+
+rollout:
+  kv_cache_gib: 2
+
+learner:
+  # Less padding, and less memory.
+  max_tokens_per_microbatch: 640
+
+distill:
+  # Each prompt is answered once in sixty steps of four.
+  rehearsal: {count: 240}
+
+eval:
+  ifeval_rows: null
+  general_rows: null
+  batch: 180
+
+compare:
+  methods: [sft, sft_fast, replay_kl, raft, rehearsal, budget_02, budget_05, budget_20]
+  overrides:
+    sft_fast: {distill: {method: sft}, learner: {lr: 2.0e-4}}
+    replay_kl: {distill: {method: sft, rehearsal: {rows: 4, kind: replay_kl}}, learner: {lr: 2.0e-4}}
+    rehearsal: {distill: {method: raft, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
+    budget_02: {distill: {method: raft, balance: budget, drift_budget: 0.02, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
+    budget_05: {distill: {method: raft, balance: budget, drift_budget: 0.05, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
+    budget_20: {distill: {method: raft, balance: budget, drift_budget: 0.2, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
