@@ -3,7 +3,7 @@
 ```
  publish(v) ─> evaluation of version v ─parts─> rollout actors, before any rollout of step v ─> answers ──┐
  learner:      DriftMeter on the original's own answers ── evaluated(v, drift) waits for the answers ─────┴─> line
-               <── Decision: keep these weights, end here ──────────────────────────────────────────────────────┘
+               <── Decision: keep these weights, end here ─────────────────────────────────────────────────────┘
 ```
 
 Who waits for whom: no rollout is dispatched while parts are open, and the learners publish nothing before the verdict.
