@@ -8,7 +8,7 @@ from __future__ import annotations
 import csv
 import io
 import json
-from collections.abc import Callable, Mapping
+from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
@@ -19,7 +19,7 @@ from raft_ray.printable import printable
 from raft_ray.report import write_page
 from raft_ray.report.details import answers, details, kinds_table, unscored
 from raft_ray.report.figures import distance_figure, tradeoff_figures, training_figures
-from raft_ray.report.files import Run
+from raft_ray.report.files import Blocks, Run
 from raft_ray.report.parts import Part, Section, Table, TableRow, drawn
 from raft_ray.report.verdict import BASE, Claim, Verdict, score_label
 from raft_ray.report.words import format_number, format_percent, labelled, method_label
@@ -49,7 +49,7 @@ def write_comparison(
     comparison: dict[str, Any],
     failed: dict[str, str],
     facts: dict[str, str],
-    evaluated: Mapping[str, dict[str, Any]],
+    evaluated: Blocks,
 ) -> Path:
     """Write all four files into the run folder; returns the path of the page. `run`: of each method the metrics and the
     evaluation of one training, for curves and samples. `failed`: reason by training that failed. `facts`: what was
