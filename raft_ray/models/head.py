@@ -89,11 +89,12 @@ def micro_batches(lengths: Sequence[int], tokens: int, *, padding: int = sys.max
     """Indices grouped, longest first, so that a padded group has at most `tokens` tokens (one long row stands alone),
     and at most `padding` of them are padding."""
     group: list[int] = []
+    unpadded = 0
     for index in sorted(range(len(lengths)), key=lambda i: -lengths[i]):
-        padded = lengths[group[0]] * (len(group) + 1) if group else 0
-        if padded > min(tokens, padding + sum(lengths[i] for i in (*group, index))):
+        unpadded += lengths[index]
+        if group and lengths[group[0]] * (len(group) + 1) > min(tokens, unpadded + padding):
             yield group
-            group = []
+            group, unpadded = [], lengths[index]
         group.append(index)
     if group:
         yield group
