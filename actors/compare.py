@@ -37,6 +37,7 @@ from raft_ray.compare.verdict import verdict
 from raft_ray.config import Config, ModelConfig
 from raft_ray.config.references import shown
 from raft_ray.config.resume import check_same_run
+from raft_ray.config.scope import Scope
 from raft_ray.data import RowTable
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.subset import subset
@@ -65,7 +66,7 @@ def compare(config: Config) -> Path:
             check_same_run(each, folder, longer=False)
     # The config's own method may be none of the rows, whose answers then need not be there.
     first = replace(configs[0], run=config.run) if configs else config
-    prepared = prepare(first, trains=bool(configs), others=configs)
+    prepared = prepare(first, Scope.ALL if configs else Scope.EVALUATE, configs)
     check_given(config, prepared.folder)
     check_inputs(config, prepared.test)
     names = plain(", ".join(dict.fromkeys(training.row for training in trainings)))
@@ -75,7 +76,7 @@ def compare(config: Config) -> Path:
     asked = len(subset(prepared.test or [], config.eval.domain_rows, config.run.seed))
     several = len({(each.row, each.point) for each in trainings}) > len({each.row for each in trainings})
     validation, others = split(asked, config.compare.validation, config.run.seed) if several else ([], [])
-    with running(config, prepared, what, [*own.values()], refines=bool(configs)) as (bars, run_dir):
+    with running(config, prepared, what, [*own.values()]) as (bars, run_dir):
         known = _measured_before(trainings, prepared.folder, run_dir)
         if rest := left_out(config):
             console.print(f"not in compare.methods, so not trained: {plain(', '.join(rest))}", highlight=False)
@@ -139,13 +140,13 @@ class _Work:
         self.bars.update("All trainings", len(trainings), len(trainings))
         self._evaluate()
         blocks = self.evaluated
-        grid: dict[str, dict[str, list[Block]]] = {BASE: {ONLY: [blocks[BASE]]}}
+        grid: dict[str, dict[str, list[Block]]] = {}
         for training in trainings:
             if training.name in blocks:
                 grid.setdefault(training.row, {}).setdefault(training.point, []).append(blocks[training.name])
-        if not grid.keys() - {BASE}:
+        if not grid:
             raise RaftError(f"no method could be compared: {'; '.join(f'{k}: {v}' for k, v in self.failed.items())}")
-        return grid
+        return {BASE: {ONLY: [blocks[BASE]]}} | grid
 
     def _train(self, training: Training) -> None:
         row, config = training.row, training.config
@@ -201,6 +202,8 @@ class _Work:
         missing = [name for name in self.folders if name not in self.known and name not in self.failed]
         if self.failed:  # Its model may have been measured before.
             self._write()
+        if len(self.folders) == 1:  # The base alone is no comparison, and may take an hour.
+            return
         for start in range(0, len(missing), TOGETHER):
             some = {name: self.folders[name] for name in (BASE, *missing[start : start + TOGETHER])}
             self.failed |= measure(some, self.known, self.config, self.prepared.test, self.bars)

@@ -41,6 +41,7 @@ from raft_ray.checks import needs_stage1
 from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.config.resume import unused
+from raft_ray.config.scope import Scope
 from raft_ray.distill.memory import check_memory
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.rehearsal import encode_prompts, read_answers
@@ -71,11 +72,12 @@ def run(config: Config) -> Path:
     """Refine, train the baselines and the method, evaluate all, report. Returns the path of `report.html`."""
     baselines = {name: settings.for_method(config, name) for name in config.run.baselines}
     config.refine.enabled &= needs_stage1(config)
-    prepared = prepare(config, others=baselines.values())
+    prepared = prepare(config, Scope.ALL, baselines.values())
     methods = {name: (baseline, Path("methods", name)) for name, baseline in baselines.items()}
     methods[config.distill.method.value] = (config, Path())
-    check_inputs(config, prepared.test)
-    with running(config, prepared, trainings=methods.values(), refines=True) as (bars, run_dir):
+    if config.eval.enabled:
+        check_inputs(config, prepared.test)
+    with running(config, prepared, trainings=methods.values()) as (bars, run_dir):
         rows = refined_rows(config, prepared, bars, run_dir)
         folders, failed = {"base": prepared.folder}, dict[str, str]()
         for name, (method, place) in methods.items():
@@ -94,7 +96,7 @@ def run(config: Config) -> Path:
     return report
 
 
-def prepare(config: Config, **options: Any) -> Prepared:
+def prepare(config: Config, scope: Scope, others: Iterable[Config] = ()) -> Prepared:
     """`preflight`, which of many rows takes minutes and says how many it has checked."""
     status = console.status("")
 
@@ -107,15 +109,15 @@ def prepare(config: Config, **options: Any) -> Prepared:
             console.print(text, highlight=False)
 
     try:
-        return preflight(config, checked=checked, **options)
+        return preflight(config, scope, others=others, checked=checked)
     finally:
         status.stop()
 
 
 def refine(config: Config) -> Path:
     """Stage 1 alone. Returns the folder of refined rows."""
-    prepared = prepare(config, refines_only=True)
-    with running(config, prepared, refines=True) as (bars, run_dir):
+    prepared = prepare(config, Scope.REFINE)
+    with running(config, prepared) as (bars, run_dir):
         _refine(config, prepared, bars, run_dir / "refined")
     if config.refine.enabled:
         console.print(f"Report: {plain(write_refine_report(run_dir))}", highlight=False)
@@ -124,8 +126,7 @@ def refine(config: Config) -> Path:
 
 def train(config: Config) -> Path:
     """Stage 2 alone, on rows as they are (refined ones for RAFT). Returns the folder of the trained model."""
-    prepared = prepare(config)
-    check_targets(config, prepared.train)
+    prepared = prepare(config, Scope.TRAIN)
     with running(config, prepared, trainings=[(config, Path())]) as (bars, run_dir):
         folder = trained(config, prepared, prepared.train, bars, run_dir)
     return Path(folder)
@@ -134,7 +135,7 @@ def train(config: Config) -> Path:
 def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str, Any]:
     """Evaluate one model, beside the base that drift, weight distance and retention are measured against, if any.
     Writes `eval.json` in the run folder and returns its content."""
-    prepared = prepare(config, trains=False)
+    prepared = prepare(config, Scope.EVALUATE)
     named = {"base": base, "model": model}
     folders = {name: settled(path) for name, path in named.items() if path is not None}
     if folders["model"] == folders.get("base"):
@@ -171,18 +172,15 @@ def _show(evaluation: dict[str, Any]) -> None:
 
 @contextmanager
 def running(
-    config: Config,
-    prepared: Prepared,
-    what: str | None = None,
-    trainings: Iterable[tuple[Config, Path]] = (),
-    refines: bool = False,
+    config: Config, prepared: Prepared, what: str | None = None, trainings: Iterable[tuple[Config, Path]] = ()
 ) -> Iterator[tuple[Bars, Path]]:
     """The run folder, locked, with its config, Ray, and the bars. What refuses leaves no folder behind. `what`: goes
     on, for the first line; none says what is trained. `trainings`: with their places in the run folder, for each of
-    which Ray must have room; they are resumed if they have a checkpoint. `refines`: the same for stage 1."""
+    which Ray must have room; they are resumed if they have a checkpoint."""
     run_dir = Path(config.run.dir).absolute()
     rows = f"{len(prepared.train)} rows of {plain(config.data.train)}"
-    trainings = list(trainings)
+    trainings, scope = list(trainings), prepared.scope
+    refines = Scope.REFINE in scope
     if refines and prepared.refined and any(one.refine.enabled for one, _ in trainings):
         raise ConfigError(
             f"data.train={config.data.train}: its rows are refined already; set refine.enabled=false to train on them"
@@ -212,10 +210,9 @@ def running(
         with Bars(console) as bars:
             bars.update("Ray starts", 0, 1)
             configs = [one for one, _ in trainings] or [config]
-            with cluster(*configs, refines=refines, trains=bool(trainings)), own_tmp(run_dir):
+            with cluster(*configs, scope=scope), own_tmp(run_dir):
                 bars.update("Ray starts", 1, 1)
-                wanted = (models_of(each, refines=refines, trains=bool(trainings)) for each in configs)
-                fetch_weights(chain.from_iterable(wanted), bars)
+                fetch_weights(chain.from_iterable(models_of(each, scope) for each in configs), bars)
                 check_node(one for one, _ in trainings)
                 settings.save(config, run_dir / "config.yaml")
                 data.write_bad_rows(prepared.train.bad, run_dir / "bad_rows.jsonl")

@@ -20,6 +20,7 @@ from urllib.parse import urlsplit
 from raft_ray.config import Config, LearnerConfig, LoraBase, Method, Optimizer, Target
 from raft_ray.config.conflicts import conflicts
 from raft_ray.config.keys import assigned, nearest
+from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING, for_method, make
 from raft_ray.errors import ConfigError
 from raft_ray.machine import take_gpus
@@ -31,52 +32,52 @@ _SCHEMES = ("file", "s3", "gs", "gcs", "abfs", "abfss", "hdfs", "viewfs")
 """Of the file systems that pyarrow opens by URI."""
 
 
-def check(config: Config, *, trains: bool = True) -> None:
-    """Refuse values that cannot work, prompt files that are not there, and judges that cannot be asked. `trains`: the
-    training set is needed; an evaluation goes without. Raises `ConfigError`."""
-    check_values(config, trains=trains)
-    _check_vllm(config)
+def check(config: Config, scope: Scope = Scope.ALL) -> None:
+    """Refuse values that cannot work; and of the parts in `scope`, prompt files and packages that are not there, and
+    models that cannot be asked. Raises `ConfigError`."""
+    check_values(config, scope)
     # The command line starts without them.
     from raft_ray.evaluate.judged import check_judges
     from raft_ray.models.prompts import load_teacher_template
     from raft_ray.refine.roles import check_refine
 
-    if config.refine.enabled and trains:
+    config, trains = scope.of(config), Scope.TRAIN in scope
+    if config.refine.enabled:
         check_refine(config)
     if config.eval.enabled:
         check_judges(config)
-    if trains:
-        # The compatibility gap and the training of a method read it.
-        for made in (config, *(for_method(config, name) for name in config.run.baselines)):
+    _check_vllm(config, scope)
+    for made in _methods(config):
+        if trains:
             _check_packages(made.learner)
-            if made.distill.method is Method.raft or (made.refine.enabled and made.refine.gap):
-                load_teacher_template(made.teacher)
+        if (trains and made.distill.method is Method.raft) or (made.refine.enabled and made.refine.gap):
+            load_teacher_template(made.teacher)
 
 
-def check_values(config: Config, *, trains: bool = True) -> None:
+def check_values(config: Config, scope: Scope = Scope.ALL) -> None:
     """Refuse values out of range and keys that contradict each other, whatever files hold. As `check`."""
     make(config, [])
-    rules = chain(_of_the_run(config, trains), conflicts(config), _of_baselines(config))
-    for message in chain(rules, _of_local_cpus(config) if trains else ()):
+    rules = chain(_of_the_run(config, scope), conflicts(config), _of_baselines(config), _of_local_cpus(config, scope))
+    for message in rules:
         raise ConfigError(message)
 
 
 def needs_stage1(config: Config) -> bool:
     """Whether the method of a run, or one of its baselines, trains on answers of stage 1."""
-    methods = (config, *(for_method(config, name) for name in config.run.baselines))
-    return any(each.target is not Target.gold for each in methods)
+    return any(each.target is not Target.gold for each in _methods(config))
 
 
-def _check_vllm(config: Config) -> None:
+def _methods(config: Config) -> list[Config]:
+    return [config, *(for_method(config, name) for name in config.run.baselines)]
+
+
+def _check_vllm(config: Config, scope: Scope) -> None:
     """Its ordinary build finds no device in a process that has asked for no GPU; that for CPUs is another package."""
-    from raft_ray.refine.roles import SELF, local_models
-
     try:
         on_gpus = "cpu" not in version("vllm")
     except PackageNotFoundError:
         return
-    refines = config.refine.enabled and SELF in local_models(config.refine)
-    if on_gpus and not config.rollout.num_gpus and (config.uses_engines or refines or config.eval.enabled):
+    if on_gpus and any(one.section == "rollout" and not one.gpus for one in chain(*stages(config, scope))):
         raise ConfigError(
             "rollout.num_gpus=0: the vllm that is installed here computes on GPUs alone; set rollout.num_gpus=0.4, and "
             "teacher.num_gpus=0.2 learner.num_gpus=0.4 where these shall not compute on the CPU"
@@ -128,18 +129,18 @@ def gpus_needed(stage: list[Processes]) -> int:
     return len(free)
 
 
-def stages(config: Config, *, refines: bool = True, trains: bool = True) -> Iterator[list[Processes]]:
-    """What runs side by side, stage by stage. Who `refines` and `trains` (the main method and the baselines) evaluates
-    at last, if `eval.enabled`; who does neither evaluates alone."""
-    if refines and config.refine.enabled:
+def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]]:
+    """What runs side by side, stage by stage, in the parts of a run that `scope` has."""
+    config = scope.of(config)
+    if config.refine.enabled:
         yield _stage1(config)
         if config.refine.gap:
             yield [_processes("teacher", config.teacher, config.teacher.actors)]
-    for made in (config, *(for_method(config, name) for name in config.run.baselines)) if trains else ():
+    for made in _methods(config) if Scope.TRAIN in scope else ():
         yield stage2(made)
         if made.keeps_answers:  # An engine writes prompts and answers before the learners start.
             yield [_processes("rollout", made.rollout)]
-    if refines == trains and (config.eval.enabled or not trains):
+    if config.eval.enabled:
         # An engine as rollout actors have it, a model as teachers have it, and the judges.
         yield [_processes("rollout", config.rollout)]
         yield [_processes("teacher", config.teacher)]
@@ -174,14 +175,14 @@ def _processes(name: str, section: Any, count: int = 1) -> Processes:
     return Processes(name, count, section.num_cpus, section.num_gpus)
 
 
-def _of_the_run(config: Config, trains: bool) -> Iterator[str]:
+def _of_the_run(config: Config, scope: Scope) -> Iterator[str]:
     """Keys of the run as a whole, by themselves."""
     sources = config.data.sources
     try:
         date.fromisoformat(config.model.date or "2026-01-31")
     except ValueError:
         yield f"model.date={config.model.date}: takes a day such as 2026-01-31, or null for today"
-    if trains and (not sources or MISSING in sources or "" in sources):
+    if scope.reads_rows and (not sources or MISSING in sources or "" in sources):
         yield (
             "data.train is missing: set data.train=FILE (.jsonl, .csv, .parquet ..), a Hugging Face dataset name, "
             "domain:chemistry, or a list of them"
@@ -223,10 +224,10 @@ def _of_baselines(config: Config) -> Iterator[str]:
             yield from (f"baseline {name}: {message}" for message in conflicts(made))
 
 
-def _of_local_cpus(config: Config) -> Iterator[str]:
+def _of_local_cpus(config: Config, scope: Scope) -> Iterator[str]:
     """Why a local Ray (`run.local_cpus`) is too small for the run."""
     cpus = config.run.local_cpus
-    if cpus is not None and (needed := required_resources(stages(config))[0]) > cpus:
+    if cpus is not None and (needed := required_resources(stages(config, scope))[0]) > cpus:
         yield (
             f"run.local_cpus={cpus}: the roles ask for {needed:g} CPUs; leave it out, or lower rollout.actors, "
             "teacher.actors, learner.num_workers or their num_cpus"

@@ -16,7 +16,9 @@ from pathlib import Path
 
 from raft_ray import models
 from raft_ray.config import Config, DomainMetric, Method, OnBadRow, Target
+from raft_ray.config.scope import Scope
 from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_source
+from raft_ray.data.general import general_prompts
 from raft_ray.data.messages import Messages
 from raft_ray.distill.rehearsal import given_prompts
 from raft_ray.errors import ConfigError, DataError, ModelError
@@ -49,6 +51,8 @@ class Prepared:
     """What one should know of the model before it trains, a line each."""
     validation: list[Row] = field(default_factory=list)
     """Questions of the evaluations while it trains, none of them in `train`; empty without `eval.every`."""
+    scope: Scope = Scope.ALL
+    """The parts of the run that were checked, and may start."""
 
     @property
     def refined(self) -> bool:
@@ -58,72 +62,77 @@ class Prepared:
 
 def preflight(
     config: Config,
+    scope: Scope = Scope.ALL,
     *,
-    trains: bool = True,
-    refines_only: bool = False,
     others: Iterable[Config] = (),
     checked: Callable[[int], None] = lambda rows: None,
 ) -> Prepared:
     """Check model, teacher, prompt files and data of a run against each other. The training rows are read once, one at
-    a time, and lie on disk from then on. An evaluation, which `trains` nothing, does without them.
+    a time, and lie on disk from then on. An evaluation does without them.
 
     Args:
-        refines_only: stage 1 runs alone: rows need no targets, and none are held out for validation.
+        scope: what will run. Without a training, rows need no targets, and none are held out for validation.
         others: of methods that train on the same rows, whose targets and teacher's prompts must fit as well.
         checked: called after every `MANY` training rows with their number so far.
 
     Raises `ModelError`, `ConfigError` or `DataError` for the first thing that cannot work.
     """
-    methods = [config, *others]
-    learns = trains and not refines_only
+    # Test rows are read also where a later command evaluates: validation rows must be none of them.
+    tests = config.eval.enabled or scope is Scope.EVALUATE
+    methods, trains = [scope.of(each) for each in (config, *others)], Scope.TRAIN in scope
+    config = methods[0]
     name = models.source(config.model)
     models.check_weights(name, config.model)
-    notes = [models.check_adapter(name, each) for each in methods if learns]
+    notes = [models.check_adapter(name, each) for each in methods if trains]
     folder = models.settled(name)
-    if learns:
+    if trains:
         models.check_trainable(folder, config.model, engines=any(each.uses_engines for each in methods))
     context = models.model_context(folder, config.model)
     chat = models.load_chat(folder, config.model)
     for each in methods:
-        _check_teacher(each, folder, chat)
+        if scope.reads_rows:
+            _check_teacher(each, folder, chat)
         check_lengths(each, context, trains=trains)
-    encoders = [_make_encoder(each, chat) for each in methods]
     if config.eval.enabled:
         _check_evaluation(config)
+    elif trains and config.eval.every:
+        general_prompts(config.eval.general)
     test, unfit = None, list[BadRow]()
-    if config.data.test is not None and config.eval.enabled:
+    if tests and config.data.test is not None:
         questions = _test_rows(config, chat, context)
         test, unfit = list(questions), with_source(questions.bad, config.data.test)
         notes += [unread_passages(f"data.test={config.data.test}", questions), long_answers(config, test)]
     train, validation = RowTable(), list[Row]()
-    if trains:
+    if scope.reads_rows:
+        encoders = [_make_encoder(each, chat) for each in methods]
         embedder = cache(make_embedder)  # Of this call alone: one may take gigabytes.
         rewriters = _check_stage1(methods, embedder)
-        if learns:
+        if trains:
             _check_rehearsal(methods, chat, context, embedder)
         new = {str(row.messages) for row in test or ()}
         asked = len(new)
         train = _training_rows(methods, encoders, rewriters, checked, new)
         notes += [unread_passages(f"data.train={config.data.train}", train), *blind_filters(methods, train, embedder)]
         notes.append(known_questions(f"data.test={config.data.test}", asked, asked - len(new)))
-        if config.eval.every and learns:
+    if trains:
+        if config.eval.every:
             train, validation = validation_rows(config, train, partial(_count, chat), test or ())
         for each in methods:
-            if not (each.refine.enabled or refines_only):
+            if not each.refine.enabled:
                 check_targets(each, train)
-            notes.append(None if refines_only else long_warmup(each, len(train)))
+            notes.append(long_warmup(each, len(train)))
     train.bad += unfit
     told = [note for note in dict.fromkeys([models.other_base(name), *notes]) if note]
     if Path(folder).is_dir():  # learners work in folders of their own
         folder = str(Path(folder).absolute())
-    return Prepared(folder, context, train, test, told, validation)
+    return Prepared(folder, context, train, test, told, validation, scope)
 
 
 def check_lengths(config: Config, context: int, *, trains: bool = True) -> None:
     """Refuse numbers of tokens to generate that leave no room for a prompt in the context. Raises `ConfigError`."""
     asked, evaluates, watched = config.eval, config.eval.enabled, trains and config.eval.every > 0
     generates = {
-        "refine.max_new_tokens": trains and SELF in local_models(config.refine),
+        "refine.max_new_tokens": SELF in local_models(config.refine),
         "rollout.max_new_tokens": trains and config.uses_distillation,
         "distill.rehearsal.max_new_tokens": trains and config.distill.rehearsal.rows > 0,
         "eval.domain_max_new_tokens": watched or (evaluates and config.data.test is not None),
@@ -331,7 +340,7 @@ def check_targets(config: Config, rows: RowTable) -> None:
     them a rewrite. Single rows without one keep their gold answers, but all would be SFT. Raises `DataError`."""
     target, source = config.target, f"data.train={config.data.train}"
     if target is Target.rewrite and not rows.rewrites:
-        why = "stage 1 accepted none" if config.refine.enabled else "refine.enabled=false, and no row brings one along"
+        why = "stage 1 accepted none" if config.refine.enabled else "no stage 1 runs, and no row brings one along"
         raise DataError(
             f"{source}: {config.distill.method.value} trains on accepted rewrites, and there are none ({why}); train "
             "on refined rows, or on the gold answers with distill.target=gold"

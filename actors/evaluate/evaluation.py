@@ -335,7 +335,7 @@ def inputs(config: Config, test_rows: list[Row] | None) -> dict[str, str]:
 def check_inputs(config: Config, test_rows: list[Row] | None) -> None:
     """Refuse to go on with an evaluation that was made of other questions, prompts or judges. Raises `ConfigError`."""
     path = Path(config.run.dir) / "eval.json"
-    if not (config.run.resume and config.eval.enabled and path.exists()):
+    if not (config.run.resume and path.exists()):
         return
     known, ours = read_evaluation(path).get("inputs", {}), inputs(config, test_rows)
     if changed := [key for key, value in known.items() if ours.get(key) != value]:

@@ -31,6 +31,7 @@ from actors.runtime.room import check_room, take_room
 from raft_ray import announce
 from raft_ray.checks import gpus_needed, required_resources, stages
 from raft_ray.config import Config
+from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.files import home, writing
 from raft_ray.interrupts import interrupts
@@ -47,13 +48,13 @@ STARTS = 3
 
 
 @contextmanager
-def cluster(config: Config, *others: Config, refines: bool = True, trains: bool = True) -> Iterator[None]:
+def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL) -> Iterator[None]:
     """Ray for the time of the block. A local one is started and ended; a given one is joined and left; one that this
     process has joined already is used and kept. `others`: of what trains there, one at a time, beside `config`'s own.
-    `refines`, `trains`: what there must be room for (`raft_ray.checks.stages`). Raises `ConfigError` when the cluster
-    lacks CPUs or GPUs for the roles, or any node those of a process, naming what asks for how much."""
+    `scope`: what there must be room for. Raises `ConfigError` when the cluster lacks CPUs or GPUs for the roles, or any
+    node those of a process, naming what asks for how much."""
     ours = not ray.is_initialized()
-    claim = start(config, *others, refines=refines, trains=trains)
+    claim = start(config, *others, scope=scope)
     node = ray._private.worker._global_node
     session = Path(node.get_session_dir_path()) if ours and node is not None and node.is_head() else None
     left: set[Path] = set()
@@ -90,7 +91,7 @@ def address_of(config: Config) -> str | None:
     return (os.environ.get("RAY_ADDRESS") or named) if named in (None, "auto") else named
 
 
-def start(config: Config, *others: Config, refines: bool = True, trains: bool = True) -> PlacementGroup | None:
+def start(config: Config, *others: Config, scope: Scope = Scope.ALL) -> PlacementGroup | None:
     """Join or start Ray; see `cluster`. Returns what `take_room` does."""
     address = address_of(config)
     key = "run.ray_address" if address == config.run.ray_address else "RAY_ADDRESS"
@@ -99,7 +100,7 @@ def start(config: Config, *others: Config, refines: bool = True, trains: bool = 
             f"{key}={address}: Ray Client cannot run stage 1, and would leave the run's files on the cluster; join "
             "that at HOST:6379 from one of its machines, or submit the run to it (`ray job submit`)"
         )
-    needs = [stage for each in (config, *others) for stage in stages(each, refines=refines, trains=trains)]
+    needs = [stage for each in (config, *others) for stage in stages(each, scope)]
     cpus, gpus = required_resources(needs)
     if not address:
         mode = os.environ.get("RAY_AUTH_MODE", "token")
@@ -132,7 +133,7 @@ def start(config: Config, *others: Config, refines: bool = True, trains: bool = 
             private_token()
             # CPUs are logical: roles that take turns share the cores, so a laptop need not have one for each. Stage 1's
             # engines, whose memory no plan counts, get no more.
-            trainings = (stage for each in (config, *others) for stage in stages(each, refines=False))
+            trainings = (stage for each in (config, *others) for stage in stages(each, Scope.TRAIN))
             logical = config.run.local_cpus or max(cores(), math.ceil(required_resources(trainings)[0]))
             with loopback():
                 # The dashboard takes most of a GB, but tells Ray Train of dead controllers, whose resources go then.

@@ -13,6 +13,7 @@ from actors.runtime.cluster import is_local, on_node
 from actors.runtime.progress import Bars
 from raft_ray import models
 from raft_ray.config import Config, ModelConfig
+from raft_ray.config.scope import Scope
 from raft_ray.hub import split_revision
 from raft_ray.refine.roles import is_local as is_local_model
 from raft_ray.refine.roles import local_models, model_config
@@ -21,16 +22,16 @@ LONGEST = 86400.0
 """Seconds that a download may take; the hub's client itself gives up sooner on one that stands still."""
 
 
-def models_of(config: Config, *, refines: bool, trains: bool) -> Iterator[tuple[str, ModelConfig]]:
-    """Those that a run loads, each name with its settings: the original one, another teacher, those of stage 1 and of
-    judges, and those compared. `refines`, `trains`: as for `raft_ray.checks.stages`."""
+def models_of(config: Config, scope: Scope) -> Iterator[tuple[str, ModelConfig]]:
+    """Those that the parts of a run in `scope` load, each name with its settings: the original one, another teacher,
+    those of stage 1 and of judges, and those compared."""
+    config = scope.of(config)
     yield models.source(config.model), config.model
-    others = [path for paths in config.compare.models.values() for path in paths]
-    if trains and config.teacher.path and config.uses_distillation:
+    others = [path for paths in config.compare.models.values() for path in paths if config.eval.enabled]
+    if Scope.TRAIN in scope and config.teacher.path and config.uses_distillation:
         others.append(config.teacher.path)
     yield from ((path, config.model) for path in others)
-    judges = config.eval.judges if refines == trains else []
-    for name in [*(local_models(config.refine) if refines else []), *judges]:
+    for name in [*local_models(config.refine), *(config.eval.judges if config.eval.enabled else ())]:
         if is_local_model(config.refine, name):
             model = model_config(config, name)
             yield models.source(model), model

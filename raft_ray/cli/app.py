@@ -20,6 +20,7 @@ from raft_ray.config import Config, settings
 from raft_ray.config.keys import assigned, names
 from raft_ray.config.references import leaves, shown
 from raft_ray.config.resume import settle_names
+from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.interrupts import interrupts
 from raft_ray.printable import one_line, printable
@@ -171,20 +172,21 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     loaded = load(config, overrides, resume, run_dir)
     settle_names(loaded, overrides or [])
     compares, folder = command == "compare", Path(loaded.run.dir)
-    # A comparison may be of models that are there alone.
-    trains = command != "refine" and not (compares and not loaded.compare.methods)
+    scope = {"refine": Scope.REFINE, "train": Scope.TRAIN}.get(command, Scope.ALL)
+    if compares and not loaded.compare.methods:  # It is of models that are there.
+        scope = Scope.EVALUATE
     # Presets may set either; what this user names would have no effect.
     unread, instead = ("run.baselines=", "name rows in compare.methods") if compares else ("compare.", "leave it out")
     for key in overrides or [] if command != "refine" else ():
         if key.startswith(unread) and not key.endswith("=[]"):
             raise ConfigError(f"{key}: is for `raft-ray {'run' if compares else 'compare'}` alone; {instead}")
-    if trains:
+    if Scope.TRAIN in scope:
         check_trackers(loaded.run.trackers)
     if command == "run":  # A stage 1 that will not run needs no models and no API keys.
         check_values(loaded)
         loaded.refine.enabled &= needs_stage1(loaded)
-    check(loaded, trains=trains or command == "refine")
-    if trains and command != "train" and loaded.eval.enabled and not (loaded.run.resume and not is_new(folder)):
+    check(loaded, scope)
+    if scope is Scope.ALL and loaded.eval.enabled and not (loaded.run.resume and not is_new(folder)):
         _check_questions(config, loaded, overrides or [])
     check_run_dir(loaded)
     if command != "refine" and loaded.run.resume:

@@ -104,10 +104,11 @@ def _plan(config: Config, gpu_gib: float | None) -> None:
     """Print the memory plan of a run, and refuse one that cannot fit."""
     from raft_ray import models
     from raft_ray.checks import check_values, required_resources, stages
+    from raft_ray.config.scope import Scope
     from raft_ray.distill.memory import check_memory, make_plan
     from raft_ray.preflight import check_lengths, teacher_folder
 
-    check_values(config, trains=False)
+    check_values(config, Scope.NONE)
     machine = this_machine()
     if gpu_gib is not None:
         # Of GPUs that processes share, one at most stays more than half empty.

@@ -13,6 +13,7 @@ from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command,
 from raft_ray.config import Config
 from raft_ray.config.references import at_commit
 from raft_ray.config.resume import settle_names
+from raft_ray.config.scope import Scope
 from raft_ray.config.settings import configs_dir
 from raft_ray.errors import ConfigError
 from raft_ray.runs.folders import check_run_dir
@@ -195,7 +196,7 @@ def evaluate(
     config, named, has_base = _read(target, overrides or [], model, base, run_dir)
     config.run.resume |= resume
     settle_names(config, overrides or [])
-    check(config, trains=False)
+    check(config, Scope.EVALUATE)
     check_run_dir(config)
     from raft_ray import models
 

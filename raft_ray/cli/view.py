@@ -15,6 +15,7 @@ from raft_ray.checks import check
 from raft_ray.cli.app import BEFORE, DURING, ConfigArgument, Overrides, command, load, say, there
 from raft_ray.config import Config, settings
 from raft_ray.config.keys import explained
+from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
 from raft_ray.printable import plain
 
@@ -22,6 +23,8 @@ if TYPE_CHECKING:
     from raft_ray.models.chat import Chat
     from raft_ray.models.prompts import EncodedRow
 
+_SHOWN = Scope.REFINE | Scope.TRAIN
+"""The parts of a run whose prompts are shown."""
 _AROUND = 6
 """Tokens shown on each side of a join."""
 
@@ -88,7 +91,7 @@ def show_prompts(
       raft-ray show-prompts raft data.train=train.jsonl teacher.template=my.txt
     """
     loaded = load(config, overrides)
-    check(loaded)
+    check(loaded, _SHOWN)
     print_prompts(loaded, row, Console())
 
 
@@ -100,7 +103,7 @@ def print_prompts(config: Config, row: int, console: Console) -> None:
     from raft_ray.preflight import encode, preflight
     from raft_ray.refine.roles import is_local, load_prompts, model_config
 
-    prepared = preflight(config)
+    prepared = preflight(config, _SHOWN)
     if not 0 <= row < len(prepared.train):
         raise ConfigError(f"--row {row}: the training set has rows 0 to {len(prepared.train) - 1}")
     chosen = prepared.train[row]

@@ -176,6 +176,7 @@ class Keep(StrEnum):
 @dataclass
 class EvalConfig:
     enabled: bool = True
+    """Off: `raft-ray run` ends without an evaluation; `raft-ray eval RUN` can take it later."""
     domain_rows: PositiveInt | None = None
     """Test questions at most (a seeded subset); null takes all."""
     domain_max_new_tokens: PositiveInt = 64

@@ -21,6 +21,7 @@ from raft_ray.cli.app import load
 from raft_ray.cli.view import print_prompts
 from raft_ray.config import Config, Method, ModelConfig, settings
 from raft_ray.config.resume import settle_names
+from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.preflight import encode, preflight
 from raft_ray.runs.folders import check_run_dir
@@ -83,7 +84,7 @@ def test_stage_1_alone_takes_a_model_that_no_rollouts_could_follow(
 ) -> None:
     kind = json.loads((model / "config.json").read_text())["model_type"]
     monkeypatch.setattr("raft_ray.models.loading.READ_ONCE", (kind,))
-    preflight(config(tmp_path, [GOOD]), refines_only=True)
+    preflight(config(tmp_path, [GOOD]), Scope.REFINE)
     with pytest.raises(ModelError, match="takes up no later weights, which rollouts need"):
         preflight(config(tmp_path, [GOOD]))
 

@@ -206,7 +206,7 @@ def test_mmlu_files_are_read_before_the_run(tmp_path: Path) -> None:
 )
 def test_a_file_without_rewrites_is_refused_before_anything_starts(tmp_path: Path, overrides: list[str]) -> None:
     config = on_rows(tmp_path, [PLAIN], "distill.target=auto", *overrides)
-    with pytest.raises(DataError, match=r"trains on accepted rewrites, and there are none \(refine.enabled=false"):
+    with pytest.raises(DataError, match=r"trains on accepted rewrites, and there are none \(no stage 1 runs"):
         preflight(config, others=[settings.for_method(config, name) for name in config.run.baselines])
 
 

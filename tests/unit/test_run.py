@@ -18,6 +18,7 @@ from actors.run import running
 from actors.runtime.progress import Bars
 from raft_ray import models
 from raft_ray.config import Config, settings
+from raft_ray.config.scope import Scope
 from raft_ray.data import Row, RowTable
 from raft_ray.errors import ConfigError, ModelError, RaftError
 from raft_ray.models import model_identity
@@ -53,9 +54,9 @@ def test_the_first_line_says_what_is_trained_and_tested_on(
     with_cluster(monkeypatch, ConfigError("stop"))
     asked = replace(prepared(config), test=[Row(0, 1, [], "a", ["a"])])
 
-    for options, tested in (({"refines": True}, ", tested on domain:chemistry"), ({}, "")):
+    for scope, tested in ((Scope.ALL, ", tested on domain:chemistry"), (Scope.TRAIN, "")):
         with pytest.raises(ConfigError, match="stop"):
-            running(config, asked, trainings=[(config, Path())], **options).__enter__()
+            running(config, replace(asked, scope=scope), trainings=[(config, Path())]).__enter__()
         line = capsys.readouterr().out.splitlines()[0]  # In the log of a job, too, it is one.
         started = f"raft on 0 rows of train.jsonl{tested}, model random:tiny in float32, run folder "
         assert line == f"{started}{config.run.dir}"
@@ -83,7 +84,7 @@ def test_what_has_no_room_or_cannot_be_reached_leaves_no_run_folder(
     setattr(getattr(config, section), name, value)
 
     with pytest.raises(kind, match=message):
-        running(config, prepared(config), trainings=[(config, Path())], refines=True).__enter__()
+        running(config, prepared(config), trainings=[(config, Path())]).__enter__()
 
     assert list(tmp_path.iterdir()) == []
 
@@ -255,7 +256,7 @@ def test_a_baseline_whose_training_fails_keeps_no_other_method_from_its_own(
 def test_there_is_a_stage_1_where_a_method_trains_on_its_answers(
     method: str, baselines: list[str], refines: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def prepare(config: Config, *, others: Iterable[Config]) -> None:
+    def prepare(config: Config, _: Scope, others: Iterable[Config]) -> None:
         assert config.refine.enabled == refines == any(each.refine.enabled for each in (config, *others))
         raise RaftError("stop")
 

@@ -12,6 +12,7 @@ import typer
 from raft_ray.checks import check_values
 from raft_ray.cli import app
 from raft_ray.config import settings
+from raft_ray.config.scope import Scope
 
 ROOT = Path(__file__).parents[3]
 PROGRAM = typer.main.get_command(app)
@@ -39,11 +40,11 @@ def test_a_command_that_is_shown_can_be_given(command: str) -> None:
     context = PROGRAM.commands[name].context_class(PROGRAM.commands[name], info_name=name)
     options, _, _ = PROGRAM.commands[name].make_parser(context).parse_args(arguments)
     config, keys = options.get("config"), list(options.get("overrides") or [])
-    check_values(settings.load(config if config in settings.presets() else "raft", keys), trains=False)
+    check_values(settings.load(config if config in settings.presets() else "raft", keys), Scope.NONE)
 
 
 @pytest.mark.parametrize("name", ["refinement", "comparison"])
 def test_a_config_that_is_shown_can_be_loaded(tmp_path: Path, name: str) -> None:
     for block in re.findall(r"```yaml\n(.*?)```", (ROOT / "docs" / f"{name}.md").read_text(), re.DOTALL):
         (tmp_path / "shown.yaml").write_text(block)
-        check_values(settings.load(str(tmp_path / "shown.yaml")), trains=False)
+        check_values(settings.load(str(tmp_path / "shown.yaml")), Scope.NONE)

@@ -269,6 +269,12 @@ def test_curves_are_of_a_seed_that_was_evaluated_and_a_comparison_without_its_ma
     assert ("raft" in comparison["methods"]) == (missing == "raft/seed0")
 
 
+def test_the_base_is_not_evaluated_where_all_trainings_failed(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    with pytest.raises(RaftError, match="no method could be compared: sft/seed0: it died"):
+        _compared(monkeypatch, tmp_path, lambda name: name.startswith("sft"), "compare.methods=[sft]", "data.test=null")
+    assert not (tmp_path / "eval.json").exists()
+
+
 def test_rows_on_gold_answers_need_no_stage_1_and_one_that_lost_the_grids_seeds_is_compared_by_the_others(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:

@@ -11,6 +11,7 @@ from own_config import OWN_DATA, fine, refused
 from raft_ray.checks import check, required_resources, stages
 from raft_ray.config import Dtype, Method, RefineModelConfig, Target, settings
 from raft_ray.config.keys import explained, hints, keys
+from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
 
 PRESETS = settings.presets()
@@ -237,12 +238,12 @@ def test_required_resources_are_those_of_the_roles_that_run_at_once(
 
 def test_a_model_is_evaluated_and_rows_are_refined_where_the_whole_run_has_no_room() -> None:
     config = fine("rollout.actors=4", "rollout.num_gpus=1", "learner.num_workers=8", "learner.num_gpus=1")
-    assert required_resources(stages(config, refines=False, trains=False)) == (1, 1)
-    assert required_resources(stages(config, trains=False)) == (1, 1)
+    assert required_resources(stages(config, Scope.EVALUATE)) == (1, 1)
+    assert required_resources(stages(config, Scope.REFINE)) == (1, 1)
     config.refine.actors = 3
-    assert required_resources(stages(config, trains=False)) == (3, 3)
+    assert required_resources(stages(config, Scope.REFINE)) == (3, 3)
     config.refine.enabled = False
-    assert required_resources(stages(config, trains=False)) == (0, 0)
+    assert required_resources(stages(config, Scope.REFINE)) == (0, 0)
 
 
 def test_a_value_that_is_refused_is_told_with_the_file_that_set_it(workspace: Path) -> None:
