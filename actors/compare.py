@@ -28,11 +28,11 @@ from actors.run import console, prepare, refined_rows, running, tell, trained
 from actors.runtime.cluster import actor_options
 from actors.runtime.progress import Bars
 from actors.runtime.remote import get
-from raft_ray.compare.comparison import compare as summarise
+from raft_ray.compare.comparison import summarise_methods
 from raft_ray.compare.derived import derive_folder, interpolate, prune
 from raft_ray.compare.output import write_comparison
 from raft_ray.compare.plan import DERIVED, SOURCE, Training, at_points, by_seeds, check_given, left_out, main_row, plan
-from raft_ray.compare.points import ONLY, Block, Grid, choose, reported, split
+from raft_ray.compare.points import ONLY, Block, Grid, choose_points, reported, split_questions
 from raft_ray.compare.verdict import verdict
 from raft_ray.config import Config, ModelConfig
 from raft_ray.config.references import shown
@@ -75,7 +75,7 @@ def compare(config: Config) -> Path:
     what = f"comparison of [bold]{names}[/]{trained_on}{tested_on}"
     asked = len(subset(prepared.test or [], config.eval.domain_rows, config.run.seed))
     several = len({(each.row, each.point) for each in trainings}) > len({each.row for each in trainings})
-    validation, others = split(asked, config.compare.validation, config.run.seed) if several else ([], [])
+    validation, others = split_questions(asked, config.compare.validation, config.run.seed) if several else ([], [])
     with running(config, prepared, what, [*own.values()]) as (bars, run_dir):
         known = _measured_before(trainings, prepared.folder, run_dir)
         if rest := left_out(config):
@@ -85,17 +85,17 @@ def compare(config: Config) -> Path:
         work = _Work(config, prepared, bars, run_dir, rows, known)
         trainings, later = by_seeds(trainings, config.compare)
         grid = work.done(trainings)
-        chosen = choose(grid, validation)
+        chosen = choose_points(grid, validation)
         if further := at_points(later, chosen):
             trainings += further
             grid = work.done(trainings)
             # A row of which no model could be evaluated before may have one that another row was derived from.
-            chosen = choose(grid, validation) | chosen
+            chosen = choose_points(grid, validation) | chosen
         tell(track_evaluations(own, work.evaluated, run_dir))
     if validation:
         grid = reported(grid, others)
     main, facts = main_row(config), _facts(config, asked, len(validation))
-    comparison = summarise(grid, chosen, main=main, validation=len(validation))
+    comparison = summarise_methods(grid, chosen, main=main, validation=len(validation))
     run = _first_trainings(main, [each for each in trainings if each.name in work.evaluated], grid, chosen, run_dir)
     page = write_comparison(run, comparison, work.failed, facts, work.evaluated)
     for line in [*verdict(comparison, work.failed), *unscored(work.evaluated)]:

@@ -27,7 +27,7 @@ from actors.distill.trackers import check_node, track_evaluations
 from actors.distill.validation import check_continues
 from actors.engine.vllm_engine import check_packages
 from actors.evaluate.evaluation import check_inputs, measure, measured_before, recorded, write_evaluation
-from actors.refine.flow import refine as refine_rows
+from actors.refine.flow import refine_rows
 from actors.refine.gap import measure_gap
 from actors.refine.prompts import rehearsal_prompts
 from actors.runtime import attach
@@ -46,7 +46,7 @@ from raft_ray.distill.memory import check_memory
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.rehearsal import encode_prompts, read_answers
 from raft_ray.errors import ConfigError, RaftError
-from raft_ray.evaluate.answers import forget
+from raft_ray.evaluate.answers import remove_answers
 from raft_ray.evaluate.validation import make_validation_set
 from raft_ray.files import writing
 from raft_ray.json_files import read_json
@@ -367,7 +367,7 @@ def _evaluated(
     `failed`, it says why."""
     known = measured_before(run_dir, folders)
     if known.keys() == folders.keys() and not failed:
-        forget(run_dir, folders)
+        remove_answers(run_dir, folders)
         return read_evaluation(run_dir / "eval.json")
     start = time.perf_counter()
     failed |= measure(folders, known, config, prepared.test, bars)

@@ -25,7 +25,7 @@ from raft_ray.data import RowTable, read_table
 from raft_ray.models import load_chat, model_context, resolve
 from raft_ray.models.prompts import PromptEncoder
 from raft_ray.models.templates import asking
-from raft_ray.refine.roles import load_prompts
+from raft_ray.refine.roles import load_templates
 from raft_ray.refine.schema import SUMMARY
 
 
@@ -57,7 +57,7 @@ def prompts(config: Config, found: RowTable) -> list[list[list[int]]]:
     """Token ids of what stage 1 asks, batch by batch."""
     folder = resolve(config.model.path)
     encoder = PromptEncoder(load_chat(folder, config.model), model_context(folder, config.model))
-    template = load_prompts(config.refine)["rewrite"]
+    template = load_templates(config.refine)["rewrite"]
     ids = [encoder.chat.prompt(asking(template, row.messages, answer=row.answer)) for row in found]
     return [ids[i : i + config.refine.batch] for i in range(0, len(ids), config.refine.batch)]
 
@@ -79,7 +79,7 @@ def stage_1(config: Config, found: RowTable, folder: Path) -> tuple[float, int]:
     """Seconds from the first call of the engine to the last file, and tokens, of stage 1 in a new run folder."""
     from listener import Listener, Said
 
-    from actors.refine.flow import refine
+    from actors.refine.flow import refine_rows
 
     times: dict[str, float] = {}
 
@@ -92,7 +92,7 @@ def stage_1(config: Config, found: RowTable, folder: Path) -> tuple[float, int]:
             times["last"] = time.perf_counter()
 
     with Listener(folder.parent / "s", heard):
-        out = refine(found, config, folder / "refined", done)
+        out = refine_rows(found, config, folder / "refined", done)
     return times["last"] - times["first"], json.loads((out / SUMMARY).read_text())["models"]["self"]["output_tokens"]
 
 

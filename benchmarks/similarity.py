@@ -19,7 +19,7 @@ import numpy as np
 
 from raft_ray.config import RefineConfig, SimilarityOn
 from raft_ray.refine.embed import make_embedder
-from raft_ray.refine.guards import refusal
+from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case, filter_cases
 
 THRESHOLDS = (0.5, 0.55, 0.6, 0.65, 0.7, 0.75, 0.8, 0.85, 0.9, 0.95)
@@ -39,7 +39,7 @@ def main() -> None:
             some = [row for row in rows if (row["language"] == "en") is english]
             pairs = [[Case(row["question"], row["gold"], row[kind]) for row in some] for kind in ("right", "wrong")]
             alike = [filter_cases(cases, embed, SimilarityOn.answer, tau=0.0)[0] for cases in pairs]
-            usable = [np.array([refusal(case, RefineConfig()) is None for case in cases]) for cases in pairs]
+            usable = [np.array([fired_guard(case, RefineConfig()) is None for case in cases]) for cases in pairs]
             for tau in THRESHOLDS:
                 right, wrong = (similarity >= tau for similarity in alike)
                 shares = [right.mean(), 1 - wrong.mean(), (right & usable[0]).mean(), 1 - (wrong & usable[1]).mean()]

@@ -30,7 +30,7 @@ from raft_ray.models.prompts import EncodedRows, PromptEncoder, load_teacher_tem
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.notes import blind_filters, known_questions, long_answers, long_warmup, unread_passages
 from raft_ray.refine.embed import Embed, make_embedder
-from raft_ray.refine.roles import SELF, is_local, local_models, model_config
+from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
 
 MANY = 10_000
 """Rows whose tokens take seconds to find."""
@@ -218,7 +218,7 @@ def _check_evaluation(config: Config) -> None:
     """The evaluation's questions and judges can be loaded."""
     load_questions(config, None)
     for name in config.eval.judges:
-        if name != SELF and is_local(config.refine, name):
+        if name != SELF and is_local_model(config.refine, name):
             _check_refine_model(config, name)
 
 

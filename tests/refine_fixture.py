@@ -13,7 +13,7 @@ from typing import Any
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from raft_ray.refine.gap import GAP, VALUES, VALUES_SCHEMA, summarise
+from raft_ray.refine.gap import GAP, VALUES, VALUES_SCHEMA, summarise_gap
 from raft_ray.refine.schema import RefinedRow, part_files, refined_table, write_summary
 
 ROWS = 400
@@ -103,7 +103,7 @@ def write_refine_run(folder: Path, rows: int = ROWS) -> Path:
         values.append({"row": row["row"], "accepted": row["accepted"], **texts})
     table = pa.Table.from_pylist(values, schema=VALUES_SCHEMA)
     pq.write_table(table, refined / VALUES)
-    (refined / GAP).write_text(json.dumps(summarise(table)))
+    (refined / GAP).write_text(json.dumps(summarise_gap(table)))
     write_summary(refined, SUMMARY)
     return folder
 

@@ -16,7 +16,7 @@ import torch
 from torch import Tensor
 
 from actors.distill.checkpoint import TAG, TrainingState, newest_kept, weights_only
-from actors.distill.export import adapter_folder
+from actors.distill.export import adapter_beside
 from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.distill.memory import student
@@ -49,7 +49,7 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
     if out.exists():
         raise ConfigError(f"{out}: exists already; name a new folder for the export")
     source = models.settled(models.source(config.model))
-    finished = adapter_folder(run / "model")
+    finished = adapter_beside(run / "model")
     if step is None and finished.is_dir():
         files = {path.name: path.read_bytes() for path in finished.iterdir()}
         kept = read_trained(run / "model")

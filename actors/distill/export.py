@@ -48,15 +48,15 @@ def export_model(
         from actors.engine.weights import full_tensors
 
         target, partial = Path(folder), Path(folder + ".partial")
-        for part in (partial, adapter_folder(partial)):
+        for part in (partial, adapter_beside(partial)):
             shutil.rmtree(part, ignore_errors=True)
         partial.mkdir(parents=True)
         for name, content in (adapter or {}).items():
-            adapter_folder(partial).mkdir(exist_ok=True)
-            (adapter_folder(partial) / name).write_bytes(content)
+            adapter_beside(partial).mkdir(exist_ok=True)
+            (adapter_beside(partial) / name).write_bytes(content)
         if weights.packed is None:
             base = models.weights_folder(models.split(original)[0], config)
-            learned = models.adapted_model(base, str(adapter_folder(partial)), config)
+            learned = models.adapted_model(base, str(adapter_beside(partial)), config)
             tensors = full_tensors(learned, 0, dtype=getattr(torch, config.dtype.value))
         else:
             tensors = ray.get(weights.packed, timeout=FETCH)
@@ -71,7 +71,7 @@ def export_model(
         settings.save_pretrained(partial)
         models.load_tokenizer(original, config).save_pretrained(partial)
         if adapter:
-            copy_own_tokenizer(original, adapter_folder(partial))
+            copy_own_tokenizer(original, adapter_beside(partial))
         add_old_keys(partial)
         # What else it says stays as it is: transformers would not write again all that it reads.
         generation = partial / "generation_config.json"
@@ -83,14 +83,14 @@ def export_model(
         move_model(partial, target)
 
 
-def adapter_folder(model: Path) -> Path:
+def adapter_beside(model: Path) -> Path:
     """Where the adapter of the model in a folder is: `adapter` beside `model`, `step-3_adapter` beside `step-3`."""
     return model.with_name(f"{model.name}_adapter".removeprefix("model_"))
 
 
 def move_model(source: Path, target: Path) -> None:
     """Let a model and its adapter, if it has one, take the place of others."""
-    for old, new in ((adapter_folder(source), adapter_folder(target)), (source, target)):
+    for old, new in ((adapter_beside(source), adapter_beside(target)), (source, target)):
         shutil.rmtree(new, ignore_errors=True)
         if old.exists():
             old.rename(new)

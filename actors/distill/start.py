@@ -22,7 +22,7 @@ from actors.distill.teacher import TeacherActor
 from actors.runtime import attach
 from actors.runtime.cluster import actor_options, is_local, on_node, role_options
 from actors.runtime.process_group import ProcessGroupConfig
-from actors.runtime.remote import ActorLost, one_line
+from actors.runtime.remote import ActorLost, gist
 from actors.runtime.watch import SILENCE
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder
@@ -110,7 +110,7 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
         trainer.fit()
     except ray.exceptions.RayActorError as error:
         # What happens to learners comes as an error of Ray Train's own.
-        raise ActorLost(f"Ray Train's controller died ({one_line(error)}); go on with --resume") from error
+        raise ActorLost(f"Ray Train's controller died ({gist(error)}); go on with --resume") from error
     finally:
         folder.cleanup()
         if not given:

@@ -18,7 +18,7 @@ from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.evaluate import domain, ifeval
-from raft_ray.evaluate.answers import Answer, Calls, length
+from raft_ray.evaluate.answers import Answer, Calls, answer_lengths
 from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
 from raft_ray.evaluate.questions import KINDS, AnswerId, Questions, sampled
 from raft_ray.evaluate.subset import equal_parts, subset
@@ -130,10 +130,10 @@ class EvalActor:
             )
         if asked.ifeval:
             samples = range(self.config.eval.ifeval_samples)
-            result["ifeval"] = ifeval.score(asked.ifeval, *(self._texts("ifeval", sample) for sample in samples))
+            result["ifeval"] = ifeval.accuracies(asked.ifeval, *(self._texts("ifeval", sample) for sample in samples))
         if asked.general:
             given = [self.answers[place] for place in self._of("general")]
-            result["length"] = length(given)
+            result["length"] = answer_lengths(given)
             result["general_answers"] = self._shown(
                 {"prompt": prompt, "answer": one.text} for prompt, one in zip(asked.general, given, strict=True)
             )

@@ -46,7 +46,7 @@ from raft_ray.config.references import shown
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, ModelError, RaftError
 from raft_ray.evaluate import domain
-from raft_ray.evaluate.answers import forget, keep, read_kept
+from raft_ray.evaluate.answers import keep, read_kept, remove_answers
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.evaluate.ifeval import measure_against_base
 from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_answers, load_judge_prompts, open_part
@@ -311,7 +311,7 @@ def write_evaluation(
     measure_against_base(methods)
     result = {**facts, "inputs": inputs(config, test_rows), "methods": methods}
     write_whole(run_dir / "eval.json", json.dumps(result, indent=1, ensure_ascii=False), errors="replace")
-    forget(run_dir, [name for name, block in methods.items() if "failed" not in block])
+    remove_answers(run_dir, [name for name, block in methods.items() if "failed" not in block])
     return result
 
 
@@ -362,7 +362,7 @@ def _summarise(block: dict[str, Any], config: Config) -> None:
     if (verdicts := block["domain"]) is None:
         return
     judged = {"judged": block.pop("judged")} if "judged" in verdicts else {}
-    block["domain"] = domain.summary(verdicts, config.eval.domain_metric) | judged
+    block["domain"] = domain.domain_scores(verdicts, config.eval.domain_metric) | judged
     if (measure := block["domain"]["metric"]) in ("choice", "letter"):  # which say nothing of the texts shown
         measure = "contains"
     marks = subset(verdicts[measure], config.eval.samples, config.run.seed)

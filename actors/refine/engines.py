@@ -27,7 +27,7 @@ from raft_ray.config import Config, ModelConfig, RolloutConfig
 from raft_ray.errors import RaftError
 from raft_ray.models import load_chat, model_context, model_identity, source
 from raft_ray.refine.generation import Completion, Generate, Request, Sampling, request_seed
-from raft_ray.refine.roles import SELF, is_local, model_config
+from raft_ray.refine.roles import SELF, is_local_model, model_config
 
 PING = 60.0
 """Seconds within which a pool answers, while its engines may take hours."""
@@ -216,7 +216,7 @@ def model_of(config: Config, name: str, pools: dict[str, Any]) -> Generate:
 @contextmanager
 def single_model(config: Config, name: str, run_dir: str) -> Iterator[Generate]:
     """The same for the time of a block, on one engine if it is local."""
-    plans = [replace(plan_pool(config, name), engines=1)] if is_local(config.refine, name) else []
+    plans = [replace(plan_pool(config, name), engines=1)] if is_local_model(config.refine, name) else []
     with engine_pools(plans, run_dir) as pools:
         yield model_of(config, name, pools)
 
@@ -224,7 +224,7 @@ def single_model(config: Config, name: str, run_dir: str) -> Iterator[Generate]:
 def identity(config: Config, name: str) -> str:
     """What the texts of a model (`self`, or a key of `refine.models`) depend on. Another server may call another model
     by the same name, so its address is part of it."""
-    if is_local(config.refine, name):
+    if is_local_model(config.refine, name):
         model = model_config(config, name)
         folder = source(model)
         thinks = " thinking" if model.thinking else ""

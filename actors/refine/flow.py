@@ -43,7 +43,7 @@ from raft_ray.refine.cache import CachedGenerate, Counts, spending
 from raft_ray.refine.embed import make_embedder
 from raft_ray.refine.generation import Generate
 from raft_ray.refine.refiner import Refiner, unrefined
-from raft_ray.refine.roles import NONE, load_prompts, local_models, models_used
+from raft_ray.refine.roles import NONE, load_templates, local_models, models_used
 from raft_ray.refine.schema import (
     SUMMARY,
     fingerprint,
@@ -58,7 +58,7 @@ from raft_ray.refine.schema import (
 Progress = Callable[[int, int], None]
 
 
-def refine(rows: RowTable, config: Config, out: Path, progress: Progress = lambda done, rows: None) -> Path:
+def refine_rows(rows: RowTable, config: Config, out: Path, progress: Progress = lambda done, rows: None) -> Path:
     """Refine the training set's rows into the folder `out` (`RUN/refined`), made here; Ray must be running.
     Writes part files, whose names sort in the order of the rows, and the counts of `_summary.json`. With
     `refine.enabled=false` the rows pass as they are. With `run.resume` part files of the same rows and settings are
@@ -71,7 +71,7 @@ def refine(rows: RowTable, config: Config, out: Path, progress: Progress = lambd
             f"run.dir={config.run.dir}: {out} holds refined rows already; set run.resume=true to go on with them, "
             "or name a new folder"
         )
-    prompts = load_prompts(config.refine)
+    prompts = load_templates(config.refine)
     names = {name: identity(config, name) for name in models_used(config.refine)}
     hashes = {name: prompt_hash(text) for name, text in prompts.items()}
     settings = fingerprint(config, hashes, names)
@@ -124,7 +124,7 @@ def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str,
         context.execution_no_progress_timeout_s = -1
         data: Any = ray.data.from_items([{"first": first} for first in slices], override_num_blocks=len(slices))
         data = data.map_batches(
-            read,
+            read_slice,
             fn_kwargs={"slices": slices, "rows": table},
             # One more than workers: with as many, Ray Data reads inside the workers, which may lack the file.
             concurrency=most + 1,
@@ -236,7 +236,7 @@ class FuseWorker(_Worker):
     stage = "fuse"
 
 
-def read(table: pa.Table, slices: dict[int, Slice], rows: RowTable) -> pa.Table:
+def read_slice(table: pa.Table, slices: dict[int, Slice], rows: RowTable) -> pa.Table:
     """The slice of the training set that begins with the row `first` in `table`, not refined yet."""
     part = slices[table["first"][0].as_py()]
     return refined_table([unrefined(row) for row in rows.rows(part.first, part.count)])

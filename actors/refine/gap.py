@@ -31,7 +31,7 @@ from raft_ray.files import write_whole
 from raft_ray.models import load_chat, load_model, model_context, source
 from raft_ray.models.prompts import PromptEncoder, load_teacher_template
 from raft_ray.models.sources import model_identity
-from raft_ray.refine.gap import COLUMNS, GAP, VALUES, VALUES_SCHEMA, measure_rows, read_gap, summarise
+from raft_ray.refine.gap import COLUMNS, GAP, VALUES, VALUES_SCHEMA, measure_rows, read_gap, summarise_gap
 from raft_ray.refine.schema import part_files
 
 
@@ -66,7 +66,7 @@ def measure_gap(config: Config, folder: Path, progress: Progress = lambda done, 
     os.replace(partial_file, folder / VALUES)
     result = {
         "model": shown(source(config.model)),
-        **summarise(pq.ParquetFile(folder / VALUES).read()),
+        **summarise_gap(pq.ParquetFile(folder / VALUES).read()),
         "seconds": round(time.monotonic() - started, 3),
         "fingerprint": fingerprint,
     }

@@ -15,8 +15,7 @@ from raft_ray import models
 from raft_ray.config import Config, ModelConfig
 from raft_ray.config.scope import Scope
 from raft_ray.hub import split_revision
-from raft_ray.refine.roles import is_local as is_local_model
-from raft_ray.refine.roles import local_models, model_config
+from raft_ray.refine.roles import is_local_model, local_models, model_config
 
 LONGEST = 86400.0
 """Seconds that a download may take; the hub's client itself gives up sooner on one that stands still."""

@@ -100,7 +100,7 @@ def get(ref: Any, timeout: float, who: str) -> Any:
     except ray.exceptions.RayTaskError as error:
         raise root_cause(error) from error
     except ray.exceptions.RayError as error:
-        raise RaftError(f"{who}: the process died ({one_line(error)})") from error
+        raise RaftError(f"{who}: the process died ({gist(error)})") from error
 
 
 def paced(limits: Limits, kind: str, ref: Any, most: float, who: str) -> Any:
@@ -126,12 +126,12 @@ def failure(error: ray.exceptions.RayError, who: str, doing: str) -> RaftError:
     if isinstance(cause, RaftError):
         return cause
     if isinstance(cause, ray.exceptions.ObjectLostError):
-        return DataLost(f"{who}: an object was lost while {doing}: {one_line(cause)}")
+        return DataLost(f"{who}: an object was lost while {doing}: {gist(cause)}")
     if isinstance(error, ray.exceptions.RayTaskError):
         return ActorLost(f"{who} failed while {doing}: {cause!r}")
     if isinstance(error, ray.exceptions.RayActorError) and error.actor_init_failed:
         return written(str(error)) or StartFailed(f"{who} failed while {doing}: {last_line(error)}")
-    return ActorLost(f"{who} died while {doing}: {one_line(error)}")
+    return ActorLost(f"{who} died while {doing}: {gist(error)}")
 
 
 def root_cause(error: BaseException) -> BaseException:
@@ -159,9 +159,9 @@ def understood(error: BaseException) -> RaftError | None:
     rank = next(iter(getattr(error, "worker_failures", None) or ()), None)
     who = "" if rank is None else f"learner-{rank}: "
     if isinstance(cause, ray.exceptions.GetTimeoutError):
-        return RaftError(f"{who}a call was not answered in time: {one_line(cause)}")
+        return RaftError(f"{who}a call was not answered in time: {gist(cause)}")
     if type(cause).__module__.partition(".")[0] == "ray":
-        return RaftError(f"{who}{one_line(cause)}")
+        return RaftError(f"{who}{gist(cause)}")
     return None
 
 
@@ -171,7 +171,7 @@ def last_line(error: BaseException) -> str:
     return lines[-1].strip() if lines else type(error).__name__
 
 
-def one_line(error: BaseException) -> str:
+def gist(error: BaseException) -> str:
     """What is worth reading of a message of Ray's own, which tells of a death in several lines."""
     if killed := _killed_for_memory(str(error)):
         return killed

@@ -107,7 +107,7 @@ def _top(version: Annotated[bool, typer.Option("--version", help="Print the vers
         raise typer.Exit
 
 
-def load(
+def named_config(
     config: str, overrides: list[str] | None, resume: bool = False, run_dir: str | None = None, *, shows: bool = False
 ) -> Config:
     """The config that a command names. `shows`: it is only printed."""
@@ -169,7 +169,7 @@ def _check_files(run: Path, config: Config, overrides: list[str]) -> None:
 
 def ready(command: str, config: str, overrides: list[str] | None, resume: bool, run_dir: str | None) -> Config:
     """The config of a run that passed all checks of its command which need neither data, model nor cluster."""
-    loaded = load(config, overrides, resume, run_dir)
+    loaded = named_config(config, overrides, resume, run_dir)
     settle_names(loaded, overrides or [])
     compares, folder = command == "compare", Path(loaded.run.dir)
     scope = {"refine": Scope.REFINE, "train": Scope.TRAIN}.get(command, Scope.ALL)

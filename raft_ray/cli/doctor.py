@@ -22,7 +22,7 @@ from packaging.requirements import Requirement
 from rich.console import Console
 from rich.table import Column, Table
 
-from raft_ray.cli.app import BEFORE, Overrides, command, load
+from raft_ray.cli.app import BEFORE, Overrides, command, named_config
 from raft_ray.config import Config, ModelConfig
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.files import home
@@ -86,7 +86,7 @@ def doctor(
     if config is not None:
         if model is not None:
             raise ConfigError(f"--model {model}: goes without a CONFIG; set model.path={model} behind {config}")
-        return _plan(load(config, overrides), gpu_gib)
+        return _plan(named_config(config, overrides), gpu_gib)
     if gpu_gib is not None:
         raise ConfigError(f"--gpu-gib {gpu_gib:g}: goes with a CONFIG, whose memory is planned; name one before it")
     table = Table("", "what", "found", "fix")

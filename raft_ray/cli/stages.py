@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from raft_ray.checks import check
-from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, load, ready, say, there
+from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, named_config, ready, say, there
 from raft_ray.config import Config
 from raft_ray.config.references import at_commit
 from raft_ray.config.resume import settle_names
@@ -109,7 +109,7 @@ def export_run(
             raise ConfigError(f"{run}: no config.yaml there; name the folder of a run that trained")
         from actors.distill.adapter_export import export_adapter
 
-        say(export_adapter(load(str(run), overrides), out, merged=form == "merged", step=step), out)
+        say(export_adapter(named_config(str(run), overrides), out, merged=form == "merged", step=step), out)
         return
     if step is not None or overrides:
         extra = " ".join(overrides or [f"--step {step}"])
@@ -236,10 +236,10 @@ def _read(
         if Path(whole) in (Path.cwd(), *Path.cwd().parents):  # Not into the model's own folder.
             folder = f"{whole}-eval"
         keys = [f"model.path={base or target}", *overrides]
-        return load(str(PRESET), keys, run_dir=run_dir or folder), base and target, base is not None
+        return named_config(str(PRESET), keys, run_dir=run_dir or folder), base and target, base is not None
     if base is not None:
         raise ConfigError(f"--base {base}: goes with a model, and {target} is a config; set model.path={base}")
-    config = load(target, overrides, run_dir=run_dir)
+    config = named_config(target, overrides, run_dir=run_dir)
     if run_dir is None:
         # Beside the run folder: a run's own eval.json compares all of its methods, and must not be overwritten.
         run = Path(config.run.dir)

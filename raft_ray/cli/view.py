@@ -12,7 +12,7 @@ from rich.console import Console
 from rich.syntax import Syntax
 
 from raft_ray.checks import check
-from raft_ray.cli.app import BEFORE, DURING, ConfigArgument, Overrides, command, load, say, there
+from raft_ray.cli.app import BEFORE, DURING, ConfigArgument, Overrides, command, named_config, say, there
 from raft_ray.config import Config, settings
 from raft_ray.config.keys import explained
 from raft_ray.config.scope import Scope
@@ -66,7 +66,7 @@ def show_config(
       raft-ray show-config raft --explain
       raft-ray show-config cluster learner.num_workers=16 > mine.yaml
     """
-    loaded = load(config, overrides, shows=True)
+    loaded = named_config(config, overrides, shows=True)
     text = explained(loaded) if explain else settings.to_yaml(loaded)
     if sys.stdout.isatty():
         # As text: printed as it is, `Syntax` cuts lines off that are longer than the terminal is wide.
@@ -90,7 +90,7 @@ def show_prompts(
       raft-ray show-prompts demo --row 7
       raft-ray show-prompts raft data.train=train.jsonl teacher.template=my.txt
     """
-    loaded = load(config, overrides)
+    loaded = named_config(config, overrides)
     check(loaded, _SHOWN)
     print_prompts(loaded, row, Console())
 
@@ -101,7 +101,7 @@ def print_prompts(config: Config, row: int, console: Console) -> None:
     from raft_ray import models
     from raft_ray.models.templates import asking
     from raft_ray.preflight import encode, preflight
-    from raft_ray.refine.roles import is_local, load_prompts, model_config
+    from raft_ray.refine.roles import is_local_model, load_templates, model_config
 
     prepared = preflight(config, _SHOWN)
     if not 0 <= row < len(prepared.train):
@@ -112,8 +112,8 @@ def print_prompts(config: Config, row: int, console: Console) -> None:
     if not config.refine.enabled:
         return
     name = config.refine.rewriter
-    asked = asking(load_prompts(config.refine)["rewrite"], chosen.messages, answer=chosen.answer)
-    if is_local(config.refine, name):
+    asked = asking(load_templates(config.refine)["rewrite"], chosen.messages, answer=chosen.answer)
+    if is_local_model(config.refine, name):
         model = model_config(config, name)
         chat = models.load_chat(models.source(model), model)
         ids = chat.prompt(asked)

@@ -21,7 +21,9 @@ REFERENCE = "sft"
 """The method that the others are tested against on the same questions."""
 
 
-def compare(grid: Grid, chosen: Mapping[str, str], *, main: str = "raft", validation: int = 0) -> dict[str, Any]:
+def summarise_methods(
+    grid: Grid, chosen: Mapping[str, str], *, main: str = "raft", validation: int = 0
+) -> dict[str, Any]:
     """The comparison of methods, each with its evaluation of every seed: `compare.json` of `docs/design.md`. `grid`:
     its `base` (one evaluation) is what retention is measured against. `chosen`: the point that stands for each method.
     `main`: what the comparison is about. `validation`: how many other questions the points were chosen on."""

@@ -23,7 +23,7 @@ ONLY = ""
 """The point of a method that has no other."""
 
 
-def split(questions: int, share: float, seed: int) -> tuple[list[int], list[int]]:
+def split_questions(questions: int, share: float, seed: int) -> tuple[list[int], list[int]]:
     """Places of the questions for validation, and of those reported, in order. `share`: part of the test questions on
     which points are chosen. Raises `ConfigError` where either has none."""
     if not questions:
@@ -38,14 +38,14 @@ def split(questions: int, share: float, seed: int) -> tuple[list[int], list[int]
     return sorted(drawn), [place for place in range(questions) if place not in drawn]
 
 
-def choose(grid: Grid, validation: Sequence[int]) -> dict[str, str]:
+def choose_points(grid: Grid, validation: Sequence[int]) -> dict[str, str]:
     """Each method's point: the one with the highest mean accuracy over seeds and `validation` questions, of equals the
     one that drifted least. A point that misses a seed that another has is not taken."""
     return {name: _best(points, validation) for name, points in grid.items()}
 
 
 def reported(grid: Grid, questions: Sequence[int]) -> Grid:
-    """Every evaluation with the domain's verdicts on these questions alone, which `choose` did not see."""
+    """Every evaluation with the domain's verdicts on these questions alone, which `choose_points` did not see."""
 
     def cut(block: Block) -> Block:
         return block | {"domain": {"correct": [block["domain"]["correct"][place] for place in questions]}}

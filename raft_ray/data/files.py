@@ -68,7 +68,7 @@ def ending(path: Path) -> str:
     return "".join(suffixes[-2:] if suffixes[-1:] and suffixes[-1] in _COMPRESSION else suffixes[-1:])
 
 
-def is_known(path: Path) -> bool:
+def has_known_ending(path: Path) -> bool:
     """Whether the ending says how the file is read."""
     return ending(path) in (*_COLUMNAR, *_TEXTS)
 

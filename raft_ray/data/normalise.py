@@ -266,7 +266,7 @@ def count_words(text: str) -> int:
     return len(regex.sub(UNSPACED, " x ", text).split())
 
 
-def keys(text: str, *, answer: bool = False) -> list[str]:
+def token_keys(text: str, *, answer: bool = False) -> list[str]:
     """What of `text` is compared: the tokens' keys without articles; a text of nothing but articles keeps them. An
     `answer` may open with a capital article, which elsewhere is a name (vitamin A)."""
     found = tokens(text)

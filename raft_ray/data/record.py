@@ -23,7 +23,7 @@ from typing import Any
 from raft_ray.config import ColumnsConfig
 from raft_ray.config.references import leaves
 from raft_ray.data.messages import Messages, checked, read_chat
-from raft_ray.data.normalise import Passage, count_words, keys
+from raft_ray.data.normalise import Passage, count_words, token_keys
 from raft_ray.json_files import Unusable, fields_once
 
 _USUAL = {
@@ -91,7 +91,7 @@ def prompt_of(record: dict[str, Any], columns: ColumnsConfig) -> Messages:
     return _chat(_as_usual(record, columns), columns)[0]
 
 
-def unread_passages(record: dict[str, Any], fields: dict[str, Any]) -> list[str]:
+def unread_fields(record: dict[str, Any], fields: dict[str, Any]) -> list[str]:
     """Names of a record's fields with longer texts that its row, made of `fields`, lacks: a question may be about them.
     Those that repeat the question, such as a whole prompt, are none."""
     question = fields["messages"][-1]["content"]
@@ -183,8 +183,10 @@ def _agrees(value: Any, texts: list[str]) -> bool:
     said = str(value).strip()
     if not said or any(said == text.strip() for text in texts):
         return True
-    part = keys(said)
-    return any(part and whole and (Passage(whole).has(part) or Passage(part).has(whole)) for whole in map(keys, texts))
+    part = token_keys(said)
+    return any(
+        part and whole and (Passage(whole).has(part) or Passage(part).has(whole)) for whole in map(token_keys, texts)
+    )
 
 
 def _is_nothing(value: Any) -> bool:

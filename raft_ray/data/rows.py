@@ -19,7 +19,7 @@ from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.config.references import leaves
 from raft_ray.data.files import SourceOffset
 from raft_ray.data.messages import Messages
-from raft_ray.data.record import MISCOUNTED, row_fields, unread_passages
+from raft_ray.data.record import MISCOUNTED, row_fields, unread_fields
 from raft_ray.data.sources import DOMAIN, Source, Split, records
 from raft_ray.errors import DataError
 from raft_ray.json_files import Unusable
@@ -107,7 +107,7 @@ def iterate(
             if columns is config.columns and fields["fused"] is None:  # others have names of their own
                 absent = {name: key for name, key in absent.items() if name not in record}
                 if place.line <= LOOKED_AT:
-                    unread.update(unread_passages(record, fields))
+                    unread.update(unread_fields(record, fields))
             else:
                 absent = {}
             row = Row(index=index, line=place.line, file=place.file, **fields)

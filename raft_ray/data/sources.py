@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.config import DataConfig
-from raft_ray.data.domains import Split, load
-from raft_ray.data.files import Records, SourceOffset, ending, is_known, read_file
+from raft_ray.data.domains import Split, domain_records
+from raft_ray.data.files import Records, SourceOffset, ending, has_known_ending, read_file
 from raft_ray.errors import DataError, first_line
 from raft_ray.files import home
 from raft_ray.hub import ask_hub, split_revision
@@ -49,12 +49,12 @@ def _parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Rec
     """What a source consists of, each with its name."""
     where = f"data.{split}={source}"
     if source.startswith(DOMAIN):
-        return [(source, _numbered(load(source.removeprefix(DOMAIN), split)))]
+        return [(source, _numbered(domain_records(source.removeprefix(DOMAIN), split)))]
     path = home(source)
     if path.is_dir():
         return _folder(path, config, split, where)
     if path.exists():
-        if is_known(path):
+        if has_known_ending(path):
             return _files([path], where)
         kind = f"unknown file type {ending(path)}" if path.suffix else "a file without an ending"
         raise DataError(f"{where}: {kind}; convert it to {KINDS} (text also as .gz or .zst)")
@@ -62,12 +62,17 @@ def _parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Rec
         found = sorted(Path(name) for name in glob.glob(str(path), recursive=True) if Path(name).is_file())
         if not found:
             raise DataError(f"{where}: no file matches")
-        if unknown := next((file for file in found if not is_known(file)), None):
+        if unknown := next((file for file in found if not has_known_ending(file)), None):
             raise DataError(f"{where}: matches {unknown}, which is of an unknown file type; {KINDS} are read")
         return _files(found, where)
     named, revision = split_revision(source)
     hub = _HUB_NAME.fullmatch(named)
-    if is_known(path) or path.suffix.lower() in _NO_HUB_NAMES or hub is None or source.startswith(("./", "../")):
+    if (
+        has_known_ending(path)
+        or path.suffix.lower() in _NO_HUB_NAMES
+        or hub is None
+        or source.startswith(("./", "../"))
+    ):
         raise DataError(
             f"{where}: no such file; name a file ({KINDS}), a folder, a Hugging Face data set, or domain:NAME"
         )
@@ -94,7 +99,7 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
         except FileNotFoundError:
             by_split = {}
         files = [Path(name) for name in by_split.get(getattr(config, f"{split}_split"), [])]
-        if files and all(map(is_known, files)):
+        if files and all(map(has_known_ending, files)):
             return _files(files, where)
     return [(str(path), _data_set(str(path), None, config, split, where))]
 

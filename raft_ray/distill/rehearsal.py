@@ -26,7 +26,7 @@ import yaml
 
 from raft_ray.config import ColumnsConfig, Config, OnBadRow
 from raft_ray.data.messages import Messages, checked, read_chat
-from raft_ray.data.normalise import keys, visible
+from raft_ray.data.normalise import token_keys, visible
 from raft_ray.data.record import prompt_of
 from raft_ray.data.sources import records
 from raft_ray.errors import DataError, RaftError
@@ -115,7 +115,7 @@ class Sieve:
             if reason := self._unfit(text, truncated):
                 self.refused[reason] += 1
             else:
-                self._seen.add(tuple(keys(text)))
+                self._seen.add(tuple(token_keys(text)))
                 fresh.append(text)
         for text, vector in zip(fresh, self._embed(fresh) if fresh else [], strict=True):
             direction = vector / max(float(np.linalg.norm(vector)), 1e-12)
@@ -139,7 +139,7 @@ class Sieve:
             checked(text, "")
         except Unusable:
             return "unreadable"
-        words = keys(text)
+        words = token_keys(text)
         if len(words) < LEAST_WORDS:
             return "too short"
         pairs = list(pairwise(words))

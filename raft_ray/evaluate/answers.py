@@ -44,7 +44,7 @@ class Answer:
     """Where it was judged at once, as while a method trains."""
 
 
-def length(answers: Sequence[Answer]) -> dict[str, float | int]:
+def answer_lengths(answers: Sequence[Answer]) -> dict[str, float | int]:
     """Words (`count_words`), tokens (end-of-turn token included), and the share that the token limit cut off.
     Raises `ValueError` where there is no answer."""
     words = [count_words(answer.text) for answer in answers]
@@ -81,7 +81,7 @@ def keep(run_dir: Path, model: str, calls: Calls) -> None:
     append_lines(path, [{"call": call, "answers": answers} for call, answers in calls.items()])
 
 
-def forget(run_dir: Path, models: Iterable[str]) -> None:
+def remove_answers(run_dir: Path, models: Iterable[str]) -> None:
     """Remove what is kept of these models, once `eval.json` says what follows from it."""
     folder = run_dir / FOLDER
     for model in models:

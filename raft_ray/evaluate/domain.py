@@ -1,7 +1,7 @@
 """Domain accuracy: is a response right? By default, if it contains one of the answers that count as right.
 
 A stricter measure is that the response is such an answer and nothing else (`exact`). Where rows name choices, the
-model's choice can be read off its log-likelihoods instead (`raft_ray.models.likelihood`); `summary` joins them.
+model's choice can be read off its log-likelihoods instead (`raft_ray.models.likelihood`); `domain_scores` joins them.
 
 Response and answer are read as tokens (the table in `raft_ray.data.normalise`); the answer's tokens must occur in the
 response side by side, numbers with their sign and unit. Two things need more care than that:
@@ -22,7 +22,7 @@ from statistics import fmean
 from typing import Any
 
 from raft_ray.config import DomainMetric
-from raft_ray.data.normalise import Passage, has_symbol, is_short, keys, tokens, visible
+from raft_ray.data.normalise import Passage, has_symbol, is_short, token_keys, tokens, visible
 from raft_ray.errors import DataError
 
 _OPPOSITES = (
@@ -42,12 +42,12 @@ def contains(response: str, answers: Sequence[str]) -> bool:
 def exact(response: str, answers: Sequence[str]) -> bool:
     """Whether `response` is one of `answers` and nothing else, by the same rules. Raises `DataError` likewise."""
     return any(
-        _contains(response, answer) and Passage(keys(answer, answer=True)).has(keys(response, answer=True))
+        _contains(response, answer) and Passage(token_keys(answer, answer=True)).has(token_keys(response, answer=True))
         for answer in answers
     )
 
 
-def summary(verdicts: Mapping[str, Sequence[bool]], metric: DomainMetric) -> dict[str, Any]:
+def domain_scores(verdicts: Mapping[str, Sequence[bool]], metric: DomainMetric) -> dict[str, Any]:
     """The `domain` part of `eval.json`: every measure that was taken, and the one that counts. `verdicts`: for each
     measure (`contains`, `exact`, `choice`, `choice_norm`, `letter`, `judged`), whether each question was answered
     right. `metric`: the measure that `accuracy` and `correct` are of; `auto` takes `choice` where it was taken, else
@@ -72,7 +72,7 @@ def _contains(response: str, answer: str) -> bool:
         return answer.strip() in (response.strip(), *re.split(r"[\s\"'`“”‘’«»()]+", response))
     for pair in _OPPOSITES:
         if len(wanted) == 1 and wanted[0].key in pair:
-            return next((key for key in keys(response) if key in pair), None) == wanted[0].key
+            return next((key for key in token_keys(response) if key in pair), None) == wanted[0].key
     if is_short(wanted):
         return has_symbol(response, wanted[0].text)
-    return Passage(keys(response)).has(keys(answer, answer=True))
+    return Passage(token_keys(response)).has(token_keys(answer, answer=True))

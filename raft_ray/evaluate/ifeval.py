@@ -60,7 +60,7 @@ class IfevalPrompt:
 
 def load_prompts(rows: int | None, seed: int, key: str = "eval.ifeval_rows") -> list[IfevalPrompt]:
     """All prompts (`rows=None`), or a subset of `rows` drawn with `seed`, in the benchmark's order. Raises
-    `ConfigError` where a package is missing, also one that `score` needs, or for more rows than there are."""
+    `ConfigError` where a package is missing, also one that scoring needs, or for more rows than there are."""
     if rows == 0:
         return []
     verifiers()
@@ -71,7 +71,7 @@ def load_prompts(rows: int | None, seed: int, key: str = "eval.ifeval_rows") -> 
     return subset(prompts, rows, seed, f"{key}={rows}: IFEval has {len(prompts)} prompts")
 
 
-def score(prompts: Sequence[IfevalPrompt], *samples: Sequence[str]) -> dict[str, Any]:
+def accuracies(prompts: Sequence[IfevalPrompt], *samples: Sequence[str]) -> dict[str, Any]:
     """IFEval's four accuracies: of whole prompts and of single instructions, strict and loose. `samples`: each a
     response to every prompt. A share is the mean over prompts of the mean over samples.
 

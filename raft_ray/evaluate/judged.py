@@ -23,7 +23,7 @@ from raft_ray.evaluate.subset import equal_parts
 from raft_ray.models.templates import load_prompt, prompt_hash
 from raft_ray.refine.cache import CachedGenerate, usage
 from raft_ray.refine.judges import JUDGE_FIELDS, Case, JudgeScore, LlmJudge, conversation
-from raft_ray.refine.roles import SELF, check_model_judges, is_local, model_config
+from raft_ray.refine.roles import SELF, check_model_judges, is_local_model, model_config
 
 RIGHT = 0.5
 """From this score on a judge counts an answer of the domain as right."""
@@ -67,7 +67,7 @@ def check_judges(config: Config) -> None:
             f"eval.judges={asked.judges}: there is nothing to judge; set data.test or eval.open, or leave the key out"
         )
     for name in asked.judges:
-        context = model_config(config, name).context if is_local(config.refine, name) else None
+        context = model_config(config, name).context if is_local_model(config.refine, name) else None
         if context is not None and asked.judge_max_new_tokens >= context:
             key = "model.context" if name == SELF else f"refine.models.{name}.context"
             raise ConfigError(

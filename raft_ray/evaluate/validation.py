@@ -26,7 +26,7 @@ from raft_ray.data.general import general_prompts
 from raft_ray.data.rows import CountTokens
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import domain, ifeval
-from raft_ray.evaluate.answers import Answer, length
+from raft_ray.evaluate.answers import Answer, answer_lengths
 from raft_ray.evaluate.subset import subset
 
 if TYPE_CHECKING:
@@ -61,7 +61,7 @@ class Question:
     def correct(self, text: str) -> bool:
         """Whether a domain question is answered right, or IFEval's prompt followed strictly."""
         if self.ifeval:
-            return ifeval.score([self.ifeval], [text])["correct"][0]
+            return ifeval.accuracies([self.ifeval], [text])["correct"][0]
         return (domain.exact if self.exact else domain.contains)(text, self.answers)
 
 
@@ -92,7 +92,7 @@ class ValidationSet:
         """What answers by index of question tell: keys of a line of `evaluations.jsonl`."""
         kinds = ("domain", "ifeval", "general")
         given = {kind: [answers.get(index, Answer()) for index, _ in self._of(kind)] for kind in kinds}
-        lengths = length(given["general"])
+        lengths = answer_lengths(given["general"])
         return {
             "accuracy": fmean(one.correct for one in given["domain"]),
             # No other measure is taken while a method trains.

@@ -144,7 +144,7 @@ def load_adapter(model: Any, folder: str, *, allow_pickle: bool, lora: LoraConfi
     set_peft_model_state_dict(model, tensors, adapter_name=_NAME)
 
 
-def shown(settings: Any) -> str:
+def lora_fields(settings: Any) -> str:
     """The fields of an adapter's settings that `learner.lora` has keys for."""
     return ", ".join(f"{name}={_sorted(getattr(settings, name))}" for name in (*FIELDS.values(), "lora_dropout"))
 

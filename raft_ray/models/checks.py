@@ -23,7 +23,7 @@ _SHOWN = 3
 _TOKENIZERS = {"tokenizer.json", "tokenizer.model", "tiktoken.model", "vocab.json", "spiece.model"}
 
 
-def refusal(folder: str, what: str) -> ModelError:
+def model_error(folder: str, what: str) -> ModelError:
     return ModelError(f"model.path={folder}: {what}")
 
 
@@ -32,7 +32,7 @@ def check_unquantised(folder: str, settings: dict[str, Any]) -> None:
     `ModelError`."""
     for part in (settings, settings.get("text_config") or {}):
         if quantised := part.get("quantization_config") or part.get("compression_config"):
-            raise refusal(
+            raise model_error(
                 folder,
                 f"its weights are quantised ({quantised.get('quant_method', 'unknown')}), and cannot be trained; name "
                 "the model with bfloat16 or float32 weights",
@@ -73,7 +73,7 @@ def check_folder(name: str, folder: str, config: ModelConfig) -> None:
         (not weights, "no *.safetensors weights there"),
     ):
         if fault:
-            raise refusal(name, what)
+            raise model_error(name, what)
     if "generation_config.json" in names:
         fix = "repair it, or remove it to go by config.json"
         read_json(root / "generation_config.json", fix, key="model.path", raises=ModelError)
@@ -103,7 +103,7 @@ def check_keys(folder: str, found: dict[str, Any]) -> None:
         reshaped=[name for name, *_ in found["mismatched_keys"]],
     ):
         what = f"its safetensors do not fit its config.json: {'; '.join(faults)}"
-        raise refusal(folder, f"{what}; save the whole model with save_pretrained")
+        raise model_error(folder, f"{what}; save the whole model with save_pretrained")
 
 
 def check_ties(folder: str, model: Any) -> None:
@@ -118,7 +118,7 @@ def check_ties(folder: str, model: Any) -> None:
         if name in files and source in files:
             with safe_open(files[name], "pt") as one, safe_open(files[source], "pt") as other:
                 if not torch.equal(one.get_tensor(name), other.get_tensor(source)):
-                    raise refusal(
+                    raise model_error(
                         folder,
                         f"{name} and {source} differ, but config.json ties them (tie_word_embeddings=true); set it to "
                         "false there, or remove the one that is not meant",

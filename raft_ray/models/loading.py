@@ -22,7 +22,7 @@ from raft_ray.models.adapter_folder import read_settings
 from raft_ray.models.architectures import READ_ONCE, auto_class, longest_sequence
 from raft_ray.models.builtin import MERGED, cached
 from raft_ray.models.chat import Chat, with_thinking
-from raft_ray.models.checks import refusal
+from raft_ray.models.checks import model_error
 from raft_ray.models.sources import FILES
 from raft_ray.models.weight_files import let_read, passed_over, weight_files
 
@@ -64,7 +64,7 @@ def _here(name: str, endings: Iterable[str] = FILES, told: Callable[[int, int], 
         if constants.HF_HUB_OFFLINE:  # The client blames that variable, also where `ask_hub` has set it.
             why = "not in the cache, and the hub does not answer or HF_HUB_OFFLINE is set"
             fix = "check the connection, or name a folder with the model"
-        raise refusal(name, f"cannot be fetched ({why}); {fix}") from error
+        raise model_error(name, f"cannot be fetched ({why}); {fix}") from error
 
 
 def adapted_model(folder: str, adapter: str, config: ModelConfig) -> Any:
@@ -122,7 +122,7 @@ def load_chat(folder: str, config: ModelConfig) -> Chat:
     stops = eos if isinstance(eos, list) else [] if eos is None else [eos]
     if not all(isinstance(stop, int) and stop < text.vocab_size for stop in stops):
         fix = f"name one or more of the model's {text.vocab_size} tokens"
-        raise refusal(sources.base_folder(folder), f"eos_token_id of its generation_config.json is {eos!r}; {fix}")
+        raise model_error(sources.base_folder(folder), f"eos_token_id of its generation_config.json is {eos!r}; {fix}")
     tokenizer = load_tokenizer(folder, config)
     where = f"model.path={sources.tokenizer_folder(folder)}"
     return Chat(tokenizer, size=text.vocab_size, stops=stops, thinking=config.thinking, date=config.date, where=where)
@@ -223,7 +223,7 @@ def check_adapter(name: str, config: Config) -> str | None:
         ):
             if unfit:
                 raise ModelError(f"model.adapter={adapter}: {message}")
-        return f"the adapter {adapter} trains on: {adapters.shown(settings)}"
+        return f"the adapter {adapter} trains on: {adapters.lora_fields(settings)}"
     if config.swaps_adapters:
         swapped_layers(name, config.model, lora, on_gpu=config.rollout.num_gpus > 0)
     elif lora.rank:
@@ -250,7 +250,7 @@ def check_trainable(folder: str, config: ModelConfig, *, engines: bool = False) 
     checks.check_unquantised(folder, settings.to_dict())
     kind = settings.get_text_config().model_type
     if engines and kind in READ_ONCE:
-        raise refusal(
+        raise model_error(
             folder,
             f"vLLM reads the experts of {kind} once and takes up no later weights, which rollouts need; train it with "
             "distill.method=sft or sdft",
@@ -283,7 +283,7 @@ def model_context(folder: str, config: ModelConfig) -> int:
     limit = longest_sequence(text)
     if config.context is None:
         if limit is None:
-            raise refusal(folder, "its config states no longest sequence; set model.context")
+            raise model_error(folder, "its config states no longest sequence; set model.context")
         return min(limit, rope.original_length(text) or limit)
     if limit is not None and config.context > limit:
         raise ModelError(f"model.context={config.context}: {folder} reads at most {limit} tokens")
@@ -350,7 +350,7 @@ def load_config(folder: str, config: ModelConfig) -> Any:
     with _foreign(folder, "no model config could be loaded"):
         settings = AutoConfig.from_pretrained(files, trust_remote_code=config.trust_remote_code)
     if getattr(settings, "is_encoder_decoder", False):
-        raise refusal(folder, f"{settings.model_type} is an encoder-decoder; name a causal language model")
+        raise model_error(folder, f"{settings.model_type} is an encoder-decoder; name a causal language model")
     return settings
 
 
@@ -363,4 +363,4 @@ def _foreign(folder: str, what: str, fix: str = "") -> Iterator[None]:
     except ModelError:
         raise
     except Exception as error:
-        raise refusal(folder, f"{what} ({first_line(error)}){fix}") from error
+        raise model_error(folder, f"{what} ({first_line(error)}){fix}") from error

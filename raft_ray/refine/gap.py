@@ -83,7 +83,7 @@ def _conditioned(row: dict[str, Any], encoder: PromptEncoder) -> Pair | None:
         return None
 
 
-def summarise(values: pa.Table) -> dict[str, Any]:
+def summarise_gap(values: pa.Table) -> dict[str, Any]:
     """What rows of `VALUES_SCHEMA` come to: `rows`; and for `all` and for the `accepted` ones the mean of each kind,
     and of its rise: of rewrites and fused answers over gold, of what the teacher is shown over the same unseen."""
     frame: Any = values.to_pandas().drop(columns="row")

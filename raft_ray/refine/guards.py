@@ -135,7 +135,7 @@ GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard
 """The first that fires gives the reason."""
 
 
-def refusal(case: Case, config: RefineConfig) -> str | None:
+def fired_guard(case: Case, config: RefineConfig) -> str | None:
     """Why a text, without its thinking, cannot be used: the name of the first guard that fires; none if it can."""
     return next((name for name, fires in GUARDS.items() if fires(case, config)), None)
 

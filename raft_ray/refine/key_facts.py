@@ -23,8 +23,8 @@ from raft_ray.data.normalise import (
     fold,
     has_symbol,
     is_short,
-    keys,
     reworded,
+    token_keys,
     tokens,
     words,
 )
@@ -137,7 +137,7 @@ def _passage(text: str, *, cased: bool) -> Passage:
 
 @lru_cache(maxsize=256)
 def _canonical(text: str) -> tuple[str, ...]:
-    return tuple(_singular(key) for key in keys(text))
+    return tuple(_singular(key) for key in token_keys(text))
 
 
 def _singular(word: str) -> str:

@@ -19,7 +19,7 @@ from raft_ray.models.templates import asking
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.embed import Embed
 from raft_ray.refine.generation import Completion, Generate, Request
-from raft_ray.refine.guards import refusal
+from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case, Judge, conversation, filter_cases, make_judges
 from raft_ray.refine.schema import OFF, Candidate, RefinedRow
 
@@ -34,7 +34,7 @@ class Refiner:
     embed: Embed
     """φ."""
     prompts: Mapping[str, str]
-    """As `load_prompts` has them."""
+    """As `load_templates` has them."""
     model: Callable[[str, str], Generate]
     """For a role (`rewriter`, `fuser`, `judge`) the model of a name."""
 
@@ -74,7 +74,7 @@ class Refiner:
         for row, completion, case, similarity, passed in zip(rows, completions, cases, *filtered, strict=True):
             row["rewrite"] = case.candidate or None
             row["similarity"] = float(similarity)
-            unusable = completion.trouble or refusal(case, self.config)
+            unusable = completion.trouble or fired_guard(case, self.config)
             row["refused"] = unusable or (None if passed else "similarity")
             row["accepted"] = row["refused"] is None
             row["fused"] = case.candidate if row["accepted"] else row["answer"]
@@ -93,7 +93,7 @@ class Refiner:
             candidate = _candidate(_text(completion), "fuse", number)
             row["rounds"] = number
             row["candidates"].append(candidate)
-            if not (completion.trouble or refusal(_case(row, candidate["text"], template), self.config)):
+            if not (completion.trouble or fired_guard(_case(row, candidate["text"], template), self.config)):
                 usable.append((row, candidate))
         self._judge(usable)
 

@@ -37,7 +37,7 @@ def check_refine(config: Config) -> None:
     if not refine.judges and refine.fuser != NONE:
         raise ConfigError(f"refine.judges: none named; take one or more of {', '.join([*JUDGES, *models])}")
     _check_names("refine.judges", refine.judges, [*JUDGES, *models])
-    load_prompts(refine)
+    load_templates(refine)
 
 
 def check_models(refine: RefineConfig, used: Sequence[str]) -> None:
@@ -90,10 +90,10 @@ def models_used(refine: RefineConfig) -> list[str]:
 
 def local_models(refine: RefineConfig) -> list[str]:
     """Of those, the models on engines of this run."""
-    return [name for name in models_used(refine) if is_local(refine, name)]
+    return [name for name in models_used(refine) if is_local_model(refine, name)]
 
 
-def is_local(refine: RefineConfig, name: str) -> bool:
+def is_local_model(refine: RefineConfig, name: str) -> bool:
     """The model of this name is on engines of this run, not behind an endpoint."""
     return name == SELF or refine.models[name].path is not None
 
@@ -125,7 +125,7 @@ def api_key(key: str, config: RefineModelConfig) -> str:
     return value
 
 
-def load_prompts(refine: RefineConfig) -> dict[str, str]:
+def load_templates(refine: RefineConfig) -> dict[str, str]:
     """The texts of the prompt files that the roles of `refine` need, fields unfilled: `rewrite`, with a fuser `fuse`,
     and `judge` where a judge is a model. Raises `ConfigError` naming the key of one that is amiss."""
     fields: dict[str, tuple[str, ...]] = {"rewrite": ("prompt", "answer")}

@@ -162,7 +162,7 @@ def write_summary(folder: Path, summary: dict[str, Any]) -> None:
     write_whole(folder / SUMMARY, json.dumps(summary, indent=2, ensure_ascii=False) + "\n")
 
 
-def source(row: RefinedRow | dict[str, Any]) -> str:
+def answer_source(row: RefinedRow | dict[str, Any]) -> str:
     """Who wrote the fused answer ŷ, the text that training uses: `gold`, `rewrite`, `fuse` or another writer."""
     if not row["accepted"]:
         return "gold"
@@ -179,7 +179,7 @@ def summarise(rows: Iterable[RefinedRow]) -> dict[str, Any]:
         accepted += row["accepted"]
         scores = [score for candidate in row["candidates"] for score in candidate["scores"]]
         counts["refused"].update([row["refused"]] if row["refused"] is not None else [])
-        counts["sources"].update([source(row)])
+        counts["sources"].update([answer_source(row)])
         counts["judge_failures"].update(score["judge"] for score in scores if score["score"] is None)
     return {"rows": number, "accepted": accepted, **{name: dict(of.most_common()) for name, of in counts.items()}}
 

@@ -10,7 +10,7 @@ from raft_ray.report.charts import Format
 from raft_ray.report.details import answers, details, kinds_table, results
 from raft_ray.report.figures import distance_figure, evaluation_figures, tradeoff_figures, training_figures
 from raft_ray.report.files import ASIDE, Run, at
-from raft_ray.report.parts import Bar, Figure, Part, Section, drawn, left_out
+from raft_ray.report.parts import Bar, Figure, Part, Section, drawn, empty_section
 from raft_ray.report.refine_page import refinement
 from raft_ray.report.timing import time_parts, timeline
 from raft_ray.report.verdict import verdict
@@ -33,7 +33,7 @@ def sections(run: Run) -> list[Section]:
     evaluation = run.evaluation
 
     def absent(missing: str) -> list[Part]:
-        return left_out(missing if evaluation else NOT_EVALUATED)
+        return empty_section(missing if evaluation else NOT_EVALUATED)
 
     unmeasured = absent("domain accuracy was not measured. `raft-ray eval RUN data.test=FILE` measures it.")
     no_answers = absent("the evaluation kept no answers (eval.samples).")
@@ -154,7 +154,7 @@ def _trained(run: Run, name: str) -> str:
 def _training(run: Run) -> list[Part]:
     """Curves, which rows were left out, and what trace.jsonl of the main method proves of those it trained on."""
     if not run.metrics:
-        return left_out("this run has no metrics.jsonl, so nothing was trained yet.")
+        return empty_section("this run has no metrics.jsonl, so nothing was trained yet.")
     notes = []
     if not any(row.get("kl_loss") is not None for rows in run.metrics.values() for row in rows):
         notes.append("No method of this run distils, so there are no curves of KL, λ and teacher.")

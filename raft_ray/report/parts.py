@@ -91,6 +91,6 @@ def drawn(*figures: Figure | None) -> list[Part]:
     return [("figures", found)] if found else []
 
 
-def left_out(reason: str) -> list[Part]:
+def empty_section(reason: str) -> list[Part]:
     """What a section says in which there is nothing to show."""
     return [("absent", f"Left out: {reason}")]

@@ -16,7 +16,7 @@ from raft_ray.data.normalise import words as words_of
 from raft_ray.errors import RaftError
 from raft_ray.refine.agreement import SAMPLE, Agreement, agreement
 from raft_ray.refine.gap import KINDS, VALUES
-from raft_ray.refine.schema import OFF, part_files, source
+from raft_ray.refine.schema import OFF, answer_source, part_files
 
 T = TypeVar("T")
 Record = dict[str, Any]
@@ -149,7 +149,7 @@ class Facts:
     def add(self, row: Record) -> None:
         """Count a row with `COLUMNS`."""
         self.rows += 1
-        self.sources[source(row)] += 1
+        self.sources[answer_source(row)] += 1
         self._texts["gold"].offer(row["answer"])
         self._texts["fused"].offer(row["fused"])
         if row["refused"] == OFF:

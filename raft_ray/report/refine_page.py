@@ -6,10 +6,10 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from raft_ray.refine.gap import CONDITIONED, describe, describe_reference
-from raft_ray.refine.schema import source
+from raft_ray.refine.schema import answer_source
 from raft_ray.report.charts import Series, line_chart, stacked_bars
 from raft_ray.report.files import Record, Run
-from raft_ray.report.parts import Bar, Column, Example, Figure, Part, Section, Table, TableRow, drawn, left_out
+from raft_ray.report.parts import Bar, Column, Example, Figure, Part, Section, Table, TableRow, drawn, empty_section
 from raft_ray.report.refine_facts import BELOW_TAU, SEGMENT, STYLED, Facts, Histogram, used_range
 from raft_ray.report.verdict import Claim, Verdict
 from raft_ray.report.words import ABSENT, exact_percent, format_duration, format_number, last_part, whole_percent
@@ -57,7 +57,7 @@ def facts(run: Run, refined: Facts) -> dict[str, Any]:
 def sections(run: Run, refined: Facts) -> list[Section]:
     """Stage 1's own report."""
     if reason := _nothing_refined(refined):
-        absent, verdict = left_out(reason), Verdict(f"{reason[0].upper()}{reason[1:]}")
+        absent, verdict = empty_section(reason), Verdict(f"{reason[0].upper()}{reason[1:]}")
     else:
         share = exact_percent(refined.accepted / refined.rows)
         headline = f"{refined.accepted:,} of {refined.rows:,} rows have a refined answer ({share})."
@@ -78,9 +78,9 @@ def sections(run: Run, refined: Facts) -> list[Section]:
 def refinement(refined: Facts | None) -> list[Part]:
     """The section in the run's report."""
     if refined is None:
-        return left_out("this run has no refined/*.parquet (refine.enabled=false, or stage 1 has not run).")
+        return empty_section("this run has no refined/*.parquet (refine.enabled=false, or stage 1 has not run).")
     if reason := _nothing_refined(refined):
-        return left_out(reason)
+        return empty_section(reason)
     return [
         *drawn(*_funnel(refined), _similarity(refined)),
         ("heading", "Rows before and after"),
@@ -173,7 +173,7 @@ def _similarity(facts: Facts) -> Figure | None:
 
 
 def _threshold(facts: Facts) -> list[Part]:
-    parts = drawn(_similarity(facts)) or left_out("no row has a similarity.")
+    parts = drawn(_similarity(facts)) or empty_section("no row has a similarity.")
     if facts.tau is None:
         parts.append(("quiet", "The rows at τ are left out: this run has no config.yaml that says what τ was."))
     for heading, rows in zip(("Rows just below τ", "Rows at τ and just above"), facts.nearest, strict=True):
@@ -193,7 +193,7 @@ def _agreement(facts: Facts) -> str:
 
 def _judges(run: Run, facts: Facts) -> list[Part]:
     if not facts.scores:
-        return left_out("no candidate was judged (refine.fuser=none, or no row was accepted).")
+        return empty_section("no candidate was judged (refine.fuser=none, or no row was accepted).")
     figures = []
     for place, (judge, counts) in enumerate(sorted(facts.scores.items())):
         missing = facts.unscored(judge)
@@ -273,7 +273,7 @@ def _style(facts: Facts) -> list[Part]:
 def _cost(run: Run) -> list[Part]:
     summary = run.summary
     if not summary:
-        return left_out("no _summary.json in refined/; stage 1 has not finished.")
+        return empty_section("no _summary.json in refined/; stage 1 has not finished.")
     stages = [
         TableRow(name, "", [format_duration(one["seconds"]), format_number(one["rows_per_second"])])
         for name, one in summary["stages"].items()
@@ -300,7 +300,7 @@ def _samples(rows: list[Record]) -> list[Part]:
             tags.append((f"cosine {row['similarity']:.3f}", ""))
         refused = row["refused"] and f"✗ refused: {_spelled(row['refused'])}"
         tags.append((refused, "s-bad") if refused else ("✓ accepted", "s-good"))
-        tags.append((f"trains on {SOURCES[source(row)]}", ""))
+        tags.append((f"trains on {SOURCES[answer_source(row)]}", ""))
         columns = [
             Column("Gold answer", "", [(row["answer"], [])]),
             Column("The model's rewrite", "", [(row["rewrite"], [])]),

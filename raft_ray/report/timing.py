@@ -18,7 +18,7 @@ from markupsafe import Markup
 from raft_ray.distill.elastic import bottleneck
 from raft_ray.report.charts import COLOUR, DARK, QUIET, SOFT, Chart, Series, stacked_bars, styled
 from raft_ray.report.files import Run
-from raft_ray.report.parts import Bar, Figure, Part, Table, TableRow, left_out
+from raft_ray.report.parts import Bar, Figure, Part, Table, TableRow, empty_section
 from raft_ray.report.words import ABSENT, format_duration, format_number, format_percent, labelled, method_label
 from raft_ray.runs.spans import Span, loads, read_spans, step_starts, training_window
 
@@ -77,7 +77,7 @@ def time_parts(run: Run) -> list[Part]:
     """The section: the wall time by phase, stacked, and all the time that each phase took, beside the learner too."""
     found = {name: both for name in run.metrics if (both := times(run, name))[1].to_numpy().any()}
     if not found:
-        return left_out("no metrics.jsonl with `seconds` in this run.")
+        return empty_section("no metrics.jsonl with `seconds` in this run.")
     phases = [part for part in PHASES if any(recorded[part].any() for recorded, _ in found.values())]
     figures, lines, hidden = [], [], []
     for name, (recorded, wall) in found.items():
@@ -118,10 +118,10 @@ def timeline(run: Run) -> list[Part]:
     """The section. Keeps of the spans, of which a long run has millions, those in the picture and numbers."""
     path = run.folder / "spans.jsonl"
     if not path.exists():
-        return left_out("this run has no spans.jsonl.")
+        return empty_section("this run has no spans.jsonl.")
     begun = step_starts(read_spans(path))
     if not begun:
-        return left_out("spans.jsonl has no step that was trained yet.")
+        return empty_section("spans.jsonl has no step that was trained yet.")
     steps = sorted(begun)
     first = max(0, min(len(steps) // 2, len(steps) - SHOWN))
     shown, after = steps[first : first + SHOWN], steps[first + SHOWN :]

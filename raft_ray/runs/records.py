@@ -16,7 +16,7 @@ from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.files import writing
 from raft_ray.json_files import append_lines, drop_steps, read_lines
 from raft_ray.runs.spans import Span, read_span
-from raft_ray.runs.trackers import Trackers, flatten
+from raft_ray.runs.trackers import Trackers, scalars_of
 
 EVALUATIONS = "evaluations.jsonl"
 PHASES = (
@@ -196,7 +196,7 @@ def track_evaluation(
         lines.append(last)
     trackers = Trackers(config, folder)
     trackers.rewind(len(lines), lines)
-    trackers.evaluated(flatten({"eval": {**_scores(block), "base": _scores(base or {})}}))
+    trackers.evaluated(scalars_of({"eval": {**_scores(block), "base": _scores(base or {})}}))
     trackers.close()
     return trackers.failures()
 

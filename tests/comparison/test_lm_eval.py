@@ -17,7 +17,7 @@ import torch
 from actors.evaluate.score_actor import encode_mmlu
 from raft_ray import models
 from raft_ray.config import DEFAULT_MODEL, Dtype, ModelConfig
-from raft_ray.evaluate.ifeval import IfevalPrompt, load_prompts, score
+from raft_ray.evaluate.ifeval import IfevalPrompt, accuracies, load_prompts
 from raft_ray.evaluate.mmlu import load_mmlu, scores
 from raft_ray.models.likelihood import choose
 from raft_ray.models.prompts import PromptEncoder
@@ -82,7 +82,7 @@ def test_ifeval_is_asked_and_scored_as_by_lm_eval(reference: tuple[list[IfevalPr
     for prompt, context in zip(prompts, theirs["contexts"], strict=True):
         asked = encoder.chat.prompt([{"role": "user", "content": prompt.prompt}])
         assert asked == chat.tokenizer(context, add_special_tokens=False)["input_ids"]
-    ours = score(prompts, theirs["responses"])
+    ours = accuracies(prompts, theirs["responses"])
     assert ours["correct"] == theirs["correct"]
     for kind in ("strict", "loose"):
         assert ours[f"prompt_{kind}"] == theirs[f"prompt_level_{kind}_acc"]

@@ -129,15 +129,19 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
     list(TopologicalSorter(graph).static_order())
 
 
-def test_the_name_of_a_type_has_one_meaning() -> None:
+def test_the_name_of_a_type_or_public_function_has_one_meaning() -> None:
     defined: dict[str, list[str]] = {}
     for module, path in MODULES.items():
         for node in ast.parse(path.read_text()).body:
             name = ast.unparse(node.targets[0]) if isinstance(node, ast.Assign) else getattr(node, "name", "")
-            if name[:1].isupper() and not name.isupper():
+            public = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and not name.startswith("_")
+            if public or (name[:1].isupper() and not name.isupper()):
                 defined.setdefault(name, []).append(module)
-    assert "EmaBalancer" in defined
-    assert {name: modules for name, modules in defined.items() if len(modules) > 1} == {}
+    assert {"EmaBalancer", "topk_kl"} <= defined.keys()
+    twice = {name: len(modules) for name, modules in defined.items() if len(modules) > 1}
+    # A command and what it drives; the same part of two reports; a guard, whose name is the reason that it gives.
+    same = ["run", "refine", "train", "compare", "title", "sections", "facts", "verdict", "key_facts"]
+    assert twice == dict.fromkeys(same, 2)
 
 
 @pytest.mark.parametrize(

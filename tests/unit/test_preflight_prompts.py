@@ -17,7 +17,7 @@ from rich.console import Console
 from transformers import AutoTokenizer, PreTrainedTokenizerFast
 
 from raft_ray import models
-from raft_ray.cli.app import load
+from raft_ray.cli.app import named_config
 from raft_ray.cli.view import print_prompts
 from raft_ray.config import Config, Method, ModelConfig, settings
 from raft_ray.config.resume import settle_names
@@ -231,15 +231,15 @@ def test_show_prompts_shows_the_chat_that_an_endpoint_is_sent(
 
 def test_the_day_is_fixed_when_a_config_is_read_and_kept_by_a_resumed_run(tmp_path: Path) -> None:
     def settled(config: str, overrides: list[str], **options: Any) -> Config:
-        made = load(config, overrides, **options)
+        made = named_config(config, overrides, **options)
         settle_names(made, overrides)
         return made
 
     keys = ["data.train=train.jsonl", "data.test=null", "model.path=acme/tiny"]
     run = str(tmp_path / "run")
-    first = load("raft", [*keys, "model.date=2026-01-31"], run_dir=run)
+    first = named_config("raft", [*keys, "model.date=2026-01-31"], run_dir=run)
     assert first.model.date == "2026-01-31"
-    assert load("raft", keys, run_dir=run).model.date == date.today().isoformat()
+    assert named_config("raft", keys, run_dir=run).model.date == date.today().isoformat()
     Path(run).mkdir()
     settings.save(first, Path(run) / "config.yaml")
     as_key = settled("raft", [*keys, "run.resume=true"], run_dir=run)

@@ -54,16 +54,16 @@ class Fact:
     """What the wording takes besides the subject."""
 
 
-def load(name: str, split: Split) -> list[dict[str, Any]]:
-    """The domain's rows, as `ask` has them, always in the same order. `name`: a key of `DOMAINS`, or `NAME:COUNT` for
-    so many of its facts. Raises `DataError` for an unknown name (the nearest one is given), a count that the domain
-    does not have, or a missing package."""
+def domain_records(name: str, split: Split) -> list[dict[str, Any]]:
+    """The domain's rows, as `fact_records` has them, always in the same order. `name`: a key of `DOMAINS`, or
+    `NAME:COUNT` for so many of its facts. Raises `DataError` for an unknown name (the nearest one is given), a count
+    that the domain does not have, or a missing package."""
     name, _, count = name.partition(":")
     if name not in DOMAINS:
         near = difflib.get_close_matches(name, DOMAINS, n=1, cutoff=0)
         raise DataError(f"data.{split}=domain:{name}: no such domain; did you mean domain:{near[0]}?")
     tables = _tables(name)
-    rows = ask(DOMAINS[name](tables), tables["wordings"], split, about=tables["about"])
+    rows = fact_records(DOMAINS[name](tables), tables["wordings"], split, about=tables["about"])
     if not count:
         return rows
     asked = QUESTIONS[split]
@@ -81,7 +81,9 @@ def _tables(name: str) -> dict[str, Any]:
     return {**found, "wordings": {kind: Wording(**wording) for kind, wording in found["wordings"].items()}}
 
 
-def ask(facts: Iterable[Fact], wordings: Mapping[str, Wording], split: Split, *, about: str) -> list[dict[str, Any]]:
+def fact_records(
+    facts: Iterable[Fact], wordings: Mapping[str, Wording], split: Split, *, about: str
+) -> list[dict[str, Any]]:
     """`QUESTIONS[split]` rows a fact, in order: `prompt`, `answer`, `answers`, `kind`, and the subject as `about`.
     `answer` is a sentence or two, `answers` the short texts of which one must be in a right answer. The wordings name
     the subject `{about}` too. Training asks for fact i in row i, testing in rows 2i and 2i+1."""

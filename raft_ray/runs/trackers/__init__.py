@@ -5,11 +5,11 @@ RunRecords ── a step's line ──> Trackers ──> Follower (a thread of i
 ```
 
 Nobody waits for a tracker while a run trains. One that fails or hangs is off from then on, with one line for the user.
-`flatten` says what the metrics are called there.
+`scalars_of` says what the metrics are called there.
 """
 
 from __future__ import annotations
 
 from raft_ray.runs.trackers.checks import check_trackers
-from raft_ray.runs.trackers.clients import flatten
+from raft_ray.runs.trackers.clients import scalars_of
 from raft_ray.runs.trackers.followed import Trackers

@@ -225,7 +225,7 @@ CLIENTS: dict[Tracker, type[TrackerClient]] = {
 }
 
 
-def flatten(line: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
+def scalars_of(line: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
     """The numbers in a line of `metrics.jsonl`, those of an object in it under `OBJECT/KEY`; `step` and nulls left out.
 
     >>> flatten({"step": 7, "loss": 0.5, "kl_loss": None, "seconds": {"wait": 1.5}})
@@ -234,7 +234,7 @@ def flatten(line: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
     found: dict[str, float] = {}
     for key, value in line.items():
         if isinstance(value, Mapping):
-            found |= flatten(value, f"{prefix}{key}/")
+            found |= scalars_of(value, f"{prefix}{key}/")
         elif isinstance(value, int | float) and key != "step":
             found[f"{prefix}{key}"] = value
     return found

@@ -24,7 +24,7 @@ from raft_ray.json_files import read_json
 from raft_ray.printable import hide, printable
 from raft_ray.runs.folders import copied_from
 from raft_ray.runs.trackers.checks import SECRETS
-from raft_ray.runs.trackers.clients import CLIENTS, TrackedRun, TrackerClient, flatten
+from raft_ray.runs.trackers.clients import CLIENTS, TrackedRun, TrackerClient, scalars_of
 
 HANGS = 120.0
 """Seconds in one call after which a tracker hangs; W&B gives up a server after 90."""
@@ -60,7 +60,7 @@ class Trackers:
     def log(self, line: Mapping[str, Any]) -> None:
         """A line of `metrics.jsonl`."""
         for follower in self._followers:
-            follower.ask("log", line["step"], flatten(line))
+            follower.ask("log", line["step"], scalars_of(line))
 
     def evaluated(self, scores: Mapping[str, float]) -> None:
         """The evaluation of the trained model."""

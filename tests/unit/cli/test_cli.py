@@ -20,7 +20,7 @@ from typer.testing import CliRunner, Result
 
 from actors.compare import _facts
 from raft_ray import cli
-from raft_ray.cli.app import load, ready
+from raft_ray.cli.app import named_config, ready
 from raft_ray.cli.view import show_config
 from raft_ray.config import Config, settings
 from raft_ray.errors import ConfigError, DataError, RaftError
@@ -167,7 +167,7 @@ def test_a_defect_keeps_its_traceback(failing: Callable[[BaseException], Result]
 
 
 def test_an_interrupted_command_that_cannot_go_on_says_no_such_thing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raft_ray.cli.view.load", fails_with(KeyboardInterrupt()))
+    monkeypatch.setattr("raft_ray.cli.view.named_config", fails_with(KeyboardInterrupt()))
     result = raft_ray("show-config", "smoke")
 
     assert (result.exit_code, result.stderr) == (128 + signal.SIGINT, "interrupted\n")
@@ -216,13 +216,13 @@ def test_what_a_run_folder_would_do_with_the_users_rights_is_done_where_the_user
     settings.save(settings.load("smoke", theirs), "run/config.yaml")
 
     with pytest.raises(ConfigError, match=rf"^run/config.yaml: .*; if you want that, add {re.escape(key)}=\S+$"):
-        load("run", ["learner.lr=1"])
-    load("run", [f"{key}={value}"])
+        named_config("run", ["learner.lr=1"])
+    named_config("run", [f"{key}={value}"])
     assert raft_ray("show-config", "run").exit_code == 0
-    load("run", None, resume=True)  # who goes on with their own run has asked before
+    named_config("run", None, resume=True)  # who goes on with their own run has asked before
     monkeypatch.setattr("os.getuid", lambda: -1)
     with pytest.raises(ConfigError, match="another person's"):
-        load("run", None, resume=True)
+        named_config("run", None, resume=True)
 
 
 def test_the_files_of_a_run_that_was_started_elsewhere_are_not_taken_from_this_folder(
@@ -234,13 +234,13 @@ def test_the_files_of_a_run_that_was_started_elsewhere_are_not_taken_from_this_f
     monkeypatch.chdir("one")
     Path("runs/a").mkdir(parents=True)
     settings.save(settings.load("smoke", ["run.dir=runs/a", "data.test=test.jsonl"]), "runs/a/config.yaml")
-    load("runs/a", None)
+    named_config("runs/a", None)
     monkeypatch.chdir("../two")
     with pytest.raises(ConfigError, match=r"data\.test=test\.jsonl is another file here than in .*/one, where"):
-        load("../one/runs/a", None)
-    load("../one/runs/a", ["data.test=test.jsonl"])
+        named_config("../one/runs/a", None)
+    named_config("../one/runs/a", ["data.test=test.jsonl"])
     Path("test.jsonl").unlink()
-    load("../one/runs/a", None)
+    named_config("../one/runs/a", None)
 
 
 @pytest.fixture

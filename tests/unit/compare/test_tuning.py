@@ -9,15 +9,15 @@ from typing import Any
 import pytest
 from plain_comparison import evaluation
 
-from raft_ray.compare.comparison import compare
+from raft_ray.compare.comparison import summarise_methods
 from raft_ray.compare.output import points_table, write_comparison
-from raft_ray.compare.points import ONLY, choose, reported, split
+from raft_ray.compare.points import ONLY, choose_points, reported, split_questions
 from raft_ray.compare.verdict import frontier, verdict
 from raft_ray.errors import ConfigError
 from raft_ray.report.files import Run
 
 QUESTIONS = 100
-VALIDATION, REPORTED = split(QUESTIONS, 0.4, seed=7)
+VALIDATION, REPORTED = split_questions(QUESTIONS, 0.4, seed=7)
 
 
 def _block(validation: float, reported: float, drift: float) -> dict[str, Any]:
@@ -37,15 +37,15 @@ def _grid() -> dict[str, dict[str, list[dict[str, Any]]]]:
 
 
 def _compared(grid: dict[str, dict[str, list[dict[str, Any]]]]) -> dict[str, Any]:
-    return compare(reported(grid, REPORTED), choose(grid, VALIDATION), validation=len(VALIDATION))
+    return summarise_methods(reported(grid, REPORTED), choose_points(grid, VALIDATION), validation=len(VALIDATION))
 
 
 def test_the_split_is_whole_seeded_and_in_order() -> None:
     assert sorted(VALIDATION + REPORTED) == list(range(QUESTIONS))
     assert len(VALIDATION) == 40
     assert sorted(VALIDATION) == VALIDATION
-    assert split(QUESTIONS, 0.4, seed=7) == (VALIDATION, REPORTED)
-    assert split(QUESTIONS, 0.4, seed=8) != (VALIDATION, REPORTED)
+    assert split_questions(QUESTIONS, 0.4, seed=7) == (VALIDATION, REPORTED)
+    assert split_questions(QUESTIONS, 0.4, seed=8) != (VALIDATION, REPORTED)
 
 
 @pytest.mark.parametrize(
@@ -54,7 +54,7 @@ def test_the_split_is_whole_seeded_and_in_order() -> None:
 )
 def test_a_split_with_an_empty_part_is_refused(questions: int, share: float, said: str) -> None:
     with pytest.raises(ConfigError, match=said):
-        split(questions, share, 0)
+        split_questions(questions, share, 0)
 
 
 def test_points_are_chosen_on_validation_and_reported_on_the_rest() -> None:
@@ -69,16 +69,16 @@ def test_points_are_chosen_on_validation_and_reported_on_the_rest() -> None:
 def test_a_point_that_lost_a_seed_is_not_chosen() -> None:
     grid = _grid()
     grid["sft"]["lr=1"].append(_block(0.5, 0.8, 0.4))
-    assert choose(grid, VALIDATION)["sft"] == "lr=1"
+    assert choose_points(grid, VALIDATION)["sft"] == "lr=1"
 
 
 def test_more_seeds_of_a_chosen_point_do_not_choose_again() -> None:
     grid = _grid()
-    chosen = choose(grid, VALIDATION)
+    chosen = choose_points(grid, VALIDATION)
     # FAPM's point may need another seed of SFT at a point that SFT was not given.
     grid["sft"]["lr=1"].append(_block(1.0, 1.0, 0.4))
     grid["sft"]["lr=2"].append(_block(0.2, 0.5, 0.6))
-    comparison = compare(reported(grid, REPORTED), chosen)
+    comparison = summarise_methods(reported(grid, REPORTED), chosen)
     assert comparison["chosen"]["sft"] == "lr=2"
     assert comparison["methods"]["sft"]["scores"]["domain"]["mean"] == pytest.approx(0.6)
     points = {(one["method"], one["point"]): one for one in comparison["points"]}
@@ -89,9 +89,9 @@ def test_more_seeds_of_a_chosen_point_do_not_choose_again() -> None:
 
 def test_without_a_grid_there_is_nothing_to_choose() -> None:
     grid = {"base": {ONLY: [_block(0.1, 0.1, 0.0)]}, "sft": {ONLY: [{"domain": None}]}}
-    chosen = choose(grid, [])
+    chosen = choose_points(grid, [])
     assert chosen == {"base": ONLY, "sft": ONLY}
-    comparison = compare(grid, chosen)
+    comparison = summarise_methods(grid, chosen)
     assert (comparison["points"], comparison["chosen"], comparison["validation_questions"]) == ([], {}, 0)
 
 

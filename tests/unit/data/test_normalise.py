@@ -9,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from spellings import OTHER, SAME
 
-from raft_ray.data.normalise import fold, has_symbol, keys, tokens, visible, words
+from raft_ray.data.normalise import fold, has_symbol, token_keys, tokens, visible, words
 from raft_ray.evaluate.domain import contains, exact
 from raft_ray.refine.key_facts import invented_facts, key_facts, missing_facts, states
 
@@ -21,13 +21,13 @@ def table(text: str) -> list[tuple[str, str]]:
 
 @pytest.mark.parametrize(("answer", "response"), table(SAME))
 def test_an_answer_is_found_in_every_spelling_by_evaluation_and_stage_1(answer: str, response: str) -> None:
-    assert contains(response, [answer]), (keys(response), keys(answer, answer=True))
+    assert contains(response, [answer]), (token_keys(response), token_keys(answer, answer=True))
     assert states(response, answer)
 
 
 @pytest.mark.parametrize(("answer", "response"), table(OTHER))
 def test_another_answer_is_not_found_by_evaluation_or_stage_1(answer: str, response: str) -> None:
-    assert not contains(response, [answer]), (keys(response), keys(answer, answer=True))
+    assert not contains(response, [answer]), (token_keys(response), token_keys(answer, answer=True))
     assert not exact(response, [answer])
     assert not states(response, answer)
 
@@ -139,7 +139,7 @@ def test_a_text_never_misses_its_own_facts_whatever_they_are(text: str) -> None:
 @settings(deadline=None, max_examples=300)
 def test_no_text_breaks_the_normaliser(text: str, pieces: str) -> None:
     for each in (text, pieces, pieces + text):
-        assert keys(each) == keys(each)
+        assert token_keys(each) == token_keys(each)
         assert all(token.key for token in tokens(each))
         if visible(each):
             assert exact(each, [each]) in (True, False)

@@ -6,13 +6,13 @@ from typing import Any
 
 import pytest
 
-from raft_ray.evaluate.answers import Answer, length
+from raft_ray.evaluate.answers import Answer, answer_lengths
 from raft_ray.report.details import summary_table
 
 
 def test_lengths_by_hand() -> None:
     answers = [Answer("one two  three", [7] * 5, False), Answer("", [7], False), Answer("a\nb", [7] * 3, True)]
-    assert length(answers) == {
+    assert answer_lengths(answers) == {
         "words_mean": pytest.approx(5 / 3),
         "words_median": 2.0,
         "tokens_mean": 3.0,
@@ -20,9 +20,9 @@ def test_lengths_by_hand() -> None:
         "n": 3,
     }
     # Not one word, as white space has it.
-    assert length([Answer("水是液体"), Answer("水 is")])["words_mean"] == 3.0
+    assert answer_lengths([Answer("水是液体"), Answer("水 is")])["words_mean"] == 3.0
     with pytest.raises(ValueError, match="at least one data point"):
-        length([])
+        answer_lengths([])
 
 
 def _scores(evaluation: dict[str, Any]) -> dict[str, tuple[str, ...]]:

@@ -6,7 +6,7 @@ import pytest
 
 from raft_ray.config import DomainMetric
 from raft_ray.errors import DataError
-from raft_ray.evaluate.domain import contains, exact, summary
+from raft_ray.evaluate.domain import contains, domain_scores, exact
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_exact_is_the_answer_and_nothing_else(response: str, answers: list[str],
 )
 def test_every_measure_is_kept_and_one_counts(metric: str, taken: tuple[str, ...], chosen: str) -> None:
     verdicts = {name: [True] * place + [False] * (4 - place) for place, name in enumerate(taken)}
-    result = summary(verdicts, DomainMetric(metric))
+    result = domain_scores(verdicts, DomainMetric(metric))
     assert (result["metric"], result["n"]) == (chosen, 4)
     assert result["accuracy"] == taken.index(chosen) / 4
     assert result["correct"] == verdicts[chosen]
@@ -117,6 +117,6 @@ def test_every_measure_is_kept_and_one_counts(metric: str, taken: tuple[str, ...
 
 def test_measures_over_other_questions_are_not_joined() -> None:
     with pytest.raises(ValueError, match="1, 2"):
-        summary({"contains": [True], "choice": [True, False]}, DomainMetric.auto)
+        domain_scores({"contains": [True], "choice": [True, False]}, DomainMetric.auto)
     with pytest.raises(ValueError, match="0"):
-        summary({"contains": []}, DomainMetric.auto)
+        domain_scores({"contains": []}, DomainMetric.auto)

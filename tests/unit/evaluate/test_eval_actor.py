@@ -20,7 +20,7 @@ from raft_ray import models
 from raft_ray.config import Config, DomainMetric, settings
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, RaftError
-from raft_ray.evaluate.answers import SampledTokens, forget, keep, read_kept
+from raft_ray.evaluate.answers import SampledTokens, keep, read_kept, remove_answers
 from raft_ray.evaluate.ifeval import load_prompts, sample_seed
 from raft_ray.evaluate.questions import OpenQuestion, Questions
 
@@ -230,11 +230,11 @@ def test_what_was_kept_is_found_again_by_model_and_call_until_it_is_forgotten(tm
     assert read_kept(tmp_path, "sft") == read_kept(tmp_path, "base") == {}
     assert [path.relative_to(tmp_path).as_posix() for path in tmp_path.rglob("*.jsonl")] == ["answers/sft/seed0.jsonl"]
     keep(tmp_path, "base", {"a": FIRST})
-    forget(tmp_path, ["base", "raft/seed0"])
+    remove_answers(tmp_path, ["base", "raft/seed0"])
     assert read_kept(tmp_path, "base") == {}
     assert read_kept(tmp_path, "sft/seed0") == {"a": FIRST, "b": SECOND}
     for _ in range(2):
-        forget(tmp_path, ["sft/seed0"])
+        remove_answers(tmp_path, ["sft/seed0"])
         assert not (tmp_path / "answers").exists()
 
 

@@ -13,7 +13,7 @@ import pytest
 
 from raft_ray.errors import ConfigError
 from raft_ray.evaluate import ifeval
-from raft_ray.evaluate.ifeval import IfevalPrompt, load_prompts, score
+from raft_ray.evaluate.ifeval import IfevalPrompt, accuracies, load_prompts
 
 DRAWN = (1129, 1122)
 
@@ -27,7 +27,7 @@ def test_all_541_prompts_are_there_and_every_instruction_is_of_a_named_kind() ->
     assert len(prompts) == 541
     assert len({prompt.key for prompt in prompts}) == 541
     assert all(len(prompt.instruction_id_list) == len(prompt.kwargs) for prompt in prompts)
-    kinds = score(prompts, ["Hello."] * 541)["kinds"]
+    kinds = accuracies(prompts, ["Hello."] * 541)["kinds"]
     assert set(kinds) == set(ifeval.KINDS)
     assert sum(kind["n"] for kind in kinds.values()) == 834
 
@@ -55,7 +55,7 @@ def test_a_hand_worked_score() -> None:
         ),
     ]
     # A heading with a comma: only the loose score may drop the first line.
-    result = score(prompts, ["Sure, here:\nNo comma.", "two words", "coffee"])
+    result = accuracies(prompts, ["Sure, here:\nNo comma.", "two words", "coffee"])
     assert result == {
         "prompt_strict": 0.0,
         "prompt_loose": pytest.approx(1 / 3),
@@ -76,7 +76,7 @@ def test_a_model_that_repeats_a_bracket_follows_no_instruction_about_json() -> N
     names = ["punctuation:no_comma", "detectable_format:json_format", "length_constraints:number_words"]
     words = {"relation": "at least", "num_words": 3}
     asked = IfevalPrompt(0, "Write.", names, [{}, {}, words])
-    found = score([asked, _prompt("detectable_format:json_format")], ["[" * 3000, '{"a":' * 1500])
+    found = accuracies([asked, _prompt("detectable_format:json_format")], ["[" * 3000, '{"a":' * 1500])
     assert {kind: one["followed"] for kind, one in found["kinds"].items()} == {
         "punctuation": 1,
         "detectable_format": 0,
@@ -91,21 +91,23 @@ def test_several_samples_count_by_their_mean() -> None:
         _prompt("punctuation:no_comma"),
     ]
     samples = ["tea", "a, b"], ["tea", "a b"], ["a, b", "a b"], ["coffee", "a, b"]
-    found = score(prompts, *samples)
+    found = accuracies(prompts, *samples)
     assert (found["n"], found["samples"], found["correct"]) == (2, 4, [0.5, 0.5])
     assert found["kinds"] == {
         "punctuation": {"followed": 5, "n": 8, "share": 5 / 8},
         "keywords": {"followed": 2, "n": 4, "share": 2 / 4},
     }
-    ones = [score(prompts, responses) for responses in samples]
+    ones = [accuracies(prompts, responses) for responses in samples]
     for share in ("prompt_strict", "prompt_loose", "instruction_strict", "instruction_loose"):
         assert found[share] == pytest.approx(sum(one[share] for one in ones) / 4)
     assert ifeval.joined(one["kinds"] for one in ones) == found["kinds"]
     with pytest.raises(ValueError, match="shorter"):
-        score(prompts, ["tea", "a"], ["tea"])
+        accuracies(prompts, ["tea", "a"], ["tea"])
     with pytest.raises(ValueError, match="shorter"):
-        score(prompts)
-    assert score([_prompt("punctuation:no_comma")], [""])["instruction_loose"] == 0.0, "an empty one follows nothing"
+        accuracies(prompts)
+    assert accuracies([_prompt("punctuation:no_comma")], [""])["instruction_loose"] == 0.0, (
+        "an empty one follows nothing"
+    )
 
 
 def test_a_samples_seed_depends_on_nothing_but_prompt_sample_and_run() -> None:
@@ -141,9 +143,9 @@ def test_a_drawn_letter_is_the_same_for_strict_and_loose_and_in_every_call() -> 
     prompts = [prompt for prompt in load_prompts(None, seed=0) if prompt.key in DRAWN]
     for letter in "abcdefghijklmnopqrstuvwxyz":
         # Lines of many equal letters: only the right one follows an instruction about a letter's frequency.
-        once = [score([prompt], [letter * 40]) for prompt in prompts]
+        once = [accuracies([prompt], [letter * 40]) for prompt in prompts]
         random.seed(letter)
-        assert once == [score([prompt], [letter * 40]) for prompt in prompts]
+        assert once == [accuracies([prompt], [letter * 40]) for prompt in prompts]
         assert all(one["instruction_strict"] == one["instruction_loose"] for one in once)
 
 
@@ -153,11 +155,11 @@ def test_scoring_is_repeatable_and_leaves_chance_alone() -> None:
     random.seed(5)
     expected = random.random()
     random.seed(5)
-    first = score(prompts, responses)
+    first = accuracies(prompts, responses)
     assert random.random() == expected
-    assert score(prompts, responses) == first
+    assert accuracies(prompts, responses) == first
     # A prompt's score does not depend on what else is scored.
-    halves = [score(prompts[:20], responses[:20]), score(prompts[20:], responses[20:])]
+    halves = [accuracies(prompts[:20], responses[:20]), accuracies(prompts[20:], responses[20:])]
     assert sum(half["prompt_loose"] * half["n"] for half in halves) == pytest.approx(first["prompt_loose"] * 60)
 
 

@@ -96,7 +96,7 @@ def test_answers_are_scored_as_at_the_end_and_shown_by_their_share_of_the_base(s
     figures = asked.measure(base)
     assert (figures["accuracy"], figures["metric"], figures["words"], figures["too_long"]) == (0.5, "contains", 2, 0)
     prompts = [one.ifeval for one in asked.questions if one.ifeval is not None]
-    assert figures["ifeval"] == ifeval.score(prompts, ["Yes."] * 3)["prompt_strict"]
+    assert figures["ifeval"] == ifeval.accuracies(prompts, ["Yes."] * 3)["prompt_strict"]
     first = evaluation_line(0, figures, Drift(0.0, 0.0, 1.0, 4, 2), None, 1.0)
     assert first["of_base"]["accuracy"] == first["of_base"]["words"] == 1
     later = asked.measure(answers({"domain": "no", "general": "one", "ifeval": "Yes."}))

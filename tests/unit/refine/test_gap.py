@@ -30,7 +30,7 @@ from raft_ray.refine.gap import (
     describe_reference,
     measure_rows,
     read_gap,
-    summarise,
+    summarise_gap,
 )
 
 
@@ -156,7 +156,7 @@ def measured(values: list[tuple[bool | float | None, ...]]) -> dict[str, Any]:
     """Of rows: whether it was accepted, the kinds, and where given the fused answer for a teacher that has seen it."""
     keys = ("accepted", *KINDS, CONDITIONED)
     rows = [{"row": i, **dict(zip(keys, v, strict=False))} for i, v in enumerate(values)]
-    return summarise(pa.Table.from_pylist(rows, schema=VALUES_SCHEMA))
+    return summarise_gap(pa.Table.from_pylist(rows, schema=VALUES_SCHEMA))
 
 
 def test_differences_are_paired_and_accepted_rows_are_counted_apart() -> None:

@@ -9,7 +9,7 @@ from hypothesis import example, given, settings
 from hypothesis import strategies as st
 
 from raft_ray.config import RefineConfig, RefineGuardsConfig
-from raft_ray.refine.guards import GUARDS, foreign_letters, in_another_language, refusal
+from raft_ray.refine.guards import GUARDS, fired_guard, foreign_letters, in_another_language
 from raft_ray.refine.judges import Case
 
 GOLD = (
@@ -25,12 +25,12 @@ TEMPLATE = "{prompt} The answer is {answer}.\nRepeat this answer as one complete
 def refused(text: str, answer: str = "Au", prompt: str = QUESTION, **changes: Any) -> str | None:
     """With all guards but the one on inventions; `changes` go into their section."""
     config = RefineConfig(refuse_invented=False, guards=RefineGuardsConfig(**changes))
-    return refusal(Case(prompt, answer, text), config)
+    return fired_guard(Case(prompt, answer, text), config)
 
 
 def refused_by_all(text: str, answer: str = "Au", prompt: str = QUESTION, **more: Any) -> str | None:
     """With every guard as it is by default; `more` of the case."""
-    return refusal(Case(prompt, answer, text, template=TEMPLATE, **more), RefineConfig())
+    return fired_guard(Case(prompt, answer, text, template=TEMPLATE, **more), RefineConfig())
 
 
 @pytest.mark.parametrize(

@@ -17,7 +17,7 @@ from raft_ray.data import Row
 from raft_ray.errors import ConfigError
 from raft_ray.refine.generation import Completion
 from raft_ray.refine.refiner import Refiner, unrefined
-from raft_ray.refine.roles import check_refine, load_prompts, local_models, model_config, models_used
+from raft_ray.refine.roles import check_refine, load_templates, local_models, model_config, models_used
 from raft_ray.refine.schema import REFINED_SCHEMA, SUMMARY, RefinedRow, refined_table, summarise, write_summary
 
 REWRITE = "{prompt} The answer is {answer}.\nRepeat this answer as one complete sentence."
@@ -308,9 +308,9 @@ def test_models_in_use_are_those_with_a_role_and_others_need_no_key() -> None:
 
 
 def test_only_the_prompts_of_roles_in_play_are_recorded() -> None:
-    assert list(load_prompts(RefineConfig())) == ["rewrite", "fuse"]
-    assert list(load_prompts(RefineConfig(judges=["exact", "self"]))) == ["rewrite", "fuse", "judge"]
-    assert list(load_prompts(RefineConfig(fuser="none"))) == ["rewrite"]
+    assert list(load_templates(RefineConfig())) == ["rewrite", "fuse"]
+    assert list(load_templates(RefineConfig(judges=["exact", "self"]))) == ["rewrite", "fuse", "judge"]
+    assert list(load_templates(RefineConfig(fuser="none"))) == ["rewrite"]
 
 
 def test_a_local_model_is_trusted_only_where_it_is_named() -> None:

@@ -22,6 +22,6 @@ def test_a_finished_stage_1_keeps_the_record_of_what_it_took(tmp_path: Path) -> 
     write_part(refined_table([unrefined(row) for row in rows]), part, fingerprint(config, hashes, {}), out)
     write_summary(out, {"seconds": 3600.0})
     seen: list[tuple[int, int]] = []
-    assert flow.refine(rows, config, out, lambda *done: seen.append(done)) == out
+    assert flow.refine_rows(rows, config, out, lambda *done: seen.append(done)) == out
     assert seen == [(0, 1), (1, 1)]
     assert json.loads((out / SUMMARY).read_text()) == {"seconds": 3600.0}

@@ -17,7 +17,7 @@ from raft_ray.config import Config, Tracker
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import ConfigError
 from raft_ray.runs.records import RunRecords
-from raft_ray.runs.trackers import Trackers, check_trackers, flatten, followed
+from raft_ray.runs.trackers import Trackers, check_trackers, followed, scalars_of
 from raft_ray.runs.trackers.clients import CLIENTS, TrackedRun, TrackerClient
 
 STEPS = 4
@@ -208,7 +208,7 @@ def test_a_tracker_that_hangs_in_the_middle_is_told_before_the_end(
 
 def test_metrics_are_flattened_by_one_rule() -> None:
     line = {"step": 7, "loss": 0.5, "kl_loss": None, "rows": 8, "seconds": {"wait": 1.5}, "staleness_rows": {"0": 8}}
-    assert flatten(line) == {"loss": 0.5, "rows": 8, "seconds/wait": 1.5, "staleness_rows/0": 8}
+    assert scalars_of(line) == {"loss": 0.5, "rows": 8, "seconds/wait": 1.5, "staleness_rows/0": 8}
 
 
 @pytest.mark.parametrize(
