@@ -170,7 +170,7 @@ def test_neither_torch_nor_the_network_is_needed() -> None:
         "socket.socket.connect = refuse\n"
         "from raft_ray.evaluate import ifeval\n"
         "prompts = ifeval.load_prompts(20, 0)\n"
-        "assert ifeval.score(prompts, ['Hello. How are you?'] * 20)['n'] == 20\n"
+        "assert ifeval.accuracies(prompts, ['Hello. How are you?'] * 20)['n'] == 20\n"
         "import json\n"
         "print(json.dumps([m for m in ('torch', 'ray', 'datasets', 'lm_eval.tasks') if m in sys.modules]))\n"
     )

@@ -18,7 +18,7 @@ def test_a_finished_stage_1_keeps_the_record_of_what_it_took(tmp_path: Path) -> 
     rows, out = read_table(config.data.train, config.data, split="train"), tmp_path / "refined"
     out.mkdir()
     (part,) = rows.slices(config.refine.batch)
-    hashes = {name: flow.prompt_hash(text) for name, text in flow.load_prompts(config.refine).items()}
+    hashes = {name: flow.prompt_hash(text) for name, text in flow.load_templates(config.refine).items()}
     write_part(refined_table([unrefined(row) for row in rows]), part, fingerprint(config, hashes, {}), out)
     write_summary(out, {"seconds": 3600.0})
     seen: list[tuple[int, int]] = []
