@@ -28,11 +28,12 @@ eval:
   batch: 180
 
 compare:
-  methods: [sft, sft_fast, replay_kl, raft, rehearsal, budget_02, budget_05, budget_20]
+  methods: [sft, sft_fast, replay_kl, raft, rehearsal, decay, budget_02, budget_05, budget_20]
   overrides:
     sft_fast: {distill: {method: sft}, learner: {lr: 2.0e-4}}
     replay_kl: {distill: {method: sft, rehearsal: {rows: 4, kind: replay_kl}}, learner: {lr: 2.0e-4}}
     rehearsal: {distill: {method: raft, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
+    decay: {distill: {method: raft, rehearsal: {rows: 4}}, learner: {lr: 3.0e-4, schedule: linear}}
     budget_02: {distill: {method: raft, balance: budget, drift_budget: 0.02, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
     budget_05: {distill: {method: raft, balance: budget, drift_budget: 0.05, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
     budget_20: {distill: {method: raft, balance: budget, drift_budget: 0.2, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
