@@ -273,9 +273,9 @@ def _result(method: str) -> dict[str, Any]:
             "words_mean": WORDS[method],
             "words_median": round(WORDS[method] * 0.9),
             "tokens_mean": WORDS[method] * 1.4,
-            "truncated": WORDS[method] / 300,
             "n": 60,
         },
+        "truncated": {"general": WORDS[method] / 300},
         "drift": {
             "kl": DRIFT[method],
             "kl_first": 3 * DRIFT[method],

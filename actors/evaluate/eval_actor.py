@@ -18,7 +18,7 @@ from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.evaluate import domain, ifeval
-from raft_ray.evaluate.answers import Answer, Calls, answer_lengths
+from raft_ray.evaluate.answers import Answer, Calls, answer_lengths, truncated_shares
 from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
 from raft_ray.evaluate.questions import KINDS, AnswerId, Questions, sampled
 from raft_ray.evaluate.subset import equal_parts, subset
@@ -114,9 +114,11 @@ class EvalActor:
         """The model's part of `eval.json` that its answers tell, but for what judges say of them, who come later;
         `domain` holds a verdict on each question, by measure."""
         asked = self.asked
+        written = {kind: [one for place, one in self.answers.items() if place.kind == kind] for kind in KINDS}
         result: dict[str, Any] = {
             # Whatever answered wrote a token at least.
-            "too_long": {kind: sum(not self.answers[place].token_ids for place in self._of(kind)) for kind in KINDS}
+            "too_long": {kind: sum(not self.answers[place].token_ids for place in self._of(kind)) for kind in KINDS},
+            "truncated": truncated_shares(written),
         }
         if asked.domain:
             texts = self._texts("domain")

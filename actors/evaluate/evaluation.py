@@ -154,7 +154,7 @@ def evaluate_models(
             "identity": sources.model_identity(folder),
             **dict.fromkeys(("domain", "ifeval", "mmlu", "open", "length", "drift", "weight_distance")),
             **{key: [] for key in ("answers", "general_answers", "open_answers")},
-            **{key: {} for key in ("seconds", "too_long")},
+            **{key: {} for key in ("seconds", "too_long", "truncated")},
         }
         for name, folder in models.items()
         if known is None or name != "base"

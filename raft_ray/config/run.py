@@ -180,6 +180,7 @@ class EvalConfig:
     domain_rows: PositiveInt | None = None
     """Test questions at most (a seeded subset); null takes all."""
     domain_max_new_tokens: PositiveInt = 64
+    """Of an answer. One that is cut off, here as of other kinds, is scored as it is; the report tells their share."""
     domain_metric: DomainMetric = DomainMetric.auto
     ifeval_rows: NonNegativeInt | None = None
     """IFEval prompts (a seeded subset); null takes all 541, 0 leaves IFEval out."""

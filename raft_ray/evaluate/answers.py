@@ -8,7 +8,7 @@ calls as they are, and no answer of another model, question or setting.
 from __future__ import annotations
 
 import shutil
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path
 from statistics import fmean, median
@@ -35,26 +35,31 @@ class SampledTokens(NamedTuple):
 
 @dataclass(frozen=True)
 class Answer:
-    """A prompt without room in the context stays unanswered, which counts as wrong and cut off."""
+    """A prompt without room in the context stays unanswered, which counts as wrong."""
 
     text: str = ""
     token_ids: list[int] = field(default_factory=list)
-    truncated: bool = True
+    truncated: bool = False
     correct: bool = False
     """Where it was judged at once, as while a method trains."""
 
 
 def answer_lengths(answers: Sequence[Answer]) -> dict[str, float | int]:
-    """Words (`count_words`), tokens (end-of-turn token included), and the share that the token limit cut off.
-    Raises `ValueError` where there is no answer."""
+    """Words (`count_words`) and tokens (end-of-turn token included). Raises `ValueError` where there is no answer."""
     words = [count_words(answer.text) for answer in answers]
     return {
         "words_mean": fmean(words),
         "words_median": float(median(words)),
         "tokens_mean": fmean(len(answer.token_ids) for answer in answers),
-        "truncated": fmean(answer.truncated for answer in answers),
         "n": len(answers),
     }
+
+
+def truncated_shares(answers: Mapping[str, Sequence[Answer]]) -> dict[str, float]:
+    """By kind of question, the share of the written answers that the token limit cut off; kinds without any are left
+    out. Such an answer is scored as it stands, although its end may have been right, or wrong."""
+    written = {kind: [one.truncated for one in given if one.token_ids] for kind, given in answers.items()}
+    return {kind: fmean(cut) for kind, cut in written.items() if cut}
 
 
 Calls = dict[str, list[SampledTokens]]

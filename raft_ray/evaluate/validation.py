@@ -26,7 +26,7 @@ from raft_ray.data.general import general_prompts
 from raft_ray.data.rows import CountTokens
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import domain, ifeval
-from raft_ray.evaluate.answers import Answer, answer_lengths
+from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
 from raft_ray.evaluate.subset import subset
 
 if TYPE_CHECKING:
@@ -92,14 +92,13 @@ class ValidationSet:
         """What answers by index of question tell: keys of a line of `evaluations.jsonl`."""
         kinds = ("domain", "ifeval", "general")
         given = {kind: [answers.get(index, Answer()) for index, _ in self._of(kind)] for kind in kinds}
-        lengths = answer_lengths(given["general"])
         return {
             "accuracy": fmean(one.correct for one in given["domain"]),
             # No other measure is taken while a method trains.
             "metric": "exact" if self.metric is DomainMetric.exact else "contains",
             "ifeval": fmean(one.correct for one in given["ifeval"]) if given["ifeval"] else None,
-            "words": lengths["words_mean"],
-            "truncated": lengths["truncated"],
+            "words": answer_lengths(given["general"])["words_mean"],
+            "truncated": truncated_shares(given),
             "n": {kind: len(found) for kind, found in given.items()},
             "too_long": len(self.questions) - len(answers),
         }

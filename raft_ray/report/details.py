@@ -28,6 +28,8 @@ UNSCORED = {
     "open.unjudged": "Open questions that no judge could score, and count as 0",
 }
 """By key of a number in a block, what it counts."""
+TRUNCATED = {"domain": "Domain", "ifeval": "IFEval", "general": "General", "open": "Open"}
+"""By kind of question, what its answers are called."""
 KINDS_NOTE = (
     "IFEval's instructions that were followed strictly, and the points lost or won on the base. A kind has few of "
     "them, so a small difference may be chance; the test against the base is of whole prompts."
@@ -51,11 +53,10 @@ COLUMNS: list[tuple[str, str, str, Callable[[Any], str]]] = [
     ("Open questions", "score", "open.score", exact_percent),
     ("General answers", "words, mean", "length.words_mean", format_number),
     ("General answers", "words, median", "length.words_median", format_number),
-    ("General answers", "truncated", "length.truncated", exact_percent),
     ("Weights", "distance", "weight_distance.total", format_number),
 ]
 """Two headings, key of eval.json, and how it reads."""
-DETAILS = {"kl_first", "top1_agreement", "instruction_strict", "instruction_loose", "words_median", "truncated"}
+DETAILS = {"kl_first", "top1_agreement", "instruction_strict", "instruction_loose", "words_median"}
 """Last parts of keys that the terminal has no room for."""
 
 
@@ -103,7 +104,7 @@ def summary_table(evaluation: Mapping[str, Any]) -> Grid:
 
 def unscored(methods: Blocks) -> list[str]:
     """A sentence for each model that could not be evaluated, and for each kind of question that a score holds against a
-    model although nobody answered or judged it."""
+    model although nobody answered or judged it, or takes from answers without their end."""
     told = [
         f"{method_label(name)} could not be evaluated: {m['failed']}." for name, m in methods.items() if "failed" in m
     ]
@@ -116,6 +117,11 @@ def unscored(methods: Blocks) -> list[str]:
             # Questions that are too long are so for all models.
             same = len(counts) > 1 == len(set(counts.values()))
             told.append(f"{text}: {f'{next(iter(counts.values())):,} for each model' if same else listed}.")
+    for kind, called in TRUNCATED.items():
+        shares = {name: share for name, block in methods.items() if (share := at(block, f"truncated.{kind}"))}
+        if listed := ", ".join(f"{method_label(name)} {format_percent(share)}" for name, share in shares.items()):
+            limit = f"eval.{kind}_max_new_tokens or the context"
+            told.append(f"{called} answers that {limit} cut off, and that count as they are: {listed}.")
     return told
 
 

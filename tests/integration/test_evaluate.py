@@ -93,7 +93,8 @@ def test_every_model_is_measured_against_the_base(tmp_path: Path) -> None:
         kinds = {"prompt_strict", "prompt_loose", "instruction_strict", "instruction_loose"}
         assert set(block["ifeval"]) == {*kinds, "n", "samples", "correct", "kinds"}
         assert block["ifeval"]["n"] == 3
-        assert set(block["length"]) == {"words_mean", "words_median", "tokens_mean", "truncated", "n"}
+        assert set(block["length"]) == {"words_mean", "words_median", "tokens_mean", "n"}
+        assert set(block["truncated"]) == {"domain", "ifeval", "general"}
         assert 0 < block["length"]["tokens_mean"] <= 16
         assert set(block["drift"]) == {"kl", "kl_first", "top1_agreement", "tokens", "rows"}
         assert block["drift"]["rows"] == block["length"]["n"] == 5

@@ -16,7 +16,6 @@ def test_lengths_by_hand() -> None:
         "words_mean": pytest.approx(5 / 3),
         "words_median": 2.0,
         "tokens_mean": 3.0,
-        "truncated": pytest.approx(1 / 3),
         "n": 3,
     }
     # Not one word, as white space has it.

@@ -22,7 +22,8 @@ from raft_ray.data import Row
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.evaluate.answers import SampledTokens, keep, read_kept, remove_answers
 from raft_ray.evaluate.ifeval import load_prompts, sample_seed
-from raft_ray.evaluate.questions import OpenQuestion, Questions
+from raft_ray.evaluate.questions import KINDS, OpenQuestion, Questions
+from raft_ray.report.details import unscored
 
 
 class Engine:
@@ -87,11 +88,28 @@ def test_second_turns_follow_the_own_first_answer_without_its_thinking_and_one_w
         (f"User: Say hi.\n\nAssistant: Hello.\n\nUser: {'word ' * 90}", ""),
     ]
     assert actor.measure()["too_long"] == {"domain": 0, "ifeval": 0, "general": 1, "open": 1}
+    assert actor.measure()["truncated"] == {"open": 0.0}
     assert actor.general_pairs() == []
     first, second = (call["prompts"] for call in actor.engine.calls)
     assert (len(first), len(second)) == (3, 1)
     read = tokenizer.decode(second[0])
     assert read.index("Say hi.") < read.index("Hello.") < read.index("Again.")
+
+
+@pytest.mark.parametrize("kind", KINDS)
+def test_answers_that_a_limit_cuts_off_are_told_with_its_key(
+    config: Config, monkeypatch: pytest.MonkeyPatch, kind: str
+) -> None:
+    monkeypatch.setattr(Engine, "words", [20, 21, 22])
+    setattr(config.eval, f"{kind}_max_new_tokens", 2)
+    config.eval.ifeval_samples = 2
+    row = Row(0, 1, [{"role": "user", "content": "Why?"}], "So.", ["So."])
+    asked = Questions([row], load_prompts(2, seed=0), ["Hi"], open=[OpenQuestion(("Hi", "Again"), (None, None))])
+    shares = _answered(config, asked).measure()["truncated"]
+    assert shares == {each: float(each == kind) for each in KINDS}
+    [told] = unscored({"raft": {"truncated": shares}})
+    assert f"eval.{kind}_max_new_tokens" in told
+    assert told.endswith(": RAFT 100%.")
 
 
 def test_each_model_is_asked_by_its_own_chat_template(

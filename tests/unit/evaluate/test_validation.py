@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -107,6 +108,8 @@ def test_answers_are_scored_as_at_the_end_and_shown_by_their_share_of_the_base(s
         0.5,
         0,
     )
+    cut = {index: replace(one, truncated=asked.questions[index].kind == "domain") for index, one in base.items()}
+    assert asked.measure(cut)["truncated"] == {"domain": 1, "ifeval": 0, "general": 0}
     # What has no room is not asked, and counts as wrong.
     assert asked.measure({})["too_long"] == 7
     assert asked.measure({})["accuracy"] == 0

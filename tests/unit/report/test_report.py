@@ -68,7 +68,8 @@ def test_the_table_holds_every_number_of_every_method(page: Page) -> None:
         "RAFT 60 steps, lr 0.0001 37.8% 33% to 43% 0.0613 0.184 96.2% 18.1% 13% to 24% 97% [84% to 112%] of base 20.1%"
     )
     assert sft in text
-    assert f"{raft} 29.1% 31.1% 94.8 92% of base 85 31.6% 0.0458" in text
+    assert f"{raft} 29.1% 31.1% 94.8 92% of base 85 0.0458" in text
+    assert "cut off, and that count as they are: Base 34%, SFT 3.1%, SDFT 8.0%, OPD 34%, RAFT 32%." in text
     assert "160 IFEval prompts, 4 answers each;" in text
     assert "Base untouched 15.9%" in text
     assert "8,123 tokens" in text
