@@ -67,7 +67,8 @@ def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: 
         raise Unusable(f"the last of {chat} is not an assistant message")
     if said is None:
         # A file made elsewhere may hold the fused answers alone.
-        field = _field(record, columns, "answer") or _field(record, columns, "fused") or columns.answer or "answer"
+        field = _field(record, columns, "answer") or _field(record, columns, "fused")
+        field = field or columns.answer or _blank(record, "answer")
         if field == others and type(record.get("label")) is int:
             raise Unusable("`answers` beside a `label` may be choices; name both with data.columns.choices and .answer")
         value = record[field] = _chosen(record.get(field), labels, choices, question)
@@ -127,7 +128,7 @@ def _chat(record: dict[str, Any], columns: ColumnsConfig) -> tuple[Messages, str
     if field := _field(record, columns, "messages"):
         chat, given = read_chat(_listed(record[field]), field), columns.input
     else:
-        field = _field(record, columns, "prompt") or columns.prompt or "prompt"
+        field = _field(record, columns, "prompt") or columns.prompt or _blank(record, "prompt")
         answer = record[name] if (name := _field(record, columns, "answer")) else None
         if (field, name) == ("prompt", "output") and record.get("instruction"):
             whole = str(record.get(field))  # of some is the text for plain training, the answer included
@@ -277,6 +278,11 @@ def _field(record: dict[str, Any], columns: ColumnsConfig, key: str) -> str | No
         return None if record.get(column) is None else column
     named = _named(columns)
     return next((name for name in _USUAL.get(key, (key,)) if record.get(name) is not None and name not in named), None)
+
+
+def _blank(record: dict[str, Any], key: str) -> str:
+    """What an error calls the field that a record lacks: as its file does, where that has an empty cell."""
+    return next((name for name in _USUAL[key] if name in record and record[name] is None), key)
 
 
 def _text(record: dict[str, Any], field: str) -> str:

@@ -121,6 +121,8 @@ BAD_LINES = [
     ({"prompt": "q", "answer": 4}, "answer is not text (int); write it in quotes"),
     ({"prompt": "q", "answer": True}, "answer is not text (bool); write it in quotes"),
     ({"prompt": "q", "answer": None}, "field 'answer' is missing (fields there: prompt)"),
+    ({"question": None, "output": "a"}, "field 'question' is missing (fields there: output)"),
+    ({"question": "q", "output": None}, "field 'output' is missing (fields there: question)"),
     ({"title": "a", "answer": "b"}, "field 'prompt' is missing (fields there: title, answer)"),
     ({}, "field 'prompt' is missing (fields there: none)"),
     (b'{"prompt": "a", ', "not JSON: "),
