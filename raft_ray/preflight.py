@@ -78,7 +78,7 @@ def preflight(
     Raises `ModelError`, `ConfigError` or `DataError` for the first thing that cannot work.
     """
     # Test rows are read also where a later command evaluates: validation rows must be none of them.
-    tests = config.eval.enabled or scope is Scope.EVALUATE
+    tests = (scope | Scope.EVALUATE).of(config).eval.enabled
     methods, trains = [scope.of(each) for each in (config, *others)], Scope.TRAIN in scope
     config = methods[0]
     name = models.source(config.model)
