@@ -11,7 +11,16 @@ from typing import Any
 from raft_ray.compare.points import ParetoPoint, gain_at_loss, points_by_method
 from raft_ray.evaluate.statistics import describe_retention, mcnemar
 from raft_ray.report.files import at
-from raft_ray.report.verdict import BASE, SIGNIFICANT, describe_drift, drift_sign, score_label, sign, standing
+from raft_ray.report.verdict import (
+    BASE,
+    SIGNIFICANT,
+    describe_drift,
+    drift_sign,
+    forgotten,
+    score_label,
+    sign,
+    standing,
+)
 from raft_ray.report.words import format_number, format_p, format_percent, method_label
 
 OPD = "opd"
@@ -29,8 +38,8 @@ def verdict(comparison: dict[str, Any], failed: dict[str, str] | None = None) ->
 
 
 def summary(comparison: dict[str, Any]) -> str:
-    """Whether the main method learned at least as much as the reference while staying closer to the base; both were
-    evaluated."""
+    """Whether the main method learned at least as much as the reference while staying closer to the base, and
+    without a clear loss of a general score; both were evaluated."""
     methods, reference, main = comparison["methods"], comparison["reference"], comparison["main"]
     name, other = method_label(main), method_label(reference)
     if main == reference:
@@ -47,14 +56,14 @@ def summary(comparison: dict[str, Any]) -> str:
         reached = f"{format_percent(domain['mean'])} right, the base {format_percent(domain['base'])}"
         few = f"{name} was trained with too few seeds to say whether it learned the domain"
         return f"{few} ({reached}); name more in compare.seeds."
-    said = standing(other, gained, learned, moved)
+    said, lost = standing(other, gained, learned, moved), forgotten(methods[main]["scores"])
     if gained is not None and gained <= 0:
-        return f"{name} {said}."
+        return f"{name} {said}.{lost}"
     rivals = set(methods[main]["dominated_by"] or []) - {BASE, reference}
     if better := sorted(map(method_label, rivals)):
         said += f"; {' and '.join(better)} did at least as well in both"
-    kept = "did not keep its promise" if moved >= 0 else f"kept {'half of ' if learned < 0 else ''}its promise"
-    return f"{name} {kept} on this data: it {said}."
+    kept = "did not keep its promise" if moved >= 0 else f"kept {'part of ' if learned < 0 or lost else ''}its promise"
+    return f"{name} {kept} on this data: it {said}.{lost}"
 
 
 def frontier(comparison: dict[str, Any]) -> list[str]:

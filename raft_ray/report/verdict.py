@@ -11,7 +11,7 @@ from collections.abc import Callable, Mapping, Sequence
 from dataclasses import asdict, dataclass
 from typing import TypeVar
 
-from raft_ray.evaluate.statistics import describe_retention, paired
+from raft_ray.evaluate.statistics import describe_retention, on_base, paired, verdicts_of
 from raft_ray.report.files import Record, at
 from raft_ray.report.words import format_number, format_p, format_percent, method_label
 
@@ -107,6 +107,18 @@ def standing(rival: str, gained: int | None, learned: int | None, moved: int | N
     return (" but " if learned and learned == moved else " and ").join(said)
 
 
+def forgotten(scores: Mapping[str, Record | None]) -> str:
+    """` It lost 24% of the base's IFEval (prompt-strict).`, of all general scores that are significantly below the
+    base's, which a small drift does not rule out; else nothing. `scores`: by their keys in `compare.json`, each as
+    `on_base` returns it."""
+    lost = [
+        f"{format_percent(1 - kept['retention'])} of the base's {score_label(score)}"
+        for score, kept in scores.items()
+        if score != "domain" and kept and kept["on_base"] and sign(kept["on_base"]) < 0
+    ]
+    return f" It lost {' and '.join(lost)}." if lost else ""
+
+
 PARTS = {
     "domain": "domain accuracy",
     "drift": "drift",
@@ -148,9 +160,12 @@ def verdict(main: str, methods: dict[str, Record]) -> Verdict:
         claims.append(_length(own["length"]["words_mean"], at(base, "length.words_mean"), trained))
     if own.get("ifeval"):
         claims.append(_ifeval(own["ifeval"], others))
+    before = verdicts_of([base])
+    kept = {score: on_base(one, before[score]) for score, one in verdicts_of([own]).items() if score in before}
+    claims += [_kept(score, values) for score, values in kept.items() if score not in ("domain", "ifeval")]
     if missing := [text for part, text in PARTS.items() if own.get(part) is None]:
         claims.append(Claim(f"Not measured: {', '.join(missing)}."))
-    return Verdict(headline, claims)
+    return Verdict(headline + forgotten(kept), claims)
 
 
 def better_accuracy(a: Record, b: Record) -> Record | None:
@@ -212,12 +227,22 @@ def _ifeval(ifeval: Record, others: dict[str, Record]) -> Claim:
     test = ifeval.get("on_base")
     if not test:
         return Claim(text)
-    won = sign(test)
-    chance = format_p(test["p"]) if won else f"within chance, {format_p(test['p'])}"
     nothing = ifeval["retention"] is None
     kept = "The base followed none" if nothing else f"It keeps {describe_retention(ifeval)} of the base's"
     samples = f", {ifeval['samples']} answers each" if ifeval["samples"] > 1 else ""
-    return Claim(f"{text} {kept} on {ifeval['n']} prompts{samples} ({chance}).", _tone(won))
+    return Claim(f"{text} {kept} on {ifeval['n']} prompts{samples} ({_chance(test)}).", _tone(sign(test)))
+
+
+def _kept(score: str, values: Record) -> Claim:
+    """What is left of the base's MMLU or open questions."""
+    label, test = score_label(score), values["on_base"]
+    if values["retention"] is None:
+        return Claim(f"The base scored nothing on {label}.")
+    return Claim(f"It keeps {describe_retention(values)} of the base's {label} ({_chance(test)}).", _tone(sign(test)))
+
+
+def _chance(test: Record) -> str:
+    return format_p(test["p"]) if sign(test) else f"within chance, {format_p(test['p'])}"
 
 
 def _tone(won: float) -> str:

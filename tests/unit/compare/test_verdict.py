@@ -9,6 +9,7 @@ import pytest
 from plain_comparison import compare, evaluation
 
 from raft_ray.compare.verdict import summary, verdict
+from raft_ray.report.verdict import verdict as report_verdict
 
 QUESTIONS = 200
 
@@ -64,13 +65,42 @@ def test_what_was_not_measured_is_none_and_not_0() -> None:
     [
         (150, 0.1, "RAFT kept its promise on this data: it learned more than SFT and stayed closer to"),
         (98, 0.1, "RAFT kept its promise on this data: it learned about as much as SFT and stayed closer to"),
-        (60, 0.1, "RAFT kept half of its promise on this data: it learned less than SFT but stayed closer to"),
+        (60, 0.1, "RAFT kept part of its promise on this data: it learned less than SFT but stayed closer to"),
         (150, 0.5, "RAFT did not keep its promise on this data: it learned more than SFT and drifted as far from"),
         (60, 0.9, "RAFT did not keep its promise on this data: it learned less than SFT and drifted further from"),
     ],
 )
 def test_the_promise(right: int, drift: float, words: str) -> None:
     assert summary(compare(_methods(raft=[_block(right, drift)]))) == f"{words} the base model."
+
+
+@pytest.mark.parametrize(
+    ("part", "label"),
+    [("ifeval", "IFEval (prompt-strict)"), ("mmlu", "MMLU 5-shot"), ("open", "open questions (judged)")],
+)
+def test_a_clear_loss_of_any_general_score_is_in_both_headlines_however_small_the_drift(part: str, label: str) -> None:
+    def block(right: int, drift: float, kept: int) -> dict[str, Any]:
+        correct = [place < kept for place in range(100)]
+        ifeval = {"correct": correct, "prompt_strict": kept / 100}
+        parts = {
+            "ifeval": ifeval,
+            "mmlu": {"5-shot": {"correct": correct}},
+            "open": {"scores": list(map(float, correct))},
+        }
+        found = _block(right, drift) | dict.fromkeys(parts) | {part: parts[part]}
+        found["domain"]["accuracy"] = right / QUESTIONS
+        return found
+
+    for kept, promise, lost in ((39, "kept its", ""), (30, "kept part of its", f" It lost 25% of the base's {label}.")):
+        blocks = {"base": block(20, 0.0, 40), "sft": block(100, 0.5, 10), "raft": block(150, 0.01, kept)}
+        said = f"learned more than SFT and stayed closer to the base model.{lost}"
+        compared = compare({name: [one] for name, one in blocks.items()})
+        assert summary(compared) == f"RAFT {promise} promise on this data: it {said}"
+        of_run = report_verdict("raft", blocks)
+        assert of_run.headline == f"RAFT {said}"
+        assert part == "ifeval" or [one.tone for one in of_run.claims if label in one.text] == [
+            "bad" if lost else "even"
+        ]
 
 
 def test_two_seeds_that_are_worlds_apart_are_called_too_few() -> None:
