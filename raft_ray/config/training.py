@@ -277,6 +277,7 @@ class LearnerConfig:
     """Largest global gradient norm."""
     warmup_steps: NonNegativeInt = 0
     schedule: Schedule = Schedule.constant
+    """Of the learning rate after the warm-up: `linear` and `cosine` fall to 0. With rehearsal, try `linear`."""
     max_tokens_per_microbatch: PositiveInt = 4096
     """Tokens per micro-batch (padded)."""
     share_prompt: bool | None = None
