@@ -154,7 +154,7 @@ def chart(domains: dict[str, Comparison], path: Path) -> None:
     for row, (axis, places) in zip(panels, LOSSES.items(), strict=True):
         row[0].set_ylabel("domain accuracy")
         for panel, (domain, comparison) in zip(row, domains.items(), strict=True):
-            panel.set(title=domain, xlabel=axis, ylim=(0, 1))
+            panel.set(title=domain, xlabel=axis, ylim=(0, 1.04))
             _draw(panel, places(comparison), comparison["chosen"], names)
     handles = [panels[0][0].plot([], [], _mark(i), label=method_label(name))[0] for i, name in enumerate(names)]
     figure.legend(handles=handles, loc="outside lower center", ncols=4)
