@@ -160,9 +160,9 @@ def verdict(main: str, methods: dict[str, Record]) -> Verdict:
         claims.append(_length(own["length"]["words_mean"], at(base, "length.words_mean"), trained))
     if own.get("ifeval"):
         claims.append(_ifeval(own["ifeval"], others))
-    before = verdicts_of([base])
+    before = verdicts_of([{**base, "domain": None}])  # The domain's test is `gained`.
     kept = {score: on_base(one, before[score]) for score, one in verdicts_of([own]).items() if score in before}
-    claims += [_kept(score, values) for score, values in kept.items() if score not in ("domain", "ifeval")]
+    claims += [_kept(score, values) for score, values in kept.items() if score != "ifeval"]
     if missing := [text for part, text in PARTS.items() if own.get(part) is None]:
         claims.append(Claim(f"Not measured: {', '.join(missing)}."))
     return Verdict(headline + forgotten(kept), claims)
