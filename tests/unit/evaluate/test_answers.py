@@ -6,7 +6,7 @@ from typing import Any
 
 import pytest
 
-from raft_ray.evaluate.answers import Answer, answer_lengths
+from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
 from raft_ray.report.details import summary_table
 
 
@@ -18,6 +18,8 @@ def test_lengths_by_hand() -> None:
         "tokens_mean": 3.0,
         "n": 3,
     }
+    # What was never answered is no part of the share.
+    assert truncated_shares({"general": [*answers, Answer()], "open": []}) == {"general": pytest.approx(1 / 3)}
     # Not one word, as white space has it.
     assert answer_lengths([Answer("水是液体"), Answer("水 is")])["words_mean"] == 3.0
     with pytest.raises(ValueError, match="at least one data point"):
