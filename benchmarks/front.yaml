@@ -28,9 +28,10 @@ eval:
   batch: 180
 
 compare:
-  methods: [sft, sft_fast, replay_kl, raft, rehearsal, decay, budget_02, budget_05, budget_20]
+  methods: [sft, sft_fast, sft_decay, replay_kl, raft, rehearsal, decay, budget_02, budget_05, budget_20]
   overrides:
     sft_fast: {distill: {method: sft}, learner: {lr: 2.0e-4}}
+    sft_decay: {distill: {method: sft}, learner: {lr: 3.0e-4, schedule: linear}}
     replay_kl: {distill: {method: sft, rehearsal: {rows: 4, kind: replay_kl}}, learner: {lr: 2.0e-4}}
     rehearsal: {distill: {method: raft, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
     decay: {distill: {method: raft, rehearsal: {rows: 4}}, learner: {lr: 3.0e-4, schedule: linear}}

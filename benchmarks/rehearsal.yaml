@@ -1,0 +1,30 @@
+# The row `decay` of front.yaml on other domains, against plain fine-tuning with the same rate, schedule and steps.
+# The files are those of domains.yaml:
+#
+#     raft-ray compare benchmarks/rehearsal.yaml data.train=train.jsonl data.test=test.jsonl --run-dir runs/domain
+extends: domains.yaml
+
+rollout:
+  kv_cache_gib: 2
+
+learner:
+  lr: 3.0e-4
+  schedule: linear
+  global_batch_size: 8
+  max_tokens_per_microbatch: 640
+
+distill:
+  rehearsal: {count: 240}
+
+eval:
+  ifeval_rows: null
+  ifeval_samples: 2
+  general_rows: null
+  batch: 180
+
+compare:
+  methods: [sft, decay]
+  seeds: [0]
+  grid: {}
+  overrides:
+    decay: {distill: {method: raft, rehearsal: {rows: 4}}}
