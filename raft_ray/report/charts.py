@@ -145,7 +145,8 @@ class Chart:
         written = io.StringIO()
         self.drawing.savefig(written, format="svg")
         text = re.sub(r"(?s)<(metadata|style|clipPath)\b.*?</\1>|<g id=\"\w+\"/>|\n", "", written.getvalue())
-        text = re.sub(r".*<svg[^>]*>|</svg>| (clip-path|transform)=\"[^\"]*\"", "", text).replace("xlink:href", "href")
+        text = text.partition("<svg")[2].partition(">")[2]
+        text = re.sub(r"</svg>| (clip-path|transform)=\"[^\"]*\"", "", text).replace("xlink:href", "href")
         text = re.sub(r"<g id=\"([^\"]*)\">", group, text)
         for colour, name in PAINTS.items():
             text = text.replace(colour, f"var(--{name})")
