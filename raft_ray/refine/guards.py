@@ -19,7 +19,7 @@ from raft_ray.refine.key_facts import LETTER, TERSE_WORDS, canonical, invented_f
 
 _LABEL = re.compile(
     r"^[^\w\n]*(?:(?:reference|gold|short|correct|given|final|rewritten|fused|improved|draft) )?"
-    r"(?:question|answer|sentence|rewrite|statement|draft)\s*\d*\s*:"
+    r"(?:question|answer|sentence|rewrite|statement|draft)\s*+\d*\s*:"
     r"|^[^\w\n]*(?:the )?(?:correct |short )?answer to (?:this|the|that|your) (?:question|puzzle|riddle)",
     re.IGNORECASE | re.MULTILINE,
 )

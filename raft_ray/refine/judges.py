@@ -36,7 +36,7 @@ VERDICT_SCHEMA: dict[str, Any] = {
 }
 """What a model that can be held to a schema is held to. Tenths, so that a number ends."""
 
-_FENCE = re.compile(r"```(?:json)?\s*(.*?)\s*```", re.DOTALL | re.IGNORECASE)
+_FENCE = re.compile(r"```(?:json)?(.*)```", re.DOTALL | re.IGNORECASE)
 
 
 @dataclass(frozen=True)
@@ -151,7 +151,7 @@ def read_verdict(completion: Completion) -> JudgeScore | str:
     for text in (completion.text, without_thinking(completion.text)):
         fenced = _FENCE.fullmatch(text)
         try:
-            return JudgeScore.model_validate_json(fenced.group(1) if fenced else text)
+            return JudgeScore.model_validate_json(fenced[1].strip() if fenced else text)
         except ValidationError as error:
             reason = _REASONS.get(error.errors()[0]["type"], "no_score")
     return completion.trouble or reason
