@@ -91,6 +91,8 @@ def show_prompts(
       raft-ray show-prompts raft data.train=train.jsonl teacher.template=my.txt
     """
     loaded = named_config(config, overrides)
+    for model in loaded.refine.models.values():
+        model.api_key_env = None  # No endpoint is asked.
     check(loaded, _SHOWN)
     print_prompts(loaded, row, Console())
 

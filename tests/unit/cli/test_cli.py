@@ -125,6 +125,14 @@ def test_show_prompts_prints_the_row_that_it_is_asked_for(method: str, files: Pa
     assert "iron" not in result.output
 
 
+def test_show_prompts_needs_no_api_key(files: Path) -> None:
+    far = ["base_url=http://localhost:1/v1", "model=m", "api_key_env=RAFT_UNSET"]
+    keys = ["refine.rewriter=far", *(f"refine.models.far.{key}" for key in far)]
+    result = raft_ray("show-prompts", "smoke", "data.train=good.jsonl", *keys)
+    assert result.exit_code == 0, result.output
+    assert "rewriter (far" in result.output
+
+
 def fails_with(error: BaseException) -> Callable[..., None]:
     def command(*_: object, **__: object) -> None:
         raise error
