@@ -66,6 +66,8 @@ def write_page(path: Path, title: str, facts: dict[str, Any], sections: Sequence
     from jinja2 import Environment, PackageLoader, StrictUndefined
     from markupsafe import Markup, escape
 
+    from raft_ray.report.words import coloured
+
     loader = PackageLoader("raft_ray", "report")
     environment = Environment(
         loader=loader, autoescape=True, undefined=StrictUndefined, trim_blocks=True, lstrip_blocks=True
@@ -74,5 +76,5 @@ def write_page(path: Path, title: str, facts: dict[str, Any], sections: Sequence
     shown = [section for section in sections if section[1]]
     page = environment.get_template("report.html.j2").render(title=title, facts=facts, sections=shown)
     # A model can emit lone surrogates.
-    write_whole(path, page, errors="replace")
+    write_whole(path, coloured(page), errors="replace")
     return path

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import math
+import re
 from collections.abc import Iterable
 from functools import partial
+from itertools import cycle
 from typing import Any, TypeGuard
 
 from raft_ray.hub import COMMIT
@@ -83,8 +85,22 @@ def method_label(name: str) -> str:
 
 def labelled(name: str) -> tuple[str, str]:
     """`method_label` and the class that colours the method, with which a line of a table, a bar or a curve begins.
-    Names that are not the usual ones share four colours."""
-    return method_label(name), f"m-{name}" if name in METHODS else f"m-other{sum(map(ord, name)) % 4}"
+    A model such as `sft/seed1` has its method's; the colours of names that are not usual are chosen by `coloured`."""
+    method = name.partition("/")[0]
+    return method_label(name), f"m-{method}" if method in METHODS else f"m-own{method.encode().hex()}"
+
+
+COLOURS = ("other1", "other2", "other3", "wise", "opd", "sdft", "fapm", "raft", "sft")
+"""Those of `report.css` that a method may have."""
+
+
+def coloured(page: str) -> str:
+    """The page with a colour for each method that is not usual: one that no other has, as long as there are any."""
+    classes = re.compile(r'(class="[^"]*\bm-)(\w+)')
+    used = dict.fromkeys(name for _, name in classes.findall(page))
+    free = [colour for colour in COLOURS if colour not in used]
+    given = dict(zip((name for name in used if name.startswith("own")), cycle(free or COLOURS)))
+    return classes.sub(lambda found: found[1] + given.get(found[2], found[2]), page)
 
 
 def in_order(methods: Iterable[str]) -> list[str]:

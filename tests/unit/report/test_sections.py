@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
 
@@ -10,9 +11,11 @@ from matplotlib import rc_context
 from page import Page
 from report_fixture import edit_evaluation, report, spans
 
+from raft_ray.report import write_page
 from raft_ray.report.charts import Series, line_chart
 from raft_ray.report.files import read_evaluation
-from raft_ray.report.words import format_number
+from raft_ray.report.parts import Table, TableRow
+from raft_ray.report.words import format_number, labelled
 
 USAGE = ("asks", "input_tokens", "output_tokens")
 
@@ -109,3 +112,15 @@ def test_charts_do_not_follow_what_a_user_has_set_for_matplotlib() -> None:
     # As a matplotlibrc may say; LaTeX is hardly on a GPU machine.
     with rc_context({"text.usetex": True, "savefig.bbox": "tight", "font.family": "serif", "xtick.top": True}):
         assert line_chart(series, label="SFT loss") == plain
+
+
+def test_every_method_has_a_colour_of_its_own_in_tables_and_charts_and_its_models_share_it(tmp_path: Path) -> None:
+    names = ["base", "sft", "wise", "raft", "rehearsal", "budget_05", "budget_50", "replay_kl", "decay", "größer"]
+    rows = [TableRow(*labelled(name), []) for name in [*names, "sft/seed1", "decay/seed0"]]
+    chart = line_chart([Series(*labelled(name), [0, 1], [0, 1]) for name in reversed(names)], label="curves")
+    parts = [("table", Table(["Method"], rows)), ("figures", [chart])]
+    html = write_page(tmp_path / "page.html", "", {}, [("All", parts)]).read_text()
+    *in_table, sft, decay = re.findall(r'class="method (m-\w+)"', html)
+    assert re.findall(r'<g class="(m-\w+)"', html) == in_table[::-1]
+    assert (sft, decay) == (in_table[1], in_table[8])
+    assert len({re.findall(rf"\.{css}\b[^{{]*{{([^}}]*)", html)[0] for css in in_table}) == len(names)
