@@ -1,7 +1,8 @@
 """The comparison in plain words: what each method gained and kept, and whether RAFT kept its promise on this data.
 
 Says no more than the numbers hold: a difference counts only where the paired test finds it, and what was not measured
-is named as such.
+is named as such. Few seeds leave much open, which must not flatter the main method: a gain counts once the seeds bear
+it out, a loss as soon as the trained models show it.
 """
 
 from __future__ import annotations
@@ -9,19 +10,20 @@ from __future__ import annotations
 from typing import Any
 
 from raft_ray.compare.points import ParetoPoint, gain_at_loss, points_by_method
-from raft_ray.evaluate.statistics import describe_retention, mcnemar
+from raft_ray.evaluate.statistics import describe_retention
 from raft_ray.report.files import at
 from raft_ray.report.verdict import (
     BASE,
-    SIGNIFICANT,
+    chance,
     describe_drift,
     drift_sign,
     forgotten,
     score_label,
     sign,
+    sign_of_models,
     standing,
 )
-from raft_ray.report.words import format_number, format_p, format_percent, method_label
+from raft_ray.report.words import format_number, format_percent, method_label
 
 OPD = "opd"
 
@@ -50,9 +52,8 @@ def summary(comparison: dict[str, Any]) -> str:
     if against is None or moved is None:
         what = "domain accuracy" if against is None else "drift"
         return f"Nothing can be said of {name}'s promise: {what} was not measured for it and {other}."
-    gained, learned = sign(on_base) if on_base else None, sign(against)
-    # Of one model each, these answers would be a clear difference: it is the seeds that differ too much.
-    if on_base and gained == 0 and mcnemar(on_base["only_a"], on_base["only_b"]) < SIGNIFICANT:
+    gained, learned = _cautious_sign(on_base) if on_base else None, _cautious_sign(against)
+    if on_base and gained == 0 and sign_of_models(on_base):
         reached = f"{format_percent(domain['mean'])} right, the base {format_percent(domain['base'])}"
         few = f"{name} was trained with too few seeds to say whether it learned the domain"
         return f"{few} ({reached}); name more in compare.seeds."
@@ -64,6 +65,10 @@ def summary(comparison: dict[str, Any]) -> str:
         said += f"; {' and '.join(better)} did at least as well in both"
     kept = "did not keep its promise" if moved >= 0 else f"kept {'part of ' if learned < 0 or lost else ''}its promise"
     return f"{name} {kept} on this data: it {said}.{lost}"
+
+
+def _cautious_sign(test: dict[str, Any]) -> int:
+    return min(sign(test), sign_of_models(test))
 
 
 def frontier(comparison: dict[str, Any]) -> list[str]:
@@ -129,8 +134,8 @@ def _line(name: str, comparison: dict[str, Any]) -> str:
         if score != "domain" and values and values["base"] is not None:
             kept, label = values["retention"], score_label(score)
             none = f"{label} {format_percent(values['mean'])}, of which the base had none"
-            chance = ", a difference within chance" if kept != 1 and not sign(values["on_base"]) else ""
-            parts.append(none if kept is None else f"keeps {describe_retention(values)} of {label}{chance}")
+            test = "" if kept == 1 else f" ({chance(values['on_base'])})"
+            parts.append(none if kept is None else f"keeps {describe_retention(values)} of {label}{test}")
     if result["drift"]:
         other = at(comparison["methods"], f"{reference}.drift.mean") if name != reference else None
         parts.append(describe_drift(result["drift"]["mean"], other, method_label(reference)))
@@ -147,7 +152,6 @@ def _domain(domain: dict[str, Any] | None, reference: str) -> str:
     text = f"domain accuracy {mean} [{low} to {high}]"
     for key, rival in (("on_base", "the base"), ("against", reference)):
         if test := domain[key]:
-            chance = "" if sign(test) else ", within chance"
             gap = f"{100 * test['difference']['mean']:+.1f} points"
-            text += f", {gap} on {rival} ({format_p(test['p'])}{chance})"
+            text += f", {gap} on {rival} ({chance(test)})"
     return text

@@ -58,6 +58,9 @@ class Paired:
     only_a: int
     """Questions that a alone got right in more than half of its seeds or samples; `only_b` likewise."""
     only_b: int
+    p_models: float | None = None
+    """Of several seeds: whether these very models differ, with the questions as the only source of chance. `p` asks it
+    of the methods, which two seeds seldom settle."""
 
 
 def verdicts_of(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Verdicts]:
@@ -102,8 +105,6 @@ def estimate_of(values: Sequence[float]) -> Estimate:
 
 def paired(a: Verdicts, b: Verdicts) -> Paired:
     """Whether a is better than b on the same questions. Raises `ValueError` where these differ in number."""
-    from scipy.special import stdtr  # Every process of a run imports this module, and would load scipy.
-
     first_SQ, second_SQ = _tables(a, b)
     wins = first_SQ.mean(0) > 0.5, second_SQ.mean(0) > 0.5
     only_a, only_b = int((wins[0] & ~wins[1]).sum()), int((wins[1] & ~wins[0]).sum())
@@ -111,14 +112,12 @@ def paired(a: Verdicts, b: Verdicts) -> Paired:
     difference_Q = (first_SQ.mean(0) - second_SQ.mean(0)).round(12)
     mean = float(difference_Q.mean())
     error, free = _error(difference_Q, first_SQ.mean(1), second_SQ.mean(1))
-    if len(first_SQ) == len(second_SQ) == 1 and np.isin([first_SQ, second_SQ], (0.0, 1.0)).all():
-        p = mcnemar(only_a, only_b)
-    else:
-        p = float(2 * stdtr(free, -abs(mean) / error)) if error else float(mean == 0)
-        # Differences that are all alike, as those of a few questions may be, prove no more than as many coins.
-        p = max(p, mcnemar(len(difference_Q), 0))
+    one_each = len(first_SQ) == len(second_SQ) == 1
+    exact = one_each and np.isin([first_SQ, second_SQ], (0.0, 1.0)).all()
+    p = mcnemar(only_a, only_b) if exact else _t_test(difference_Q, error, free)
+    p_models = None if one_each else _t_test(difference_Q, *_error(difference_Q))
     width = _quantile(free) * error
-    return Paired(Estimate(mean, max(-1.0, mean - width), min(1.0, mean + width)), p, only_a, only_b)
+    return Paired(Estimate(mean, max(-1.0, mean - width), min(1.0, mean + width)), p, only_a, only_b, p_models)
 
 
 def ratio(a: Verdicts, b: Verdicts) -> Estimate:
@@ -176,6 +175,16 @@ def wilson(share: float, n: float, free: float = math.inf) -> tuple[float, float
     width = t * math.sqrt(share * (1 - share) / n + (t / (2 * n)) ** 2)
     # Rounding must not leave the share itself outside.
     return max(0.0, min(share, (middle - width) / scale)), min(1.0, max(share, (middle + width) / scale))
+
+
+def _t_test(difference_Q: np.ndarray, error: float, free: float) -> float:
+    """The two-sided p of the mean difference, whose `_error` this is."""
+    from scipy.special import stdtr  # Every process of a run imports this module, and would load scipy.
+
+    mean = float(difference_Q.mean())
+    p = float(2 * stdtr(free, -abs(mean) / error)) if error else float(mean == 0)
+    # Differences that are all alike, as those of a few questions may be, prove no more than as many coins.
+    return max(p, mcnemar(len(difference_Q), 0))
 
 
 def _table(verdicts: Verdicts) -> np.ndarray:

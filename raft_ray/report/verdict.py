@@ -70,6 +70,17 @@ def sign(test: Record) -> int:
     return 0 if test["p"] >= SIGNIFICANT or difference == 0 else (1 if difference > 0 else -1)
 
 
+def sign_of_models(test: Record) -> int:
+    """`sign` for the models that were trained, whatever further seeds might give."""
+    return sign(test if test.get("p_models") is None else {**test, "p": test["p_models"]})
+
+
+def chance(test: Record) -> str:
+    """`p = 0.02`, and of a difference that does not count, why: `within chance, p = 0.64`."""
+    why = "clear for these models, but too few seeds, " if sign_of_models(test) else "within chance, "
+    return ("" if sign(test) else why) + format_p(test["p"])
+
+
 def drift_sign(first: float | None, second: float | None) -> int | None:
     """1 if the first drifted further, -1 if less far, 0 within `SAME_DRIFT`; none where one was not measured."""
     if first is None or second is None:
@@ -108,13 +119,13 @@ def standing(rival: str, gained: int | None, learned: int | None, moved: int | N
 
 
 def forgotten(scores: Mapping[str, Record | None]) -> str:
-    """` It lost 24% of the base's IFEval (prompt-strict).`, of all general scores that are significantly below the
-    base's, which a small drift does not rule out; else nothing. `scores`: by their keys in `compare.json`, each as
-    `on_base` returns it."""
+    """` It lost 24% of the base's IFEval (prompt-strict).`, of all general scores in which the trained models are
+    significantly below the base, which a small drift does not rule out; else nothing. `scores`: by their keys in
+    `compare.json`, each as `on_base` returns it."""
     lost = [
         f"{format_percent(1 - kept['retention'])} of the base's {score_label(score)}"
         for score, kept in scores.items()
-        if score != "domain" and kept and kept["on_base"] and sign(kept["on_base"]) < 0
+        if score != "domain" and kept and kept["on_base"] and sign_of_models(kept["on_base"]) < 0
     ]
     return f" It lost {' and '.join(lost)}." if lost else ""
 
@@ -183,14 +194,9 @@ def _domain(own: Record, others: dict[str, Record], rival: str, gained: Record |
     if gained and sign(gained) <= 0:
         text += " Worse than the base." if worse else " No clear gain over the base."
     if learned:
-        gap = f"{abs(learned['difference']['mean']) * 100:.1f} points"
-        name = method_label(rival)
-        text += {
-            1: f" {gap} above {name}",
-            0: f" The {gap} between it and {name} are within chance",
-            -1: f" {gap} below {name}",
-        }[sign(learned)]
-        text += f" ({format_p(learned['p'])})."
+        gap = learned["difference"]["mean"] * 100
+        told = f"{abs(gap):.1f} points {'above' if gap > 0 else 'below'}" if gap else "Level with"
+        text += f" {told} {method_label(rival)} ({chance(learned)})."
     return Claim(text, "bad" if worse else _tone(sign(test) if test else 0))
 
 
@@ -230,7 +236,7 @@ def _ifeval(ifeval: Record, others: dict[str, Record]) -> Claim:
     nothing = ifeval["retention"] is None
     kept = "The base followed none" if nothing else f"It keeps {describe_retention(ifeval)} of the base's"
     samples = f", {ifeval['samples']} answers each" if ifeval["samples"] > 1 else ""
-    return Claim(f"{text} {kept} on {ifeval['n']} prompts{samples} ({_chance(test)}).", _tone(sign(test)))
+    return Claim(f"{text} {kept} on {ifeval['n']} prompts{samples} ({chance(test)}).", _tone(sign(test)))
 
 
 def _kept(score: str, values: Record) -> Claim:
@@ -238,11 +244,7 @@ def _kept(score: str, values: Record) -> Claim:
     label, test = score_label(score), values["on_base"]
     if values["retention"] is None:
         return Claim(f"The base scored nothing on {label}.")
-    return Claim(f"It keeps {describe_retention(values)} of the base's {label} ({_chance(test)}).", _tone(sign(test)))
-
-
-def _chance(test: Record) -> str:
-    return format_p(test["p"]) if sign(test) else f"within chance, {format_p(test['p'])}"
+    return Claim(f"It keeps {describe_retention(values)} of the base's {label} ({chance(test)}).", _tone(sign(test)))
 
 
 def _tone(won: float) -> str:

@@ -111,6 +111,31 @@ def test_two_seeds_that_are_worlds_apart_are_called_too_few() -> None:
 
 
 @pytest.mark.parametrize(
+    ("seeds", "said"),
+    [
+        (
+            [(150, 10), (150, 2)],
+            "RAFT kept part of its promise on this data: it learned more than SFT and stayed closer to the base model. "
+            "It lost 70% of the base's IFEval (prompt-strict).",
+        ),
+        (
+            [(78, 20), (84, 20)],
+            "RAFT kept part of its promise on this data: it learned less than SFT but stayed closer to the base model.",
+        ),
+        ([(0, 20), (12, 20)], "RAFT got worse on the domain but stayed closer to the base model."),
+        (
+            [(116, 30), (124, 40)],
+            "RAFT kept its promise on this data: it learned about as much as SFT and stayed closer to the base model.",
+        ),
+    ],
+)
+def test_too_few_seeds_hide_no_loss_and_prove_no_gain(seeds: list[tuple[int, int]], said: str) -> None:
+    lines = verdict(compare(_methods(raft=[_block(right, 0.1, ifeval) for right, ifeval in seeds])))
+    assert lines[0] == said
+    assert "(clear for these models, but too few seeds, p = " in lines[-1]
+
+
+@pytest.mark.parametrize(
     ("sft", "raft", "words"),
     [
         (24, 22, "did not clearly learn the domain but stayed closer to the base model."),
@@ -126,8 +151,8 @@ def test_who_learned_nothing_keeps_no_promise(sft: int, raft: int, words: str) -
 def test_a_difference_to_the_base_within_chance_is_called_so() -> None:
     result = compare(_methods(raft=[_block(24, 0.1, ifeval=22)]))
     line = next(line for line in verdict(result) if line.startswith("RAFT:"))
-    assert "+2.0 points on the base (p = 0.12, within chance), -38.0 points on SFT (p < 0.001)" in line
-    assert "keeps 110% [96% to 126%] of IFEval (prompt-strict), a difference within chance" in line
+    assert "+2.0 points on the base (within chance, p = 0.12), -38.0 points on SFT (p < 0.001)" in line
+    assert "keeps 110% [96% to 126%] of IFEval (prompt-strict) (within chance, p = 0.5)" in line
     assert "keeps 100% of MMLU 5-shot;" in line
 
 
@@ -145,8 +170,8 @@ def test_the_lines_of_a_verdict() -> None:
     assert len(lines) == 4
     assert lines[1].startswith("SFT: domain accuracy 50% [")
     assert (
-        "+40.0 points on the base (p < 0.001); keeps 75% [58% to 97%] of IFEval (prompt-strict), "
-        "a difference within chance; keeps 100% of MMLU 5-shot; " in lines[1]
+        "+40.0 points on the base (p < 0.001); keeps 75% [58% to 97%] of IFEval (prompt-strict) "
+        "(within chance, p = 0.062); keeps 100% of MMLU 5-shot; " in lines[1]
     )
     assert lines[1].endswith("drift 0.5 nats per token.")
     assert (

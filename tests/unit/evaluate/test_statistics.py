@@ -92,6 +92,14 @@ def test_one_seed_each_is_tested_by_mcnemar() -> None:
     assert result.difference.low < 0.3 < result.difference.high  # type: ignore[operator]
 
 
+def test_the_trained_models_are_tested_over_the_questions_alone() -> None:
+    random = np.random.default_rng(0)
+    seeds, base = (random.random((2, 300)) < [[0.2], [0.4]]).astype(float), (random.random(300) < 0.5).astype(float)
+    result = paired(seeds.tolist(), [base.tolist()])
+    assert result.p_models == pytest.approx(stats.ttest_rel(seeds.mean(0), base).pvalue, rel=1e-4)
+    assert result.p > 0.05
+
+
 def test_pairing_sees_what_unpaired_intervals_do_not() -> None:
     # b is right wherever a is, and on ten of 200 questions more: small beside the questions' own spread.
     a = [1, 0] * 100
@@ -200,6 +208,7 @@ def test_what_is_left_of_a_base_is_the_ratio_and_the_paired_difference() -> None
             "p": 1.0,
             "only_a": 10,
             "only_b": 10,
+            "p_models": None,
         },
     }
     assert on_base(own, [[0.0] * 40])["retention"] is None
