@@ -122,7 +122,7 @@ COUNTS = {
     "domain": "{n:,} domain questions ({metric})",
     "drift": "{tokens:,} tokens of the base's own answers for drift and agreement",
     "ifeval": "{n:,} IFEval prompts, {samples} answers each",
-    "length": "{n:,} general prompts for words and truncation",
+    "length": "{n:,} general prompts for words",
     "open": "{n:,} open questions",
 }
 """On how much each part of a model's block rests."""
