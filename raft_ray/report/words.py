@@ -100,7 +100,7 @@ def coloured(page: str) -> str:
     used = dict.fromkeys(name for _, name in classes.findall(page))
     free = [colour for colour in COLOURS if colour not in used]
     given = dict(zip((name for name in used if name.startswith("own")), cycle(free or COLOURS)))
-    return classes.sub(lambda found: found[1] + given.get(found[2], found[2]), page)
+    return classes.sub(lambda found: f"{found[1]}{given.get(found[2], found[2])}", page)
 
 
 def in_order(methods: Iterable[str]) -> list[str]:
