@@ -16,6 +16,7 @@ from typing import Any
 
 from raft_ray import models
 from raft_ray.checks import SHARED, check
+from raft_ray.compare.comparison import REFERENCE
 from raft_ray.compare.points import ONLY
 from raft_ray.config import CompareConfig, Config, Method, settings
 from raft_ray.errors import ConfigError, ModelError
@@ -156,9 +157,10 @@ def check_given(config: Config, base: str) -> None:
 
 
 def main_row(config: Config) -> str:
-    """The row that the comparison is about: the config's method, or the first row where that is not compared."""
-    method = config.distill.method.value
-    return method if method in config.compare.methods else [*config.compare.methods, *config.compare.models][0]
+    """The row that the comparison is about: the config's method. Where that is not compared, the first row other than
+    the one that all are tested against, if there is any."""
+    method, rows = config.distill.method.value, [*config.compare.methods, *config.compare.models]
+    return method if method in config.compare.methods else next((row for row in rows if row != REFERENCE), REFERENCE)
 
 
 def by_seeds(trainings: list[Training], compare: CompareConfig) -> tuple[list[Training], list[Training]]:

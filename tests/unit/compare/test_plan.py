@@ -232,13 +232,14 @@ def test_what_cannot_be_compared_is_refused(line: str) -> None:
     ("overrides", "main"),
     [
         ([], "raft"),
-        (["compare.methods=[sft,opd]"], "sft"),
-        (["compare.methods=[sft,opd]", "distill.method=opd"], "opd"),
+        (["compare.methods=[sft,opd]"], "opd"),
+        (["compare.methods=[sft]"], "sft"),
+        (["compare.methods=[sft,opd]", "distill.method=sft"], "sft"),
         (["compare.methods=[opd,sft]"], "opd"),
         (["compare.methods=[mine]", "compare.overrides={mine: {distill: {method: sft}}}"], "mine"),
     ],
 )
-def test_the_main_row_is_the_configs_method_or_the_first(overrides: list[str], main: str) -> None:
+def test_the_main_row_is_the_configs_method_or_the_first_beside_sft(overrides: list[str], main: str) -> None:
     assert main_row(_config(*overrides)) == main
 
 
