@@ -134,7 +134,7 @@ def _line(name: str, comparison: dict[str, Any]) -> str:
         if score != "domain" and values and values["base"] is not None:
             kept, label = values["retention"], score_label(score)
             none = f"{label} {format_percent(values['mean'])}, of which the base had none"
-            test = "" if kept == 1 else f" ({chance(values['on_base'])})"
+            test = "" if kept == 1 else f", {chance(values['on_base'])}"
             parts.append(none if kept is None else f"keeps {describe_retention(values)} of {label}{test}")
     if result["drift"]:
         other = at(comparison["methods"], f"{reference}.drift.mean") if name != reference else None

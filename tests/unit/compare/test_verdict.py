@@ -132,7 +132,7 @@ def test_two_seeds_that_are_worlds_apart_are_called_too_few() -> None:
 def test_too_few_seeds_hide_no_loss_and_prove_no_gain(seeds: list[tuple[int, int]], said: str) -> None:
     lines = verdict(compare(_methods(raft=[_block(right, 0.1, ifeval) for right, ifeval in seeds])))
     assert lines[0] == said
-    assert "(clear for these models, but too few seeds, p = " in lines[-1]
+    assert "clear for these models, but too few seeds, p = " in lines[-1]
 
 
 @pytest.mark.parametrize(
@@ -152,7 +152,7 @@ def test_a_difference_to_the_base_within_chance_is_called_so() -> None:
     result = compare(_methods(raft=[_block(24, 0.1, ifeval=22)]))
     line = next(line for line in verdict(result) if line.startswith("RAFT:"))
     assert "+2.0 points on the base (within chance, p = 0.12), -38.0 points on SFT (p < 0.001)" in line
-    assert "keeps 110% [96% to 126%] of IFEval (prompt-strict) (within chance, p = 0.5)" in line
+    assert "keeps 110% [96% to 126%] of IFEval (prompt-strict), within chance, p = 0.5;" in line
     assert "keeps 100% of MMLU 5-shot;" in line
 
 
@@ -170,8 +170,8 @@ def test_the_lines_of_a_verdict() -> None:
     assert len(lines) == 4
     assert lines[1].startswith("SFT: domain accuracy 50% [")
     assert (
-        "+40.0 points on the base (p < 0.001); keeps 75% [58% to 97%] of IFEval (prompt-strict) "
-        "(within chance, p = 0.062); keeps 100% of MMLU 5-shot; " in lines[1]
+        "+40.0 points on the base (p < 0.001); keeps 75% [58% to 97%] of IFEval (prompt-strict), "
+        "within chance, p = 0.062; keeps 100% of MMLU 5-shot; " in lines[1]
     )
     assert lines[1].endswith("drift 0.5 nats per token.")
     assert (
