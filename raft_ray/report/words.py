@@ -87,7 +87,7 @@ def labelled(name: str) -> tuple[str, str]:
     """`method_label` and the class that colours the method, with which a line of a table, a bar or a curve begins.
     A model such as `sft/seed1` has its method's; the colours of names that are not usual are chosen by `coloured`."""
     method = name.partition("/")[0]
-    return method_label(name), f"m-{method}" if method in METHODS else f"m-own{method.encode().hex()}"
+    return method_label(name), f"m-{method}" if method in METHODS else f"m-own{ascii(method).encode().hex()}"
 
 
 COLOURS = ("other1", "other2", "other3", "wise", "opd", "sdft", "fapm", "raft", "sft")
