@@ -58,7 +58,7 @@ class Paired:
     only_a: int
     """Questions that a alone got right in more than half of its seeds or samples; `only_b` likewise."""
     only_b: int
-    p_models: float | None = None
+    p_models: float | None
     """Of several seeds: whether these very models differ, with the questions as the only source of chance. `p` asks it
     of the methods, which two seeds seldom settle."""
 
