@@ -35,6 +35,18 @@ def token_weights(mask: Tensor) -> Tensor:
     return mask / lengths.clamp(min=1) / (lengths > 0).sum().clamp(min=1)
 
 
+def opening_weights(tokens: int, opening: float) -> list[float]:
+    """The weights of an answer's tokens t = 1 .. T in a rehearsal row's loss, over those of the plain mean:
+    `1 - a + a T / (t H_T)`, where a is `opening` and `H_T = Σ 1/t`. Their mean is 1.
+
+    The cross-entropy of a three-token answer puts a third of its weight on the first token, the mean over a general
+    answer of 128 tokens less than a hundredth; so the domain decides how every answer begins. With a = 0.5 the first of
+    128 tokens weighs 12.3 and the last 0.59.
+    """
+    harmonic = sum(1 / t for t in range(1, tokens + 1))
+    return [1 - opening + opening * tokens / (t * harmonic) for t in range(1, tokens + 1)]
+
+
 def topk_kl(
     student_logits: Tensor, teacher_ids: Tensor, teacher_logprobs: Tensor, mask: Tensor, temperature: float
 ) -> Tensor:
@@ -47,7 +59,8 @@ def topk_kl(
 
     Returns a float32 scalar.
     """
-    return _weighted_kl(temperature, student_logits, teacher_ids, teacher_logprobs, token_weights(mask))[0]
+    weight = token_weights(mask)
+    return _weighted_kl(temperature, student_logits, teacher_ids, teacher_logprobs, weight, weight)[0]
 
 
 def topk_kl_from_hidden(
@@ -88,15 +101,23 @@ def measured_kl(
     token_weight: Tensor,
     temperature: float,
     chunk_size: int = CHUNK,
+    loss_weight: Tensor | None = None,
 ) -> Tensor:
     """[3] float32: what `topk_kl_from_hidden` computes, and without gradients the same KL at T = 1 (drift) and the
-    probability of the teacher's set under the student (mass)."""
+    probability of the teacher's set under the student (mass). `loss_weight`, [n] float, takes the place of
+    `token_weight` in the loss alone, so that the drift stays in nats per token."""
+    weights = token_weight, token_weight if loss_weight is None else loss_weight
     kl = partial(_weighted_kl, temperature)
-    return _in_chunks(kl, head, chunk_size, hidden, teacher_ids, teacher_logprobs, token_weight)
+    return _in_chunks(kl, head, chunk_size, hidden, teacher_ids, teacher_logprobs, *weights)
 
 
 def _weighted_kl(
-    temperature: float, logits: Tensor, teacher_ids: Tensor, teacher_logprobs: Tensor, token_weight: Tensor
+    temperature: float,
+    logits: Tensor,
+    teacher_ids: Tensor,
+    teacher_logprobs: Tensor,
+    token_weight: Tensor,
+    loss_weight: Tensor,
 ) -> Tensor:
     """`measured_kl` of logits [..., V]."""
     # A position that does not count may hold anything, NaN included: it must touch neither value nor gradient.
@@ -107,16 +128,16 @@ def _weighted_kl(
     # Low enough to have no probability; the difference of two infinities would be no number.
     teacher, student = (each.masked_fill(padded, -1e9) for each in (teacher, student))
 
-    def kl(temperature: float) -> Tensor:
+    def kl(temperature: float, weight: Tensor) -> Tensor:
         log_q, log_p = ((each / temperature).log_softmax(-1) for each in (teacher, student))
         found = torch.nn.functional.kl_div(log_p, log_q, reduction="none", log_target=True).sum(-1)
         # Where both agree, rounding would make it negative, and λ with it.
-        return (token_weight * found).sum().clamp(min=0)
+        return (weight * found).sum().clamp(min=0)
 
-    loss = temperature**2 * kl(temperature)
+    loss = temperature**2 * kl(temperature, loss_weight)
     with torch.no_grad():
         mass = (student.logsumexp(-1) - logits.logsumexp(-1)).exp()
-        drift, mean_mass = kl(1.0), (token_weight * mass).sum()
+        drift, mean_mass = kl(1.0, token_weight), (token_weight * mass).sum()
     return torch.stack([loss, drift, mean_mass])
 
 

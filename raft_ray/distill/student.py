@@ -33,7 +33,7 @@ from torch.autograd.graph import save_on_cpu
 from torch.utils._pytree import tree_map_only
 
 from raft_ray.config import Config, Dtype, Loss
-from raft_ray.distill.losses import measured_kl, sft_loss
+from raft_ray.distill.losses import measured_kl, opening_weights, sft_loss
 from raft_ray.distill.teacher import TopK, targets
 from raft_ray.distill.trajectory import Sample
 from raft_ray.models.adapters import adapter_off, add_adapter, load_adapter
@@ -99,14 +99,18 @@ class Positions(NamedTuple):
     """[n] int64, its position there."""
     weight: Tensor
     """[n] float32; over all micro-batches and ranks of a step they make means over tokens, then over rows."""
+    loss_weight: Tensor
+    """[n] float32, the same but for `opening_weights`: of the loss, where `weight` is of what is only measured."""
 
     @classmethod
-    def of(cls, spots: Sequence[tuple[int, Sequence[int]]], total: int) -> Positions:
+    def of(cls, spots: Sequence[tuple[int, Sequence[int]]], total: int, opening: float) -> Positions:
         """Of rows, a `(sequence, columns)` each: a position weighs 1 / (tokens of the row · rows of the step)."""
+        weight = torch.tensor([1 / (len(columns) * total) for _, columns in spots for _ in columns]).float()
         return cls(
             torch.tensor([sequence for sequence, columns in spots for _ in columns], dtype=torch.long),
             torch.tensor([column for _, columns in spots for column in columns], dtype=torch.long),
-            torch.tensor([1 / (len(columns) * total) for _, columns in spots for _ in columns], dtype=torch.float32),
+            weight,
+            weight * torch.tensor([each for _, columns in spots for each in opening_weights(len(columns), opening)]),
         )
 
 
@@ -160,10 +164,11 @@ class Student(nn.Module):
             return batch(self)
         head = Head.of(self.model)
         answers, *responses = self.hidden(batch)
-        sft = sft_loss(answers, head.weight, batch.labels, batch.answers.weight, head=head, loss=self.loss)
+        sft = sft_loss(answers, head.weight, batch.labels, batch.answers.loss_weight, head=head, loss=self.loss)
         if batch.responses is None or batch.targets is None:
             return torch.stack([sft, *torch.zeros(3, device=sft.device)])
-        kl = measured_kl(responses[0], head, *batch.targets, batch.responses.weight, self.temperature)
+        at = batch.responses
+        kl = measured_kl(responses[0], head, *batch.targets, at.weight, self.temperature, loss_weight=at.loss_weight)
         return torch.cat([sft[None], kl])
 
     def hidden(self, batch: MicroBatch) -> list[Tensor]:
@@ -240,7 +245,13 @@ def base_targets(forward: Callable[..., Any], pairs: Sequence[Pair], top_k: int)
 
 
 def make_micro_batches(
-    rows: Sequence[EncodedRow], samples: Sequence[Sample] | None, *, total: int, tokens: int, share_prompt: bool
+    rows: Sequence[EncodedRow],
+    samples: Sequence[Sample] | None,
+    *,
+    total: int,
+    tokens: int,
+    share_prompt: bool,
+    opening: float = 0.0,
 ) -> list[MicroBatch]:
     """Cut a rank's rows of one kind into micro-batches.
 
@@ -250,6 +261,7 @@ def make_micro_batches(
         total: rows of this kind in the whole step, over all ranks.
         tokens: padded tokens per micro-batch (a longer row stands alone).
         share_prompt: the layout, see above.
+        opening: of rehearsal rows, see `opening_weights`.
     """
     responses = [s.trajectory.token_ids.tolist() for s in samples] if samples is not None else None
     lengths = []
@@ -262,7 +274,7 @@ def make_micro_batches(
     for group in micro_batches(lengths, tokens):
         replies = None if responses is None else [responses[i] for i in group]
         shared = share_prompt and replies is not None and not rows[group[0]].rehearses
-        batch = _pack([rows[i] for i in group], replies, total, shared=shared)
+        batch = _pack([rows[i] for i in group], replies, total, shared=shared, opening=opening)
         if samples is not None:
             # A copy: the object store's memory is read-only.
             ids = torch.cat([torch.from_numpy(samples[i].teacher_ids.copy()) for i in group])
@@ -274,7 +286,7 @@ def make_micro_batches(
 def empty_micro_batch(*, scored: bool) -> MicroBatch:
     """One of weight 0, for a rank that has fewer than the others: collectives need equal counts. `scored`: as those
     with responses and a teacher's targets."""
-    at = Positions(torch.zeros(1, dtype=torch.long), torch.zeros(1, dtype=torch.long), torch.zeros(1))
+    at = Positions(torch.zeros(1, dtype=torch.long), torch.zeros(1, dtype=torch.long), torch.zeros(1), torch.zeros(1))
     batch = MicroBatch(torch.zeros(1, 1, dtype=torch.long), at, labels=torch.zeros(1, dtype=torch.long))
     if scored:
         batch.responses = at
@@ -283,7 +295,12 @@ def empty_micro_batch(*, scored: bool) -> MicroBatch:
 
 
 def _pack(
-    rows: Sequence[EncodedRow], responses: Sequence[list[int]] | None, total: int, *, shared: bool = False
+    rows: Sequence[EncodedRow],
+    responses: Sequence[list[int]] | None,
+    total: int,
+    *,
+    shared: bool = False,
+    opening: float = 0.0,
 ) -> MicroBatch:
     """The rows in either layout. Nothing is predicted from a last token, so it is left out; the prompt's end predicts
     the first token of answer and response."""
@@ -306,9 +323,9 @@ def _pack(
             replies.append((len(sequences), range(end, end + len(response))))
             sequences.append([*row.prompt, *response[:-1]])
     labels = torch.cat([torch.as_tensor(row.answer, dtype=torch.long) for row in rows])
-    batch = MicroBatch(pad_right(sequences), Positions.of(answers, total), labels)
+    batch = MicroBatch(pad_right(sequences), Positions.of(answers, total, opening), labels)
     if responses is not None:
-        batch.responses = Positions.of(replies, total)
+        batch.responses = Positions.of(replies, total, opening)
     if shared:
         # Padding has none of its own: rotary factors may follow from the highest.
         batch.position_ids = pad_right(positions)
