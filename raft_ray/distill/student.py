@@ -261,7 +261,7 @@ def make_micro_batches(
         total: rows of this kind in the whole step, over all ranks.
         tokens: padded tokens per micro-batch (a longer row stands alone).
         share_prompt: the layout, see above.
-        opening: of rehearsal rows, see `opening_weights`.
+        opening: for rehearsal rows alone, see `opening_weights`.
     """
     responses = [s.trajectory.token_ids.tolist() for s in samples] if samples is not None else None
     lengths = []
@@ -273,8 +273,9 @@ def make_micro_batches(
     batches = []
     for group in micro_batches(lengths, tokens):
         replies = None if responses is None else [responses[i] for i in group]
-        shared = share_prompt and replies is not None and not rows[group[0]].rehearses
-        batch = _pack([rows[i] for i in group], replies, total, shared=shared, opening=opening)
+        rehearses = rows[group[0]].rehearses
+        shared = share_prompt and replies is not None and not rehearses
+        batch = _pack([rows[i] for i in group], replies, total, shared=shared, opening=opening if rehearses else 0.0)
         if samples is not None:
             # A copy: the object store's memory is read-only.
             ids = torch.cat([torch.from_numpy(samples[i].teacher_ids.copy()) for i in group])

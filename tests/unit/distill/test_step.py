@@ -12,7 +12,7 @@ import torch
 from step_fixture import TEMPERATURE, rows_and_samples, tiny_model
 from torch import Tensor
 
-from raft_ray.distill.losses import Balancer, BudgetBalancer, EmaBalancer, topk_kl
+from raft_ray.distill.losses import Balancer, BudgetBalancer, EmaBalancer, opening_weights, topk_kl
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.step import StepLosses, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, make_micro_batches
@@ -88,13 +88,16 @@ def stepped(
     *,
     share_prompt: bool = True,
     keep_graph: bool = True,
+    opening: float = 0.0,
 ) -> tuple[StepLosses, list[Tensor]]:
     """A step on as many ranks as there are `parts` of the rows, one after the other; each has an empty micro-batch."""
 
     def batches(rows: Rows, part: slice) -> list[MicroBatch]:
         (all_rows, samples), total = rows, len(rows[0])
         mine = None if samples is None else samples[part]
-        made = make_micro_batches(all_rows[part], mine, total=total, tokens=tokens, share_prompt=share_prompt)
+        made = make_micro_batches(
+            all_rows[part], mine, total=total, tokens=tokens, share_prompt=share_prompt, opening=opening
+        )
         return [*made, empty_micro_batch(scored=samples is not None)] if total else []
 
     sums: list[list[float]] = []
@@ -163,6 +166,44 @@ def test_the_step_is_sft_plus_lambda_kl_plus_w_times_rehearsal(
     assert measured == pytest.approx([float(each) for each in expected], rel=1e-5)
     assert losses.weight == (pytest.approx(weight, rel=1e-5) if distils else None)
     assert (losses.kl is None) is not distils
+    for gradient, parameter in zip(found, model.parameters(), strict=True):
+        assert torch.allclose(gradient, parameter.grad, rtol=1e-3, atol=1e-6)
+
+
+def test_the_opening_takes_its_weight_from_later_tokens() -> None:
+    assert opening_weights(3, 1.0) == pytest.approx([18 / 11, 9 / 11, 6 / 11])
+    assert opening_weights(3, 0.0) == [1, 1, 1]
+    assert opening_weights(1, 0.5) == [1]
+    assert opening_weights(0, 0.5) == []
+    long = opening_weights(128, 0.5)
+    assert (long[0], long[-1], sum(long)) == pytest.approx((12.3, 0.59, 128), rel=5e-3)
+
+
+@pytest.mark.parametrize("replays", [False, True])
+def test_the_opening_weighs_the_rehearsal_loss_but_neither_the_drift_nor_the_domain(replays: bool) -> None:
+    own, prompts = rows_of(distils=True), replayed_prompts() if replays else sampled_prompts(4)
+    even, _ = stepped(Balancer(0.3), own, prompts)
+    losses, found = stepped(Balancer(0.3), own, prompts, 30, (slice(0, 2), slice(2, 6)), opening=0.5)
+    assert (losses.sft, losses.kl, losses.drift) == pytest.approx((even.sft, even.kl, even.drift), rel=1e-5)
+
+    model, rehearsal = tiny_model(0), torch.zeros(())
+    for i, row in enumerate(prompts[0]):
+        sample = prompts[1][i] if prompts[1] else None
+        tokens = sample.trajectory.token_ids.tolist() if sample else row.answer
+        logits = model(torch.tensor([[*row.prompt, *tokens]])).logits[0, len(row.prompt) - 1 : -1]
+        if sample:
+            ids, values = (torch.from_numpy(each) for each in (sample.teacher_ids, sample.teacher_logprobs))
+            alone = torch.eye(len(tokens))[:, None]
+            each = torch.stack([topk_kl(logits[None], ids[None], values[None], mask, TEMPERATURE) for mask in alone])
+        else:
+            each = torch.nn.functional.cross_entropy(logits, torch.tensor(tokens, dtype=torch.long), reduction="none")
+        if tokens:
+            falling = 1 / torch.arange(1, len(tokens) + 1)
+            rehearsal = rehearsal + (each.mean() + each @ falling / falling.sum()) / 2 / len(prompts[0])
+    assert losses.rehearsal == pytest.approx(float(rehearsal.detach()), rel=1e-5)
+    assert losses.rehearsal != pytest.approx(even.rehearsal, rel=1e-4)
+    sft, kl = defined(model, own)
+    (sft + 0.3 * kl + WEIGHT * rehearsal).backward()
     for gradient, parameter in zip(found, model.parameters(), strict=True):
         assert torch.allclose(gradient, parameter.grad, rtol=1e-3, atol=1e-6)
 
