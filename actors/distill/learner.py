@@ -268,7 +268,7 @@ class Rank:
             total=int(self._sum([float(len(mine))])[0]),
             tokens=self.config.learner.max_tokens_per_microbatch,
             share_prompt=self.share_prompt,
-            opening=self.config.distill.rehearsal.opening,
+            front_load=self.config.distill.rehearsal.front_load,
         )
         return batches + [empty_micro_batch(scored=scored)] * (self.most(len(batches)) - len(batches))
 

@@ -158,6 +158,7 @@ class Engine:
                 language_model_only=True,
                 generation_config="vllm",
                 disable_log_stats=True,
+                max_logprobs=-1,
                 # Between the parts of a JSON answer a small model writes blank lines until its limit cuts it off.
                 structured_outputs_config={"backend": "xgrammar", "disable_any_whitespace": True},
                 weight_transfer_config={"backend": f"raft_{weight_sync.value}"} if weight_sync else None,
@@ -274,6 +275,20 @@ class Engine:
         # None stands for the first token alone.
         found: Any = output.prompt_logprobs
         return [found[at][ids[at]].logprob for at in range(len(prompt), len(ids))]
+
+    def likeliest(self, prompt: list[int], count: int) -> dict[int, float]:
+        """The `count` likeliest tokens after `prompt`, or all that there are, with log-probabilities in nats."""
+        from vllm import SamplingParams, TokensPrompt
+
+        count = min(count, self.llm.model_config.get_vocab_size())
+        params = SamplingParams(max_tokens=1, temperature=0.0, logprobs=count, detokenize=False)
+        with self._turns:
+            self.llm.reset_prefix_cache()  # As for `generate`.
+            (output,) = self.llm.generate(
+                [TokensPrompt(prompt_token_ids=prompt)], params, use_tqdm=False, lora_request=self._lora_request
+            )
+        found: Any = output.outputs[0].logprobs
+        return {token: each.logprob for token, each in found[0].items()}
 
     @contextmanager
     def paused(self) -> Iterator[None]:

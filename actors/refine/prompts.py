@@ -2,10 +2,10 @@
 
     Sieve <── texts ── CachedGenerate ── EnginePool ── RefineEngine self       batch after batch, until there are enough
 
-For prompts the model is given the opening of a user's turn and nothing else, at temperature 1. With
-`distill.rehearsal.kind=replay` or `replay_kl` it then answers them. One engine of stage 1's kind writes both, and stage
-1's cache keeps them, for a run that goes on and for all of a comparison's rows; what a text says depends on the run's
-seed and its number alone.
+For prompts the model is given the opening of a user's turn and nothing else, at temperature 1; the first token is
+drawn at a higher one, so that prompts begin in many ways. With `distill.rehearsal.kind=replay` or `replay_kl` it then
+answers them. One engine of stage 1's kind writes both, and stage 1's cache keeps them, for a run that goes on and for
+all of a comparison's rows; what a text says depends on the run's seed and its number alone.
 """
 
 from __future__ import annotations

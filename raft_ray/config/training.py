@@ -324,7 +324,7 @@ class RehearsalConfig:
     """Of an answer: general ones are longer than most of a domain's."""
     weight: PositiveFloat = 2.0
     """w of `L = L_SFT + λ L_KL + w L_rehearsal`, which does not fall with λ as the domain is learned."""
-    opening: Fraction = 0.0
+    front_load: Fraction = 0.0
     """Share of a row's weight in L_rehearsal that its t-th token gets in proportion to 1/t; the rest is spread evenly.
     A domain of short answers changes how answers begin, which a mean over a long answer hardly sees."""
 

@@ -35,16 +35,16 @@ def token_weights(mask: Tensor) -> Tensor:
     return mask / lengths.clamp(min=1) / (lengths > 0).sum().clamp(min=1)
 
 
-def opening_weights(tokens: int, opening: float) -> list[float]:
+def front_loaded(tokens: int, share: float) -> list[float]:
     """The weights of an answer's tokens t = 1 .. T in a rehearsal row's loss, over those of the plain mean:
-    `1 - a + a T / (t H_T)`, where a is `opening` and `H_T = Σ 1/t`. Their mean is 1.
+    `1 - a + a T / (t H_T)`, where a is `share` and `H_T = Σ 1/t`. Their mean is 1.
 
     The cross-entropy of a three-token answer puts a third of its weight on the first token, the mean over a general
     answer of 128 tokens less than a hundredth; so the domain decides how every answer begins. With a = 0.5 the first of
     128 tokens weighs 12.3 and the last 0.59.
     """
     harmonic = sum(1 / t for t in range(1, tokens + 1))
-    return [1 - opening + opening * tokens / (t * harmonic) for t in range(1, tokens + 1)]
+    return [1 - share + share * tokens / (t * harmonic) for t in range(1, tokens + 1)]
 
 
 def topk_kl(

@@ -15,7 +15,7 @@ from __future__ import annotations
 
 import json
 from collections import Counter
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from itertools import pairwise, product
 from pathlib import Path
 from typing import Any
@@ -43,6 +43,10 @@ REPETITIVE = 0.5
 LEAST_PAIRS = 8
 NEAR = 0.95
 """Cosine from which two of them count as one."""
+FIRST_TEMPERATURE = 3.0
+"""Of the first token of such a prompt."""
+FIRST_TOP_K = 100
+"""Of that token: at this temperature the rest of a vocabulary would outweigh all that a prompt may begin with."""
 
 ReplayedAnswer = tuple[str, bool]
 """A text, and whether the token limit ended it."""
@@ -93,6 +97,18 @@ def given_prompts(config: Config, chat: Chat, context: int) -> list[Messages]:
         f"{where}: has {len(found)} prompts that can be used{f' and {bad} that cannot' if bad else ''}, fewer than "
         f"distill.rehearsal.count={rehearsal.count}; lower that, or name a larger source"
     )
+
+
+def first_tokens(likeliest: Mapping[int, float], stop_ids: Collection[int], seeds: Sequence[int]) -> list[int]:
+    """For each seed, the token with which the model is to begin a prompt: one of the `likeliest` (by id, their
+    log-probabilities) that does not end it, drawn at `FIRST_TEMPERATURE`.
+
+    At temperature 1 SmolLM2-135M-Instruct begins nine prompts in ten with "Can" or "I", and a student learns to keep
+    its answers to such prompts alone. vLLM does not sample above 2.
+    """
+    tokens = sorted(likeliest.keys() - stop_ids)
+    weights = np.exp(np.array([likeliest[token] for token in tokens]) / FIRST_TEMPERATURE)
+    return [int(np.random.default_rng(seed).choice(tokens, p=weights / weights.sum())) for seed in seeds]
 
 
 class Sieve:

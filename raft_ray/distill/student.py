@@ -33,7 +33,7 @@ from torch.autograd.graph import save_on_cpu
 from torch.utils._pytree import tree_map_only
 
 from raft_ray.config import Config, Dtype, Loss
-from raft_ray.distill.losses import measured_kl, opening_weights, sft_loss
+from raft_ray.distill.losses import front_loaded, measured_kl, sft_loss
 from raft_ray.distill.teacher import TopK, targets
 from raft_ray.distill.trajectory import Sample
 from raft_ray.models.adapters import adapter_off, add_adapter, load_adapter
@@ -100,17 +100,17 @@ class Positions(NamedTuple):
     weight: Tensor
     """[n] float32; over all micro-batches and ranks of a step they make means over tokens, then over rows."""
     loss_weight: Tensor
-    """[n] float32, the same but for `opening_weights`: of the loss, where `weight` is of what is only measured."""
+    """[n] float32, the same but for `front_loaded`: of the loss, where `weight` is of what is only measured."""
 
     @classmethod
-    def of(cls, spots: Sequence[tuple[int, Sequence[int]]], total: int, opening: float) -> Positions:
+    def of(cls, spots: Sequence[tuple[int, Sequence[int]]], total: int, front_load: float) -> Positions:
         """Of rows, a `(sequence, columns)` each: a position weighs 1 / (tokens of the row · rows of the step)."""
         weight = torch.tensor([1 / (len(columns) * total) for _, columns in spots for _ in columns]).float()
         return cls(
             torch.tensor([sequence for sequence, columns in spots for _ in columns], dtype=torch.long),
             torch.tensor([column for _, columns in spots for column in columns], dtype=torch.long),
             weight,
-            weight * torch.tensor([each for _, columns in spots for each in opening_weights(len(columns), opening)]),
+            weight * torch.tensor([each for _, columns in spots for each in front_loaded(len(columns), front_load)]),
         )
 
 
@@ -251,7 +251,7 @@ def make_micro_batches(
     total: int,
     tokens: int,
     share_prompt: bool,
-    opening: float = 0.0,
+    front_load: float = 0.0,
 ) -> list[MicroBatch]:
     """Cut a rank's rows of one kind into micro-batches.
 
@@ -261,7 +261,7 @@ def make_micro_batches(
         total: rows of this kind in the whole step, over all ranks.
         tokens: padded tokens per micro-batch (a longer row stands alone).
         share_prompt: the layout, see above.
-        opening: for rehearsal rows alone, see `opening_weights`.
+        front_load: for rehearsal rows alone, see `front_loaded`.
     """
     responses = [s.trajectory.token_ids.tolist() for s in samples] if samples is not None else None
     lengths = []
@@ -275,7 +275,9 @@ def make_micro_batches(
         replies = None if responses is None else [responses[i] for i in group]
         rehearses = rows[group[0]].rehearses
         shared = share_prompt and replies is not None and not rehearses
-        batch = _pack([rows[i] for i in group], replies, total, shared=shared, opening=opening if rehearses else 0.0)
+        batch = _pack(
+            [rows[i] for i in group], replies, total, shared=shared, front_load=front_load if rehearses else 0.0
+        )
         if samples is not None:
             # A copy: the object store's memory is read-only.
             ids = torch.cat([torch.from_numpy(samples[i].teacher_ids.copy()) for i in group])
@@ -301,7 +303,7 @@ def _pack(
     total: int,
     *,
     shared: bool = False,
-    opening: float = 0.0,
+    front_load: float = 0.0,
 ) -> MicroBatch:
     """The rows in either layout. Nothing is predicted from a last token, so it is left out; the prompt's end predicts
     the first token of answer and response."""
@@ -324,9 +326,9 @@ def _pack(
             replies.append((len(sequences), range(end, end + len(response))))
             sequences.append([*row.prompt, *response[:-1]])
     labels = torch.cat([torch.as_tensor(row.answer, dtype=torch.long) for row in rows])
-    batch = MicroBatch(pad_right(sequences), Positions.of(answers, total, opening), labels)
+    batch = MicroBatch(pad_right(sequences), Positions.of(answers, total, front_load), labels)
     if responses is not None:
-        batch.responses = Positions.of(replies, total, opening)
+        batch.responses = Positions.of(replies, total, front_load)
     if shared:
         # Padding has none of its own: rotary factors may follow from the highest.
         batch.position_ids = pad_right(positions)

@@ -108,10 +108,10 @@ def test_the_kl_on_given_answers_needs_no_engine_and_is_resumed_bit_for_bit(
     asft = ["distill.method=opd", "distill.off_policy=true", "distill.loss=dft", "distill.temperature=1.0"]
     asft += ["distill.balance=fixed", "distill.fixed_lambda=0.1", "distill.rehearsal.kind=replay_kl"]
     keys = [*OWN, *asft, f"distill.rehearsal.prompts={prompts}", "learner.checkpoint_every=1", "learner.max_steps=2"]
-    keys += ["distill.rehearsal.opening=1.0"]
+    keys += ["distill.rehearsal.front_load=1.0"]
     whole = run(make_config(tmp_path / "whole", *keys))
     metrics = lines(whole / "metrics.jsonl")
-    # At this temperature loss and drift differ by the opening's weights alone.
+    # At this temperature loss and drift differ by front-loading alone.
     assert metrics[1]["rehearsal_kl"] != pytest.approx(metrics[1]["drift"], rel=1e-3)
     # At first the student is the original model; what it is trained on takes it away from there.
     assert metrics[0]["kl_loss"] < 1e-3 < metrics[1]["kl_loss"]

@@ -12,7 +12,7 @@ import torch
 from step_fixture import TEMPERATURE, rows_and_samples, tiny_model
 from torch import Tensor
 
-from raft_ray.distill.losses import Balancer, BudgetBalancer, EmaBalancer, opening_weights, topk_kl
+from raft_ray.distill.losses import Balancer, BudgetBalancer, EmaBalancer, front_loaded, topk_kl
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.step import StepLosses, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, make_micro_batches
@@ -88,7 +88,7 @@ def stepped(
     *,
     share_prompt: bool = True,
     keep_graph: bool = True,
-    opening: float = 0.0,
+    front_load: float = 0.0,
 ) -> tuple[StepLosses, list[Tensor]]:
     """A step on as many ranks as there are `parts` of the rows, one after the other; each has an empty micro-batch."""
 
@@ -96,7 +96,7 @@ def stepped(
         (all_rows, samples), total = rows, len(rows[0])
         mine = None if samples is None else samples[part]
         made = make_micro_batches(
-            all_rows[part], mine, total=total, tokens=tokens, share_prompt=share_prompt, opening=opening
+            all_rows[part], mine, total=total, tokens=tokens, share_prompt=share_prompt, front_load=front_load
         )
         return [*made, empty_micro_batch(scored=samples is not None)] if total else []
 
@@ -170,20 +170,20 @@ def test_the_step_is_sft_plus_lambda_kl_plus_w_times_rehearsal(
         assert torch.allclose(gradient, parameter.grad, rtol=1e-3, atol=1e-6)
 
 
-def test_the_opening_takes_its_weight_from_later_tokens() -> None:
-    assert opening_weights(3, 1.0) == pytest.approx([18 / 11, 9 / 11, 6 / 11])
-    assert opening_weights(3, 0.0) == [1, 1, 1]
-    assert opening_weights(1, 0.5) == [1]
-    assert opening_weights(0, 0.5) == []
-    long = opening_weights(128, 0.5)
+def test_front_loading_takes_its_weight_from_later_tokens() -> None:
+    assert front_loaded(3, 1.0) == pytest.approx([18 / 11, 9 / 11, 6 / 11])
+    assert front_loaded(3, 0.0) == [1, 1, 1]
+    assert front_loaded(1, 0.5) == [1]
+    assert front_loaded(0, 0.5) == []
+    long = front_loaded(128, 0.5)
     assert (long[0], long[-1], sum(long)) == pytest.approx((12.3, 0.59, 128), rel=5e-3)
 
 
 @pytest.mark.parametrize("replays", [False, True])
-def test_the_opening_weighs_the_rehearsal_loss_but_neither_the_drift_nor_the_domain(replays: bool) -> None:
+def test_front_loading_weighs_the_rehearsal_loss_but_neither_the_drift_nor_the_domain(replays: bool) -> None:
     own, prompts = rows_of(distils=True), replayed_prompts() if replays else sampled_prompts(4)
     even, _ = stepped(Balancer(0.3), own, prompts)
-    losses, found = stepped(Balancer(0.3), own, prompts, 30, (slice(0, 2), slice(2, 6)), opening=0.5)
+    losses, found = stepped(Balancer(0.3), own, prompts, 30, (slice(0, 2), slice(2, 6)), front_load=0.5)
     assert (losses.sft, losses.kl, losses.drift) == pytest.approx((even.sft, even.kl, even.drift), rel=1e-5)
 
     model, rehearsal = tiny_model(0), torch.zeros(())
