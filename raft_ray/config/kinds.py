@@ -15,9 +15,18 @@ Fraction = Annotated[float, Ge(0), Le(1), "between 0 and 1"]
 PositiveFraction = Annotated[float, Gt(0), Le(1), "greater than 0 and at most 1"]
 OpenFraction = Annotated[float, Gt(0), Lt(1), "greater than 0 and less than 1"]
 DecayRate = Annotated[float, Ge(0), Lt(1), "at least 0 and less than 1"]
-# A fraction of a GPU shares one; more than one must be whole: Ray grants no other.
+# A fraction of a GPU shares one; more than one must be whole, and Ray counts in ten-thousandths: it grants no other.
 ResourceUnits = Annotated[
-    float, Ge(0), Predicate(lambda value: value < 1 or value == int(value)), "at least 0, and whole if above 1"
+    float,
+    Ge(0),
+    Predicate(lambda value: 1e-4 <= value < 1 or value == int(value)),
+    "at least 0, and whole unless between 0.0001 and 1",
 ]
+# vLLM refuses a higher one, and takes 0.01 for a lower one.
+SamplingTemperature = Annotated[
+    float, Ge(0), Le(2), Predicate(lambda value: value == 0 or value >= 0.01), "0, or between 0.01 and 2"
+]
+# PyTorch takes no larger one.
+Seed = Annotated[int, Ge(0), Lt(2**64), "at least 0 and less than 2⁶⁴"]
 EntryName = Annotated[str, Predicate(lambda name: name.isascii() and name.replace("-", "_").isidentifier())]
 """A name of one's own for a section, which is part of a key."""

@@ -13,6 +13,7 @@ from raft_ray.config.kinds import (
     PositiveFloat,
     PositiveInt,
     ResourceUnits,
+    SamplingTemperature,
 )
 
 
@@ -124,9 +125,9 @@ class RefineConfig:
     """The gold answer takes part as a candidate."""
     candidate_rewrite: bool = True
     """The accepted rewrite takes part as a candidate."""
-    temperature: NonNegativeFloat = 0.3
+    temperature: SamplingTemperature = 0.3
     """Of rewrites."""
-    fuse_temperature: NonNegativeFloat = 0.5
+    fuse_temperature: SamplingTemperature = 0.5
     """Of fused candidates."""
     max_new_tokens: PositiveInt = 128
     """Of a rewrite or a fused answer, with what the model thinks before it."""

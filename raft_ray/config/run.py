@@ -6,7 +6,15 @@ from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any
 
-from raft_ray.config.kinds import Fraction, NonNegativeFloat, NonNegativeInt, OpenFraction, PositiveFloat, PositiveInt
+from raft_ray.config.kinds import (
+    Fraction,
+    NonNegativeInt,
+    OpenFraction,
+    PositiveFloat,
+    PositiveInt,
+    SamplingTemperature,
+    Seed,
+)
 
 DEFAULT_MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 """An instruction model that two CPU cores can train: 270 MB, Apache-2.0."""
@@ -46,7 +54,7 @@ class Tracker(StrEnum):
 class RunConfig:
     dir: str = "runs/raft"
     """The run folder. Must be new or empty, unless a run there is resumed."""
-    seed: NonNegativeInt = 0
+    seed: Seed = 0
     """Seeds the order of rows, sampling and evaluation subsets."""
     resume: bool = False
     """Go on with the run in `run.dir`, from its last checkpoint; begin it where there is none (`--resume`)."""
@@ -214,7 +222,7 @@ class EvalConfig:
     """Of each turn."""
     open_prompt: str = "judge_open"
     """A prompt file for the answers to open questions. The same fields; `{prompt}` is the chat before the answer."""
-    temperature: NonNegativeFloat = 0.0
+    temperature: SamplingTemperature = 0.0
     """Of answers; 0 takes the likeliest token each time."""
     batch: PositiveInt = 64
     """About how many prompts the engine answers in one call. A GPU wants hundreds; on a CPU more than 64 want a larger
@@ -250,7 +258,7 @@ class CompareConfig:
     """Rows that were trained elsewhere and are measured beside the others, a folder or hub name per seed:
     `{trl: [models/trl-0, models/trl-1]}`. Only models with the parameters and the vocabulary of `model.path`, and peft
     adapters of it. With no methods they are compared alone, and nothing is trained."""
-    seeds: list[NonNegativeInt] = field(default_factory=lambda: [0])
+    seeds: list[Seed] = field(default_factory=lambda: [0])
     """`run.seed` of each training; stage 1 and the evaluation keep the run's own."""
     overrides: dict[str, Any] = field(default_factory=dict)
     """Keys by row: `{sft: {learner: {lr: 1e-4}}, fixed: {distill: {method: raft, balance: fixed}}}`. A row with keys of

@@ -14,6 +14,7 @@ from raft_ray.config.kinds import (
     PositiveFraction,
     PositiveInt,
     ResourceUnits,
+    SamplingTemperature,
     ZeroStage,
 )
 
@@ -171,7 +172,7 @@ class RolloutConfig:
     independent of the number of actors."""
     max_new_tokens: PositiveInt = 128
     """Longest response of the student."""
-    temperature: NonNegativeFloat = 1.0
+    temperature: SamplingTemperature = 1.0
     """Of sampling; the KL has `distill.temperature`."""
     top_p: PositiveFraction = 1.0
     num_cpus: ResourceUnits = 1.0

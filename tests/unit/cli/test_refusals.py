@@ -156,7 +156,8 @@ run smoke run.storage=s3:///raft | run.storage=s3:///raft | s3://BUCKET/FOLDER
 run smoke run.storage=good.jsonl/raft | run.storage=good.jsonl/raft | cannot write there
 run smoke run.storage=file:///proc/raft | run.storage=file:///proc/raft | cannot write there
 train smoke --run-dir used --resume | run.dir=used: holds files, but no run to resume
-eval smoke eval.temperature=-1 | eval.temperature=-1 | at least 0
+eval smoke eval.temperature=-1 | eval.temperature=-1 | 0, or between 0.01 and 2
+run smoke rollout.temperature=3 | rollout.temperature=3 | 0, or between 0.01 and 2
 eval smoke eval.judges=[slf] | eval.judges=slf: nobody of that name | did you mean self?
 eval smoke eval.judges=[exact] | eval.judges=exact: nobody of that name | refine.models
 eval smoke eval.judges=[self,self] | eval.judges | named twice

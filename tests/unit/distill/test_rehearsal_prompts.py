@@ -21,6 +21,7 @@ from raft_ray.distill.rehearsal import (
     Sieve,
     all_forms,
     encode_prompts,
+    first_tokens,
     given_prompts,
     read_answers,
     read_prompts,
@@ -85,6 +86,14 @@ def test_a_prompt_that_is_nearly_another_is_left_out_whenever_it_comes() -> None
     assert "Who painted the Mona Lisa?" in sieve.kept
     assert "Write a poem about autumn leaves." in sieve.kept
     assert sieve.refused["like another"] >= 1
+
+
+def test_prompts_begin_with_the_models_likely_tokens_more_evenly_than_it_would() -> None:
+    likeliest = {7: np.log(0.64), 2: np.log(0.27), 5: np.log(0.08), 9: np.log(0.01)}
+    drawn = first_tokens(likeliest, [2], range(2000))
+    # The cube roots of 64 : 8 : 1, without the token that would end the prompt.
+    assert [drawn.count(token) / 2000 for token in (7, 5, 9, 2)] == pytest.approx([4 / 7, 2 / 7, 1 / 7, 0], abs=0.03)
+    assert first_tokens(dict(reversed(likeliest.items())), [2], range(100, 120)) == drawn[100:120]
 
 
 def test_ordinary_prompts_pass() -> None:
