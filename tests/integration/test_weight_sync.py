@@ -39,6 +39,9 @@ class Probe:
         (completion,) = self.engine.generate([ids], max_new_tokens=12, temperature=temperature, seed=seed)
         return completion.token_ids
 
+    def likeliest(self, ids: list[int], count: int) -> dict[int, float]:
+        return self.engine.likeliest(ids, count)
+
     def stop_on(self, ids: list[int]) -> list[int]:
         """Returns those of before."""
         before, self.engine._stop_ids = self.engine._stop_ids, ids
@@ -77,6 +80,16 @@ def test_after_a_sync_the_engine_answers_as_the_new_weights_do(probe: Any) -> No
         weights = pack(version, model.named_parameters())
         ray.get(probe.load.remote(weights), timeout=120)
         assert ray.get(probe.generate.remote(ids), timeout=120) == greedy(model, ids)
+
+
+def test_the_likeliest_next_tokens_are_the_models(probe: Any) -> None:
+    ids, model = prompt_ids(), changed_model(4)
+    ray.get(probe.load.remote(pack(4, model.named_parameters())), timeout=120)
+    own = model(torch.tensor([ids])).logits[0, -1].detach().log_softmax(-1)
+    for count in (30, len(own) + 1):
+        values, tokens = own.topk(min(count, len(own)))
+        found = ray.get(probe.likeliest.remote(ids, count), timeout=120)
+        assert found == pytest.approx(dict(zip(tokens.tolist(), values.tolist(), strict=True)), abs=1e-3)
 
 
 def test_a_completion_ends_with_the_first_token_that_is_a_stop(probe: Any) -> None:
