@@ -7,6 +7,9 @@ second, or `LIMIT` seconds later ──> the process ends where it stands, with 
 
 The signal arrives as a `KeyboardInterrupt` in both cases, the one exception that Ray carries through its C++ code.
 Processes of a local Ray end with this process, also where it ends at once: the kernel kills Ray's, they their workers.
+
+SIGTERM's line comes first, not last. `timeout`, Slurm and systemd send it to a local Ray's processes as well, and Ray
+may then end this one without a word, with status 1.
 """
 
 from __future__ import annotations
@@ -17,7 +20,7 @@ import signal
 import socket
 import sys
 import threading
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from types import FrameType
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM)
@@ -32,7 +35,8 @@ class Interrupts:
         self.received: int | None = None
         """The first signal."""
         self._active = False
-        self._said = False
+        self._unsaid: Callable[[], None] | None = None
+        self._saying = threading.Lock()
 
     @property
     def status(self) -> int:
@@ -40,9 +44,11 @@ class Interrupts:
         return 128 + (self.received or signal.SIGINT)
 
     @contextlib.contextmanager
-    def heeded(self) -> Iterator[None]:
-        """For the block signals end it as described. Elsewhere than in the main thread, or inside another such block,
-        nothing happens."""
+    def heeded(self, line: Callable[[], str]) -> Iterator[None]:
+        """For the block signals end it as described; `line` is what the user is told. Elsewhere than in the main
+        thread, or inside another such block, signals stay as they are."""
+        errors = sys.stderr  # which may be redirected when a signal comes
+        self._unsaid = lambda: print(line(), file=errors, flush=True)
         if self._active or threading.current_thread() is not threading.main_thread():
             yield
             return
@@ -50,7 +56,7 @@ class Interrupts:
         reader, writer = socket.socketpair()
         writer.setblocking(False)
         wakeup = signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
-        self._active, self._said = True, False
+        self._active = True
         self.install()
         threading.Thread(target=self._watch, args=(reader,), name="interrupts", daemon=True).start()
         try:
@@ -77,10 +83,12 @@ class Interrupts:
         self.received = self.received or number
         return KeyboardInterrupt()
 
-    def say(self, can_resume: bool = True) -> None:
-        """The line for the user."""
-        self._said = True
-        print(f"interrupted{'; go on with --resume' * can_resume}", file=sys.stderr, flush=True)
+    def say(self) -> None:
+        """The line for the user, once."""
+        with self._saying:
+            if self._unsaid:
+                self._unsaid()
+            self._unsaid = None
 
     def _raise(self, number: int, frame: FrameType | None) -> None:
         del frame
@@ -90,21 +98,22 @@ class Interrupts:
     def _watch(self, reader: socket.socket) -> None:
         """Sees signals also while the main thread is in code that does not return."""
         with reader:
-            if not self._next(reader):
+            if not (first := self._next(reader)):
                 return
+            if first == signal.SIGTERM:
+                self.say()
             reader.settimeout(LIMIT)
             with contextlib.suppress(TimeoutError):
                 self._next(reader)
-        if not self._said:
-            self.say()
+        self.say()
         os._exit(self.status)
 
-    def _next(self, reader: socket.socket) -> bool:
-        """Waits for one of our signals; false where there will be none. The socket tells of every handled one."""
+    def _next(self, reader: socket.socket) -> int | None:
+        """Waits for one of our signals; none where there will be none. The socket tells of every handled one."""
         while byte := reader.recv(1):
             if byte[0] in SIGNALS:
-                return True
-        return False
+                return byte[0]
+        return None
 
 
 interrupts = Interrupts()

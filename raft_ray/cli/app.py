@@ -40,7 +40,13 @@ class _Commands(TyperGroup):
         if isinstance(sys.stdout, TextIOWrapper):
             # A terminal or log without some character, such as λ, shows its escape and ends no run.
             sys.stdout.reconfigure(errors="backslashreplace")
-        with interrupts.heeded():
+
+        def line() -> str:
+            command = self.get_command(ctx, ctx.invoked_subcommand or "")
+            resumes = command is None or any(each.name == "resume" for each in command.params)
+            return "interrupted; go on with --resume" if resumes else "interrupted"
+
+        with interrupts.heeded(line):
             try:
                 result = super().invoke(ctx)
             except BaseException as error:
@@ -54,8 +60,7 @@ class _Commands(TyperGroup):
             else:
                 if interrupts.received is None:
                     return result
-            command = self.get_command(ctx, ctx.invoked_subcommand or "")
-            interrupts.say(command is None or any(each.name == "resume" for each in command.params))
+            interrupts.say()
             raise typer.Exit(interrupts.status)
 
 

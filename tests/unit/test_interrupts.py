@@ -76,6 +76,13 @@ CASES = {
         130,
         "",
     ),
+    "SIGTERM to a local Ray as well, which ends this process": (
+        "import contextlib, io\nwith contextlib.redirect_stderr(io.StringIO()):\n"
+        "    try:\n        send(signal.SIGTERM)\n    finally:\n"
+        "        for _ in range(500):\n            time.sleep(0.02 * (not os.fstat(2).st_size))\n        os._exit(1)",
+        1,
+        "",
+    ),
     "ending that hangs": (
         "import raft_ray.interrupts as module\nmodule.LIMIT = 0.2\n"
         "try:\n    send(signal.SIGINT)\nfinally:\n    time.sleep(50)",
