@@ -32,6 +32,7 @@ from actors.distill.validation import Decision, Validation
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime import attach
 from actors.runtime.cluster import log_to_file
+from actors.runtime.remote import is_restarted
 from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.distill.elastic import ElasticPolicy
@@ -84,6 +85,7 @@ class PipelineActor:
         """What each learner rank does, and since when."""
         self._looked = 0.0
         """When the number of rollout actors was last changed, or the run began."""
+        self._has_begun = is_restarted()
 
     async def prepare(self, table: list[ray.ObjectRef], step: int) -> None:
         """Let the actors start, once, unless nothing is left for them to do from `step` on; returns when engines have
@@ -132,6 +134,12 @@ class PipelineActor:
         await self.prepare(table, step)
         await self._flow.loops.end()
         self._records.rewind(step)
+        if self._has_begun:
+            start = (
+                f"the checkpoint of step {step}" if step else "step 0 (see learner.checkpoint_every)"
+            )
+            self.notice(f"a process was lost; the learners start again from {start}")
+        self._has_begun = True
         self._validation.begin(step)
         self._metrics.seconds.clear()
         self._looked = self._metrics.now()

@@ -29,7 +29,7 @@ from raft_ray.printable import plain
 T = TypeVar("T")
 
 LINE_SECONDS, LINE_SHARE = 10.0, 0.05
-"""Off a terminal a phase has a line at most so often, and only when so much more of it is done."""
+"""Off a terminal a phase has a line at most so often, and only when so much more of it is done, or less."""
 
 
 class _Phase(ProgressColumn):
@@ -114,7 +114,7 @@ class Bars:
             line, done = "started", 0
         elif done >= total and before < max(total, 1):
             line, done = f"{done}/{total} in {elapsed:.0f} s {note}", max(done, 1)
-        elif done < total and now - since >= LINE_SECONDS and done - before >= LINE_SHARE * total:
+        elif done < total and now - since >= LINE_SECONDS and abs(done - before) >= LINE_SHARE * total:
             line = f"{done}/{total} ({done / total:.0%}) after {elapsed:.0f} s {note}"
         else:
             return

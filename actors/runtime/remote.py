@@ -120,6 +120,12 @@ def patiently(ref: Any, ping: Callable[[], Any], limit: float, who: str) -> Any:
         get(ping(), limit, who)
 
 
+def is_restarted() -> bool:
+    """Whether this process is an actor that Ray has started again."""
+    context = ray.get_runtime_context() if ray.is_initialized() else None
+    return bool(context and context.get_actor_id() and context.was_current_actor_reconstructed)
+
+
 def failure(error: ray.exceptions.RayError, who: str, doing: str) -> RaftError:
     """What an error of a call means: `ActorLost`, `DataLost`, or the `RaftError` with which the actor refused."""
     cause = root_cause(error)

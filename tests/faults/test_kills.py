@@ -69,8 +69,11 @@ def test_killed_processes_change_nothing_in_the_result(
     assert len(listener.killed) == len(rules)
     assert outcome(folder) == undisturbed
     victims = [said["victim"] for said in listener.killed if said["victim"].startswith(("rollout", "teacher"))]
-    events = lines(folder / "events.jsonl") if victims else []
+    events = lines(folder / "events.jsonl")
     assert [event["who"] for event in events if event["what"] == "lost"] == victims
+    again = [event["text"] for event in events if "the learners start again" in event["text"]]
+    assert len(again) == len(rules) - len(victims)
+    assert victims or again[-1].endswith("from the checkpoint of step 2")
     for previous, said in pairwise([said for said in listener.heard if said["who"] == "rollout-0"]):
         if said["pid"] != previous["pid"]:
             assert said["state"] == "loading", "a new engine asks for weights before it generates"

@@ -99,3 +99,13 @@ def test_off_a_terminal_lines_come_when_time_has_passed_and_work_was_done() -> N
     train = [line for line in lines if line.startswith("train")]
     assert train[:2] == ["train: started", "train: 2/40 (5%) after 10 s sft 0.5"]
     assert len(train) == 1 + 19 + 1
+
+
+def test_off_a_terminal_lines_go_on_when_work_is_done_again() -> None:
+    out, now = io.StringIO(), 0.0
+    with Bars(Console(file=out, width=80), lambda: now) as bars:
+        for step in (0, 8, 2, 3):
+            bars.update("train", step, 10)
+            now += 20
+    lines = out.getvalue().strip().splitlines()
+    assert [line.split()[1] for line in lines] == ["started", "8/10", "2/10", "3/10"]
