@@ -187,7 +187,7 @@ run smoke learner.max_steps=5 learner.warmup_steps=5 | learner.warmup_steps=5: t
 run smoke distill.balance=fixed distill.fixed_lambda=2 distill.max_lambda=1 | distill.max_lambda=1.0: below
 run smoke data.columns.answer=q data.columns.prompt=q | data.columns.prompt is the same
 run smoke run.dir= | run.dir
-run smoke rollout.num_gpus=1.5 | whole if above 1
+run smoke rollout.num_gpus=1.5 | whole unless between 0.0001 and 1
 run smoke rollout.top_p=0 | greater than 0 and at most 1
 run smoke run.local_cpus=4 run.ray_address=auto | leave one of them out
 run smoke run.overrides.raft.learner.lr=1 | run.overrides.raft: is distill.method | set run.overrides.raft=null
