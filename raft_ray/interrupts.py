@@ -35,7 +35,7 @@ class Interrupts:
         self.received: int | None = None
         """The first signal."""
         self._active = False
-        self._unsaid: Callable[[], None] | None = None
+        self._unsaid: Callable[[], str] | None = None
         self._saying = threading.Lock()
 
     @property
@@ -47,8 +47,7 @@ class Interrupts:
     def heeded(self, line: Callable[[], str]) -> Iterator[None]:
         """For the block signals end it as described; `line` is what the user is told. Elsewhere than in the main
         thread, or inside another such block, signals stay as they are."""
-        errors = sys.stderr  # which may be redirected when a signal comes
-        self._unsaid = lambda: print(line(), file=errors, flush=True)
+        self._unsaid = line
         if self._active or threading.current_thread() is not threading.main_thread():
             yield
             return
@@ -87,7 +86,7 @@ class Interrupts:
         """The line for the user, once."""
         with self._saying:
             if self._unsaid:
-                self._unsaid()
+                print(self._unsaid(), file=sys.stderr, flush=True)
             self._unsaid = None
 
     def _raise(self, number: int, frame: FrameType | None) -> None:

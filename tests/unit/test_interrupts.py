@@ -77,9 +77,8 @@ CASES = {
         "",
     ),
     "SIGTERM to a local Ray as well, which ends this process": (
-        "import contextlib, io\nwith contextlib.redirect_stderr(io.StringIO()):\n"
-        "    try:\n        send(signal.SIGTERM)\n    finally:\n"
-        "        for _ in range(500):\n            time.sleep(0.02 * (not os.fstat(2).st_size))\n        os._exit(1)",
+        "try:\n    send(signal.SIGTERM)\nfinally:\n"
+        f"    for _ in range(500):\n        time.sleep(0.02 * (os.fstat(2).st_size < {len(LINE)}))\n    os._exit(1)",
         1,
         "",
     ),
