@@ -28,3 +28,6 @@ compare:
   grid: {}
   overrides:
     decay: {distill: {method: raft, rehearsal: {rows: 4}}}
+    # With more weight on how answers begin. To compare, name them in methods.
+    front: {distill: {method: raft, rehearsal: {rows: 4, front_load: 0.5}}}
+    replay_front: {distill: {method: sft, rehearsal: {rows: 4, kind: replay_kl, front_load: 0.5}}}
