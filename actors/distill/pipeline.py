@@ -135,9 +135,7 @@ class PipelineActor:
         await self._flow.loops.end()
         self._records.rewind(step)
         if self._has_begun:
-            start = (
-                f"the checkpoint of step {step}" if step else "step 0 (see learner.checkpoint_every)"
-            )
+            start = f"the checkpoint of step {step}" if step else "step 0 (see learner.checkpoint_every)"
             self.notice(f"a process was lost; the learners start again from {start}")
         self._has_begun = True
         self._validation.begin(step)
