@@ -25,7 +25,7 @@ from actors.distill.storage import check_storage, locate, make_key, read_key
 from actors.distill.student_engine import try_model
 from actors.distill.trackers import check_node, track_evaluations
 from actors.distill.validation import check_continues
-from actors.engine.vllm_engine import check_packages
+from actors.engine.support import check_packages
 from actors.evaluate.evaluation import check_inputs, measure, measured_before, recorded, write_evaluation
 from actors.refine.flow import refine_rows
 from actors.refine.gap import measure_gap

@@ -9,7 +9,7 @@ import ray
 import torch
 
 from actors.distill.optimizer import make_optimizer
-from actors.engine.vllm_engine import check_adapters_served
+from actors.engine.support import check_adapters_served
 from actors.runtime.cluster import role_options
 from raft_ray import models
 from raft_ray.config import Config, Offload

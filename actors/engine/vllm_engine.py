@@ -8,15 +8,11 @@ from __future__ import annotations
 
 import gc
 import os
-import re
-import subprocess
-import sys
 import tempfile
 import threading
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import partial
-from importlib.metadata import version
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
 
@@ -24,7 +20,7 @@ from filelock import FileLock
 
 from raft_ray import models
 from raft_ray.config import LoraConfig, ModelConfig, RolloutConfig, SyncBackend
-from raft_ray.errors import ModelError, RaftError, first_line
+from raft_ray.errors import RaftError, first_line
 from raft_ray.evaluate.answers import SampledTokens
 from raft_ray.models import rope
 from raft_ray.models.adapters import FIELDS
@@ -342,33 +338,6 @@ class Engine:
 def _settled(config: Any, context: int | None, trained: bool) -> Any:
     """The config by which vLLM makes a model: where learners send its weights, that of what they train."""
     return rope.freeze(trained_part(config) if trained else config, context)
-
-
-def check_packages(name: str, model: ModelConfig) -> None:
-    """Refuse a model for whose engine a package is missing: code of those that also see or hear imports more than text
-    needs, and vLLM says no more than that it failed. Raises `ModelError`."""
-    config = models.load_config(name, model)
-    if config.get_text_config() is config:
-        return
-    architecture = config.architectures[0]
-    # In a process of its own: vLLM takes seconds to import, and memory.
-    code = f"from vllm import ModelRegistry; ModelRegistry.models[{architecture!r}].load_model_cls()"
-    said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stderr
-    if missing := re.search(r"^ModuleNotFoundError: No module named '(?!vllm)(\w+)", said, re.MULTILINE):
-        raise ModelError(
-            f"model.path={name}: vLLM's {architecture} needs the package {missing[1]}, which is not installed; pip "
-            f"install {missing[1]} torch=={version('torch')} --extra-index-url https://download.pytorch.org/whl/cpu"
-        )
-
-
-def check_adapters_served(architecture: str) -> None:
-    """Refuse a transformers class whose adapters vLLM does not serve apart from the base, as an engine would when it
-    starts. Raises `ModelError`."""
-    from vllm.model_executor.models import ModelRegistry, supports_lora
-
-    known = ModelRegistry.models.get(architecture)
-    if known is not None and not supports_lora(known.load_model_cls()):
-        raise ModelError(f"sync.adapter=hot: vLLM's {architecture} does not support LoRA; set sync.adapter=merged")
 
 
 def seed_worker(worker: Any, seed: int) -> None:

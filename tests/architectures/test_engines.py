@@ -15,7 +15,8 @@ from changed_adapter import pack_adapter, pack_base
 from forked.server import quicken_engines
 from huggingface_hub import save_torch_state_dict
 
-from actors.engine.vllm_engine import Engine, check_packages
+from actors.engine.support import check_packages
+from actors.engine.vllm_engine import Engine
 from actors.engine.weight_sync import WeightReceiver, WeightVersion, pack
 from actors.engine.weights import full_tensors
 from raft_ray import models

@@ -9,7 +9,7 @@ import torch
 from step_fixture import tiny_model
 
 from actors.engine import weight_sync
-from actors.engine.vllm_engine import check_adapters_served
+from actors.engine.support import check_adapters_served
 from actors.engine.weight_sync import Publisher
 from actors.engine.weights import adapter_tensors
 from raft_ray.config import Config, LoraConfig, SyncAdapter, conflicts
