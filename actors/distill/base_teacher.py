@@ -20,7 +20,7 @@ from actors.distill.probes import evaluating
 from raft_ray.config import Config
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.student import base_targets
-from raft_ray.distill.teacher import forward_passes
+from raft_ray.distill.teacher import forward_passes, teacher_prompt
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.models.head import Pair
 from raft_ray.models.prompts import EncodedRow
@@ -48,7 +48,7 @@ def score_with_base(
         by_batch[id(made)] += [each for each in made if each.info.sample_id == info.sample_id]
     passes: list[tuple[list[Trajectory], list[Pair]]] = []
     for part in by_batch.values():
-        pairs = [(table[each.info.sample_id.row].teacher_prompt, each.token_ids.tolist()) for each in part]
+        pairs = [(teacher_prompt(table, each.info.sample_id, config), each.token_ids.tolist()) for each in part]
         for group in forward_passes(pairs, config.teacher.tokens):
             passes.append(([part[i] for i in group], [pairs[i] for i in group]))
     # Before the first pass: a rank that has none left would wait here for one that gathers.

@@ -22,6 +22,7 @@ from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
 from pathlib import Path
+from time import monotonic
 from typing import Any
 
 import numpy as np
@@ -153,7 +154,7 @@ class Rank:
         learner, steps = self.config.learner, self.task.order.steps
         start = self._begin()
         done, ends = start, self._evaluate(start)
-        clock = Clock()
+        clock, saved = Clock(), monotonic()
         for step in range(start, steps):
             if ends:
                 break
@@ -197,8 +198,9 @@ class Rank:
             # After publishing: a death in between repeats the step, and the records lose no line. Rollouts go on.
             done, ends = step + 1, self._evaluate(step + 1)
             clock.skip()
-            if ends or step + 1 == steps or (learner.checkpoint_every and (step + 1) % learner.checkpoint_every == 0):
+            if ends or step + 1 == steps or self._checkpoint_due(step + 1, monotonic() - saved):
                 self.checkpoints.save(self.engine, step + 1, self.balancer.state_dict())
+                saved = monotonic()
                 clock.lap("checkpoint")
         if self.config.eval.keep is not Keep.best:
             if self.rank == 0 and isinstance(self.balancer, BudgetBalancer) and (text := self.balancer.overrun()):
@@ -206,6 +208,11 @@ class Rank:
             self._export(done, str(Path(self.task.run_dir) / "model"))
         elif self.rank == 0:
             self._call(self.task.pipeline.adopt.remote(self.trained))
+
+    def _checkpoint_due(self, step: int, seconds: float) -> bool:
+        """The same on all ranks, although the `seconds` since their last checkpoint differ."""
+        every, minutes = self.config.learner.checkpoint_every, self.config.learner.checkpoint_minutes
+        return bool((every and step % every == 0) or (minutes and self.most(int(seconds >= 60 * minutes))))
 
     def _begin(self) -> int:
         """Take up the last checkpoint, if there is one, and tell the pipeline from which step training goes on; returns
@@ -342,7 +349,7 @@ class Rank:
         if verdict.keeps is not None:
             self._export(version, verdict.keeps)
             if self.rank == 0:
-                self._call(pipeline.prune.remote(version))
+                self._call(pipeline.prune.remote(version, self.task.storage.steps()))
         return verdict.stops
 
     def _export(self, version: int, target: str) -> None:

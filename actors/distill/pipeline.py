@@ -135,10 +135,10 @@ class PipelineActor:
         await self._flow.loops.end()
         self._records.rewind(step)
         if self._has_begun:
-            start = f"the checkpoint of step {step}" if step else "step 0 (see learner.checkpoint_every)"
+            start = f"the checkpoint of step {step}" if step else "step 0 (see learner.checkpoint_minutes)"
             self.notice(f"a process was lost; the learners start again from {start}")
         self._has_begun = True
-        self._validation.begin(step)
+        self._validation.begin()
         self._metrics.seconds.clear()
         self._looked = self._metrics.now()
         self._ranks.clear()
@@ -247,9 +247,9 @@ class PipelineActor:
             )
         return verdict
 
-    def prune(self, version: int) -> None:
-        """The best model so far, of `version`, is there: those that nobody needs any more are deleted."""
-        self._validation.prune(version)
+    def prune(self, version: int, checkpoints: list[int]) -> None:
+        """The best model so far, of `version`, is there: those that none of the `checkpoints` needs are deleted."""
+        self._validation.prune(version, checkpoints)
 
     def adopt(self, trained: Trained) -> None:
         """Make the best model the run's. Raises `RaftError`."""

@@ -172,6 +172,11 @@ class Storage:
                     "that all nodes share with --run-dir or run.storage"
                 )
 
+    def steps(self) -> list[int]:
+        """Of the checkpoints that are registered, from any of which a run may have to go on."""
+        with self._reached():
+            return [int(name.split("_")[1]) for name in self._registered()]
+
     def has_any(self) -> bool:
         """Whether any checkpoint, whole or not, is there."""
         with self._reached():

@@ -38,13 +38,13 @@ class TeacherActor:
     def score(self, trajectories: list[Trajectory]) -> list[object]:
         """Targets for a rollout batch's trajectories: `[(infos, seconds), sample, sample, ...]`, one return value each.
         Called with `num_returns = 1 + len(trajectories)`."""
-        from raft_ray.distill.teacher import score
+        from raft_ray.distill.teacher import score, teacher_prompt
 
         announce(self.name, "scoring")
         start = time.perf_counter()
         scored = score(
             self._model,
-            [self._table[t.info.sample_id.row].teacher_prompt for t in trajectories],
+            [teacher_prompt(self._table, t.info.sample_id, self._config) for t in trajectories],
             [t.token_ids for t in trajectories],
             top_k=self._config.distill.top_k,
             tokens=self._config.teacher.tokens,

@@ -104,11 +104,10 @@ class Validation:
         """Asked of every version that is due."""
         self.lines: dict[int, dict[str, Any]] = {}
         self.going: ValidationRound | None = None
-        self._start = 0
 
-    def begin(self, step: int) -> None:
-        """Go on from what is on record, and from the checkpoint of `step`, if it is not 0."""
-        self._start, self.going = step, None
+    def begin(self) -> None:
+        """Go on from what is on record."""
+        self.going = None
         self.lines = {line["step"]: line for line in read_evaluations(self._run_dir)}
 
     def evaluation_of(self, version: int) -> ValidationRound | None:
@@ -158,11 +157,9 @@ class Validation:
             "evaluating": {"step": going.version, "done": len(going.answers), "total": going.total} if going else None,
         }
 
-    def prune(self, version: int) -> None:
-        """Delete the models that no checkpoint kept would go on with; after the one of `version` is there."""
-        every, keep = self._config.learner.checkpoint_every or version, self._config.learner.keep
-        # The first need not be one of these: a resumed run may have them at other steps.
-        checkpoints = sorted({self._start, *range(every, version, every)})[-keep:]
+    def prune(self, version: int, checkpoints: list[int]) -> None:
+        """Delete the models that no run would go on with from the steps of `checkpoints`; after the one of `version` is
+        there."""
         needed = kept_steps(self.lines.values(), self._asked, [*checkpoints, version])
         for folder in (self._run_dir / BEST).glob("step-*"):
             if folder.name.removesuffix("_adapter") not in {f"step-{step}" for step in needed}:

@@ -194,6 +194,8 @@ def _answers(config: Config) -> Mapping[str, bool]:
         ),
         "$distill.rehearsal.kind: answers to rows are given ($distill.off_policy), and so must those to prompts be; "
         "set distill.rehearsal.kind=replay_kl": rehearses and distill.off_policy and kind is RehearsalKind.rollout,
+        "$teacher.reference_dropout: another teacher ($teacher.path) cannot read the student's prompt in place of its "
+        "own; leave teacher.path out, or $reset": config.teacher.path not in (None, original),
         "$teacher.path: the student would rehearse another model's answers ($distill.rehearsal.rows); set "
         "distill.rehearsal.rows=0, or $reset": rehearses and not replays and config.teacher.path != original,
     }

@@ -41,7 +41,7 @@ _WITHOUT_EFFECT = {
     },
     "learner": {
         *("num_workers", "max_tokens_per_microbatch", "zero_stage", "share_prompt", "graphs"),
-        *("gradient_checkpointing", "offload", "liger", "checkpoint_every", "keep"),
+        *("gradient_checkpointing", "offload", "liger", "checkpoint_every", "checkpoint_minutes", "keep"),
     },
     "sync": {"backend", "checksum"},
     "teacher": {"place"},

@@ -209,6 +209,8 @@ class TeacherConfig:
     the original model (the paper's choice), which is `model.path` with `model.adapter`."""
     template: str = "teacher"
     """A prompt file: a name under `configs/prompts/`, or a path. Fields: `{prompt}` `{answer}`."""
+    reference_dropout: DecayRate = 0.0
+    """Share of the rows, drawn anew in each epoch, of which the teacher of `raft` is not shown the answer."""
     on_long_reference: OnLongReference = OnLongReference.error
     tokens: PositiveInt = 4096
     """Tokens per forward pass (padded)."""
@@ -294,7 +296,10 @@ class LearnerConfig:
     liger: bool = False
     """Norms, rotary embeddings and MLPs by the Triton kernels of liger-kernel, on a GPU."""
     checkpoint_every: NonNegativeInt = 0
-    """Steps between checkpoints; 0 keeps the last step's only."""
+    """Steps between checkpoints; 0 leaves them to `checkpoint_minutes`. The last step always has one."""
+    checkpoint_minutes: PositiveFloat | None = 30.0
+    """A step that ends so long after the last checkpoint gets one too, so that a death costs little more. Null is
+    off."""
     keep: PositiveInt = 2
     """Checkpoints kept: the last ones."""
     max_restarts: NonNegativeInt = 2

@@ -8,21 +8,33 @@ Shapes: L response tokens, n positions of all responses in one list, D hidden, V
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
 import numpy as np
 import torch
 from torch import Tensor
 
+from raft_ray.config import Config
 from raft_ray.distill.losses import CHUNK
+from raft_ray.distill.order import SampleId
 from raft_ray.models.head import Head, Pair, micro_batches, response_hidden
+from raft_ray.models.prompts import EncodedRow
 
 PADDING = 256
 """Tokens of padding in a forward pass at most: a further pass costs less than more of them."""
 
 TopK = tuple[np.ndarray, np.ndarray, float]
 """Of a response: `(ids [L, K] int32, log-probabilities at temperature 1 [L, K] float16, mean top-K mass)`."""
+
+
+def teacher_prompt(table: Mapping[int, EncodedRow], sample: SampleId, config: Config) -> list[int]:
+    """What the teacher reads before a sample's response: the prompt with the reference answer (Eq. 7) or, with
+    probability `teacher.reference_dropout`, the student's own. The run's seed, the epoch and the row alone decide."""
+    row = table[sample.row]
+    # A stream of its own: the order of rows is seeded by the same numbers.
+    random = np.random.default_rng(np.random.SeedSequence([config.run.seed, sample.epoch], spawn_key=[sample.row]))
+    return row.prompt if random.random() < config.teacher.reference_dropout else row.teacher_prompt
 
 
 def forward_passes(pairs: Sequence[Pair], tokens: int) -> Iterator[list[int]]:

@@ -14,7 +14,7 @@ from raft_ray.config import Config
 
 pytestmark = [pytest.mark.usefixtures("ray_cluster"), pytest.mark.timeout(1200)]
 MakeConfig = Callable[..., Config]
-LORA = ("learner.lora.rank=4", "learner.lora.dropout=0.2", "learner.lr=0.01", "learner.checkpoint_every=1")
+LORA = ("learner.lora.rank=4", "learner.lora.dropout=0.2", "learner.lr=0.01", "learner.checkpoint_minutes=1e-9")
 
 REHEARSAL = ("distill.rehearsal.count=5", "distill.rehearsal.max_new_tokens=12")
 SMALL = ("eval.general_rows=3", "eval.general_max_new_tokens=8", "eval.domain_max_new_tokens=8")
@@ -45,11 +45,13 @@ def test_learners_that_score_end_as_teacher_actors_would_have_them_also_killed_a
 ) -> None:
     # Two rollout batches per step, of rows with and without an answer, that a forward pass does not hold together.
     keys = (*LORA, *REHEARSAL, prompts, "distill.rehearsal.rows=2", "rollout.batch_rows=3", "teacher.tokens=256")
+    keys += ("teacher.reference_dropout=0.5",)
     own = run(make_config(tmp_path / "own", *keys, "learner.max_steps=3"))
     placed = (*keys, "teacher.place=learner")
     with Listener(socket_path, first_of([once("learner-0", "scoring", 1)])) as listener:
         folder = run(make_config(tmp_path / "learner", *placed, "learner.max_steps=2"))
     assert len(listener.killed) == 1
+    assert any(event["text"].endswith("from the checkpoint of step 1") for event in lines(folder / "events.jsonl"))
     run(make_config(folder, *placed, "learner.max_steps=3", "run.resume=true"))
 
     assert of_any_place(folder) == of_any_place(own)
@@ -83,6 +85,8 @@ def test_ranks_of_zero_3_score_uneven_shares_while_evaluations_and_a_drift_budge
                 assert second[key] == pytest.approx(first[key], rel=1e-4), key
         assert second["drift"] >= 0
         assert second["target_bytes_per_token"] == first["target_bytes_per_token"]
+    # Ranks agree on a checkpoint by the clock.
+    assert len(list((two / "checkpoints").glob("checkpoint_0*"))) == 2
     evaluated = lines(two / "evaluations.jsonl")
     assert [line["step"] for line in evaluated] == [0, 1, 2]
     assert evaluated[-1]["drift"] > evaluated[0]["drift"]

@@ -84,6 +84,7 @@ train sft distill.balance=budget distill.rehearsal.rows=1 distill.rehearsal.kind
 run smoke distill.drift_budget=0 | distill.drift_budget=0 | greater than 0
 run smoke distill.rehearsal.rows=9 distill.rehearsal.count=8 | distill.rehearsal.count=8 | distill.rehearsal.rows=9
 run smoke distill.rehearsal.rows=1 distill.rehearsal.prompts='' | distill.rehearsal.prompts is empty | self
+run smoke teacher.reference_dropout=0.5 teacher.path=./other | teacher.path=./other | teacher.reference_dropout=0.0
 run smoke distill.rehearsal.rows=1 teacher.path=./other | teacher.path=./other | another model's answers
     | distill.rehearsal.rows=0
 run smoke distill.method=sft run.baselines=[] distill.rehearsal.rows=2 rollout.batch_rows=3 | rollout.batch_rows=3

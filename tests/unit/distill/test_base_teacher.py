@@ -16,7 +16,7 @@ from actors.distill.base_teacher import score_with_base
 from raft_ray.config import Config, LoraConfig, settings
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.student import Student, make_micro_batches
-from raft_ray.distill.teacher import TopK, score
+from raft_ray.distill.teacher import TopK, score, teacher_prompt
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.models.adapters import add_adapter
 from raft_ray.models.prompts import EncodedRow, EncodedRows
@@ -90,6 +90,31 @@ def test_a_rank_scores_its_part_of_a_rollout_batch() -> None:
     scored = score_with_base(trained_student(), config(), EncodedRows(rows), given, lambda count: count)
     wanted = [*own_teacher(rows, part[:2]), *own_teacher(rows, part[2:])]
     assert all(same(sample, target) for (_, sample), target in zip(scored, wanted, strict=True))
+
+
+def test_reference_dropout_hides_the_answer_of_its_share_of_rows_which_seed_and_epoch_choose() -> None:
+    table = EncodedRows(EncodedRow(i, [1], [2], [1, 2]) for i in range(1000))
+
+    def hidden(share: float, seed: int = 0, epoch: int = 0) -> set[int]:
+        made = config(f"teacher.reference_dropout={share}", f"run.seed={seed}")
+        return {row for row in table if teacher_prompt(table, SampleId(epoch, row), made) == [1]}
+
+    assert not hidden(0)
+    assert hidden(0.3) == hidden(0.3)
+    assert len(hidden(0.3)) == pytest.approx(300, abs=45)  # three standard deviations, as below
+    for other in (hidden(0.3, seed=1), hidden(0.3, epoch=1)):
+        assert len(hidden(0.3) & other) == pytest.approx(90, abs=27)
+
+
+def test_a_row_whose_reference_is_dropped_is_scored_on_the_students_prompt() -> None:
+    rows, batches = two_rollout_batches()
+    given = [(each.info, batches[0]) for each in batches[0]]
+    dropping = config("teacher.reference_dropout=0.9999")
+    scored = score_with_base(trained_student(), dropping, EncodedRows(rows), given, lambda count: count)
+    plain = own_teacher([EncodedRow(row.row, row.prompt, row.answer, row.prompt) for row in rows], batches[0])
+    for (_, sample), hidden, shown in zip(scored, plain, own_teacher(rows, batches[0]), strict=True):
+        assert same(sample, hidden)
+        assert not same(sample, shown)
 
 
 def test_scoring_leaves_the_training_as_it_is_and_holds_no_other_model() -> None:

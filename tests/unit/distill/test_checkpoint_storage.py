@@ -54,6 +54,12 @@ def folders(root: Path) -> list[str]:
     return sorted(path.name for path in root.glob("checkpoint_*") if path.is_dir())
 
 
+def test_the_steps_of_checkpoints_are_those_that_are_registered_and_kept(root: Path, storage: Storage) -> None:
+    register(root, 3, 10, 27)
+    checkpoint(root, 28)
+    assert storage.steps() == [10, 27]
+
+
 def test_a_learner_on_a_node_that_does_not_see_the_folder_is_refused(root: Path, storage: Storage) -> None:
     with pytest.raises(RaftError, match="does not see this folder of checkpoints; name one that all nodes share"):
         storage.check_shared()

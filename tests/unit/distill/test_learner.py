@@ -34,13 +34,14 @@ class Run:
     """A rank on its own, from the checkpoint of step `start` if there is one; `said` is what it did."""
 
     grad_norm = 2.0
+    epochs = 1
 
     def __init__(self, monkeypatch: pytest.MonkeyPatch, method: str, start: int, *keys: str) -> None:
         self.said: list[Any] = []
         self.weights: list[WeightVersion] = []
         self.published: list[dict[str, Any]] = []
         self.lost = method == "raft"
-        order = RowOrder(rows=6, batch=2, epochs=1, seed=0)
+        order = RowOrder(rows=6, batch=2, epochs=self.epochs, seed=0)
         student = SimpleNamespace(model=None)
         engine = SimpleNamespace(
             module=student,
@@ -222,6 +223,28 @@ def test_engines_that_swap_adapters_are_probed_with_the_first_that_is_not_zero_a
     in_flight = ("sync.in_flight=true", "sync.max_staleness=1")
     run = Run(monkeypatch, "raft", 1, "learner.lora.rank=4", "sync.adapter=hot", *in_flight)
     assert [weights.probe for weights in run.weights] == [None, None]
+
+
+@pytest.mark.parametrize(
+    ("minutes_per_step", "keys", "saved"),
+    [
+        (10, [], [3, 6]),
+        (20, [], [2, 4, 6]),
+        (20, ["learner.checkpoint_every=3"], [2, 3, 5, 6]),
+        (20, ["learner.checkpoint_minutes=null"], [6]),
+    ],
+)
+def test_half_an_hour_after_the_last_checkpoint_there_is_another(
+    minutes_per_step: int, keys: list[str], saved: list[int], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Slow(Run):
+        epochs = 2
+
+        def __init__(self) -> None:
+            monkeypatch.setattr(learner, "monotonic", lambda: 60.0 * minutes_per_step * len(self.published))
+            super().__init__(monkeypatch, "sft", 0, *keys)
+
+    assert [step for what, step in Slow().said if what == "save"] == saved
 
 
 @pytest.mark.parametrize(("method", "keys"), [("sft", []), ("opd", ["distill.off_policy=true"])])

@@ -196,7 +196,7 @@ async def test_after_a_new_beginning_an_actor_takes_up_the_version_that_it_held_
     await pipeline.shard(0)
     assert loaded == [0, 0]
     (told,) = pipeline.progress()["notices"]
-    assert told.endswith("start again from step 0 (see learner.checkpoint_every)")
+    assert told.endswith("start again from step 0 (see learner.checkpoint_minutes)")
 
 
 async def test_a_learner_that_does_not_come_back_takes_the_place_of_the_advice(start: Callable[..., Started]) -> None:

@@ -24,14 +24,14 @@ OF = Trained(40, "rows", {})
 
 
 def config(*keys: str) -> Config:
-    return settings.load("raft", ["data.train=unused.jsonl", "eval.every=10", "learner.checkpoint_every=20", *keys])
+    return settings.load("raft", ["data.train=unused.jsonl", "eval.every=10", *keys])
 
 
-def validation(config: Config, folder: Path, start: int = 0) -> Validation:
+def validation(config: Config, folder: Path) -> Validation:
     records: Any = SimpleNamespace(add_evaluation=lambda line: append_lines(folder / "evaluations.jsonl", [line]))
     made = Validation(config, folder, records, 40)
     made.questions = ASKED
-    made.begin(start)
+    made.begin()
     return made
 
 
@@ -52,7 +52,7 @@ def keep_model(folder: str) -> None:
 def test_the_best_model_stays_for_every_checkpoint_that_may_be_gone_on_from_and_becomes_the_runs(
     tmp_path: Path,
 ) -> None:
-    made = validation(config("eval.keep=best", "learner.keep=1"), tmp_path)
+    made = validation(config("eval.keep=best"), tmp_path)
     assert made.evaluation_of(5) is None
     evaluated(made, 0, "yes", 0.0)
     assert made.verdict(0).keeps is None
@@ -60,7 +60,7 @@ def test_the_best_model_stays_for_every_checkpoint_that_may_be_gone_on_from_and_
         evaluated(made, step, text, drift)
         if step != 20:
             keep_model(made.verdict(step).keeps)
-            made.prune(step)
+            made.prune(step, [20] if step > 20 else [])
     # A run that goes on from the checkpoint of step 20 finds its best, that of step 10.
     assert {path.name for path in (tmp_path / "best").iterdir()} == {"step-10", "step-30"}
     assert made.verdict(20).keeps is None
@@ -77,17 +77,18 @@ def test_the_best_model_stays_for_every_checkpoint_that_may_be_gone_on_from_and_
     assert not (tmp_path / "best").exists()
 
 
-def test_the_best_model_stays_for_the_checkpoint_that_a_run_with_fewer_of_them_has_gone_on_from(tmp_path: Path) -> None:
-    made = validation(config("eval.keep=best"), tmp_path)
-    for step, text in ((0, "no"), (10, "no"), (20, "no")):
-        evaluated(made, step, text, step / 100)
-    keep_model(made.verdict(10).keeps)
-    fewer = config("eval.keep=best", "learner.checkpoint_every=0")
-    made = validation(fewer, tmp_path, 20)
-    evaluated(made, 30, "yes", 0.3)
-    keep_model(made.verdict(30).keeps)
-    made.prune(30)
-    check_continues(fewer, tmp_path, ASKED, 20)
+def test_a_best_model_goes_with_the_last_checkpoint_that_needs_it_at_whatever_steps_they_are(tmp_path: Path) -> None:
+    best = config("eval.keep=best", "eval.max_drift=1e-9")  # which none keeps, so that the least drift is best
+    made = validation(best, tmp_path)
+    evaluated(made, 0, "no", 0.0)
+    for step in (10, 20, 30):
+        evaluated(made, step, "no", 1 / step)
+        keep_model(made.verdict(step).keeps)
+    made.prune(30, [13, 27])
+    for step in (13, 27, 30):
+        check_continues(best, tmp_path, ASKED, step)
+    made.prune(30, [27])
+    assert {path.name for path in (tmp_path / "best").iterdir()} == {"step-20", "step-30"}
 
 
 def test_patience_ends_training_and_says_why(tmp_path: Path) -> None:
