@@ -260,31 +260,26 @@ class Engine:
 
     def logprobs(self, prompt: list[int], response: list[int]) -> list[float]:
         """The log-probability of each token of `response` after the ids before it, at temperature 1, in nats."""
-        from vllm import SamplingParams, TokensPrompt
-
         ids = [*prompt, *response]
-        params = SamplingParams(max_tokens=1, temperature=0.0, prompt_logprobs=0, detokenize=False)
-        with self._turns:
-            (output,) = self.llm.generate(
-                [TokensPrompt(prompt_token_ids=ids)], params, use_tqdm=False, lora_request=self._lora_request
-            )
-        # None stands for the first token alone.
-        found: Any = output.prompt_logprobs
+        found = self._read(ids, prompt_logprobs=0).prompt_logprobs
         return [found[at][ids[at]].logprob for at in range(len(prompt), len(ids))]
 
     def likeliest(self, prompt: list[int], count: int) -> dict[int, float]:
         """The `count` likeliest tokens after `prompt`, or all that there are, with log-probabilities in nats."""
+        output = self._read(prompt, logprobs=min(count, self.llm.model_config.get_vocab_size()))
+        return {token: each.logprob for token, each in output.outputs[0].logprobs[0].items()}
+
+    def _read(self, prompt: list[int], **wanted: Any) -> Any:
+        """vLLM's output of one forward pass over `prompt`, with the log-probabilities that are `wanted`."""
         from vllm import SamplingParams, TokensPrompt
 
-        count = min(count, self.llm.model_config.get_vocab_size())
-        params = SamplingParams(max_tokens=1, temperature=0.0, logprobs=count, detokenize=False)
+        params = SamplingParams(max_tokens=1, temperature=0.0, detokenize=False, **wanted)
         with self._turns:
             self.llm.reset_prefix_cache()  # As for `generate`.
             (output,) = self.llm.generate(
                 [TokensPrompt(prompt_token_ids=prompt)], params, use_tqdm=False, lora_request=self._lora_request
             )
-        found: Any = output.outputs[0].logprobs
-        return {token: each.logprob for token, each in found[0].items()}
+        return output
 
     @contextmanager
     def paused(self) -> Iterator[None]:

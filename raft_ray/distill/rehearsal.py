@@ -103,8 +103,8 @@ def first_tokens(likeliest: Mapping[int, float], stop_ids: Collection[int], seed
     """For each seed, the token with which the model is to begin a prompt: one of the `likeliest` (by id, their
     log-probabilities) that does not end it, drawn at `FIRST_TEMPERATURE`.
 
-    At temperature 1 SmolLM2-135M-Instruct begins nine prompts in ten with "Can" or "I", and a student learns to keep
-    its answers to such prompts alone. vLLM does not sample above 2.
+    At temperature 1 SmolLM2-135M-Instruct begins nine prompts in ten with "Can" or "I", unlike its users. vLLM does
+    not sample above 2.
     """
     tokens = sorted(likeliest.keys() - stop_ids)
     weights = np.exp(np.array([likeliest[token] for token in tokens]) / FIRST_TEMPERATURE)
