@@ -8,6 +8,9 @@ second, or `LIMIT` seconds later ──> the process ends where it stands, with 
 The signal arrives as a `KeyboardInterrupt` in both cases, the one exception that Ray carries through its C++ code.
 Processes of a local Ray end with this process, also where it ends at once: the kernel kills Ray's, they their workers.
 
+An interrupt can be lost: in a finalizer, whose exceptions Python drops, or in a library's bare `except`. So it is
+raised again every second, unless an exception is on its way: `finally` blocks and `__exit__` are left to finish.
+
 SIGTERM's line comes first, not last. `timeout`, Slurm and systemd send it to a local Ray's processes as well, and Ray
 may then end this one without a word, with status 1.
 """
@@ -20,12 +23,15 @@ import signal
 import socket
 import sys
 import threading
+import time
 from collections.abc import Callable, Iterator
 from types import FrameType
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM)
 LIMIT = 60.0
 """Seconds that ending in order may take."""
+_AGAIN = signal.SIGURG
+"""Has the main thread look whether the interrupt was lost. Nobody else sends it, and by default it does nothing."""
 
 
 class Interrupts:
@@ -35,6 +41,8 @@ class Interrupts:
         self.received: int | None = None
         """The first signal."""
         self._active = False
+        self._ending = False
+        """From the first signal until the block is left."""
         self._unsaid: Callable[[], str] | None = None
         self._saying = threading.Lock()
 
@@ -57,10 +65,13 @@ class Interrupts:
         wakeup = signal.set_wakeup_fd(writer.fileno(), warn_on_full_buffer=False)
         self._active = True
         self.install()
-        threading.Thread(target=self._watch, args=(reader,), name="interrupts", daemon=True).start()
+        threading.Thread(
+            target=self._watch, args=(reader, threading.get_ident()), name="interrupts", daemon=True
+        ).start()
         try:
             yield
         finally:
+            self._ending = False
             # After a signal they stay: a second one may come while the interpreter ends.
             if self.received is None:
                 self._active = False
@@ -68,6 +79,8 @@ class Interrupts:
                 for number, handler in before.items():
                     signal.signal(number, handler)
                 writer.close()
+            else:
+                writer.detach()  # Once closed, it would end the process before `atexit` has cleared up.
 
     def install(self) -> None:
         """Take the signals back from libraries that have set handlers of their own (Ray does when it starts)."""
@@ -91,19 +104,32 @@ class Interrupts:
 
     def _raise(self, number: int, frame: FrameType | None) -> None:
         del frame
-        if self.received is None:
-            raise self.arrived(number)
+        if self.received is not None:
+            return
+        self._ending, report = True, sys.unraisablehook
+        sys.unraisablehook = lambda lost: None if lost.exc_type is KeyboardInterrupt else report(lost)
+        signal.signal(_AGAIN, self._raise_again)
+        raise self.arrived(number)
 
-    def _watch(self, reader: socket.socket) -> None:
+    def _raise_again(self, *_: object) -> None:
+        if self._ending and sys.exception() is None:
+            raise KeyboardInterrupt
+
+    def _watch(self, reader: socket.socket, main: int) -> None:
         """Sees signals also while the main thread is in code that does not return."""
         with reader:
             if not (first := self._next(reader)):
                 return
             if first == signal.SIGTERM:
                 self.say()
-            reader.settimeout(LIMIT)
-            with contextlib.suppress(TimeoutError):
-                self._next(reader)
+            reader.settimeout(1.0)
+            deadline = time.monotonic() + LIMIT
+            while time.monotonic() < deadline:
+                with contextlib.suppress(TimeoutError):
+                    self._next(reader)
+                    break
+                if self._ending:
+                    signal.pthread_kill(main, _AGAIN)
         self.say()
         os._exit(self.status)
 

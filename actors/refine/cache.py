@@ -115,7 +115,8 @@ def keep_beating(actor: Any, name: str) -> None:
 
     def beat() -> None:
         while True:
-            actor.beat.remote(name, handle)
+            # Ray tells the user of each retry, also of those after an interrupt has ended the actor.
+            actor.beat.options(max_task_retries=0).remote(name, handle)
             time.sleep(BEAT)
 
     threading.Thread(target=beat, daemon=True).start()

@@ -49,19 +49,18 @@ class _Commands(TyperGroup):
         with interrupts.heeded(line):
             try:
                 result = super().invoke(ctx)
+                if interrupts.received is not None:  # and was lost
+                    raise KeyboardInterrupt
+                return result
             except BaseException as error:
                 # Whatever was raised after a signal is its consequence.
-                if interrupts.received is None and not isinstance(error, KeyboardInterrupt):
-                    known = _known(error)
-                    if known is None:
-                        raise
-                    print(f"error: {one_line(str(known))}", file=sys.stderr)
-                    raise typer.Exit(known.exit_code) from None
-            else:
-                if interrupts.received is None:
-                    return result
-            interrupts.say()
-            raise typer.Exit(interrupts.status)
+                if interrupts.received is not None or isinstance(error, KeyboardInterrupt):
+                    interrupts.say()
+                    raise typer.Exit(interrupts.status) from None
+                if (known := _known(error)) is None:
+                    raise
+                print(f"error: {one_line(str(known))}", file=sys.stderr)
+                raise typer.Exit(known.exit_code) from None
 
 
 app = typer.Typer(

@@ -46,6 +46,11 @@ app()
 REPLACED = """signal.signal({name}, lambda *_: sys.exit(0))
 interrupts.install()
 send({name})"""
+LOSSES = {
+    "a library": "try:\n    send(signal.SIGTERM)\nexcept BaseException:\n    pass",
+    "a weak reference's callback": "kept = weakref.ref(lambda: 0, lambda _: send(signal.SIGTERM))",
+    "a destructor": "type('Gone', (), {'__del__': lambda _: send(signal.SIGTERM)})()",
+}
 CASES = {
     "Ctrl-C": ("send(signal.SIGINT)", 130, "ended in order\n"),
     "SIGTERM": ("send(signal.SIGTERM)", 143, "ended in order\n"),
@@ -63,6 +68,20 @@ CASES = {
         "try:\n    send(signal.SIGINT)\nexcept BaseException:\n    pass",
         130,
         "went on\nended in order\n",
+    ),
+    **{
+        f"a signal that is lost in {where}": (f"import weakref\n{lose}\ntime.sleep(50)", 143, "ended in order\n")
+        for where, lose in LOSSES.items()
+    },
+    "ending that takes seconds": (
+        "try:\n    send(signal.SIGINT)\nfinally:\n    time.sleep(1.5)\n    print('cleared up')",
+        130,
+        "cleared up\nended in order\n",
+    ),
+    "an interpreter that takes seconds to end": (
+        "import atexit\natexit.register(lambda: time.sleep(1.5) or print('cleared up'))\nsend(signal.SIGINT)",
+        130,
+        "ended in order\ncleared up\n",
     ),
     "SIGINT after a library's own handler": (REPLACED.format(name="signal.SIGINT"), 130, "ended in order\n"),
     "SIGTERM after a library's own handler": (REPLACED.format(name="signal.SIGTERM"), 143, "ended in order\n"),
