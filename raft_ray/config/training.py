@@ -332,7 +332,7 @@ class RehearsalConfig:
     """w of `L = L_SFT + λ L_KL + w L_rehearsal`, which does not fall with λ as the domain is learned."""
     front_load: Fraction = 0.0
     """Share of a row's weight in L_rehearsal that its t-th token gets in proportion to 1/t; the rest is spread evenly.
-    A domain of short answers changes how answers begin, which a mean over a long answer hardly sees."""
+    A domain of short answers changes how answers begin, which a mean over a long answer hardly sees: try 0.5 there."""
 
 
 @dataclass
