@@ -275,7 +275,7 @@ def trained(
     if rehearsal := config.distill.rehearsal.rows:
         rehearsed = _rehearsal(config, prepared, bars, root, run_dir, len(rows))
         encoded.extend(rehearsed.values())
-        order = order.with_rehearsal(len(rehearsed), rehearsal)
+        order = order.with_rehearsal(len(rehearsed), rehearsal, config.distill.rehearsal.every)
     digest = rows_digest(encoded)
     decisive = what_decides(config)
     goal = Trained(order.steps, digest, hashed(decisive))

@@ -80,8 +80,8 @@ class Flow:
         self._config, self._table, self._records = config, table, records
         self._metrics, self._limits = metrics, metrics.limits
         self._rollouts, self._teachers = rollouts, teachers
-        self._generated: asyncio.Queue[tuple[RolloutBatch, ray.ObjectRef]] = asyncio.Queue()
-        """Rollout batches that wait for a teacher."""
+        self._generated: asyncio.Queue[tuple[RolloutBatch, ray.ObjectRef, int]] = asyncio.Queue()
+        """Rollout batches that wait for a teacher, with their trajectories and the tokens that it will read."""
         self._idle: dict[str, ActorState] = {}
         """Rollout actors that wait for work, in the order in which they came."""
         self._phase = Phase.training if config.takes_turns else None
@@ -218,13 +218,13 @@ class Flow:
         self._made(batch, infos, trajectories)
 
     def _made(self, batch: RolloutBatch, infos: list[SampleInfo], trajectories: ray.ObjectRef) -> None:
-        rows = (self._table[each.row] for each in batch.sample_ids)
-        read = (len(row.prompt) + len(row.answer) + info.length for row, info in zip(rows, infos, strict=True))
-        self.ledger.generated(batch, read)
+        rows = [(self._table[each.row], info.length) for each, info in zip(batch.sample_ids, infos, strict=True)]
+        self.ledger.generated(batch, (len(row.prompt) + len(row.answer) + length for row, length in rows))
         if self._config.learners_score:  # Each rank picks its rows out of their rollout batch.
             self.ledger.scored(batch, [(info, trajectories) for info in infos])
         else:
-            self._generated.put_nowait((batch, trajectories))
+            tokens = sum(len(row.teacher_prompt) + length for row, length in rows)
+            self._generated.put_nowait((batch, trajectories, tokens))
         if self.ledger.generated_whole(batch.step):
             self.loops.notify()
 
@@ -248,30 +248,29 @@ class Flow:
         """A teacher's work, which has no end: it scores the rollout batch that has waited longest."""
         while True:
             actor.now(Activity.IDLE)
-            batch, trajectories = await self._teachers.while_alive(actor, self._generated.get)
+            batch, trajectories, tokens = await self._teachers.while_alive(actor, self._generated.get)
             actor.batch = batch
             try:
                 await self._teachers.answers(actor)
-                await self._score(actor, batch, trajectories)
+                await self._score(actor, batch, trajectories, tokens)
             except ActorLost:
                 failures = batch.failures + (actor.state is Activity.SCORING)
                 if failures < self._config.rollout.max_failures:  # Another teacher scores what is sampled already.
-                    self._generated.put_nowait((replace(batch, failures=failures), trajectories))
+                    self._generated.put_nowait((replace(batch, failures=failures), trajectories, tokens))
                     actor.batch = None
                 raise
             actor.batch = None
 
-    async def _score(self, actor: ActorState, batch: RolloutBatch, trajectories: ray.ObjectRef) -> None:
+    async def _score(self, actor: ActorState, batch: RolloutBatch, trajectories: ray.ObjectRef, tokens: int) -> None:
         """A teacher scores a rollout batch, which is then ready for the learners."""
         begun = self._metrics.now()
         head, *samples = actor.handle.score.options(num_returns=1 + len(batch.sample_ids)).remote(trajectories)
         self._metrics.seconds[batch.step]["dispatch"] += self._metrics.now() - begun
-        rows = len(batch.sample_ids)
         with self._metrics.doing(actor, Activity.SCORING, batch.step) as clock:
-            limit = self._limits.of("score", self._teachers.timeout, rows)
+            limit = self._limits.of("score", self._teachers.timeout, tokens)
             infos, seconds = await within(head, limit, actor.who, f"scoring {batch}")
-            self._limits.took("score", clock(), rows)
-        actor.rows += rows
+            self._limits.took("score", clock(), tokens)
+        actor.rows += len(batch.sample_ids)
         self._metrics.seconds[batch.step]["teacher"] += seconds
         self.ledger.scored(batch, list(zip(infos, samples, strict=True)))
         if self.ledger.generated_whole(batch.step):
@@ -343,9 +342,7 @@ class Flow:
             return self.evaluation.take() if self._phase in (None, Phase.evaluating) else None
         if not self._config.uses_rollouts or self._phase not in (None, Phase.sampling):
             return None
-        rows = self._config.rollout.batch_rows
-        parts = -(-self.ledger.order.rows_per_step // rows) if rows else max(1, self._rollouts.placed)
-        return self.ledger.take(parts)
+        return self.ledger.take(self._rollouts.placed, self._config.rollout.batch_rows)
 
     def _release(self) -> None:
         """Let idle rollout actors go that are to leave; while actors are held all stay."""

@@ -179,7 +179,7 @@ class Rank:
                 [each.to(self.device) for each in batches],
                 balancer=self.balancer,
                 rehearsal=[each.to(self.device) for each in rehearsal],
-                rehearsal_weight=self.config.distill.rehearsal.weight,
+                rehearsal_weight=self.config.distill.rehearsal.weight * self.config.distill.rehearsal.every,
                 ranks=self.ranks,
                 keep_graph=learner.graphs is Graphs.keep_graph,
                 reduce=partial(self._reduced, step),
@@ -293,7 +293,9 @@ class Rank:
             weights = self.publisher.offer(version)
         else:
             return WeightVersion(version)
-        if self.probes_next:
+        # Engines take up a version only to sample with it.
+        sampled = (version + self.config.sync.max_staleness) % self.config.distill.rehearsal.every == 0
+        if self.probes_next and (self.config.uses_distillation or sampled):
             weights, self.probes_next = self._with_probe(weights), False
         return weights
 

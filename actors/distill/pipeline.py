@@ -170,7 +170,7 @@ class PipelineActor:
                 raise self._flow.loops.fail(RaftError(f"{error}; the last time: {self._flow.last_loss}")) from error
 
         self._does(rank, f"waits for step {step}")
-        if self._sampled:
+        if self._sampled and self._sampled.batch_of(step):
             await self._wait(arrived, f"the samples of step {step}", step)
         self._does(rank, f"{'scores' if self._config.learners_score else 'trains'} step {step}")
         return self._flow.ledger.shard(step, rank, ranks) or []
@@ -208,7 +208,7 @@ class PipelineActor:
         self._metrics.learned(step, record["seconds"])
         record["seconds"] |= self._metrics.seconds.pop(step, {})
         quarantined = self._flow.ledger.quarantined_of(step)
-        infos = self._flow.ledger.done(step) if self._sampled else []
+        infos = self._flow.ledger.done(step)
         loaded = self._sampled and self._config.uses_engines
         record["object_store_peak"] = self._flow.ledger.peak_bytes
         if loaded:
@@ -222,7 +222,7 @@ class PipelineActor:
         self._flow.publish(weights)
         self._metrics.step_done(self._records.last or {})
         self._tell_failures()
-        if loaded:
+        if loaded and infos:  # Between two steps that rehearse, all actors may look idle.
             await self._resize()
 
     def known_base(self) -> list[Pair] | None:

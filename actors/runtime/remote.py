@@ -59,18 +59,18 @@ class Limits:
     def __init__(self) -> None:
         self._longest: dict[str, tuple[float, int]] = defaultdict(lambda: (0.0, 1))
 
-    def took(self, kind: str, seconds: float, rows: int = 1) -> None:
-        """A call of `rows` rows has come back."""
+    def took(self, kind: str, seconds: float, size: int = 1) -> None:
+        """A call has come back. `size`: its rows or tokens, whichever the time of its kind grows with."""
         if seconds > self._longest[kind][0]:
-            self._longest[kind] = (seconds, rows)
+            self._longest[kind] = (seconds, size)
 
-    def of(self, kind: str, most: float, rows: int = 1) -> float:
-        """Seconds that a call of `rows` rows may take. `most`: the configured limit, which is never exceeded."""
+    def of(self, kind: str, most: float, size: int = 1) -> float:
+        """Seconds that a call of this size may take. `most`: the configured limit, which is never exceeded."""
         if kind not in self._longest:
             return most
         seconds, known = self._longest[kind]
         # Never less for fewer rows: one long answer takes as long as a batch with one.
-        return min(most, max(FLOOR, FACTOR * seconds * max(1.0, rows / known)))
+        return min(most, max(FLOOR, FACTOR * seconds * max(1.0, size / known)))
 
 
 async def within(ref: Any, timeout: float, who: str, doing: str) -> Any:

@@ -318,6 +318,9 @@ class RehearsalConfig:
     rows: NonNegativeInt = 0
     """General prompts per step, beside `learner.global_batch_size`. The student answers them, and the original model,
     which reads the same, scores the answers: KL alone, with any method. 0 is off."""
+    every: PositiveInt = 1
+    """Only the first of so many steps rehearses, so that the others do not wait for long general answers. It has so
+    many times the weight, of which `learner.grad_clip` takes some back; a drift budget reacts so much more slowly."""
     kind: RehearsalKind = RehearsalKind.rollout
     prompts: str = "self"
     """`self`: the original model writes them, once, into `rehearsal.jsonl` of the run folder. Else a source of the

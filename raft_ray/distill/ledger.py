@@ -60,7 +60,7 @@ class Ledger:
     """The way of every row, from step `step` on.
 
     Args:
-        order: which rows each step samples.
+        order: which rows each step samples; one that has none is only ever `done`.
         max_staleness: S of the capacity rule.
         step: the first step that is not done yet.
         max_failures: deaths of engines after which a batch's rows go on alone, one row per batch; the next death of
@@ -88,6 +88,8 @@ class Ledger:
         self.scored_by_learners: dict[SampleId, SampleInfo] = {}
         """Of samples that learners score themselves, once they have (`teacher.place=learner`)."""
         self._max_failures = max_failures
+        self._version = step
+        """Steps that are done."""
         self._next_step = step
         self._cut: deque[RolloutBatch] = deque()
         self._back: deque[RolloutBatch] = deque()
@@ -95,10 +97,11 @@ class Ledger:
         """Step and number of the rollout batches that are made again and not yet scored."""
         self._records: dict[int, StepRecord] = {}
 
-    def take(self, parts: int) -> RolloutBatch | None:
+    def take(self, parts: int, rows: int | None = None) -> RolloutBatch | None:
         """The next rollout batch to generate: one that came back, else the oldest undispatched rows if there are slots.
-        `parts`: into how many rollout batches a step is cut when its first one is taken."""
-        while (batch := self._upcoming(parts)) is not None:
+        `parts`: into how many rollout batches a step is cut when its first one is taken; with `rows` into as few as
+        have at most so many."""
+        while (batch := self._upcoming(parts, rows)) is not None:
             if batch.step not in self._records:
                 continue  # Its rows came by another rollout batch, and the step is done.
             # Rows quarantined since the rollout batch was cut.
@@ -196,7 +199,7 @@ class Ledger:
         """Whether rows of a step that is not done have yet to be generated, or to be generated again."""
         if self.generated_whole(step):
             return any(batch.step == step for batch in self._back)
-        return step < self.order.steps
+        return step < self.order.steps and bool(self.order.batch_of(step))
 
     def generated_whole(self, step: int) -> bool:
         """Whether all lengths of a step are known: before, no rank has a shard."""
@@ -205,7 +208,8 @@ class Ledger:
 
     def done(self, step: int) -> list[SampleInfo]:
         """`step` has been trained and its weights are published: free its slots. Returns its samples' infos."""
-        record = self._records.pop(step)
+        self._version = step + 1
+        record = self._records.pop(step, None) or StepRecord([], set())
         self.capacity.release(len(record.sample_ids))
         self.nbytes -= sum(_nbytes(info) for info, *_ in record.samples.values())
         infos = [record.samples[each][0] for each in record.sample_ids if each in record.samples]
@@ -220,19 +224,19 @@ class Ledger:
         """Rows that came back and wait for an actor."""
         return sum(len(self._records[each.step].missing_of(each)) for each in self._back if each.step in self._records)
 
-    def _upcoming(self, parts: int) -> RolloutBatch | None:
+    def _upcoming(self, parts: int, rows: int | None) -> RolloutBatch | None:
         """What comes next, its slots counted as in flight."""
         if self._back:
             return self._back.popleft()
-        if not self._cut and self._next_step < self.order.steps:
-            self._open(self._next_step, parts)
+        while not self._cut and self._next_step < self.order.steps:
+            if sample_ids := self.order.batch_of(self._next_step):
+                self._open(self._next_step, sample_ids, -(-len(sample_ids) // rows) if rows else parts)
             self._next_step += 1
-        if self._cut and self.capacity.admit(len(self._cut[0].sample_ids)):
-            return self._cut.popleft()
-        return None
+        if not self._cut or self._cut[0].step > self._version + self.capacity.max_staleness:
+            return None
+        return self._cut.popleft() if self.capacity.admit(len(self._cut[0].sample_ids)) else None
 
-    def _open(self, step: int, parts: int) -> None:
-        sample_ids = self.order.batch_of(step)
+    def _open(self, step: int, sample_ids: list[SampleId], parts: int) -> None:
         self._records[step] = StepRecord(sample_ids, set(sample_ids))
         size = -(-len(sample_ids) // max(1, parts))
         self._cut.extend(

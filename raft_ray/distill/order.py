@@ -9,7 +9,8 @@ step that trains on it has published its weights. With `in_flight + ready ≤ (S
 in order: when a row of step t is dispatched at published version v, every row of steps v … t-1 is still counted, so
 `(t - v) · batch` rows plus at least one fit into `(S + 1) · batch`, hence `t - v ≤ S`. An actor that takes up the
 newest published version before it starts a rollout batch therefore never makes a row that is too old. A row whose actor
-died keeps its slot while it waits to be made again, so the same holds for it (`raft_ray.distill.ledger`).
+died keeps its slot while it waits to be made again, so the same holds for it (`raft_ray.distill.ledger`). Steps that do
+not rehearse (`distill.rehearsal.every`) have fewer rows than slots, so the ledger also holds `t - v ≤ S` itself.
 """
 
 from __future__ import annotations
@@ -100,6 +101,7 @@ class RowOrder:
         seed: of the permutations.
         max_steps: stop after so many steps; none trains all epochs.
         first: index of the first row.
+        every: only the first of so many steps has rows.
         rehearsal: the order of the rehearsal rows; none without rehearsal.
     """
 
@@ -109,18 +111,20 @@ class RowOrder:
     seed: int
     max_steps: int | None = None
     first: int = 0
+    every: int = 1
     rehearsal: RowOrder | None = None
 
-    def with_rehearsal(self, rows: int, batch: int) -> RowOrder:
-        """This order with `batch` of `rows` rehearsal rows in each step beside its own; with none, as it is."""
+    def with_rehearsal(self, rows: int, batch: int, every: int = 1) -> RowOrder:
+        """This order with `batch` of `rows` rehearsal rows beside its own in the first of `every` steps; with none, as
+        it is."""
         if not batch:
             return self
         epochs = -(-self.steps * batch // rows)
-        return replace(self, rehearsal=RowOrder(rows, batch, epochs, self.seed, self.steps, first=self.rows))
+        return replace(self, rehearsal=RowOrder(rows, batch, epochs, self.seed, self.steps, self.rows, every))
 
     @property
     def rows_per_step(self) -> int:
-        """Of both kinds."""
+        """Of both kinds, at most."""
         return self.batch + (self.rehearsal.batch if self.rehearsal else 0)
 
     def owns(self, sample_id: SampleId) -> bool:
@@ -129,7 +133,7 @@ class RowOrder:
 
     @property
     def steps(self) -> int:
-        all_steps = -(-self.rows * self.epochs // self.batch)
+        all_steps = -(-self.rows * self.epochs // self.batch) * self.every
         return all_steps if self.max_steps is None else min(all_steps, self.max_steps)
 
     def done(self, step: int) -> dict[str, int]:
@@ -148,7 +152,7 @@ class RowOrder:
 
     def _position(self, step: int) -> int:
         """Where a step begins in the order of all epochs; only the last step's end is cut short."""
-        return min(step * self.batch, self.rows * self.epochs)
+        return min(-(-step // self.every) * self.batch, self.rows * self.epochs)
 
     def _place(self, position: int) -> SampleId:
         epoch, offset = divmod(position, self.rows)

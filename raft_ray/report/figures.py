@@ -17,6 +17,9 @@ from raft_ray.report.words import exact_percent, format_number, labelled, method
 def training_figures(run: Run) -> list[Figure]:
     """Losses, balance, responses and the teacher's mass over the steps, a line per method."""
     curve = partial(_curve, run.metrics, smooth=True)
+    # Between two steps that rehearse the line goes on.
+    steps = {name: [row for row in rows if row.get("rehearsal_rows") != 0] for name, rows in run.metrics.items()}
+    rehearsed = partial(_curve, steps, smooth=True)
     sft = "Cross-entropy on the answers trained on, nats per token; weighted by token with distill.loss=dft or eaft."
     rehearsal = "Original model to student on the student's own answers to general prompts, with T²."
     replay = "Cross-entropy on the original model's answers to general prompts, nats per token."
@@ -29,9 +32,9 @@ def training_figures(run: Run) -> list[Figure]:
     figures = [
         curve("SFT loss", "sft_loss", sft),
         curve("KL loss", "kl_loss", "Teacher to student on the student's own responses, with T²."),
-        curve("Rehearsal KL", "rehearsal_kl", rehearsal),
-        curve("Rehearsal loss", "rehearsal_ce", replay),
-        curve("Drift", "drift", drift, zero=True, reference=budget),
+        rehearsed("Rehearsal KL", "rehearsal_kl", rehearsal),
+        rehearsed("Rehearsal loss", "rehearsal_ce", replay),
+        rehearsed("Drift", "drift", drift, zero=True, reference=budget),
         curve("CE/KL ratio", "ce_kl_ratio", ratio, log=True, reference=1.0),
         curve("Weight λ of the KL", "lambda", weight, log=True, smooth=False),
         curve("Response length", "response_length", "Tokens, mean of the step's rollouts.", zero=True),
@@ -41,7 +44,11 @@ def training_figures(run: Run) -> list[Figure]:
     ]
     # Where every rollout was on-policy, a flat line at zero says nothing.
     if any(row.get("staleness") for rows in run.metrics.values() for row in rows):
-        figures.append(curve("Staleness", "staleness", "Versions between rollout and use, mean of a step.", zero=True))
+        sampled = {
+            name: [row for row in rows if row.get("staleness") is not None] for name, rows in run.metrics.items()
+        }
+        note = "Versions between rollout and use, mean of a step."
+        figures.append(_curve(sampled, "Staleness", "staleness", note, smooth=True, zero=True))
     return [figure for figure in figures if figure]
 
 

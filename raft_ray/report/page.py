@@ -88,7 +88,8 @@ def facts(run: Run) -> dict[str, Any]:
         found["Distillation"] = f"T = {set_to('distill.temperature')}, K = {set_to('distill.top_k')}, {told}"
         found["Staleness, at most"] = set_to("sync.max_staleness")
     if run.config and any(row.get(key) is not None for row in rows for key in ("rehearsal_kl", "rehearsal_ce")):
-        per_step = f"{set_to('distill.rehearsal.rows')} prompts per step"
+        every = run.setting("distill.rehearsal.every") or 1
+        per_step = f"{set_to('distill.rehearsal.rows')} prompts per {'step' if every == 1 else f'{every} steps'}"
         found["Rehearsal"] = f"{per_step}, w = {set_to('distill.rehearsal.weight')}"
         found["Drift budget"] = f"{set_to('distill.drift_budget')} nats per token" if balance == "budget" else None
     return found | {"Finished": run.finished}

@@ -125,19 +125,22 @@ def test_the_kl_on_given_answers_needs_no_engine_and_is_resumed_bit_for_bit(
     assert outcome(parts) == outcome(whole)
 
 
-def test_plain_fine_tuning_rehearses_too_and_two_sharded_ranks_do_and_measure_what_one_does(
+def test_plain_fine_tuning_rehearses_now_and_then_and_two_sharded_ranks_do_and_measure_what_one_does(
     tmp_path: Path, make_config: MakeConfig, prompts: Path
 ) -> None:
     questions = tmp_path / "validation.jsonl"
     questions.write_text('{"prompt": "What do cows give?", "answer": "Milk"}\n')
-    keys = [*OWN, "distill.method=sft", "learner.max_steps=2", f"distill.rehearsal.prompts={prompts}"]
+    keys = [*OWN, "distill.method=sft", "learner.max_steps=3", f"distill.rehearsal.prompts={prompts}"]
+    keys += ["distill.rehearsal.every=2"]
     keys += ["eval.every=1", "eval.validation_ifeval_rows=0", f"eval.validation={questions}"]
     keys += ["eval.general_rows=3", "eval.general_max_new_tokens=12", "eval.domain_max_new_tokens=8"]
     one = run(make_config(tmp_path / "one", *keys, "learner.max_tokens_per_microbatch=80"))
     two = run(make_config(tmp_path / "two", *keys, "learner.num_workers=2", "learner.zero_stage=3"))
     for a, b in zip(lines(one / "metrics.jsonl"), lines(two / "metrics.jsonl"), strict=True):
         assert a["kl_loss"] is a["lambda"] is a["response_length"] is None
-        assert a["loss"] == pytest.approx(a["sft_loss"] + 2.0 * a["rehearsal_kl"], rel=1e-9)
+        # The first of two steps rehearses for both.
+        assert (a["rehearsal_rows"], a["rehearsal_kl"] is None) == ((0, True) if a["step"] % 2 else (2, False))
+        assert a["loss"] == pytest.approx(a["sft_loss"] + 2 * 2.0 * (a["rehearsal_kl"] or 0), rel=1e-9)
         for key in ("sft_loss", "rehearsal_kl", "loss", "grad_norm"):
             assert a[key] == pytest.approx(b[key], rel=1e-3, abs=1e-6)
         assert a["rehearsal_length"] == b["rehearsal_length"]
@@ -147,3 +150,4 @@ def test_plain_fine_tuning_rehearses_too_and_two_sharded_ranks_do_and_measure_wh
     sampled = [line["row"] for line in lines(one / "trace.jsonl") if line["version"] is not None]
     assert len(sampled) == 4
     assert set(sampled) <= set(range(10, 15))
+    assert [line["staleness"] for line in lines(one / "metrics.jsonl")] == [0, None, 0]

@@ -45,7 +45,7 @@ def test_learners_that_score_end_as_teacher_actors_would_have_them_also_killed_a
 ) -> None:
     # Two rollout batches per step, of rows with and without an answer, that a forward pass does not hold together.
     keys = (*LORA, *REHEARSAL, prompts, "distill.rehearsal.rows=2", "rollout.batch_rows=3", "teacher.tokens=256")
-    keys += ("teacher.reference_dropout=0.5",)
+    keys += ("teacher.reference_dropout=0.5", "distill.rehearsal.every=2")
     own = run(make_config(tmp_path / "own", *keys, "learner.max_steps=3"))
     placed = (*keys, "teacher.place=learner")
     with Listener(socket_path, first_of([once("learner-0", "scoring", 1)])) as listener:

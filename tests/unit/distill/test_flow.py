@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 import sys
 from collections.abc import Callable
+from contextlib import nullcontext
 from dataclasses import replace
 from types import SimpleNamespace
 from typing import Any
@@ -15,9 +16,10 @@ from flow_fakes import PACKED, Actor, Running
 
 from actors.distill import flow
 from actors.distill.actor_group import MAX_FAILED_STARTS, Activity
+from actors.distill.metrics import Metrics
 from actors.distill.validation import ValidationBatch, ValidationRound
 from actors.engine.weight_sync import WeightVersion
-from actors.runtime.remote import ActorLost, DataLost
+from actors.runtime.remote import FACTOR, ActorLost, DataLost
 from raft_ray.config import DomainMetric, settings
 from raft_ray.distill.trajectory import RolloutBatch, Trajectory
 from raft_ray.errors import RaftError
@@ -160,6 +162,26 @@ async def test_an_actor_that_does_not_answer_in_time_is_named(start: Start) -> N
     running = start(8, "rollout.timeout=0.01", ready=ready)
     with pytest.raises(RaftError, match=r"rollout-0: still starting after 0\.01 s"):
         await running.shard(0)
+
+
+async def test_a_teacher_has_more_time_for_more_tokens(start: Start, monkeypatch: pytest.MonkeyPatch) -> None:
+    """After short answers it would be killed for long ones, again and again, until their rows are quarantined."""
+    limits = []
+
+    async def noted(ref: Any, limit: float, who: str, doing: str) -> Any:
+        limits.extend([limit] if doing.startswith("scoring") else [])
+        return await ref
+
+    async def generate(actor: Actor, batch: RolloutBatch) -> Any:
+        infos = [replace(info, length=199 if batch.step else 1) for info in (await actor._generate(batch))[0]]
+        return infos, infos
+
+    monkeypatch.setattr(flow, "within", noted)
+    running = start(8, "sync.max_staleness=0", "teacher.timeout=1e6", generate=generate)
+    monkeypatch.setattr(Metrics, "doing", lambda *_: nullcontext(lambda: 10.0))
+    for step in range(2):
+        await running.train(step)
+    assert limits == [1e6, 100 * 10.0 * FACTOR]
 
 
 async def test_an_actor_that_is_given_up_is_no_longer_wanted_while_others_go_on(start: Start) -> None:

@@ -223,6 +223,10 @@ def test_engines_that_swap_adapters_are_probed_with_the_first_that_is_not_zero_a
     in_flight = ("sync.in_flight=true", "sync.max_staleness=1")
     run = Run(monkeypatch, "raft", 1, "learner.lora.rank=4", "sync.adapter=hot", *in_flight)
     assert [weights.probe for weights in run.weights] == [None, None]
+    # Nobody samples with version 1 here.
+    spaced = ("distill.rehearsal.rows=1", "distill.rehearsal.every=2")
+    run = Run(monkeypatch, "sft", 0, "learner.lora.rank=4", "sync.adapter=hot", *spaced)
+    assert [weights.probe for weights in run.weights] == [None, "probe", None]
 
 
 @pytest.mark.parametrize(

@@ -33,16 +33,17 @@ def score(ledger: Ledger, rollout_batch: RolloutBatch, version: int = 0, length:
     ranks=st.integers(1, 3),
     tries=st.integers(1, 3),
     rehearsal=st.integers(0, 3),
+    every=st.integers(1, 3),
     poison=st.sets(st.integers(0, 16), max_size=2),
     seed=st.integers(0, 10**6),
 )
 def test_no_schedule_loses_or_repeats_a_row_or_makes_one_too_stale(
-    batch: int, staleness: int, ranks: int, tries: int, rehearsal: int, poison: set[int], seed: int
+    batch: int, staleness: int, ranks: int, tries: int, rehearsal: int, every: int, poison: set[int], seed: int
 ) -> None:
-    """Invariants 1 and 2, with some of four rehearsal rows in each step. Engines die on every rollout batch with a
-    poisoned row, and now and then on others."""
+    """Invariants 1 and 2, with some of four rehearsal rows in each step or in some. Engines die on every rollout batch
+    with a poisoned row, and now and then on others."""
     random = Random(seed)
-    order = RowOrder(rows=13, batch=batch, epochs=2, seed=0).with_rehearsal(4, rehearsal)
+    order = RowOrder(rows=13, batch=batch, epochs=2, seed=0).with_rehearsal(4, rehearsal, every)
     ledger = Ledger(order, staleness, max_failures=tries)
     published = 0
     flying: list[tuple[RolloutBatch, int]] = []
@@ -139,6 +140,27 @@ def test_a_chunk_that_kills_engines_is_tried_whole_then_row_by_row_and_the_row_a
     ]
     assert len(ledger.done(0)) == 3
     assert ledger.capacity.in_flight == ledger.capacity.ready == 0
+
+
+@pytest.mark.parametrize("staleness", [0, 1, 4])
+def test_rows_that_alone_are_sampled_go_out_as_early_as_the_staleness_allows_and_no_earlier(staleness: int) -> None:
+    """As with plain fine-tuning that rehearses at every third step."""
+    order = RowOrder(rows=10, batch=1, epochs=1, seed=0).with_rehearsal(4, 2, 3).rehearsal
+    ledger = Ledger(order, staleness)
+    versions = {}
+    for step in range(10):
+        assert ledger.needs_rollouts(step) == (step % 3 == 0 and step not in versions)
+        while batch := ledger.take(1):
+            versions[batch.step] = step
+            score(ledger, batch, step)
+        assert len(ledger.done(step)) == (2 if step % 3 == 0 else 0)
+    assert versions == {step: max(0, step - staleness) for step in (0, 3, 6, 9)}
+
+
+def test_steps_of_any_size_are_cut_into_as_few_rollout_batches_as_hold_them() -> None:
+    ledger = Ledger(RowOrder(rows=16, batch=8, epochs=1, seed=0).with_rehearsal(4, 4, 2), 1)
+    taken = [(batch.step, len(batch.sample_ids)) for batch in iter(lambda: ledger.take(1, 8), None)]
+    assert taken == [(0, 6), (0, 6), (1, 8)]
 
 
 def test_a_rank_gets_its_share_before_the_others_are_scored() -> None:

@@ -94,13 +94,14 @@ def info(sample_id: SampleId, version: int = 0, length: int = 3) -> SampleInfo:
     batch=st.integers(1, 8),
     prompts=st.integers(1, 9),
     part=st.integers(1, 9),
+    every=st.integers(1, 4),
     seed=st.integers(0, 9),
 )
 def test_each_step_takes_its_rows_from_both_orders_and_every_prompt_once_in_an_epoch_of_its_own(
-    rows: int, batch: int, prompts: int, part: int, seed: int
+    rows: int, batch: int, prompts: int, part: int, every: int, seed: int
 ) -> None:
     plain = RowOrder(rows, batch, 3, seed)
-    order = plain.with_rehearsal(prompts, part)
+    order = plain.with_rehearsal(prompts, part, every)
     assert order.steps == plain.steps
     assert order.rows_per_step == batch + part
     rehearsed: list[SampleId] = []
@@ -109,7 +110,7 @@ def test_each_step_takes_its_rows_from_both_orders_and_every_prompt_once_in_an_e
         own = [each for each in both if order.owns(each)]
         assert own == plain.batch_of(step)
         assert both[: len(own)] == own
-        assert len(both) - len(own) == part
+        assert len(both) - len(own) == (part if step % every == 0 else 0)
         rehearsed += both[len(own) :]
     assert {each.row for each in rehearsed} <= set(range(rows, rows + prompts))
     assert len(set(rehearsed)) == len(rehearsed)

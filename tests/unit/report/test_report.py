@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 import shutil
 from pathlib import Path
 from typing import Any
@@ -307,6 +308,18 @@ def test_five_open_questions_are_shown_with_what_the_judges_say_of_each_answer(o
     assert report(run).sections["Answers to open questions"].count("not among its samples") == 1
     edit_evaluation(run, lambda methods: [method.update(open_answers=[]) for method in methods.values()])
     assert "Left out: the evaluation kept no answers" in report(run).sections["Answers to open questions"]
+
+
+def test_the_curve_of_rehearsal_joins_the_steps_that_rehearse(run: Path) -> None:
+    rows = [json.loads(line) for line in (run / "metrics.jsonl").read_text().splitlines()]
+    for row in rows:
+        row |= {"rehearsal_rows": 2, "rehearsal_kl": 0.01} if row["step"] % 3 == 0 else {"rehearsal_rows": 0}
+    (run / "metrics.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    report(run)
+    chart = (run / "report.html").read_text().split('aria-label="Rehearsal KL"')[1].split("</svg>")[0]
+    line, *_ = re.findall(r'<g class="m-raft">\s*<path d="([^"]*)"', chart)
+    assert line.count("M") == 1
+    assert "L" in line
 
 
 def test_diverged_losses_leave_a_gap_and_the_prompts_of_rehearsal_are_no_rows_of_the_training_set(

@@ -71,11 +71,11 @@ def test_the_first_call_has_the_configured_limit_and_later_ones_a_multiple_of_th
 
 def test_a_limit_grows_with_the_rows_never_shrinks_with_them_and_has_a_floor() -> None:
     limits = Limits()
-    limits.took("generate", 20, rows=4)
-    assert limits.of("generate", 6000, rows=12) == 3 * 20 * FACTOR
-    assert limits.of("generate", 6000, rows=1) == 20 * FACTOR
-    limits.took("score", 0.01, rows=4)
-    assert limits.of("score", 6000, rows=4) == FLOOR
+    limits.took("generate", 20, size=4)
+    assert limits.of("generate", 6000, size=12) == 3 * 20 * FACTOR
+    assert limits.of("generate", 6000, size=1) == 20 * FACTOR
+    limits.took("score", 0.01, size=4)
+    assert limits.of("score", 6000, size=4) == FLOOR
 
 
 def test_calls_that_come_back_set_the_limit_of_those_that_follow(monkeypatch: pytest.MonkeyPatch) -> None:
