@@ -82,7 +82,7 @@ def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: 
         "answer": right[0],
         "answers": list(dict.fromkeys([*right, *_RESULT.findall(right[0])])),
         "choices": _choices(right[0], labels, choices, question) if with_choices else None,
-        "rewrite": None if record.get("accepted") is False else _optional(record, "rewrite"),
+        "rewrite": None if _is_false(record.get("accepted")) else _optional(record, "rewrite"),
         "fused": _optional(record, "fused"),
     }
 
@@ -93,15 +93,16 @@ def prompt_of(record: dict[str, Any], columns: ColumnsConfig) -> Messages:
 
 
 def unread_fields(record: dict[str, Any], fields: dict[str, Any]) -> list[str]:
-    """Names of a record's fields with longer texts that its row, made of `fields`, lacks: a question may be about them.
-    Those that repeat the question, such as a whole prompt, are none."""
+    """Names of a record's fields with texts that its row, made of `fields`, lacks: longer ones, which a question may be
+    about, and those that are called like a question. Those that repeat it, such as a whole prompt, are none."""
     question = fields["messages"][-1]["content"]
     said = "\n".join([*(message["content"] for message in fields["messages"]), *fields["answers"]])
     found = []
     for name, value in record.items():
         texts = [text for _, text in leaves(_listed(value)) if isinstance(text, str) and not isinstance(value, dict)]
         words = sum(count_words(text) for text in texts if text not in said)
-        if words >= _PASSAGE and not any(question in text for text in texts):
+        least = 1 if name.lower() in (*_USUAL["prompt"], *_USUAL["input"]) else _PASSAGE
+        if words >= least and not any(question in text for text in texts):
             found.append(name)
     return found
 
@@ -118,7 +119,7 @@ def _as_usual(record: dict[str, Any], columns: ColumnsConfig) -> dict[str, Any]:
     images = record.get("images") or record.get("image")
     if images and (not isinstance(images, str) or "<image>" in str(record)):  # else an address that says nothing
         raise Unusable("has images, which are not trained on; leave the row out")
-    if record.get("completion") and record.get("label") is False:  # TRL's unpaired preferences
+    if record.get("completion") and _is_false(record.get("label")):  # TRL's unpaired preferences
         raise Unusable("field 'label' marks the completion as bad; leave the row out")
     return record
 
@@ -133,7 +134,7 @@ def _chat(record: dict[str, Any], columns: ColumnsConfig) -> tuple[Messages, str
         if (field, name) == ("prompt", "output") and record.get("instruction"):
             whole = str(record.get(field))  # of some is the text for plain training, the answer included
             field = "instruction" if str(record["instruction"]) in whole and whole.endswith(str(answer)) else field
-        given = _field(record, columns, "input" if columns.input or field == "instruction" else "context")
+        given = _field(record, columns, "input" if columns.input or field.lower() == "instruction" else "context")
         if "history" not in _named(columns) and not _is_nothing(record.get("history")):
             raise Unusable(f"has `history` beside `{field}`, and nothing reads it; write a chat into `messages`")
         if asked := _messages(record.get(field)):
@@ -195,6 +196,11 @@ def _is_nothing(value: Any) -> bool:
     return not value or (isinstance(value, str) and value.strip() in ("", "[]", "{}", "null"))
 
 
+def _is_false(value: Any) -> bool:
+    """As itself, or as a CSV file has it."""
+    return str(value).lower() == "false"
+
+
 def _messages(value: Any) -> list[Any]:
     """The messages in `value`, perhaps written in JSON; none in anything else."""
     value = _listed(value)
@@ -220,7 +226,8 @@ def _offered(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str],
         if isinstance(choices, dict):
             labels, choices = choices, list(choices.values())
     else:
-        names = columns.choices if isinstance(columns.choices, list) else list(filter(_CHOICE.fullmatch, record))
+        usual = [name for name in record if _CHOICE.fullmatch(name) and name not in _named(columns)]
+        names = columns.choices if isinstance(columns.choices, list) else usual
         apart = {name: record[name] for name in names if record.get(name) is not None}
         labels, choices = [name[-1:] for name in apart], list(apart.values()) if len(apart) > 1 else None
     size = len(choices) if isinstance(choices, list) else 0

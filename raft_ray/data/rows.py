@@ -100,9 +100,10 @@ def iterate(
             # A preset's test questions have names of their own, whatever those of a user's rows. Without a file the
             # source is a single one.
             columns = ColumnsConfig() if (place.file or "".join(source)).startswith(DOMAIN) else config.columns
-            for name, value in list(record.items()):
-                if isinstance(value, dict):  # whose parts are fields as well, such as `answer.value`
-                    record |= {f"{name}.{part}": each for part, each in value.items()}
+            for name, value in (found := list(record.items())):
+                if isinstance(value, dict):  # whose parts, and theirs, are fields as well, such as `answer.value`
+                    found += [(f"{name}.{part}", each) for part, each in value.items()]
+            record = dict(found)
             fields = row_fields(record, columns, with_choices=split == "test")
             if columns is config.columns and fields["fused"] is None:  # others have names of their own
                 absent = {name: key for name, key in absent.items() if name not in record}

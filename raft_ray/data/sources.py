@@ -90,8 +90,9 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
         return [(str(path), _numbered(record for _, found in _files(refined, where) for _, record in found))]
     if any((path / "refined").glob("part-*.parquet")):
         raise DataError(f"{where}: this is a run folder; its rows are in {path / 'refined'}")
-    # A README may say which files belong to which split.
-    if not any((path / name).exists() for name in ("dataset_dict.json", "state.json", "README.md")):
+    # The head of a data set card may say which files belong to which split.
+    has_card = (path / "README.md").is_file() and (path / "README.md").read_bytes().lstrip().startswith(b"---")
+    if not has_card and not any((path / name).exists() for name in ("dataset_dict.json", "state.json")):
         from datasets.data_files import DataFilesDict, get_data_patterns
 
         try:
@@ -100,8 +101,19 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
             by_split = {}
         files = [Path(name) for name in by_split.get(getattr(config, f"{split}_split"), [])]
         if files and all(map(has_known_ending, files)):
+            _check_split(files[0], {Path(name) for names in by_split.values() for name in names}, where)
             return _files(files, where)
     return [(str(path), _data_set(str(path), None, config, split, where))]
+
+
+def _check_split(file: Path, of_splits: set[Path], where: str) -> None:
+    """`datasets` takes `staff_training.csv` for the split `train`, and `sales.csv` beside it for none."""
+    others = sorted(set(file.parent.glob(f"[!._]*{file.suffix}")) - of_splits)
+    if others and not re.match(r"train|test|val", file.name):
+        raise DataError(
+            f"{where}: by its name {file.name} is a split, and {others[0].name} would be left out; name the files, "
+            f"such as {file.parent}/*{file.suffix}"
+        )
 
 
 def check_refined(folder: Path, where: str) -> None:

@@ -210,7 +210,46 @@ def test_a_missing_one_of_several_is_named_before_any_is_read(tmp_path: Path) ->
         read_rows(f"{tmp_path}/set/*", DataConfig(), split="train")
 
 
-def test_a_folder_with_a_readme_is_left_to_datasets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+def test_no_file_of_a_folder_is_left_out_for_a_readme_or_a_name(tmp_path: Path) -> None:
+    (tmp_path / "README.md").write_text("# Ours\n")
+    (tmp_path / "a.jsonl").write_bytes(as_lines([{"prompt": "When?", "answer": "2024-03-05"}]))
+    for name in ("b.csv", "c.csv"):
+        (tmp_path / name).write_text("prompt,answer\nWhich?,None\n")
+    rows, _ = read_rows(str(tmp_path), DataConfig(), split="train")
+    assert [row.answer for row in rows] == ["2024-03-05", "None", "None"]
+    (tmp_path / "c.csv").rename(tmp_path / "staff_training.csv")
+    with pytest.raises(DataError, match=r"staff_training\.csv is a split, and b\.csv would be left out; .*/\*\.csv"):
+        read_rows(str(tmp_path), DataConfig(), split="train")
+    (tmp_path / "staff_training.csv").rename(tmp_path / "train.csv")
+    assert len(read_rows(str(tmp_path), DataConfig(), split="train")[0]) == 1
+
+
+@pytest.mark.parametrize(
+    ("name", "content", "columns"),
+    [
+        ("a.csv", "A,B\nSum?\\n\\n1+1,2", {"prompt": "A", "answer": "B"}),
+        ("a.csv", "Q,A,C\nSum?\\n\\n1+1,2,maths", {"prompt": "Q", "answer": "A"}),
+        ("a.csv", "Instruction,Input,Output\nSum?,1+1,2", {"prompt": "Instruction"}),
+        ("a.jsonl", '{"prompt": "Sum?\\n\\n1+1", "meta": {"gold": {"text": "2"}}}', {"answer": "meta.gold.text"}),
+    ],
+)
+def test_fields_that_are_named_are_what_they_are_named_as(
+    tmp_path: Path, name: str, content: str, columns: dict[str, Any]
+) -> None:
+    (tmp_path / name).write_text(content)
+    (row,), _ = read_rows(str(tmp_path / name), DataConfig(columns=ColumnsConfig(**columns)), split="test")
+    assert (row.prompt.replace("\\n", "\n"), row.answer, row.choices) == ("Sum?\n\n1+1", "2", None)
+
+
+def test_false_in_a_table_is_false(tmp_path: Path) -> None:
+    text = "prompt,completion,label,rewrite,accepted\nSky?,Green,False,,\nSea?,Blue,True,Red,FALSE\n"
+    (tmp_path / "a.csv").write_text(text)
+    (row,), (bad,) = read_rows(str(tmp_path / "a.csv"), DataConfig(on_bad_row=OnBadRow.skip), split="train")
+    assert (row.answer, row.rewrite) == ("Blue", None)
+    assert "marks the completion as bad" in bad.reason
+
+
+def test_a_folder_with_a_card_is_left_to_datasets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("datasets.config.HF_DATASETS_CACHE", str(tmp_path / "cache"))
     folder = tmp_path / "set"
     folder.mkdir()
