@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
 
 import numpy as np
 
-from raft_ray.config import Config, DomainMetric
+from raft_ray.config import Balance, Config, DistillConfig, DomainMetric
+from raft_ray.config.keys import assigned
+from raft_ray.config.settings import flatten
 from raft_ray.data import Row, RowTable
 from raft_ray.data.normalise import count_words
 from raft_ray.data.rows import LOOKED_AT
@@ -15,6 +17,12 @@ from raft_ray.refine.embed import Embed, semantic_filter
 
 _SAMPLE = 64
 """Answers that an embedder must tell apart."""
+_SWITCHES: list[tuple[str, str, Callable[[DistillConfig], bool]]] = [
+    ("distill.fixed_lambda", "distill.balance=fixed", lambda distill: distill.balance is Balance.fixed),
+    ("distill.drift_budget", "distill.balance=budget", lambda distill: distill.balance is Balance.budget),
+    ("distill.rehearsal.", "distill.rehearsal.rows=4", lambda distill: distill.rehearsal.rows > 0),
+]
+"""What keys begin with, and what turns them on. They are not refused: rows of a comparison share them."""
 
 
 def blind_filters(methods: list[Config], rows: RowTable, embedder: Callable[[str], Embed]) -> list[str]:
@@ -37,13 +45,13 @@ def blind_filters(methods: list[Config], rows: RowTable, embedder: Callable[[str
 
 
 def unread_passages(name: str, rows: RowTable) -> str | None:
-    """A note on fields of most rows with longer texts that are neither in the questions nor in the answers. `name`: of
+    """A note on fields of most rows with texts that are neither in the questions nor in the answers. `name`: of
     the rows' source, and its key."""
     fields = [field for field, count in rows.unread.items() if 2 * count >= min(len(rows), LOOKED_AT)]
     if not fields:
         return None
     return (
-        f"{name}: nothing reads the longer texts in {', '.join(fields)}; if questions need them, name a field that has "
+        f"{name}: nothing reads the texts in {', '.join(fields)}; if questions need them, name a field that has "
         f"them all, such as data.columns.input={fields[0]}"
     )
 
@@ -64,6 +72,16 @@ def long_answers(config: Config, test: list[Row]) -> str | None:
         f"data.test={config.data.test}: {long:,} of {len(test):,} answers have more than 20 words; a response "
         "that does not hold them word for word counts as wrong: set eval.domain_metric=judged, or add short `answers`"
     )
+
+
+def idle_keys(methods: list[Config]) -> Iterator[str]:
+    """A note on each key that is set for a part which none of the `methods` has turned on."""
+    default = flatten(Config())
+    for part, switch, is_on in _SWITCHES:
+        if not any(is_on(each.distill) for each in methods):
+            given = {key: value for each in methods for key, value in flatten(each).items() if value != default[key]}
+            if keys := [assigned(key, value) for key, value in given.items() if key.startswith(part)]:
+                yield f"{', '.join(keys)}: without effect; set {switch} as well"
 
 
 def long_warmup(config: Config, rows: int) -> str | None:

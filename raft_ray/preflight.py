@@ -28,7 +28,7 @@ from raft_ray.evaluate.validation import validation_rows
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRows, PromptEncoder, load_teacher_template
 from raft_ray.models.thinking import begins_with_thinking
-from raft_ray.notes import blind_filters, known_questions, long_answers, long_warmup, unread_passages
+from raft_ray.notes import blind_filters, idle_keys, known_questions, long_answers, long_warmup, unread_passages
 from raft_ray.refine.embed import Embed, make_embedder
 from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
 
@@ -121,6 +121,7 @@ def preflight(
             if not each.refine.enabled:
                 check_targets(each, train)
             notes.append(long_warmup(each, len(train)))
+        notes += idle_keys(methods)
     train.bad += unfit
     told = [note for note in dict.fromkeys([models.other_base(name), *notes]) if note]
     if Path(folder).is_dir():  # learners work in folders of their own

@@ -168,7 +168,7 @@ def evaluate(
     overrides: Overrides = None,
     model: Annotated[
         str | None,
-        typer.Option("--model", metavar="PATH", help="With a CONFIG: the model; by default its run's, or model.path."),
+        typer.Option("--model", metavar="PATH", help="With a CONFIG: the model; else a run folder's, or model.path."),
     ] = None,
     base: Annotated[
         str | None,
@@ -235,8 +235,8 @@ def _read(
         folder = f"runs/eval-{os.path.basename(whole) or 'model'}"
         if Path(whole) in (Path.cwd(), *Path.cwd().parents):  # Not into the model's own folder.
             folder = f"{whole}-eval"
-        keys = [f"model.path={base or target}", *overrides]
-        return named_config(str(PRESET), keys, run_dir=run_dir or folder), base and target, base is not None
+        keys = [f"model.path={base or target}", f"run.dir={folder}", *overrides]
+        return named_config(str(PRESET), keys, run_dir=run_dir), base and target, base is not None
     if base is not None:
         raise ConfigError(f"--base {base}: goes with a model, and {target} is a config; set model.path={base}")
     config = named_config(target, overrides, run_dir=run_dir)

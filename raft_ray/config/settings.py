@@ -24,7 +24,7 @@ from omegaconf.errors import OmegaConfBaseException
 from pydantic import TypeAdapter, ValidationError
 
 import raft_ray
-from raft_ray.config import Balance, Config, Dtype, Method, ModelConfig, Target
+from raft_ray.config import Balance, Config, Dtype, Loss, Method, ModelConfig, Target
 from raft_ray.config.keys import is_section, key_at, keys, nearest, number_for_boolean, refusal, type_at, without_null
 from raft_ray.config.references import at_revision, check_no_credentials, keep_references, leaves, shown
 from raft_ray.errors import ConfigError, first_line
@@ -116,13 +116,14 @@ def flatten(config: Config) -> dict[str, Any]:
 
 def for_method(config: Config, method: str, overrides: dict[str, Any] | None = None) -> Config:
     """`config` as it is for training `method` beside others: with `overrides`, or else its `run.overrides`. Another
-    method than the config's own has its own target, and rehearses and keeps a drift budget only where its overrides say
-    so. One that trains on gold answers has no stage 1. Raises `ConfigError` if those overrides have unknown keys or
-    wrong values."""
+    method than the config's own is what its name says: its target, loss, rehearsal, drift budget and `off_policy` are
+    those of its overrides alone. One that trains on gold answers has no stage 1. Raises `ConfigError` if those
+    overrides have unknown keys or wrong values."""
     distill = replace(config.distill, method=Method(method))
     if distill.method is not config.distill.method:
         balance = Balance.ema if distill.balance is Balance.budget else distill.balance
-        distill = replace(distill, target=Target.auto, balance=balance, rehearsal=replace(distill.rehearsal, rows=0))
+        distill = replace(distill, balance=balance, rehearsal=replace(distill.rehearsal, rows=0))
+        distill = replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False)
     baseline = replace(config, run=replace(config.run, baselines=[], overrides={}), distill=distill)
     own = (f"run.overrides.{method}: ", shown(config.run.overrides.get(method) or {}))
     made = make(baseline, [own if overrides is None else ("", shown(overrides))])
@@ -275,7 +276,7 @@ def _understood(where: str) -> Iterator[None]:
         hint = " (a tab, or @ or ` without quotes)" if "cannot start any token" in what else ""
         place = f" in line {mark.line + 1}, column {mark.column + 1}" if mark else ""
         raise ConfigError(f"{where}: not valid YAML: {what}{hint}{place}") from error
-    except OmegaConfBaseException as error:
+    except (OmegaConfBaseException, ValueError) as error:  # YAML's numbers are Python's: `0x_` is none.
         raise ConfigError(f"{where}: {first_line(error)}") from error
     except RecursionError as error:
         raise ConfigError(f"{where}: nested too deeply; a config has sections with keys in them") from error

@@ -19,6 +19,7 @@ from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate.questions import Questions
 from raft_ray.models.chat import Chat
 from raft_ray.models.likelihood import Chosen
+from raft_ray.notes import idle_keys
 from raft_ray.preflight import check_targets, preflight
 from raft_ray.refine.embed import make_embedder
 
@@ -130,6 +131,7 @@ def test_long_answers_that_no_response_repeats_are_told_where_words_count(tmp_pa
         ({"support": "word " * 20}, "support"),
         ({"pre_text": ["word " * 10] * 2, "table": [["word", "word"]] * 10}, "pre_text, table"),
         ({"source": "A book.", "id": 7}, None),
+        ({"instruction": "Be brief.", "input": ""}, "instruction"),
         ({"text": "Below is an instruction. " * 9 + "What is it? It is 3."}, None),
         ({"context": "word " * 20}, None),  # which is read
         ({"fused": "It is three.", "reasons": "word " * 20}, None),
@@ -147,7 +149,7 @@ def test_passages_that_nothing_reads_are_told(
     else:
         (note,) = notes
         assert f"data.{split}=" in note
-        assert f"nothing reads the longer texts in {unread}; " in note
+        assert f"nothing reads the texts in {unread}; " in note
 
 
 def test_a_warm_up_that_few_rows_do_not_outlast_is_told(tmp_path: Path) -> None:
@@ -159,6 +161,20 @@ def test_a_warm_up_that_few_rows_do_not_outlast_is_told(tmp_path: Path) -> None:
     assert notes(4) == []
     (note,) = notes(5)
     assert note.startswith("learner.warmup_steps=5: the training ends before the warm-up, after 5 steps, and never")
+
+
+@pytest.mark.parametrize(
+    ("key", "switch"),
+    [
+        ("distill.fixed_lambda=0.0", "distill.balance=fixed"),
+        ("distill.drift_budget=0.02", "distill.balance=budget"),
+        ("distill.rehearsal.front_load=0.5", "distill.rehearsal.rows=4"),
+    ],
+)
+def test_a_key_of_a_part_that_no_method_has_is_told(tmp_path: Path, key: str, switch: str) -> None:
+    config = on_rows(tmp_path, [PLAIN, OTHER], key)
+    assert preflight(config).notes == [f"{key}: without effect; set {switch} as well"]
+    assert not list(idle_keys([config, on_rows(tmp_path, [PLAIN], key, switch, "distill.rehearsal.rows=4")]))
 
 
 def test_an_embedder_is_loaded_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -323,7 +323,7 @@ def test_eval_measures_a_model_alone_or_beside_its_base(measured: Measured, tiny
         ["random:tiny", "--run-dir", "mine"],
         ["./tuned", "--base", "random:tiny"],
         ["./adapter", "--base", "random:tiny"],
-        ["./adapter"],
+        ["./adapter", "run.dir=out"],
         ["smoke", "--model", "./adapter", "--run-dir", "mine"],
         ["smoke", "--run-dir", "mine", "model.adapter=./adapter"],
     ):
@@ -335,7 +335,7 @@ def test_eval_measures_a_model_alone_or_beside_its_base(measured: Measured, tiny
         ("mine", "random:tiny", None, "random:tiny"),
         ("runs/eval-tuned", "./tuned", "random:tiny", "random:tiny"),
         ("runs/eval-adapter", "random:tiny + ./adapter", "random:tiny", "random:tiny"),
-        ("runs/eval-adapter", "./adapter", None, "./adapter"),
+        ("out", "./adapter", None, "./adapter"),
         ("mine", "random:tiny + ./adapter", "random:tiny", "random:tiny"),
         ("mine", "random:tiny + ./adapter", "random:tiny + ./adapter", "random:tiny"),
     ]

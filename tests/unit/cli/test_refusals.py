@@ -81,6 +81,7 @@ run smoke distill.balance=budget | distill.balance=budget | set distill.rehearsa
 train sft distill.balance=budget distill.rehearsal.rows=1 distill.rehearsal.kind=replay data.train=x.jsonl
     | distill.balance=budget: its drift is that of rehearsal rows which a teacher scores
     | with distill.rehearsal.kind=rollout
+run smoke learner.lr=0x_ | learner.lr=0x_: invalid literal
 run smoke distill.drift_budget=0 | distill.drift_budget=0 | greater than 0
 run smoke distill.rehearsal.rows=9 distill.rehearsal.count=8 | distill.rehearsal.count=8 | distill.rehearsal.rows=9
 run smoke distill.rehearsal.rows=1 distill.rehearsal.prompts='' | distill.rehearsal.prompts is empty | self

@@ -203,6 +203,12 @@ def test_a_baseline_has_its_overrides_its_method_and_its_own_target() -> None:
     assert config.learner.lr == 5e-6
 
 
+def test_a_baseline_beside_asft_is_what_its_name_says() -> None:
+    config = fine("run.baselines=[sft]", "distill.method=opd", "distill.off_policy=true", "distill.loss=dft")
+    distill = settings.for_method(config, "sft").distill
+    assert (distill.loss.value, distill.off_policy) == ("ce", False)
+
+
 def test_learners_are_the_teacher_of_methods_that_have_one() -> None:
     config = fine("teacher.place=learner", "learner.lora.rank=4", "run.baselines=[sft,opd]")
     scores = {name: settings.for_method(config, name).learners_score for name in ("sft", "opd", "raft")}
