@@ -186,7 +186,7 @@ def grid_points(grid: dict[str, Any]) -> dict[str, dict[str, Any]]:
     """Every combination of the grid's values, by the name of its point; `ONLY` without a grid. Raises `ConfigError`."""
     for key, values in grid.items():
         where = f"compare.grid.{key}"
-        if key.count(".") != 1 or key.split(".")[0] in (*SHARED, "compare"):
+        if "." not in key or key.split(".")[0] in (*SHARED, "compare"):
             raise ConfigError(f"{where}: name a key that methods are trained with, such as learner.lr")
         if not isinstance(values, list) or not values:
             raise ConfigError(f"{where}={values}: must be a list of values, such as [1e-4, 2e-4]")
@@ -197,7 +197,9 @@ def grid_points(grid: dict[str, Any]) -> dict[str, dict[str, Any]]:
             )
         _check_once(where, values)
     combinations = [dict(zip(grid, values, strict=True)) for values in product(*grid.values())]
-    return {",".join(f"{key.split('.')[1]}={_shown(value)}" for key, value in one.items()): one for one in combinations}
+    return {
+        ",".join(f"{key.partition('.')[2]}={_shown(value)}" for key, value in one.items()): one for one in combinations
+    }
 
 
 def _check_once(key: str, values: Sequence[Any]) -> None:
@@ -224,10 +226,14 @@ def _row_config(config: Config, row: str, point: dict[str, Any]) -> Config | Non
     for section in overrides:
         if section in (*_SHARED, "compare"):
             raise ConfigError(f"{where}.{section}: cannot differ; all rows of a comparison share it")
-    for section, key, value in ((*name.split("."), value) for name, value in point.items()):
-        if key in overrides.setdefault(section, {}):
-            raise ConfigError(f"{where}.{section}.{key}: compare.grid names its values; leave one of them out")
-        overrides[section][key] = value
+    for name, value in point.items():
+        *sections, key = name.split(".")
+        values = overrides
+        for section in sections:
+            values = values.setdefault(section, {}) if isinstance(values, dict) else None
+        if not isinstance(values, dict) or key in values:
+            raise ConfigError(f"{where}.{name}: compare.grid names its values; leave one of them out")
+        values[key] = value
     method = _method(row, overrides, where)
     try:
         made = settings.for_method(config, method, overrides)

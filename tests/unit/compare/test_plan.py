@@ -86,6 +86,13 @@ def test_a_grid_trains_every_row_at_every_point() -> None:
             assert ("sft", one.point, one.seed) in [(t.row, t.point, t.seed) for t in trainings[:place]]
 
 
+def test_a_grid_goes_into_sections_of_sections() -> None:
+    keys = ("compare.methods=[sft]", "compare.seeds=[0]", "compare.overrides.sft.distill.rehearsal.rows=2")
+    trainings = plan(_config(*keys, "compare.grid={distill.rehearsal.weight: [1, 4]}"), RUN)
+    found = [(one.point, one.config.distill.rehearsal.rows, one.config.distill.rehearsal.weight) for one in trainings]
+    assert found == [("rehearsal.weight=1", 2, 1), ("rehearsal.weight=4", 2, 4)]
+
+
 def test_wise_makes_a_point_of_every_alpha() -> None:
     trainings = plan(_config("compare.methods=[wise,sft]", "compare.alphas=[0,0.5]"), RUN)
     assert [one.name for one in trainings] == ["sft/seed0", "wise/alpha=0/seed0", "wise/alpha=0.5/seed0"]
@@ -212,6 +219,7 @@ compare.grid={run.seed: [1]} | compare.grid.run.seed: name a key
 compare.grid={learner.lr: 1e-4} | compare.grid.learner.lr=0.0001: must be a list of values
 compare.grid={learner.lr: []} | must be a list of values
 compare.grid={learner.lr: [1, 1.0]} | compare.grid.learner.lr=[1, 1.0]: names one twice
+compare.grid={learner.lr.x: [1]} | unknown key learner.lr.x
 compare.grid={learner.lrr: [1]} | unknown key learner.lrr
 compare.grid={learner.lr: [-1]} | learner.lr=-1.0: must be greater than 0
 compare.grid={learner.lr: [1]} compare.overrides.sft.learner.lr=1 | .sft.learner.lr: compare.grid names its values
