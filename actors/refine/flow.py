@@ -41,6 +41,7 @@ from raft_ray.errors import ConfigError, RaftError
 from raft_ray.models.templates import prompt_hash
 from raft_ray.refine.cache import CachedGenerate, Counts, spending
 from raft_ray.refine.embed import make_embedder
+from raft_ray.refine.gap import GAP, VALUES
 from raft_ray.refine.generation import Generate
 from raft_ray.refine.refiner import Refiner, unrefined
 from raft_ray.refine.roles import NONE, load_templates, local_models, models_used
@@ -81,7 +82,8 @@ def refine_rows(rows: RowTable, config: Config, out: Path, progress: Progress = 
     if not pending and (out / SUMMARY).exists():
         progress(len(rows), len(rows))
         return out  # What the rows took is on record.
-    (out / SUMMARY).unlink(missing_ok=True)
+    for name in (SUMMARY, GAP, VALUES):  # They tell of other rows.
+        (out / name).unlink(missing_ok=True)
     started = time.monotonic()
     plans = [plan_pool(config, name) for name in local_models(config.refine)]
     done = len(rows) - sum(part.count for part in pending)

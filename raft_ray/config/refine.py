@@ -151,4 +151,4 @@ class RefineConfig:
     max_workers: PositiveInt | None = None
     """Most workers of a stage: Ray Data adds some where batches wait. Null keeps `refine.workers`."""
     batch: PositiveInt = 64
-    """Rows per call of an engine."""
+    """Rows per call of an engine. Each batch has a seed of its own, so another size gives other texts."""

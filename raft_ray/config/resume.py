@@ -33,8 +33,8 @@ _RESOURCES = {"actors", "num_cpus", "num_gpus", "threads", "tokens", "timeout", 
 # By section; all others of its keys decide what model comes out.
 _WITHOUT_EFFECT = {
     "data": {"streaming"},
-    "model": {"context", "trust_remote_code", "allow_pickle"},
-    "refine": {"models", "gap", "workers", "max_workers", "batch"},
+    "model": {"trust_remote_code", "allow_pickle"},
+    "refine": {"models", "gap", "workers", "max_workers"},
     "rollout": {
         *("min_actors", "max_actors", "batch_rows", "tensor_parallel", "kv_cache_gib", "gpu_memory_utilization"),
         "sleep_mode",
@@ -51,7 +51,7 @@ _OF_HUB = {"path": "model", "embedder": "model"} | dict.fromkeys(("train", "test
 _LENGTH = {"learner.epochs", "learner.max_steps"}
 _SELECTING = {"eval.keep", "eval.max_drift", "eval.patience"}
 """Which of the weights of a training become its model, where it is evaluated meanwhile."""
-_MEASURED = {"data.test", "data.test_split", "compare.sparsity", *_LENGTH}
+_MEASURED = {"data.test", "data.test_split", "model.context", "compare.sparsity", *_LENGTH}
 """Beside all of section `eval`: what `eval.json` follows from and the model does not, or not alone."""
 
 

@@ -147,7 +147,8 @@ class CachedGenerate:
         for what, amount in amounts.items():
             self.spent[what] += amount
         counts = {(self.whose, what): amount for what, amount in amounts.items() if amount}
-        self.store.put({key: one for key, one in made.items() if one.failed is None}, counts)
+        # A server may be started again with a longer context.
+        self.store.put({key: one for key, one in made.items() if one.failed is None and not one.too_long}, counts)
         found = known | made
         return [found[key] for key in keys]
 

@@ -201,6 +201,8 @@ def test_resume_refuses_to_mix_evaluations(tmp_path: Path) -> None:
     (folder / "eval.json").touch()
     assert check_folder(longer).startswith(f"learner.epochs=7: {folder}/eval.json was measured with 3;")
     assert check_folder(fewer).startswith(f"eval.ifeval_rows=7: {folder}/eval.json was measured with null;")
+    for key, made in (("model.context=100", "eval.json was measured"), ("refine.batch=7", "was trained")):
+        assert made in check_folder(fine(f"run.dir={folder}", "run.resume=true", key))
 
 
 def test_a_row_that_is_half_trained_goes_on_as_it_began(tmp_path: Path) -> None:

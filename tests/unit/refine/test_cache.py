@@ -115,6 +115,12 @@ def test_what_failed_is_not_kept(store: CompletionStore) -> None:
     assert store.counts()["rewriter m", "failed"] == 1
 
 
+def test_what_was_too_long_is_asked_again(store: CompletionStore) -> None:
+    for answer in (Completion("", too_long=True), Completion("of a server with a longer context")):
+        generate = CachedGenerate(FakeModel(lambda _, answer=answer: answer), "m", store, "judge m", "0")
+        assert generate([ask("a")], **OPTIONS) == [answer]
+
+
 def test_all_of_a_generation_comes_back_also_from_the_file(tmp_path: Path) -> None:
     odd = Completion("ž\ud800\x00\n", truncated=True, too_long=True, input_tokens=7, output_tokens=9)
     first = CompletionStore(tmp_path / "cache.sqlite")

@@ -5,14 +5,19 @@ from __future__ import annotations
 import json
 from pathlib import Path
 
+import pytest
+
 from actors.refine import flow
 from raft_ray.config import settings
 from raft_ray.data import read_table
+from raft_ray.refine.gap import GAP, VALUES
 from raft_ray.refine.refiner import unrefined
 from raft_ray.refine.schema import SUMMARY, fingerprint, refined_table, write_part, write_summary
 
 
-def test_a_finished_stage_1_keeps_the_record_of_what_it_took(tmp_path: Path) -> None:
+def test_a_finished_stage_1_keeps_its_records_until_its_rows_change(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     (tmp_path / "train.jsonl").write_text('{"prompt": "q", "answer": "a"}\n')
     config = settings.load("smoke", [f"data.train={tmp_path}/train.jsonl", "refine.enabled=false", "run.resume=true"])
     rows, out = read_table(config.data.train, config.data, split="train"), tmp_path / "refined"
@@ -25,3 +30,14 @@ def test_a_finished_stage_1_keeps_the_record_of_what_it_took(tmp_path: Path) -> 
     assert flow.refine_rows(rows, config, out, lambda *done: seen.append(done)) == out
     assert seen == [(0, 1), (1, 1)]
     assert json.loads((out / SUMMARY).read_text()) == {"seconds": 3600.0}
+
+    def interrupted(*_: object) -> None:
+        raise KeyboardInterrupt
+
+    for name in (GAP, VALUES):
+        (out / name).touch()
+    config.refine.tau = 0.5
+    monkeypatch.setattr(flow, "cache_actor", interrupted)
+    with pytest.raises(KeyboardInterrupt):
+        flow.refine_rows(rows, config, out)
+    assert not list(out.iterdir())
