@@ -250,6 +250,8 @@ class Evaluation:
         arguments = (next(iter(models.values())), self.config, self.asked)
         with process("ScoreActor", ScoreActor, arguments, sized_by(teacher), teacher.timeout) as actor:
             sizes, limits = actor.call("start"), Limits()
+            # Drift is one call, however many general prompts there are.
+            actor.timeout *= max(1.0, len(pairs or ()) / self.config.eval.batch)
             # A base that is known is here for the others' drift alone.
             for done, name in enumerate(models if pairs is not None else self.measured):
                 block = self.measured.get(name, {"seconds": {}})

@@ -181,7 +181,10 @@ class EnginePool:
         """An engine's answer. One that hangs is killed; Ray starts it again, and repeats the call by itself."""
         own = self._plan.resources
         call = engine.handle.generate.remote(requests, **options)
-        limit = self._limits.of("generate", own.timeout, len(requests))
+        # `rollout.timeout` is meant for answers of `rollout.max_new_tokens`. Votes say nothing of how long texts take.
+        tokens = options["max_new_tokens"]
+        kind, most = f"generate {tokens}", own.timeout * max(1.0, tokens / own.max_new_tokens)
+        limit = self._limits.of(kind, most, len(requests))
         for attempt in count():
             begun = time.monotonic()
             try:
@@ -190,9 +193,11 @@ class EnginePool:
             except Hung as hung:
                 ray.kill(engine.handle, no_restart=False)
                 if attempt == own.max_failures:
-                    raise RaftError(f"{hung}; it was killed and started again {attempt} times") from None
-                limit = own.timeout  # now it starts anew first
-        self._limits.took("generate", time.monotonic() - begun, len(requests))
+                    raise RaftError(
+                        f"{hung}; it was killed and started again {attempt} times; if it is slow, raise rollout.timeout"
+                    ) from None
+                limit = most  # now it starts anew first
+        self._limits.took(kind, time.monotonic() - begun, len(requests))
         return completions
 
     async def ping(self) -> None:

@@ -31,8 +31,8 @@ _log = logging.getLogger(__name__)
 _DISPENSABLE = ("response_format", "seed", "temperature", "max_tokens")
 _MOST_CHARACTERS = 300
 _HELLO = Request([{"role": "user", "content": "Say hello."}])
-_PATIENCE = 80
-"""Tries to reach a server that has answered before, with pauses of up to 8 s: it may be away for ten minutes."""
+_PATIENCE, _AWAY = 80, 600.0
+"""Tries to reach a server that has answered before, with pauses of up to 8 s, and seconds that it may be away."""
 _KEY_TO_MEND = {401: ".api_key_env", 403: ".api_key_env", 404: ".model"}
 """Where to look first after a refusal."""
 
@@ -73,9 +73,14 @@ class Endpoint:
                     f"{self._key}: {self._address} answered none of {len(lost)} requests "
                     f"in {self._config.retries + 1} tries each; the first failed with: {found[lost[0]].failed}"
                 )
-                patient = client.with_options(max_retries=_PATIENCE if self._has_answered else 0, timeout=20)
+                patient = client.with_options(max_retries=_PATIENCE if self._has_answered else 0)
                 _log.warning(why)
-                if (await self._each(patient, [_HELLO], sampling))[0].failed in self._spent:
+                try:
+                    async with asyncio.timeout(_AWAY + self._config.timeout):
+                        (hello,) = await self._each(patient, [_HELLO], sampling)
+                except TimeoutError:
+                    raise RaftError(why) from None
+                if hello.failed in self._spent:
                     raise RaftError(why)
                 again = await self._each(client, [requests[number] for number in lost], sampling)
                 for number, one in zip(lost, again, strict=True):

@@ -181,6 +181,15 @@ def test_a_server_that_has_answered_before_may_be_away(monkeypatch: pytest.Monke
         call(endpoint(server, concurrency=1), *"abc")
 
 
+def test_a_server_that_has_fallen_silent_is_waited_for_no_longer_than_one_that_is_away(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("raft_ray.refine.endpoint._AWAY", 0)
+    with faulty_server(echo, fails(503), Reply(slow=True)) as server, pytest.raises(RaftError, match="none of 1 req"):
+        call(endpoint(server, retries=0, concurrency=1, timeout=2), *"ab")
+    assert len(server.requests) <= 4
+
+
 def test_where_nobody_listens_the_call_fails() -> None:
     with faulty_server(echo) as server:
         pass

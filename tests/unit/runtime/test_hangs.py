@@ -19,6 +19,7 @@ from actors.refine.engines import EnginePool, plan_pool
 from actors.runtime import watch
 from actors.runtime.loops import Loops
 from actors.runtime.progress import Bars
+from actors.runtime.remote import FLOOR
 from actors.runtime.watch import Watch
 from raft_ray.config import Config
 from raft_ray.errors import RaftError
@@ -119,12 +120,27 @@ async def test_an_engine_of_stage_1_that_hangs_is_started_again_before_another_c
     pool: Any = EnginePool(plan_pool(config, "self"), {}, "run")
     named = SimpleNamespace(who="RefineEngine refine-self-0 on a", handle=engine)
     if hangs == 1:
-        assert await pool._generated(named, ["ask"], {}) == ["text"]
+        assert await pool._generated(named, ["ask"], {"max_new_tokens": 1}) == ["text"]
         assert fake.killed == [("engine", False)]
     else:
         with pytest.raises(RaftError, match=r"self-0 on a: still generating .* killed and started again 2 times"):
-            await pool._generated(named, ["ask"], {})
+            await pool._generated(named, ["ask"], {"max_new_tokens": 1})
     assert asked == 1, "Ray repeats the call by itself"
+
+
+async def test_an_engine_of_stage_1_has_more_time_for_longer_texts(monkeypatch: pytest.MonkeyPatch) -> None:
+    limits = []
+
+    async def noted(call: Any, limit: float, *_: str) -> None:
+        limits.append(limit)
+
+    monkeypatch.setattr("actors.refine.engines.within", noted)
+    config = Config()
+    pool: Any = EnginePool(plan_pool(config, "self"), {}, "run")
+    engine = SimpleNamespace(who="", handle=SimpleNamespace(generate=SimpleNamespace(remote=lambda *_, **__: None)))
+    for tokens in (1, 1, 3 * config.rollout.max_new_tokens):
+        await pool._generated(engine, ["ask"], {"max_new_tokens": tokens})
+    assert limits == [config.rollout.timeout, FLOOR, 3 * config.rollout.timeout]
 
 
 async def test_the_first_error_of_loops_is_the_one_that_is_raised() -> None:
