@@ -31,7 +31,18 @@ from actors.runtime.remote import get
 from raft_ray.compare.comparison import summarise_methods
 from raft_ray.compare.derived import derive_folder, interpolate, prune
 from raft_ray.compare.output import write_comparison
-from raft_ray.compare.plan import DERIVED, SOURCE, Training, at_points, by_seeds, check_given, left_out, main_row, plan
+from raft_ray.compare.plan import (
+    DERIVED,
+    SOURCE,
+    Training,
+    at_points,
+    by_seeds,
+    check_given,
+    left_out,
+    main_row,
+    not_inherited,
+    plan,
+)
 from raft_ray.compare.points import ONLY, Block, Grid, choose_points, reported, split_questions
 from raft_ray.compare.verdict import verdict
 from raft_ray.config import Config, ModelConfig
@@ -80,6 +91,8 @@ def compare(config: Config) -> Path:
         known = _measured_before(trainings, prepared.folder, run_dir)
         if rest := left_out(config):
             console.print(f"not in compare.methods, so not trained: {plain(', '.join(rest))}", highlight=False)
+        if lost := not_inherited(config, configs):
+            console.print(plain(lost), highlight=False)
         refines = any(one.config and not one.refines and one.config.refine.enabled for one in trainings)
         rows = refined_rows(config, prepared, bars, run_dir) if refines else prepared.train
         work = _Work(config, prepared, bars, run_dir, rows, known)
@@ -220,8 +233,11 @@ def _measured_before(trainings: list[Training], base: str, run_dir: Path) -> dic
     there = {each.name: each.given or str(each.model) for each in trainings if each.given or each.model.exists()}
     blocks = measured_before(run_dir, {BASE: base, **there})
     for training in trainings:
-        if training.name not in there:
-            blocks.pop(training.name, None)
+        if training.name not in there and blocks.pop(training.name, None) is not None and training.row == SOURCE:
+            # What was derived from it goes too, also where its row is left out today.
+            for name in [name for name in blocks if name.split("/")[0] in DERIVED]:
+                if name.endswith(f"/seed{training.seed}"):
+                    del blocks[name]
         if training.source and not {training.name, training.source.name} <= blocks.keys():
             shutil.rmtree(training.folder, ignore_errors=True)
             blocks.pop(training.name, None)

@@ -6,7 +6,7 @@ from collections.abc import Callable, Iterator
 
 import numpy as np
 
-from raft_ray.config import Balance, Config, DistillConfig, DomainMetric
+from raft_ray.config import Balance, Config, DomainMetric, Method
 from raft_ray.config.keys import assigned
 from raft_ray.config.settings import flatten
 from raft_ray.data import Row, RowTable
@@ -17,10 +17,11 @@ from raft_ray.refine.embed import Embed, semantic_filter
 
 _SAMPLE = 64
 """Answers that an embedder must tell apart."""
-_SWITCHES: list[tuple[str, str, Callable[[DistillConfig], bool]]] = [
-    ("distill.fixed_lambda", "distill.balance=fixed", lambda distill: distill.balance is Balance.fixed),
-    ("distill.drift_budget", "distill.balance=budget", lambda distill: distill.balance is Balance.budget),
-    ("distill.rehearsal.", "distill.rehearsal.rows=4", lambda distill: distill.rehearsal.rows > 0),
+_SWITCHES: list[tuple[str, str, Callable[[Config], bool]]] = [
+    ("distill.fixed_lambda", "distill.balance=fixed", lambda config: config.distill.balance is Balance.fixed),
+    ("distill.drift_budget", "distill.balance=budget", lambda config: config.distill.balance is Balance.budget),
+    ("distill.rehearsal.", "distill.rehearsal.rows=4", lambda config: config.distill.rehearsal.rows > 0),
+    ("teacher.reference_dropout", "distill.method=raft", lambda config: config.distill.method is Method.raft),
 ]
 """What keys begin with, and what turns them on. They are not refused: rows of a comparison share them."""
 
@@ -78,7 +79,7 @@ def idle_keys(methods: list[Config]) -> Iterator[str]:
     """A note on each key that is set for a part which none of the `methods` has turned on."""
     default = flatten(Config())
     for part, switch, is_on in _SWITCHES:
-        if not any(is_on(each.distill) for each in methods):
+        if not any(map(is_on, methods)):
             given = {key: value for each in methods for key, value in flatten(each).items() if value != default[key]}
             if keys := [assigned(key, value) for key, value in given.items() if key.startswith(part)]:
                 yield f"{', '.join(keys)}: without effect; set {switch} as well"

@@ -78,7 +78,8 @@ def refine_rows(rows: RowTable, config: Config, out: Path, progress: Progress = 
     settings = fingerprint(config, hashes, names)
     out.mkdir(parents=True, exist_ok=True)
     progress(0, len(rows))  # What is there takes a while to compare.
-    pending = sort_out(out, rows.slices(config.refine.batch), settings)
+    used = any(path.stat().st_size for path in out.parent.glob("**/metrics.jsonl"))
+    pending = sort_out(out, rows.slices(config.refine.batch), settings, used=used)
     if not pending and (out / SUMMARY).exists():
         progress(len(rows), len(rows))
         return out  # What the rows took is on record.

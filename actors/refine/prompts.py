@@ -50,7 +50,7 @@ PATIENCE = 8
 def rehearsal_prompts(
     config: Config, chat: Chat, context: int, root: Path, run_dir: Path, track: Callable[[str], Progress]
 ) -> tuple[list[Messages], str]:
-    """The prompts in `rehearsal.jsonl` of `run_dir`, which is written first where it is not there, and where they come
+    """The prompts in `rehearsal.jsonl` of `run_dir`, which is written until training has begun, and where they come
     from, in words (blank where they were there, unless their source has others now). `chat`, `context`: of the original
     model. `root`: the run folder whose cache keeps what the model writes, of which `run_dir` may be a part. `track`:
     takes the name of a phase, and returns what is called with (done, wanted). Raises `RaftError` where too few can be
@@ -58,8 +58,9 @@ def rehearsal_prompts(
     """
     rehearsal, seed = config.distill.rehearsal, config.run.seed
     told = ""
-    if not (run_dir / FILE).exists():
-        if (run_dir / "model").exists() or steps_done(run_dir):
+    begun = (run_dir / "model").exists() or steps_done(run_dir)
+    if not (begun and (run_dir / FILE).exists()):
+        if begun:
             raise RaftError(
                 f"{run_dir / FILE}: gone, and the training that is there goes on with no other prompts; put it back, "
                 "or start anew with another --run-dir"

@@ -19,6 +19,7 @@ from raft_ray.checks import SHARED, check
 from raft_ray.compare.comparison import REFERENCE
 from raft_ray.compare.points import ONLY
 from raft_ray.config import CompareConfig, Config, Method, settings
+from raft_ray.config.keys import assigned
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.models.weight_files import matched_files
 from raft_ray.report.files import at
@@ -180,6 +181,17 @@ def at_points(trainings: list[Training], chosen: Mapping[str, str]) -> list[Trai
 def left_out(config: Config) -> list[str]:
     """Rows that `compare.overrides` describes and `compare.methods` does not name."""
     return [name for name in config.compare.overrides if name not in config.compare.methods]
+
+
+def not_inherited(config: Config, rows: Sequence[Config]) -> str | None:
+    """A note where the config's own method is none of the `rows`, so that what belongs to it alone is in none."""
+    method, own = config.distill.method, settings.flatten(config)
+    if not rows or any(row.distill.method is method for row in rows):
+        return None
+    other = settings.flatten(settings.for_method(config, rows[0].distill.method, {}))
+    keys = [key for key in own if key.startswith("distill.") and key != "distill.method" and own[key] != other[key]]
+    lost = ", ".join(assigned(key, own[key]) for key in keys)
+    return f"{lost}: of distill.method={method} alone, which no row is; others take compare.overrides" if lost else None
 
 
 def grid_points(grid: dict[str, Any]) -> dict[str, dict[str, Any]]:

@@ -32,7 +32,7 @@ _CHECKPOINT = {
 _RESOURCES = {"actors", "num_cpus", "num_gpus", "threads", "tokens", "timeout", "max_restarts", "max_failures"}
 # By section; all others of its keys decide what model comes out.
 _WITHOUT_EFFECT = {
-    "data": {"streaming"},
+    "data": {"streaming", "on_bad_row"},
     "model": {"trust_remote_code", "allow_pickle"},
     "refine": {"models", "gap", "workers", "max_workers"},
     "rollout": {
@@ -84,6 +84,9 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     if not saved_path.is_file():
         raise ConfigError(f"run.dir={folder}: holds files, but no run to resume (no config.yaml); name another folder")
     trained = (folder / "model").exists() or not longer
+    # A learner that does not fit is mended after hours of stage 1, before its first step.
+    records = folder / "metrics.jsonl"
+    begun = records.exists() and records.stat().st_size > 0
     another = "start a new run with --run-dir"
     # The folder of a main run holds refined rows and every other model as well.
     retrain = another if longer and folder == Path(config.run.dir) else "remove that folder to train it anew"
@@ -93,7 +96,7 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
             continue
         if trained and (_trains(key) or (key in _LENGTH and not longer)):
             what, anew = f"the model in {folder} was trained", retrain
-        elif key in _CHECKPOINT:
+        elif key in _CHECKPOINT and (begun or not key.startswith("learner.")):
             what, anew = f"the run in {folder} was started", another
         elif (folder / "eval.json").exists() and _measures(key):
             what, anew = f"{folder / 'eval.json'} was measured", "remove that file to measure all models anew"
@@ -127,6 +130,7 @@ def unused(config: Config) -> set[str]:
     }
     others = tuple(name for name, is_used in used.items() if not is_used)
     always = {*(f"distill.{name}" for name in ("method", "target", "loss")), "distill.rehearsal.rows"}
+    always |= {"rollout.temperature"} if config.keeps_answers else set()
     return {key for key in keys() if key.startswith(others)} - always
 
 

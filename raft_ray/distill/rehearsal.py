@@ -6,7 +6,7 @@
                     the model's own answers, for `replay` ───┘
 ```
 
-The file is written once: a run that goes on reads it, so that its rows are the same whatever would be written now. Some
+From its first step on a run only reads the file, so that its rows are the same whatever would be written now. Some
 prompts end with a wish for the answer's form: the layouts that a domain's answers never show. Their wordings are in
 `forms.yaml`.
 """
@@ -209,8 +209,7 @@ def read_prompts(folder: Path, count: int) -> list[Messages]:
             raise RaftError(f"{where}: {error}; put the file back as it was, or start anew with --run-dir") from error
     if len(prompts) != count:
         raise RaftError(
-            f"{path}: {len(prompts)} prompts, not distill.rehearsal.count={count}; go on with what the run began with, "
-            "or, before its first step, remove the file"
+            f"{path}: {len(prompts)} prompts, not distill.rehearsal.count={count}; go on with what the run began with"
         )
     return prompts
 

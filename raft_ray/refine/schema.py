@@ -130,10 +130,10 @@ def write_part(table: pa.Table, part: Slice, settings: str, folder: Path) -> Non
         os.replace(unfinished, folder / part_name(part))
 
 
-def sort_out(folder: Path, slices: Iterable[Slice], settings: str) -> list[Slice]:
+def sort_out(folder: Path, slices: Iterable[Slice], settings: str, *, used: bool = False) -> list[Slice]:
     """Which slices are still to be refined; removes the part files of others or of other settings. Nothing is lost by
-    it: their texts are in the cache. Raises `DataError` for a part file of unknown origin, and for one whose rows were
-    changed since they were written."""
+    it: their texts are in the cache. Raises `DataError` for a part file of unknown origin, for one whose rows were
+    changed since they were written, and for one that would be removed although a training has `used` it."""
     pending = {part_name(part): part for part in slices}
     for file in part_files(folder):
         try:
@@ -153,7 +153,13 @@ def sort_out(folder: Path, slices: Iterable[Slice], settings: str) -> list[Slice
         part = pending.get(file.name)
         if part and (found[_SETTINGS], found.get(_DIGEST)) == (settings.encode(), f"{part.digest:x}".encode()):
             del pending[file.name]
+        elif used:
+            raise DataError(
+                f"{folder}: training has begun on these rows, and data.train, refine.*, a prompt file, a model or "
+                "model.context has changed since; put that back, or remove this folder to refine anew"
+            )
         else:
+            (folder / SUMMARY).unlink(missing_ok=True)
             file.unlink()
     return list(pending.values())
 

@@ -18,6 +18,7 @@ from queue import SimpleQueue
 from typing import Any
 
 from raft_ray.config import Config, Tracker
+from raft_ray.config.resume import deciding
 from raft_ray.errors import RaftError, first_line
 from raft_ray.files import write_whole
 from raft_ray.json_files import read_json
@@ -25,6 +26,7 @@ from raft_ray.printable import hide, printable
 from raft_ray.runs.folders import copied_from
 from raft_ray.runs.trackers.checks import SECRETS
 from raft_ray.runs.trackers.clients import CLIENTS, TrackedRun, TrackerClient, scalars_of
+from raft_ray.runs.trained import hashed
 
 HANGS = 120.0
 """Seconds in one call after which a tracker hangs; W&B gives up a server after 90."""
@@ -136,6 +138,10 @@ class Follower:
 
     def _rewind(self, step: int) -> None:
         kept = self._kind.keeps(step, self._state["last"])
+        now = hashed(deciding(self._config))
+        if kept >= step and self._state.get("settings", now) != now:  # It cannot forget steps that will differ.
+            kept, self._state["id"] = -1, uuid.uuid4().hex[:12]
+        self._state["settings"] = now
         if kept < self._state["last"]:
             self._finish()
             self._state |= {"last": kept, "names": None, "evaluation": None}

@@ -133,6 +133,9 @@ def test_a_model_that_is_gone_or_another_is_evaluated_anew_and_what_was_derived_
 
     assert kept() == set(blocks)
     (tmp_path / "methods/sft/seed0/model").rmdir()
+    assert "fapm/seed0" not in module._measured_before(
+        [one for one in trainings if not one.source], "random:tiny", tmp_path
+    )
     assert kept() == {"base", "given/seed0", "raft/seed0", "other/seed0"}
     assert not (tmp_path / "methods/fapm/seed0").exists()
     assert not (tmp_path / "methods/wise/alpha=0.5/seed0").exists()

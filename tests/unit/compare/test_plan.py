@@ -13,7 +13,7 @@ import torch
 from adapter_fixture import save_adapter
 from safetensors.torch import load_file, save_file
 
-from raft_ray.compare.plan import at_points, by_seeds, check_given, left_out, main_row, plan
+from raft_ray.compare.plan import at_points, by_seeds, check_given, left_out, main_row, not_inherited, plan
 from raft_ray.config import Config, Method, Target, settings
 from raft_ray.errors import ConfigError, ModelError
 
@@ -91,6 +91,17 @@ def test_a_grid_goes_into_sections_of_sections() -> None:
     trainings = plan(_config(*keys, "compare.grid={distill.rehearsal.weight: [1, 4]}"), RUN)
     found = [(one.point, one.config.distill.rehearsal.rows, one.config.distill.rehearsal.weight) for one in trainings]
     assert found == [("rehearsal.weight=1", 2, 1), ("rehearsal.weight=4", 2, 4)]
+
+
+def test_what_belongs_to_a_method_that_is_no_row_is_told() -> None:
+    def note(*keys: str) -> str | None:
+        config = _config(*keys)
+        return not_inherited(config, [one.config for one in plan(config, RUN)])
+
+    assert note("compare.methods=[sft,opd]") is None
+    assert note("compare.methods=[sft,raft]", "distill.rehearsal.rows=4") is None
+    told = note("compare.methods=[sft,opd]", "distill.rehearsal.rows=4")
+    assert told.startswith("distill.rehearsal.rows=4: of distill.method=raft alone")
 
 
 def test_wise_makes_a_point_of_every_alpha() -> None:

@@ -71,8 +71,12 @@ def test_a_submitted_job_leaves_nothing_among_its_files_which_ray_deletes(
 )
 def test_resume_refuses_what_its_checkpoint_depends_on(tmp_path: Path, key: str, value: str) -> None:
     started(tmp_path / "run")
+    resumed = fine(f"run.dir={tmp_path}/run", "run.resume=true", f"{key}={value}")
+    if key.startswith("learner."):  # Stage 1 is kept for a learner that fits.
+        check_run_dir(resumed)
+        (tmp_path / "run" / "metrics.jsonl").write_text('{"step": 0}\n')
 
-    message = check_folder(fine(f"run.dir={tmp_path}/run", "run.resume=true", f"{key}={value}"))
+    message = check_folder(resumed)
 
     assert message.startswith(f"{key}={value}: the run in")
 
@@ -195,7 +199,7 @@ def test_resume_refuses_to_mix_evaluations(tmp_path: Path) -> None:
     (folder / "model").mkdir()
     longer = fine(f"run.dir={folder}", "run.resume=true", "learner.epochs=7")
     fewer = fine(f"run.dir={folder}", "run.resume=true", "eval.ifeval_rows=7")
-    for config in (longer, fewer):
+    for config in (longer, fewer, fine(f"run.dir={folder}", "run.resume=true", "data.on_bad_row=skip")):
         check_run_dir(config)
 
     (folder / "eval.json").touch()

@@ -275,6 +275,9 @@ def test_a_training_keeps_its_prompts_and_says_so_once_their_source_has_others(t
 
     first, told = prompts()
     assert told.startswith("5 prompts of ")
+    made.distill.rehearsal.forms = 1.0  # Before the first step nothing is kept.
+    assert first != (first := prompts()[0])
+    (tmp_path / "metrics.jsonl").write_text('{"step": 0}\n')
     assert prompts() == (first, "")
     path = source(tmp_path)
     path.write_text(path.read_text().replace("rain", "snow"))

@@ -17,6 +17,7 @@ from raft_ray.refine.refiner import unrefined
 from raft_ray.refine.schema import (
     FAILED,
     REFINED_SCHEMA,
+    SUMMARY,
     fingerprint,
     headline,
     part_files,
@@ -58,6 +59,12 @@ def test_what_was_made_of_the_same_is_kept(tmp_path: Path) -> None:
 
 def test_other_settings_and_rows_are_made_anew_and_failures_stay(tmp_path: Path) -> None:
     fill(tmp_path)
+    (tmp_path / SUMMARY).touch()
+    with pytest.raises(DataError, match="training has begun on these rows"):
+        sort_out(tmp_path, SLICES, "other", used=True)
+    assert sort_out(tmp_path, SLICES, "s", used=True) == []
+    assert sort_out(tmp_path, SLICES[:2], "s") == []
+    assert not (tmp_path / SUMMARY).exists()
     assert sort_out(tmp_path, SLICES, "other") == SLICES
     assert part_files(tmp_path) == []
     fill(tmp_path)

@@ -51,10 +51,10 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> type[Fake]:
     return kind
 
 
-def trained(run: Path, first: int = 0, others: Sequence[Tracker] = (Tracker.tensorboard,)) -> Trackers:
+def trained(run: Path, first: int = 0, others: Sequence[Tracker] = (Tracker.tensorboard,), lr: float = 0.1) -> Trackers:
     """A training's steps, with the fake and others."""
     config = Config()
-    config.run.trackers = [Tracker.wandb, *others]
+    config.run.trackers, config.learner.lr = [Tracker.wandb, *others], lr
     trackers = Trackers(config, run)
     records = RunRecords(run, RowOrder(2 * STEPS, 2, 1, 0), trackers)
     records.rewind(first)
@@ -96,6 +96,17 @@ def test_a_tracker_that_raises_is_off_and_the_others_go_on(
     monkeypatch.setattr(fake, "at", Fake.at)
     assert trained(tmp_path, STEPS - 1).failures() == []
     assert fake.logged == list(range(STEPS))
+
+
+def test_steps_that_are_repeated_with_other_settings_go_into_a_new_run_of_a_tracker_that_cannot_forget(
+    fake: type[Fake], tmp_path: Path
+) -> None:
+    ids = []
+    for first, lr in ((0, 0.1), (2, 0.1), (2, 0.01)):
+        assert trained(tmp_path, first, lr=lr).failures() == []
+        ids.append(json.loads((tmp_path / "trackers/wandb.json").read_text())["id"])
+    assert ids[0] == ids[1] != ids[2]
+    assert fake.logged == 2 * list(range(STEPS))
 
 
 def test_a_copied_run_has_a_run_of_its_own_in_the_tracker_and_one_that_moved_goes_on_in_its_own(
