@@ -237,6 +237,8 @@ def _offered(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str],
 def _chosen(answer: Any, labels: list[str], choices: Any, question: str) -> Any:
     """The text of the choice that `answer` names by its label, or by number from 0 on. Any other answer stays as it is,
     and a label where the question lists the choices behind theirs."""
+    if isinstance(choices, str) and isinstance(answer, str) and len(answer) == 1 and choices not in question:
+        raise Unusable(f"'{answer}' may name a choice, but 'choices' is not a list of two or more texts in JSON")
     if type(answer) not in (int, str) or not isinstance(choices, list) or answer in choices:
         return answer
     is_number, said = type(answer) is int, str(answer)
@@ -248,8 +250,10 @@ def _chosen(answer: Any, labels: list[str], choices: Any, question: str) -> Any:
             labels = [str(number) for number in range(len(choices))]
         if said not in labels:
             raise Unusable(f"'{said}' {MISCOUNTED}; they count from 0 on, or as their fields are named")
-    texts = dict(zip(labels, choices, strict=False))
-    return texts.get(said, texts.get(said.lower(), answer))
+    if said.islower() and said not in labels and any(len(str(text)) == 1 for text in choices):
+        return answer  # a letter, as the choices are
+    texts = dict(zip(ascii_uppercase, choices, strict=False)) | dict(zip(map(str.upper, labels), choices, strict=False))
+    return texts.get(said.strip(" ().").upper(), answer)
 
 
 def _choices(answer: str, labels: list[str], choices: Any, question: str) -> list[str] | None:

@@ -101,18 +101,25 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
             by_split = {}
         files = [Path(name) for name in by_split.get(getattr(config, f"{split}_split"), [])]
         if files and all(map(has_known_ending, files)):
-            _check_split(files[0], {Path(name) for names in by_split.values() for name in names}, where)
+            _check_split(path.resolve(), files, [Path(name) for names in by_split.values() for name in names], where)
             return _files(files, where)
     return [(str(path), _data_set(str(path), None, config, split, where))]
 
 
-def _check_split(file: Path, of_splits: set[Path], where: str) -> None:
-    """`datasets` takes `staff_training.csv` for the split `train`, and `sales.csv` beside it for none."""
-    others = sorted(set(file.parent.glob(f"[!._]*{file.suffix}")) - of_splits)
-    if others and not re.match(r"train|test|val", file.name):
+def _check_split(folder: Path, files: list[Path], of_splits: list[Path], where: str) -> None:
+    """`datasets` takes `staff_training.csv` for the split `train`, `sales.csv` beside it for none, and `Test.csv` for
+    a part of `train`."""
+    file, names = files[0], {each.name.lower() for each in files}
+    if any("train" in name and name.replace("train", "test") in names for name in names):
+        raise DataError(f"{where}: its test file would be read with its training file; name the file")
+    there = (folder / name for name in sorted(glob.glob("**/[!_]*", root_dir=folder, recursive=True)))
+    taken = {each.resolve() for each in of_splits}
+    other = next((each for each in there if has_known_ending(each) and each.resolve() not in taken), None)
+    own = file.parts[-1 if file.parent.resolve() == folder else -2 :]
+    if other and not any(re.match(r"(train|test|val(id(ation)?)?)(?![a-z])", part) for part in own):
         raise DataError(
-            f"{where}: by its name {file.name} is a split, and {others[0].name} would be left out; name the files, "
-            f"such as {file.parent}/*{file.suffix}"
+            f"{where}: by its name {file.name} is a split, and {other.name} would be left out; name the files, "
+            f"such as {other.parent}/*{other.suffix}"
         )
 
 

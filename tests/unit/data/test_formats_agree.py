@@ -218,10 +218,29 @@ def test_no_file_of_a_folder_is_left_out_for_a_readme_or_a_name(tmp_path: Path) 
     rows, _ = read_rows(str(tmp_path), DataConfig(), split="train")
     assert [row.answer for row in rows] == ["2024-03-05", "None", "None"]
     (tmp_path / "c.csv").rename(tmp_path / "staff_training.csv")
-    with pytest.raises(DataError, match=r"staff_training\.csv is a split, and b\.csv would be left out; .*/\*\.csv"):
+    with pytest.raises(DataError, match=r"staff_training\.csv is a split, and a\.jsonl would be left out; name"):
         read_rows(str(tmp_path), DataConfig(), split="train")
     (tmp_path / "staff_training.csv").rename(tmp_path / "train.csv")
     assert len(read_rows(str(tmp_path), DataConfig(), split="train")[0]) == 1
+
+
+@pytest.mark.parametrize(
+    "names", ["Train.csv Test.csv", "training_manual.csv sales.csv", "hr/staff_training.csv sales/faq.csv"]
+)
+def test_a_folder_whose_splits_are_unclear_is_refused(tmp_path: Path, names: str) -> None:
+    for name in names.split():
+        (tmp_path / name).parent.mkdir(exist_ok=True)
+        (tmp_path / name).write_text("prompt,answer\nq,a\n")
+    with pytest.raises(DataError, match="name the file"):
+        read_rows(str(tmp_path), DataConfig(), split="train")
+
+
+def test_a_label_in_a_table_is_its_choice_or_refused(tmp_path: Path) -> None:
+    (tmp_path / "a.csv").write_text("question,option1,option2,answer\nSky?,green,blue,B\nSea?,blue,red,(a)\n")
+    (tmp_path / "b.csv").write_text("question,choices,answer\nSky?,\"['green', 'blue']\",1\n")
+    rows, (bad,) = read_rows(str(tmp_path), DataConfig(on_bad_row=OnBadRow.skip), split="train")
+    assert [row.answer for row in rows] == ["blue", "blue"]
+    assert "may name a choice" in bad.reason
 
 
 @pytest.mark.parametrize(
