@@ -181,6 +181,13 @@ CuSO4·5H2O | CuSO₄·5H₂O
 [Ar] 3d6 4s2 | [Ar] 3d⁶ 4s²
 E = mc² | E=mc^2
 E = mc^2 | $E = mc^2$
+1000 | \\boxed{1{,}000}
+1/2 | \\frac{1}{2} | \\dfrac{1}{2}
+5 kg | 5\\text{ kg}
+90° | 90^\\circ
+x^2 | x^{2}
+non-metal | nonmetal
+-5 | 答案是-5
 x > 5 | x>5 | so x > 5 holds | $x > 5$
 x >= 5 | x ≥ 5
 x <= 5 | x ≤ 5
@@ -301,6 +308,11 @@ x - 5 | x + 5
 3 × 4 | 3 + 4 | 34
 a -> b | a <- b
 AT&T | ATT
+2 | \\boxed{\\frac{1}{2}}
+500 | 1{,}500
+\\frac{1}{2} | -\\frac{1}{2}
+metal | non-metal
+5 | 答案是-5 | 答えは-5です
 😀 | 😞
 ∞ | 8
 + | -

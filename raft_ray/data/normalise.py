@@ -27,6 +27,8 @@ fact which stage 1 keeps is one that evaluation finds. Knows nothing about model
 | units | currency after its number; percent, metric and time: sign, code or word | `$5` is `5 USD` |
 | a unit of two numbers | may stand behind the last alone (`reworded`) | `5–10 kg` is `5 kg to 10 kg` |
 | symbols | mathematical signs, `^`, `&` (`and`), emoji are tokens | `x > 5` is not `x < 5` |
+| LaTeX | fractions, thousands, powers, degrees and text | `\\frac{1}{2}` is `1/2`, `1{,}000` `1000` |
+| `non-` | part of its word | `non-metal` is not `metal` |
 | other punctuation | separates words | `card_arrival` is `card arrival` |
 """
 
@@ -51,6 +53,15 @@ _THOUSANDS = regex.compile(r"(?<=\p{Nd})[\u00a0\u2007-\u200a\u202f'’](?=\p{Nd}
 _TWO_NUMBERS = regex.compile(r"(\d{1,3}) ([1-9]\d\d)")
 _MIXED = regex.compile(r"(?<=\d)(?=[¼-¾⅐-⅞])")
 _MARKS = regex.compile(r"[\p{Latin}\p{Greek}\p{Arabic}\p{Hebrew}]\K\p{Mn}+|[еЕ]\K[\u0301\u0308]+|\p{Cyrillic}\K\u0301+")
+_LATEX = (
+    (r"(?<=\d)(?:\{,\}|,\\!|\\,)(?=\d{3})", ","),
+    (r"\\(?:text|mathrm)\{([^{}]*)\}|\\[,;!]", r" \1"),
+    (r"(?<=\d)(?=\\[dt]?frac)", " "),
+    (r"\\[dt]?frac\{(\d+)\}\{(\d+)\}", r"\1/\2"),
+    (r"\^\{?\\circ\}?", "°"),
+    (r"\\times\b", "×"),
+    (r"\^\{(-?\d+)\}", r"^\1"),
+)
 # As pandoc reads it: no space inside the dollars, no digit after them.
 _FORMULA = regex.compile(r"\$(?=\S)([^$\n]{1,200}?)(?<=\S)\$(?!\d)")
 _DATE = regex.compile(r"(?<![\d./])(?:(\d{1,2})([./])(\d{1,2})\2(\d{4})|(\d{4})([./])(\d{1,2})\6(\d{1,2}))(?![./]?\d)")
@@ -114,7 +125,8 @@ _WHOLE = r"""
               |[1-9]\d?(?:,\d\d){1,9},\d{3}(?!\d)|\d+)(?:\.\d+)?|(?<![\p{L}\p{N}.])\.\d+)
 """
 _NUMBER = rf"""
-    (?:(?<!\p{{N}}[ ])(?<![\p{{L}}\p{{N}})\]%])(?:(?<sign>[-+]|±\ ?)|(?<sign>(?i:minus|negative))\ +))?
+    (?:(?<!\p{{N}}[ ])(?<![\p{{L}}\p{{N}})\]%--[是为為于於はが]])
+       (?:(?<sign>[-+]|±\ ?)|(?<sign>(?i:minus|negative))\ +))?
     (?:(?<currency>\p{{Sc}}|\b(?:USD|EUR|GBP|JPY)(?=[ \d]))\ ?(?<sign>-)?)?
     (?:{_WHOLE})
     (?:[eE](?<exponent>[-+]?\d{{1,5}})(?![\p{{L}}\p{{N}}])
@@ -197,7 +209,9 @@ def visible(text: str) -> bool:
 
 def fold(text: str) -> str:
     """`text` with one spelling for each character; letters keep their case."""
-    text = _SUPERSCRIPT.sub(r"^\1", text)
+    for written, plain in _LATEX if "{" in text or "\\" in text else ():
+        text = regex.sub(written, plain, text)
+    text = _SUPERSCRIPT.sub(r"^\1", regex.sub(r"(?i)(?<=\bnon)[-_](?=\p{L})", "", text))
     # What parts thousands and nothing else; NFKC would make plain spaces of some.
     text = _THOUSANDS.sub("_", _DROPPED.sub("", _MIXED.sub(" ", text)))
     text = unicodedata.normalize("NFKC", text).translate(_SPELLINGS)

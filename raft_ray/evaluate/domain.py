@@ -4,12 +4,13 @@ A stricter measure is that the response is such an answer and nothing else (`exa
 model's choice can be read off its log-likelihoods instead (`raft_ray.models.likelihood`); `domain_scores` joins them.
 
 Response and answer are read as tokens (the table in `raft_ray.data.normalise`); the answer's tokens must occur in the
-response side by side, numbers with their sign and unit. Two things need more care than that:
+response side by side, numbers with their sign and unit. Three things need more care than that:
 
 - An answer of one or two letters with a capital is a symbol (`Au`, `He`, `R`) and is compared with its case; where the
   symbol is an English word too (`In`, `As`, `I`), its use as that word at the start of a sentence does not count.
 - `yes` and `no` (`true` and `false`, and `yes` and `no` in some other languages) exclude each other: the first of them
   in the response decides.
+- The word after `not` is denied (`not spam`), and the numbers of steps (`1.`, `Step 2`) are no results.
 
 Knows nothing about models, prompts or files: texts only.
 """
@@ -32,6 +33,8 @@ _OPPOSITES = (
 """As keys, which have no accents."""
 _SI = re.compile(r"(?i)\bs[íì]\b")
 """Yes in Spanish and Italian, whose no is that of English; without its accent it is silicon."""
+_DENIED = re.compile(r"(?i)\bnot[ _](?:an? |the )?[^\W\d]\w*")
+_STEP = re.compile(r"(?im)^[ \t*#]*(?:step \d+|\d\d?[.)](?=\**[ \t]+\S))")
 
 
 def contains(response: str, answers: Sequence[str]) -> bool:
@@ -70,6 +73,10 @@ def _contains(response: str, answer: str) -> bool:
     wanted = tokens(answer)
     if not wanted:  # punctuation, which must stand by itself or in quotes
         return answer.strip() in (response.strip(), *re.split(r"[\s\"'`“”‘’«»()]+", response))
+    if all(token.key != "not" for token in wanted):
+        response = _DENIED.sub("not", response)
+    if len(wanted) == 1 and len(_STEP.findall(response)) > 1:
+        response = _STEP.sub("", response)
     for pair in _OPPOSITES:
         if len(wanted) == 1 and wanted[0].key in pair:
             return next((key for key in token_keys(response) if key in pair), None) == wanted[0].key

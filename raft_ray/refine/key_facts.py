@@ -35,7 +35,7 @@ TERSE_WORDS = 6
 """An answer of at most so many words, without numbers among more than three, is a fact as a whole. Of scripts without
 spaces two letters count as a word."""
 
-_CODE = re.compile(r"```(?:\w*\n)?(.+?)```|`([^`\n]+)`", re.DOTALL)
+_CODE = re.compile(r"```(?:[\w+#-]*\r?\n)?(.+?)```|`([^`\n]+)`", re.DOTALL)
 _QUOTED = re.compile(r'"([^"\n]+)"|“([^“”\n]+)”|«([^«»\n]+)»|(?<!\w)\'([^\'\n]+)\'(?!\w)')
 _GAP = ";"  # stands where a fact was taken out: what is on its two sides does not belong together
 # What ends a name: more than quotes and emphasis around words.
@@ -96,7 +96,10 @@ def missing_facts(answer: str, text: str, right: Sequence[str] = ()) -> list[str
     """The key facts of `answer` that `text` does not state; empty if it has them all. Where a row names the short
     answers that count as `right`, the fact is one of them, and `answer` its wording. Numbers count by value (`1,538` is
     `1538`, `three` is `3`), words by their sequence without regard to case, accents, punctuation, articles and regular
-    plurals. A fact that spells a function word (the symbols `He`, `As`, `No`) counts only in its own case."""
+    plurals. A fact that spells a function word (the symbols `He`, `As`, `No`) counts only in its own case. An
+    answer that begins with yes or no is lost in a text that begins with the other."""
+    if {*token_keys(answer)[:1], *token_keys(text)[:1]} == {"yes", "no"}:
+        return words(answer)[:1]
     if right:
         return [] if any(states(text, fact) for fact in right) else [right[0]]
     return [fact for fact in key_facts(answer) if not states(text, fact)]
@@ -117,11 +120,11 @@ def invented_facts(known: str, text: str) -> list[str]:
 def states(text: str, fact: str) -> bool:
     """Whether `text` contains `fact`, by the rules of `missing_facts`."""
     wanted = tokens(fact)
-    if [token.text for token in wanted] == ["A"]:
-        return has_symbol(text, "A")
+    if [token.text for token in wanted] in (["A"], ["no"]):
+        return has_symbol(text, wanted[0].text)
     if is_short(wanted) or all(token.text.casefold() in _FUNCTION_WORDS for token in wanted):
         return _passage(text, cased=True).has([token.text for token in wanted])
-    return _passage(text, cased=False).has(_canonical(fact))
+    return _passage(text, cased=False).has([*map(_singular, token_keys(fact, answer=True))])
 
 
 def canonical(text: str) -> str:

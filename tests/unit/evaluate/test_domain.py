@@ -58,6 +58,14 @@ from raft_ray.evaluate.domain import contains, domain_scores, exact
         ("Paris.", ".", False),
         ("...", ".", False),
         ('The mark is "...".', "...", True),
+        ("not spam", "spam", False),
+        ("This is not spam.", "not spam", True),
+        ("not_entailment", "entailment", False),
+        ("That is not true.", "True", False),
+        ("Not only Paris.", "Paris", True),
+        ("1. Add them.\n2. Halve it.\nThe answer is 7.", "2", False),
+        ("Step 1: add.\nStep 2: halve.\nThat is 2.", "2", True),
+        ("2. That is all.", "2", True),
     ],
 )
 def test_an_answer_is_found_whole_whatever_stands_around_it(response: str, answer: str, right: bool) -> None:

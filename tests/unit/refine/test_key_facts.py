@@ -70,6 +70,9 @@ def test_key_facts_are_numbers_names_code_quotations_and_all_of_a_terse_answer(a
         ("He", "The symbol of helium is He."),
         ("A", "The right choice is A."),
         ("A", "A is right."),
+        ("A noble gas", "Helium is a noble gas."),
+        ("no", "No, it is not safe."),
+        ("```c++\r\nint a = 1;\r\n```", "Write `int a = 1;` there."),
         ("A", "It is (A) that is right."),
         ("(A) Paris", "It is Paris, choice A."),
         ("Pierre and Marie Curie", "Marie Curie and Pierre found it."),
@@ -84,6 +87,8 @@ def test_a_fact_is_kept_whatever_its_spelling(answer: str, text: str) -> None:
     [
         ("Pierre and Marie Curie", "Pierre did.", ["Marie Curie"]),
         ("Au", "", ["Au"]),
+        ("No, it is not safe to take this drug.", "Yes, it is safe to take this drug.", ["No"]),
+        ("no", "Yes, there is no risk.", ["no"]),
         ("A", "A metal is what it is.", ["A"]),
         ("(B) Paris", "It is Paris, choice C.", ["B"]),
         ("The answer is C.", "It is option D.", ["C"]),
