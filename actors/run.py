@@ -195,7 +195,7 @@ def running(
     if prepared.train and address_of(config) is None:
         machine = this_machine()
         for one, _ in trainings:
-            check_memory(one, prepared.folder, teacher_folder(one, prepared.folder), machine)
+            check_memory(prepared.scope.of(one), prepared.folder, teacher_folder(one, prepared.folder), machine)
     if trainings:
         check_storage(config)
     with locked(run_dir, console.print):

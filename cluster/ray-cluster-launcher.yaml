@@ -39,12 +39,14 @@ file_mounts:
 available_node_types:
   head:
     node_config:
+      # The finished model is written here: take one whose memory holds it.
       InstanceType: m5.2xlarge
     resources: {}
   gpu:
     min_workers: 2
     max_workers: 2
     node_config:
+      # Add an ImageId of your region whose NVIDIA driver runs the image's CUDA; Ray's default is of Ubuntu 18.04.
       InstanceType: p4d.24xlarge
     resources: {}
 head_node_type: head

@@ -38,6 +38,7 @@ spec:
               - { name: RAFT_RAY_CACHE, value: /mnt/shared/cache }
               - { name: HF_HOME, value: /mnt/shared/huggingface }
             resources:
+              # The finished model is written here: the memory must hold it.
               requests: { cpu: "4", memory: 32Gi }
               limits: { cpu: "4", memory: 32Gi }
             volumeMounts: &mounts

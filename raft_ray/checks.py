@@ -77,11 +77,14 @@ def _check_vllm(config: Config, scope: Scope) -> None:
         on_gpus = "cpu" not in version("vllm")
     except PackageNotFoundError:
         return
-    if on_gpus and any(one.section == "rollout" and not one.gpus for one in chain(*stages(config, scope))):
-        raise ConfigError(
-            "rollout.num_gpus=0: the vllm that is installed here computes on GPUs alone; set rollout.num_gpus=0.4, and "
-            "teacher.num_gpus=0.2 learner.num_gpus=0.4 where these shall not compute on the CPU"
-        )
+    engines = ["rollout", *(f"refine.models.{name}" for name, model in config.refine.models.items() if model.path)]
+    for one in chain(*stages(config, scope)) if on_gpus else ():
+        if one.section in engines and not one.gpus:
+            others = ", and teacher.num_gpus=0.2 learner.num_gpus=0.4 where these shall not compute on the CPU"
+            raise ConfigError(
+                f"{one.section}.num_gpus=0: the vllm that is installed here computes on GPUs alone; set "
+                f"{one.section}.num_gpus=0.4{others if one.section == 'rollout' else ''}"
+            )
 
 
 def _check_packages(learner: LearnerConfig) -> None:

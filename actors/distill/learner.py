@@ -36,7 +36,7 @@ from actors.distill.learner_turns import LearnerTurns
 from actors.distill.metrics import Clock
 from actors.distill.probes import DriftMeter, make_probe, may_share_prompts
 from actors.distill.storage import Storage
-from actors.distill.student_engine import make_engine
+from actors.distill.student_engine import bind_device, make_engine
 from actors.distill.validation import Decision
 from actors.engine.weight_sync import Publisher, WeightVersion
 from actors.engine.weights import adapter_tensors
@@ -92,6 +92,7 @@ def train_loop(arguments: dict[str, Any]) -> None:
     if ray.get(task.pipeline.stopped.remote(), timeout=timeout):
         return
     try:
+        bind_device()
         Rank(task, context.get_world_rank(), context.get_world_size()).run()
     except Exception as error:
         cause = root_cause(error)
@@ -293,9 +294,8 @@ class Rank:
             weights = self.publisher.offer(version)
         else:
             return WeightVersion(version)
-        # Engines take up a version only to sample with it.
         sampled = (version + self.config.sync.max_staleness) % self.config.distill.rehearsal.every == 0
-        if self.probes_next and (self.config.uses_distillation or sampled):
+        if self.probes_next and (self.config.uses_distillation or sampled):  # Else no engine takes it up.
             weights, self.probes_next = self._with_probe(weights), False
         return weights
 

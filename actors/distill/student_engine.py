@@ -46,6 +46,13 @@ def _try(config: Config, folder: str) -> None:
         check_adapters_served(type(model).__name__)
 
 
+def bind_device() -> None:
+    """The first collective of all ranks. Were it a barrier, NCCL would guess each rank's GPU by its global rank, and
+    ranks that are split unevenly over nodes (3 + 5) would wait for each other at the first tensor."""
+    if torch.cuda.is_available() and torch.distributed.get_backend() == "nccl":
+        torch.distributed.all_reduce(torch.zeros(1, device="cuda"))
+
+
 def make_engine(config: Config, folder: str, universal: bool = False) -> Any:
     """The student in a DeepSpeed engine: ZeRO stage, precision and AdamW of the config.
 

@@ -28,10 +28,12 @@ from raft_ray.distill.rehearsal import FIRST_TOP_K, first_tokens
 from raft_ray.errors import RaftError
 from raft_ray.models import load_chat, model_context, model_identity, source
 from raft_ray.refine.generation import Completion, Generate, Request, Sampling, request_seed
-from raft_ray.refine.roles import SELF, is_local_model, model_config
+from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
 
 PING = 60.0
 """Seconds within which a pool answers, while its engines may take hours."""
+USED = 0.9
+"""Of the memory of its share of a GPU, what an engine takes."""
 
 
 @dataclass(frozen=True)
@@ -50,9 +52,14 @@ def plan_pool(config: Config, name: str) -> PoolPlan:
     """The engines of a local model as the config describes them."""
     model, own = model_config(config, name), config.rollout
     if name == SELF:
+        # `rollout.gpu_memory_utilization` may count on a GPU that other engines do not share.
+        if own.num_gpus and (config.refine.actors > 1 or len(local_models(config.refine)) > 1):
+            own = replace(own, gpu_memory_utilization=min(own.gpu_memory_utilization, USED * own.num_gpus))
         return PoolPlan(name, model, config.refine.actors, own)
     section = config.refine.models[name]
     own = replace(own, num_cpus=section.num_cpus, num_gpus=section.num_gpus, tensor_parallel=section.tensor_parallel)
+    if section.num_gpus:
+        own = replace(own, gpu_memory_utilization=USED * min(1.0, section.num_gpus))
     return PoolPlan(name, model, section.actors, own)
 
 

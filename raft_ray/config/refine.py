@@ -37,6 +37,7 @@ class RefineModelConfig:
     """Engines of a local model."""
     num_cpus: ResourceUnits = 1.0
     num_gpus: ResourceUnits = 0.0
+    """Of each engine, which takes nine tenths of that share of the memory."""
     tensor_parallel: PositiveInt = 1
     context: PositiveInt | None = None
     thinking: bool = False

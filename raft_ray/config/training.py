@@ -147,7 +147,8 @@ class SyncBackend(StrEnum):
     nccl = "nccl"
     """vLLM's NCCL broadcast from the first learner to every engine: each on whole GPUs of its own."""
     ipc = "ipc"
-    """vLLM's CUDA IPC: every engine shares a GPU, and so its memory, with a learner."""
+    """vLLM's CUDA IPC: every engine shares a GPU, and so its memory, with a learner. For one node: on several, Ray
+    may place an engine where no learner is."""
 
 
 class SyncAdapter(StrEnum):

@@ -193,6 +193,13 @@ def check_memory(config: Config, folder: str, teacher: str, machine: Machine) ->
             f"GiB of {place.name} ({parts}), and there are {_gib(place.capacity)}; {_fix(config, largest, place)}, or "
             "take a smaller model or a larger machine"
         )
+    scores = config.eval.enabled or (config.refine.enabled and config.refine.gap)
+    on_gpu = scores and config.teacher.num_gpus and machine.gpus
+    if on_gpu and (whole := _weights(models.empty_model(folder, config.model))) > max(machine.gpus):
+        raise ConfigError(
+            f"model.path={config.model.path}: gap and evaluation hold its {_gib(whole)} GiB on one GPU, which has "
+            f"{_gib(max(machine.gpus))}; set teacher.num_gpus=0, or refine.gap=false eval.enabled=false"
+        )
 
 
 def student(config: Config, folder: str, *, settles: bool = True) -> Any:

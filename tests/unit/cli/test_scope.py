@@ -80,6 +80,8 @@ def test_learners_alone_need_no_vllm_that_fits(monkeypatch: pytest.MonkeyPatch) 
     assert "started" in said("train", "distill.method=sft")
     replay = ["distill.rehearsal.rows=1", "distill.rehearsal.kind=replay"]
     assert "computes on GPUs alone" in said("train", "distill.method=sft", *replay)
+    judge = ["refine.models.near.path=random:tiny", "eval.judges=[near]", "rollout.num_gpus=1"]
+    assert "refine.models.near.num_gpus=0: the vllm" in said("eval", *judge)
 
 
 @pytest.mark.parametrize(

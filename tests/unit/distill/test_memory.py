@@ -260,6 +260,12 @@ def test_a_run_that_cannot_fit_is_refused_by_role_and_key(big: str, tiny_model: 
     wide = ["model.dtype=float32", "learner.lora.rank=8"]
     with pytest.raises(ConfigError, match=r"engine does not fit.* 40\.0; set model\.dtype=bfloat16 \(float16 on"):
         check_memory(config(*wide), big, big, Machine(40 * GIB))
+    sharded = ["distill.method=sft", "learner.lora.rank=8", "learner.zero_stage=3", "learner.num_workers=4"]
+    sharded += ["learner.num_gpus=1", "teacher.num_gpus=1", "model.dtype=float32", "refine.gap=false"]
+    small = Machine(256 * GIB, [8 * GIB] * 4)
+    check_memory(config(*sharded, "eval.enabled=false"), big, big, small)
+    with pytest.raises(ConfigError, match=r"hold its 11\.\d GiB on one GPU, which has 8\.0; set teacher"):
+        check_memory(config(*sharded, "eval.enabled=true"), big, big, small)
 
 
 @pytest.mark.parametrize(

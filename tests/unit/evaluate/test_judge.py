@@ -175,6 +175,17 @@ def test_a_local_judge_has_its_engines_resources(config: Config) -> None:
     assert plan_pool(config, "near").resources.num_cpus == 3
 
 
+def test_engines_of_stage_1_that_share_a_gpu_share_its_memory(config: Config) -> None:
+    def shares() -> list[float]:
+        return [plan_pool(config, name).resources.gpu_memory_utilization for name in ("self", "near")]
+
+    config.rollout.num_gpus, config.rollout.gpu_memory_utilization = 0.4, 0.85
+    config.refine.models["near"].num_gpus = 0.5
+    assert shares() == pytest.approx([0.85, 0.45])
+    config.refine.fuser = "near"
+    assert shares() == pytest.approx([0.36, 0.45])
+
+
 def test_every_model_gets_what_every_judge_says_of_its_own_answers(monkeypatch: pytest.MonkeyPatch) -> None:
     config = Config()
     config.eval.judges = ["big", "small"]
