@@ -30,4 +30,5 @@ compare:
     decay: {distill: {method: raft, rehearsal: {rows: 4}}}
     # With more weight on how answers begin. To compare, name them in methods.
     front: {distill: {method: raft, rehearsal: {rows: 4, front_load: 0.5}}}
+    spaced: {distill: {method: raft, rehearsal: {rows: 4, front_load: 0.5, every: 2}}}
     replay_front: {distill: {method: sft, rehearsal: {rows: 4, kind: replay_kl, front_load: 0.5}}}
