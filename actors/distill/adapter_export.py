@@ -16,7 +16,7 @@ import torch
 from torch import Tensor
 
 from actors.distill.checkpoint import TAG, TrainingState, newest_kept, weights_only
-from actors.distill.export import adapter_beside
+from actors.distill.export import adapter_beside, write_chat
 from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.distill.memory import student
@@ -26,7 +26,6 @@ from raft_ray.files import writing
 from raft_ray.models import rope
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.sources import copy_own_tokenizer
-from raft_ray.models.transformers4 import add_old_keys
 from raft_ray.runs.trained import hashed, read_trained, what_decides
 
 _STUDENT = "model."
@@ -79,7 +78,7 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
             settings = models.load_config(base, config.model)
             if rope.original_length(settings.get_text_config()):  # Rows of any length are computed as in training.
                 rope.freeze(settings, config.model.context).save_pretrained(model)
-                add_old_keys(model)
+            write_chat(source, config.model, model)
             distance = weight_distance(base, str(model))["total"]
             model.rename(out)
     return f"merged model of {said}, weight distance from its base {distance:.3g}"

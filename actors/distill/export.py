@@ -69,18 +69,23 @@ def export_model(
         settings = rope.freeze(models.load_config(base, config), config.context)
         settings.dtype = config.dtype.value
         settings.save_pretrained(partial)
-        models.load_tokenizer(original, config).save_pretrained(partial)
+        write_chat(original, config, partial)
         if adapter:
             copy_own_tokenizer(original, adapter_beside(partial))
-        add_old_keys(partial)
-        # What else it says stays as it is: transformers would not write again all that it reads.
-        generation = partial / "generation_config.json"
-        said = json.loads(generation.read_bytes()) if generation.exists() else {}
-        said["eos_token_id"] = models.load_chat(original, config).stop_ids
-        generation.write_text(json.dumps(said, indent=2) + "\n")
         let_read(partial)
         trained.write(partial)
         move_model(partial, target)
+
+
+def write_chat(original: str, config: ModelConfig, folder: Path) -> None:
+    """Let the model in `folder`, whose config.json is there, think and stop as it did in training."""
+    models.load_tokenizer(original, config).save_pretrained(folder)
+    add_old_keys(folder)
+    # What else it says stays as it is: transformers would not write again all that it reads.
+    generation = folder / "generation_config.json"
+    said = json.loads(generation.read_bytes()) if generation.exists() else {}
+    said["eos_token_id"] = models.load_chat(original, config).stop_ids
+    generation.write_text(json.dumps(said, indent=2) + "\n")
 
 
 def adapter_beside(model: Path) -> Path:

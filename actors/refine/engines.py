@@ -119,9 +119,8 @@ class RefineEngine:
         )
         for (number, ids), output in zip(fitting.items(), outputs, strict=True):
             wrote = output.token_ids
-            completions[number] = Completion(
-                self._chat.text(wrote), output.truncated, input_tokens=len(ids), output_tokens=len(wrote)
-            )
+            text = self._chat.text(wrote, guided=bool(sampling.get("schema")))
+            completions[number] = Completion(text, output.truncated, input_tokens=len(ids), output_tokens=len(wrote))
         return completions
 
     def _user_turns(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:

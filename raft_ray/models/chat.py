@@ -117,8 +117,12 @@ class Chat:
         """Ids of the assistant's turn as the template writes it, up to and including the first token on which
         generation stops. Raises `DataError`. They follow the prompt's ids, which stay as they are: generation, too,
         starts after them."""
-        prompt = self._render(messages, generate=True)
-        full = self._render([*messages, {"role": "assistant", "content": answer}], generate=False)
+        # Where a template rewrites earlier turns (Mistral's drops the system message), a bare question shows the turn.
+        for before in (messages, [{"role": "user", "content": _QUESTION}]):
+            prompt = self._render(before, generate=True)
+            full = self._render([*before, {"role": "assistant", "content": answer}], generate=False)
+            if full.startswith(prompt):
+                break
         if not self.thinking and self._thinks(answer):
             raise DataError(
                 f"the answer begins with a block of thinking ({_TAGS[0]}), and model.thinking is off; set "
@@ -130,7 +134,7 @@ class Chat:
             hidden = hidden.strip().removeprefix(opening).lstrip("\n")
         elif opening:
             hidden = f"\n{closing}\n\n{hidden}"
-        # Some templates rewrite earlier turns once an answer follows; the turn itself is then answer + end.
+        # Where not even that shows it, the turn is answer + end.
         rewrites = bool(opening) or not full.startswith(prompt)
         ids = self._encode_behind(prompt, hidden if rewrites else full[len(prompt) :])
         stop = next((place for place, id in enumerate(ids) if id in self.stop_ids), None)
@@ -160,11 +164,12 @@ class Chat:
         """Ids of a text outside of any template. Raises `DataError`."""
         return self._encode(self._hide("user", text))
 
-    def text(self, ids: Sequence[int]) -> str:
-        """What the model wrote, without the token on which it stopped, other special tokens and its thinking."""
+    def text(self, ids: Sequence[int], *, guided: bool = False) -> str:
+        """What the model wrote, without the token on which it stopped, other special tokens and its thinking. `guided`:
+        by a schema from its first token on, so that it could not think, whatever the prompt has opened."""
         ids = list(ids[:-1] if ids and ids[-1] in self.stop_ids else ids)
         # Some models mark their thinking with special tokens.
-        written = self._opening[0] + str(self.tokenizer.decode(ids))
+        written = ("" if guided else self._opening[0]) + str(self.tokenizer.decode(ids))
         # What looks like thinking later on is a part of the answer.
         if not begins_with_thinking(written):
             return str(self.tokenizer.decode(ids, skip_special_tokens=True))

@@ -19,7 +19,7 @@ from raft_ray.hub import fetch
 from raft_ray.json_files import read_json
 from raft_ray.models import adapters, checks, rope, sources
 from raft_ray.models.adapter_folder import read_settings
-from raft_ray.models.architectures import READ_ONCE, auto_class, longest_sequence
+from raft_ray.models.architectures import READ_ONCE, auto_class, longest_sequence, trained_part
 from raft_ray.models.builtin import MERGED, cached
 from raft_ray.models.chat import Chat, with_thinking
 from raft_ray.models.checks import model_error
@@ -193,7 +193,7 @@ def check_weights(name: str, config: ModelConfig) -> None:
 
 def check_adapter(name: str, config: Config) -> str | None:
     """Refuse `learner.lora` for layers that the model does not have, or whose adapters its engines cannot swap, and
-    where it contradicts the adapter that is trained on. Returns what is to be known of such an adapter. Raises
+    where it contradicts the adapter that is trained on. Returns what is to be known of the adapter. Raises
     `ModelError`."""
     adapter, lora = sources.split(name)[1], config.learner.lora
     if config.trains_on_quantised:
@@ -228,6 +228,11 @@ def check_adapter(name: str, config: Config) -> str | None:
         swapped_layers(name, config.model, lora, on_gpu=config.rollout.num_gpus > 0)
     elif lora.rank:
         adapters.target_modules(empty_model(name, config.model), lora.target_modules)
+    if lora.rank and trained_part(whole := load_config(name, config.model)) is not whole:
+        return (
+            f"learner.lora.rank={lora.rank}: adapter/ will fit the text part of {whole.model_type} alone "
+            "(AutoModelForCausalLM); `vllm serve --lora-modules` would pass it over, so serve model/"
+        )
     return None
 
 

@@ -65,6 +65,8 @@ def test_peft_and_vllm_compute_with_the_adapter_what_the_merged_model_does(plain
     merged, model = (load_file(folder / "model.safetensors") for folder in (tmp_path / "merged", plain / "model"))
     assert merged.keys() == model.keys()
     assert all(torch.equal(merged[name], model[name]) for name in merged)
+    for name in ("generation_config.json", "chat_template.jinja"):  # It stops and thinks as the run's.
+        assert (tmp_path / "merged" / name).read_bytes() == (plain / "model" / name).read_bytes()
 
     base: Any = models.load_model(models.resolve(models.TINY), FLOAT32)
     whole: Any = models.load_model(str(tmp_path / "merged"), FLOAT32)

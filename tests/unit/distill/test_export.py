@@ -253,3 +253,9 @@ def test_what_cannot_be_exported_is_said_in_one_line(
         (line,) = done.stderr.strip().splitlines()
         assert message in line
     assert "exists already" in run_export(folder, whole, "--format", "adapter").stderr
+
+
+def test_an_adapter_that_fits_the_text_part_alone_is_told(tmp_path: Path, tiny_model: Path) -> None:
+    config = settings.load("smoke", ["learner.lora.rank=4", "learner.lora.target_modules=[down_proj]"])
+    assert models.check_adapter(str(tiny_model), config) is None
+    assert "so serve model/" in str(models.check_adapter(str(save_seeing_model(tmp_path, tiny_model)), config))

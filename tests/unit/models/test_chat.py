@@ -197,6 +197,23 @@ def test_a_template_that_always_opens_a_block_of_thinking_is_refused_unless_thin
     assert decode(made.turn([QUESTION], "<think>\nHm.\n</think>\n\nParis.")) == "Hm.\n</think>\n\nParis.<|im_end|>"
     assert made.text(made.tokenizer.encode("Hm.\n</think>\n\nParis.")) == "Paris."
     assert made.text(made.tokenizer.encode("Hm, that is")) == ""
+    assert made.text(made.tokenizer.encode('{"score": 1}'), guided=True) == '{"score": 1}'
+
+
+def test_a_turn_begins_as_the_template_writes_it_also_where_that_rewrites_earlier_turns() -> None:
+    """As Mistral's does, which has a space before the answer and the system message in the last turn alone."""
+    made = with_template(
+        "{% for m in messages if m.role != 'system' %}{% if m.role == 'user' %}<|im_start|>"
+        "{% if loop.last and messages[0].role == 'system' %}{{ messages[0].content }} {% endif %}{{ m.content }}[/INST]"
+        "{% else %} {{ m.content }}<|im_end|>{% endif %}{% endfor %}"
+    )
+    for before in ([], [{"role": "system", "content": "Be brief."}]):
+        assert made.tokenizer.decode(made.turn([*before, QUESTION], "Paris.")) == " Paris.<|im_end|>"
+
+
+def test_the_channel_in_which_gemma_4_thinks_is_no_part_of_its_answer() -> None:
+    made = make("plain")
+    assert made.text(made.tokenizer.encode("<|channel>thought\nLyon?\n<channel|>Paris.")) == "Paris."
 
 
 @pytest.mark.parametrize(
