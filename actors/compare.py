@@ -13,6 +13,7 @@ they are. A finished training keeps its model and loses its checkpoints.
 
 from __future__ import annotations
 
+import re
 import shutil
 from dataclasses import dataclass, field, replace
 from functools import partial
@@ -235,9 +236,8 @@ def _measured_before(trainings: list[Training], base: str, run_dir: Path) -> dic
     for training in trainings:
         if training.name not in there and blocks.pop(training.name, None) is not None and training.row == SOURCE:
             # What was derived from it goes too, also where its row is left out today.
-            for name in [name for name in blocks if name.split("/")[0] in DERIVED]:
-                if name.endswith(f"/seed{training.seed}"):
-                    del blocks[name]
+            derived = [row + training.name.removeprefix(SOURCE) for row in DERIVED]
+            blocks = {name: one for name, one in blocks.items() if re.sub("[,/]alpha=[^/]*", "", name) not in derived}
         if training.source and not {training.name, training.source.name} <= blocks.keys():
             shutil.rmtree(training.folder, ignore_errors=True)
             blocks.pop(training.name, None)

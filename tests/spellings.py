@@ -186,7 +186,6 @@ E = mc^2 | $E = mc^2$
 5 kg | 5\\text{ kg}
 90° | 90^\\circ
 x^2 | x^{2}
-non-metal | nonmetal
 -5 | 答案是-5
 x > 5 | x>5 | so x > 5 holds | $x > 5$
 x >= 5 | x ≥ 5
@@ -311,7 +310,6 @@ AT&T | ATT
 2 | \\boxed{\\frac{1}{2}}
 500 | 1{,}500
 \\frac{1}{2} | -\\frac{1}{2}
-metal | non-metal
 5 | 答案是-5 | 答えは-5です
 😀 | 😞
 ∞ | 8

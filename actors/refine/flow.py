@@ -36,6 +36,7 @@ from actors.runtime.cluster import here, log_to_file
 from actors.runtime.remote import last_line, understood, written
 from raft_ray.announce import announce
 from raft_ray.config import Config
+from raft_ray.config.settings import load
 from raft_ray.data import RowTable, Slice
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.models.templates import prompt_hash
@@ -55,6 +56,7 @@ from raft_ray.refine.schema import (
     write_part,
     write_summary,
 )
+from raft_ray.runs.records import steps_done
 
 Progress = Callable[[int, int], None]
 
@@ -78,8 +80,7 @@ def refine_rows(rows: RowTable, config: Config, out: Path, progress: Progress = 
     settings = fingerprint(config, hashes, names)
     out.mkdir(parents=True, exist_ok=True)
     progress(0, len(rows))  # What is there takes a while to compare.
-    used = any(path.stat().st_size for path in out.parent.glob("**/metrics.jsonl"))
-    pending = sort_out(out, rows.slices(config.refine.batch), settings, used=used)
+    pending = sort_out(out, rows.slices(config.refine.batch), settings, used=_trained_on(out))
     if not pending and (out / SUMMARY).exists():
         progress(len(rows), len(rows))
         return out  # What the rows took is on record.
@@ -110,6 +111,13 @@ def refine_rows(rows: RowTable, config: Config, out: Path, progress: Progress = 
     }
     write_summary(out, result)
     return out
+
+
+def _trained_on(out: Path) -> bool:
+    """Whether a training has taken a step on the rows in `out`: `RUN/refined`, or `RUN/refined-ROW` of a comparison."""
+    row = out.name.partition("-")[2]
+    folders = (path.parent for path in (out.parent / "methods" / row if row else out.parent).glob("**/config.yaml"))
+    return any(steps_done(folder) and load(str(folder / "config.yaml")).refine.enabled for folder in folders)
 
 
 def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str, out: Path) -> Iterator[int]:

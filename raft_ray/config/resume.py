@@ -96,7 +96,7 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
             continue
         if trained and (_trains(key) or (key in _LENGTH and not longer)):
             what, anew = f"the model in {folder} was trained", retrain
-        elif key in _CHECKPOINT and (begun or not key.startswith("learner.")):
+        elif key in _CHECKPOINT and (begun or not key.startswith(("learner.", "distill.rehearsal."))):
             what, anew = f"the run in {folder} was started", another
         elif (folder / "eval.json").exists() and _measures(key):
             what, anew = f"{folder / 'eval.json'} was measured", "remove that file to measure all models anew"
@@ -140,6 +140,7 @@ def changed(
     """Key -> both values, where they differ, and the same of files that keys name; without `unused` keys. `usual`: the
     values of what either does not hold."""
     keys = [key for key in {**before, **now} if key.removeprefix("files of ") not in unused]
+    keys = [key for key in keys if key in now or key.startswith("files of ")]  # Others decide nothing now.
     both = {key: (before.get(key, usual.get(key)), now.get(key, usual.get(key))) for key in keys}
     return {key: (was, value) for key, (was, value) in both.items() if was != value}
 

@@ -186,7 +186,8 @@ class RolloutConfig:
     kv_cache_gib: PositiveFloat = 1.0
     """KV cache of a CPU engine."""
     gpu_memory_utilization: PositiveFraction = 0.85
-    """Share of a GPU's memory that vLLM takes for weights and KV cache, whatever `num_gpus` says."""
+    """Share of a GPU's memory that vLLM takes for weights and KV cache, whatever `num_gpus` says; less where engines
+    of stage 1 share one."""
     sleep_mode: bool = False
     """Engines and learners take turns on the GPUs that they share: while one role works, the other's memory is free,
     and what it needs later lies in host memory. On a CPU they take turns as well, which saves nothing."""

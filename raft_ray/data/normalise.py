@@ -28,7 +28,6 @@ fact which stage 1 keeps is one that evaluation finds. Knows nothing about model
 | a unit of two numbers | may stand behind the last alone (`reworded`) | `5–10 kg` is `5 kg to 10 kg` |
 | symbols | mathematical signs, `^`, `&` (`and`), emoji are tokens | `x > 5` is not `x < 5` |
 | LaTeX | fractions, thousands, powers, degrees and text | `\\frac{1}{2}` is `1/2`, `1{,}000` `1000` |
-| `non-` | part of its word | `non-metal` is not `metal` |
 | other punctuation | separates words | `card_arrival` is `card arrival` |
 """
 
@@ -211,7 +210,7 @@ def fold(text: str) -> str:
     """`text` with one spelling for each character; letters keep their case."""
     for written, plain in _LATEX if "{" in text or "\\" in text else ():
         text = regex.sub(written, plain, text)
-    text = _SUPERSCRIPT.sub(r"^\1", regex.sub(r"(?i)(?<=\bnon)[-_](?=\p{L})", "", text))
+    text = _SUPERSCRIPT.sub(r"^\1", text)
     # What parts thousands and nothing else; NFKC would make plain spaces of some.
     text = _THOUSANDS.sub("_", _DROPPED.sub("", _MIXED.sub(" ", text)))
     text = unicodedata.normalize("NFKC", text).translate(_SPELLINGS)

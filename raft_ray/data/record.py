@@ -237,7 +237,8 @@ def _offered(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str],
 def _chosen(answer: Any, labels: list[str], choices: Any, question: str) -> Any:
     """The text of the choice that `answer` names by its label, or by number from 0 on. Any other answer stays as it is,
     and a label where the question lists the choices behind theirs."""
-    if isinstance(choices, str) and isinstance(answer, str) and len(answer) == 1 and choices not in question:
+    lists = isinstance(choices, str) and re.search(r"[,;|\n)]", choices)
+    if lists and isinstance(answer, str) and len(answer) == 1 and choices not in question:
         raise Unusable(f"'{answer}' may name a choice, but 'choices' is not a list of two or more texts in JSON")
     if type(answer) not in (int, str) or not isinstance(choices, list) or answer in choices:
         return answer

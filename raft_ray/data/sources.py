@@ -8,6 +8,7 @@ Knows nothing about what a record must contain. `datasets` is imported inside th
 from __future__ import annotations
 
 import glob
+import os
 import re
 from collections.abc import Iterable
 from dataclasses import replace
@@ -28,6 +29,7 @@ DOMAIN = "domain:"
 KINDS = ".jsonl, .json, .csv, .tsv, .parquet or .arrow"
 SUMMARY = "_summary.json"
 """In a refined folder, once all rows are there. The underscore hides it from what reads the folder as Parquet."""
+_SPLIT = re.compile(r"(train|test|val(id(ation)?)?)(?![a-z])|(training|testing|eval|dev)\.")
 _HUB_NAME = re.compile(r"(?P<name>[\w.-]+(/[\w.-]+)?)(:(?P<configuration>[\w.-]+))?")
 _NO_HUB_NAMES = {".txt", ".gz", ".zst", ".xlsx", ".yaml"}
 
@@ -101,25 +103,25 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
             by_split = {}
         files = [Path(name) for name in by_split.get(getattr(config, f"{split}_split"), [])]
         if files and all(map(has_known_ending, files)):
-            _check_split(path.resolve(), files, [Path(name) for names in by_split.values() for name in names], where)
+            _check_split(path, files, [Path(name) for names in by_split.values() for name in names], where)
             return _files(files, where)
     return [(str(path), _data_set(str(path), None, config, split, where))]
 
 
 def _check_split(folder: Path, files: list[Path], of_splits: list[Path], where: str) -> None:
     """`datasets` takes `staff_training.csv` for the split `train`, `sales.csv` beside it for none, and `Test.csv` for
-    a part of `train`."""
-    file, names = files[0], {each.name.lower() for each in files}
+    a part of `train`. Beside a file or folder that is called after its split alone, others are left out on purpose."""
+    from datasets.data_files import DEFAULT_PATTERNS_ALL, resolve_pattern
+
+    names, own = {each.name.lower() for each in files}, Path(os.path.relpath(files[0], folder)).parts
     if any("train" in name and name.replace("train", "test") in names for name in names):
         raise DataError(f"{where}: its test file would be read with its training file; name the file")
-    there = (folder / name for name in sorted(glob.glob("**/[!_]*", root_dir=folder, recursive=True)))
-    taken = {each.resolve() for each in of_splits}
-    other = next((each for each in there if has_known_ending(each) and each.resolve() not in taken), None)
-    own = file.parts[-1 if file.parent.resolve() == folder else -2 :]
-    if other and not any(re.match(r"(train|test|val(id(ation)?)?)(?![a-z])", part) for part in own):
+    there = map(Path, resolve_pattern(DEFAULT_PATTERNS_ALL["train"][0], str(folder)))
+    other = min((each for each in set(there) - set(of_splits) if has_known_ending(each)), default=None)
+    if other and not any(map(_SPLIT.match, own)):
         raise DataError(
-            f"{where}: by its name {file.name} is a split, and {other.name} would be left out; name the files, "
-            f"such as {other.parent}/*{other.suffix}"
+            f"{where}: by its name {own[-1]} is a split, and {other.name} would be left out; name the files, such as "
+            f"{folder}/**/*{files[0].suffix}"
         )
 
 

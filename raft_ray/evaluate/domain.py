@@ -10,7 +10,7 @@ response side by side, numbers with their sign and unit. Three things need more 
   symbol is an English word too (`In`, `As`, `I`), its use as that word at the start of a sentence does not count.
 - `yes` and `no` (`true` and `false`, and `yes` and `no` in some other languages) exclude each other: the first of them
   in the response decides.
-- The word after `not` is denied (`not spam`), and the numbers of steps (`1.`, `Step 2`) are no results.
+- The word after `not` or `non-` is denied (`not spam`), and the numbers of steps (`1.`, `Step 2`) are no results.
 
 Knows nothing about models, prompts or files: texts only.
 """
@@ -19,6 +19,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Mapping, Sequence
+from itertools import count
 from statistics import fmean
 from typing import Any
 
@@ -33,8 +34,8 @@ _OPPOSITES = (
 """As keys, which have no accents."""
 _SI = re.compile(r"(?i)\bs[íì]\b")
 """Yes in Spanish and Italian, whose no is that of English; without its accent it is silicon."""
-_DENIED = re.compile(r"(?i)\bnot[ _](?:an? |the )?[^\W\d]\w*")
-_STEP = re.compile(r"(?im)^[ \t*#]*(?:step \d+|\d\d?[.)](?=\**[ \t]+\S))")
+_DENIED = re.compile(r"(?i)(?<!why )(?<!or )(?<!-)\b(?:not[ _](?:an? |the )?|non[-_\u2010-\u2013])[^\W\d]\w*")
+_STEP = re.compile(r"(?im)^[ \t*#]*(?:step (\d\d?)\b|(\d\d?)[.)](?=\**[ \t]+\S))")
 
 
 def contains(response: str, answers: Sequence[str]) -> bool:
@@ -73,10 +74,11 @@ def _contains(response: str, answer: str) -> bool:
     wanted = tokens(answer)
     if not wanted:  # punctuation, which must stand by itself or in quotes
         return answer.strip() in (response.strip(), *re.split(r"[\s\"'`“”‘’«»()]+", response))
-    if all(token.key != "not" for token in wanted):
+    if all(token.key not in ("not", "non") for token in wanted):
         response = _DENIED.sub("not", response)
     if len(wanted) == 1 and len(_STEP.findall(response)) > 1:
-        response = _STEP.sub("", response)
+        numbers = count(1)  # Steps count from 1 on; a larger number is a result.
+        response = _STEP.sub(lambda step: "" if int(step[1] or step[2]) <= next(numbers) else step[0], response)
     for pair in _OPPOSITES:
         if len(wanted) == 1 and wanted[0].key in pair:
             return next((key for key in token_keys(response) if key in pair), None) == wanted[0].key

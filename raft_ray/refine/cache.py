@@ -147,8 +147,10 @@ class CachedGenerate:
         for what, amount in amounts.items():
             self.spent[what] += amount
         counts = {(self.whose, what): amount for what, amount in amounts.items() if amount}
-        # A server may be started again with a longer context.
-        self.store.put({key: one for key, one in made.items() if one.failed is None and not one.too_long}, counts)
+        # A server may be started again with a longer context; that of a local model is a part of its identity.
+        served = self.identity.startswith(("http://", "https://"))
+        kept = {key: one for key, one in made.items() if one.failed is None and not (served and one.too_long)}
+        self.store.put(kept, counts)
         found = known | made
         return [found[key] for key in keys]
 

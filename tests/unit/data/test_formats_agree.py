@@ -7,6 +7,7 @@ import csv
 import gzip
 import io
 import json
+import os
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -233,6 +234,16 @@ def test_a_folder_whose_splits_are_unclear_is_refused(tmp_path: Path, names: str
         (tmp_path / name).write_text("prompt,answer\nq,a\n")
     with pytest.raises(DataError, match="name the file"):
         read_rows(str(tmp_path), DataConfig(), split="train")
+
+
+@pytest.mark.parametrize(
+    "names", ["data.csv config.json", "a.csv __MACOSX/a.csv", "training.csv labels.json", "train/x/a.csv labels.json"]
+)
+def test_what_is_plainly_no_data_is_left_out_of_a_folder(tmp_path: Path, names: str) -> None:
+    for name in names.split():
+        (tmp_path / name).parent.mkdir(parents=True, exist_ok=True)
+        (tmp_path / name).write_text("prompt,answer\nq,a\n")
+    assert len(read_rows(os.path.relpath(tmp_path), DataConfig(), split="train")[0]) == 1
 
 
 def test_a_label_in_a_table_is_its_choice_or_refused(tmp_path: Path) -> None:

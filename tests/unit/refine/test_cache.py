@@ -115,9 +115,9 @@ def test_what_failed_is_not_kept(store: CompletionStore) -> None:
     assert store.counts()["rewriter m", "failed"] == 1
 
 
-def test_what_was_too_long_is_asked_again(store: CompletionStore) -> None:
+def test_what_was_too_long_for_a_server_is_asked_again(store: CompletionStore) -> None:
     for answer in (Completion("", too_long=True), Completion("of a server with a longer context")):
-        generate = CachedGenerate(FakeModel(lambda _, answer=answer: answer), "m", store, "judge m", "0")
+        generate = CachedGenerate(FakeModel(lambda _, answer=answer: answer), "http://a/v1 m", store, "judge m", "0")
         assert generate([ask("a")], **OPTIONS) == [answer]
 
 

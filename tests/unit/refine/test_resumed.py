@@ -41,3 +41,14 @@ def test_a_finished_stage_1_keeps_its_records_until_its_rows_change(
     with pytest.raises(KeyboardInterrupt):
         flow.refine_rows(rows, config, out)
     assert not list(out.iterdir())
+
+
+def test_refined_rows_count_as_used_once_a_method_that_reads_them_has_taken_a_step(tmp_path: Path) -> None:
+    for method, used in (("sft", False), ("raft", True)):
+        folder = tmp_path / "methods" / method
+        folder.mkdir(parents=True)
+        settings.save(settings.for_method(settings.load("smoke", []), method), folder / "config.yaml")
+        assert not flow._trained_on(tmp_path / "refined")
+        (folder / "metrics.jsonl").write_text('{"step": 0}\n')
+        assert flow._trained_on(tmp_path / "refined") is used
+    assert not flow._trained_on(tmp_path / "refined-other")
