@@ -31,6 +31,7 @@ pytestmark = [pytest.mark.usefixtures("ray_cluster"), pytest.mark.timeout(1200)]
 MakeConfig = Callable[..., Config]
 KEY = bytes(32)
 ORDER = RowOrder(rows=4, batch=4, epochs=9, seed=7)
+SFT = ("distill.method=sft", "learner.checkpoint_every=1")
 
 
 @pytest.fixture(scope="module", autouse=True)
@@ -244,14 +245,23 @@ def metrics(folder: Path) -> list[dict[str, Any]]:
     return without_times(lines(folder / "metrics.jsonl"))
 
 
-def test_a_run_resumes_from_a_storage_elsewhere(tmp_path: Path, make_config: MakeConfig) -> None:
-    sft = ("distill.method=sft", "learner.checkpoint_every=1", f"run.storage=file://{tmp_path}/else%20where")
-    whole = run(make_config(tmp_path / "whole", *sft, "learner.max_steps=3"))
+@pytest.fixture(scope="module")
+def whole(ray_cluster: None, tmp_path_factory: pytest.TempPathFactory, make_config: MakeConfig) -> Path:
+    """Three steps on `train.jsonl` beside the run folder, with checkpoints in `else where` beside it."""
+    folder = tmp_path_factory.mktemp("sft")
+    data = folder / "train.jsonl"
+    data.write_text("".join(json.dumps({"prompt": f"What is {n}?", "answer": f"It is {n}."}) + "\n" for n in range(12)))
+    keys = (*SFT, f"data.train={data}", f"run.storage=file://{folder}/else%20where")
+    return run(make_config(folder / "whole", *keys, "learner.max_steps=3"))
+
+
+def test_a_run_resumes_from_a_storage_elsewhere(whole: Path, tmp_path: Path, make_config: MakeConfig) -> None:
+    sft = (*SFT, f"data.train={whole.parent}/train.jsonl", f"run.storage=file://{whole.parent}/else%20where")
     parts = run(make_config(tmp_path / "parts", *sft, "learner.max_steps=2"))
     # What a driver leaves that is killed while it registers: a list cut off, and an upload that nothing lists.
     place = json.loads((parts / "storage.json").read_text())
     folder = Path(place["path"], place["name"])
-    assert folder.parent == tmp_path / "else where"
+    assert folder.parent == whole.parent / "else where"
     assert not (parts / "checkpoints").exists()
     snapshot = folder / "checkpoint_manager_snapshot.json"
     snapshot.write_text(snapshot.read_text()[:40])
@@ -266,13 +276,12 @@ def test_a_run_resumes_from_a_storage_elsewhere(tmp_path: Path, make_config: Mak
 
 
 def test_a_run_goes_on_with_fewer_learners_but_not_at_another_zero_stage_or_on_other_rows(
-    tmp_path: Path, make_config: MakeConfig
+    whole: Path, tmp_path: Path, make_config: MakeConfig
 ) -> None:
     data = tmp_path / "train.jsonl"
-    data.write_text("".join(json.dumps({"prompt": f"What is {n}?", "answer": f"It is {n}."}) + "\n" for n in range(12)))
-    sft = ("distill.method=sft", "learner.checkpoint_every=1", f"data.train={data}")
+    data.write_text((whole.parent / "train.jsonl").read_text())
+    sft = (*SFT, f"data.train={data}")
     more = (*sft, "learner.max_steps=3", "run.resume=true")
-    whole = run(make_config(tmp_path / "whole", *sft, "learner.max_steps=3"))
     for stage in (0, 2):
         two = ("learner.max_steps=2", "learner.num_workers=2", f"learner.zero_stage={stage}")
         folder = run(make_config(tmp_path / f"{stage}", *sft, *two))

@@ -63,17 +63,3 @@ def test_the_command_line_scales_a_run_up_and_down_and_shows_its_status(
     ended = raft_ray("status", str(folder))
     assert ended.returncode == 1
     assert "nothing trains in this run folder at the moment" in ended.stderr
-
-
-def test_samples_do_not_depend_on_the_number_of_actors_when_chunks_are_fixed(
-    tmp_path: Path, make_config: MakeConfig
-) -> None:
-    """So a run resumed on another number of rollout actors is the same run, bit for bit."""
-    from actors.run import train
-
-    weights = []
-    for actors in (1, 2):
-        folder = tmp_path / f"run-{actors}"
-        train(make_config(folder, "learner.max_steps=2", "rollout.batch_rows=2", f"rollout.actors={actors}"))
-        weights.append((folder / "model" / "model.safetensors").read_bytes())
-    assert weights[0] == weights[1]

@@ -5,8 +5,9 @@ from __future__ import annotations
 import json
 import os
 import shutil
-from dataclasses import replace
+from dataclasses import dataclass, replace
 from pathlib import Path
+from typing import Any
 
 import pytest
 import torch
@@ -75,16 +76,37 @@ def _greedy(folder: str, config: Config, prompt: str, tokens: int) -> str:
     return str(tokenizer.decode(answer[0, ids.shape[1] :], skip_special_tokens=True))
 
 
-def test_every_model_is_measured_against_the_base(tmp_path: Path) -> None:
-    config = _config(tmp_path)
-    base = models.resolve(models.TINY)
-    tuned = _perturbed(base, tmp_path / "tuned", config)
-    seen: list[tuple[str, int, int]] = []
-    # "again" comes last: it only equals the base if swapping weights leaves nothing of the model before it.
-    folders = {"tuned": tuned, "again": base + "/", "base": base}
-    rows, answers = _rows(["x"] * QUESTIONS), tmp_path / "base_answers.json"
-    result = evaluate_models(folders, config, rows, lambda *step: seen.append(step), answers)
+@dataclass(frozen=True)
+class Evaluated:
+    """An evaluation that tests share: what it was given, what it found, and the progress that it told of."""
 
+    config: Config
+    folders: dict[str, str]
+    rows: list[Row]
+    result: dict[str, dict[str, Any]]
+    seen: list[tuple[str, int, int]]
+
+
+def _evaluated(config: Config, folders: dict[str, str], rows: list[Row], answers: Path | None = None) -> Evaluated:
+    seen: list[tuple[str, int, int]] = []
+    result = evaluate_models(folders, config, rows, lambda *step: seen.append(step), answers)
+    return Evaluated(config, folders, rows, result, seen)
+
+
+@pytest.fixture(scope="module")
+def whole(ray_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Evaluated:
+    """The base's answers are in `base_answers.json` beside the run folder."""
+    folder = tmp_path_factory.mktemp("whole")
+    config = _config(folder)
+    config.eval.ifeval_samples = 2
+    base = models.resolve(models.TINY)
+    # "again" comes last: it only equals the base if swapping weights leaves nothing of the model before it.
+    folders = {"tuned": _perturbed(base, folder / "tuned", config), "again": base + "/", "base": base}
+    return _evaluated(config, folders, _rows(["x"] * QUESTIONS), folder / "base_answers.json")
+
+
+def test_every_model_is_measured_against_the_base(whole: Evaluated) -> None:
+    config, folders, result, seen = whole.config, whole.folders, whole.result, whole.seen
     assert list(result) == ["base", "tuned", "again"]
     for name, block in result.items():
         assert block["model"] == folders[name]
@@ -130,12 +152,12 @@ def test_every_model_is_measured_against_the_base(tmp_path: Path) -> None:
         assert len({total for _, total in steps}) == 1
         assert steps[-1][0] == steps[-1][1]
 
-    seen.clear()
-    later = evaluate_models({"base": base, "tuned": tuned}, config, rows, lambda *step: seen.append(step), answers)
-    assert list(later) == ["tuned"]
-    assert {stage for stage, _, _ in seen} == {"weight distance", "engine", "answers of tuned", "drift"}
+    answers = Path(config.run.dir).with_name("base_answers.json")
+    later = _evaluated(config, {name: folders[name] for name in ("base", "tuned")}, whole.rows, answers)
+    assert list(later.result) == ["tuned"]
+    assert {stage for stage, _, _ in later.seen} == {"weight distance", "engine", "answers of tuned", "drift"}
     for key in result["tuned"].keys() - {"seconds"}:
-        assert later["tuned"][key] == result["tuned"][key], key
+        assert later.result["tuned"][key] == result["tuned"][key], key
 
 
 def test_samples_differ_are_reproducible_and_depend_on_no_other_prompt(tmp_path: Path) -> None:
@@ -143,6 +165,9 @@ def test_samples_differ_are_reproducible_and_depend_on_no_other_prompt(tmp_path:
     from actors.evaluate.process import process
 
     class Telling(EvalActor):
+        def reseed(self, seed: int) -> None:
+            self.config.run.seed = seed
+
         def told(self) -> dict[tuple[int, int], list[int]]:
             return {
                 (self.asked.ifeval[place.question].key, place.sample): answer.token_ids
@@ -150,78 +175,82 @@ def test_samples_differ_are_reproducible_and_depend_on_no_other_prompt(tmp_path:
                 if place.kind == "ifeval"
             }
 
-    def told(rows: int, seed: int = 0) -> dict[tuple[int, int], list[int]]:
-        config.run.seed = seed
+    def told(rows: int, *seeds: int) -> list[dict[tuple[int, int], list[int]]]:
+        """By one engine, with one seed after the other."""
         asked = Questions([], load_prompts(rows, seed=0), ["Hello?"] * 3)
         arguments = (models.resolve(models.TINY), config, asked)
         with process("EvalActor", Telling, arguments, cluster.sized_by(config.rollout), 400.0) as actor:
             sizes = actor.call("start")
-            actor.call("load", arguments[0], {})
-            list(actor.work("answer", sizes, lambda done, total: None))
-            found: dict[tuple[int, int], list[int]] = actor.call("told")
+            found = []
+            for seed in seeds:
+                actor.call("reseed", seed)
+                actor.call("load", arguments[0], {})
+                list(actor.work("answer", sizes, lambda done, total: None))
+                found.append(actor.call("told"))
             return found
 
     config = _config(tmp_path)
     config.eval.ifeval_samples = 3
-    many = told(20)
+    (many,) = told(20, 0)
     assert len(many) == 60
     for key in {key for key, _ in many}:
         assert len({tuple(many[key, sample]) for sample in range(3)}) == 3, "two samples of a prompt are the same"
-    few = told(7)
+    # The seed that must give the same comes last: so it is not the engine's past that makes the other differ.
+    other, few = told(7, 1, 0)
     shared = few.keys() & many.keys()
     assert shared
     assert all(few[one] == many[one] for one in shared)
-    other = told(7, seed=1)
     assert other.keys() == few.keys()
     assert other != few
 
 
-def test_a_killed_evaluation_is_resumed_and_equals_the_whole_one(tmp_path: Path, socket_path: Path) -> None:
-    config, rows = _config(tmp_path), _rows(["x"] * QUESTIONS)
-    config.eval.ifeval_samples = 2
-    base = models.resolve(models.TINY)
-    folders = {"base": base, "tuned": _perturbed(base, tmp_path / "tuned", config)}
-
-    def evaluated(run: str) -> dict[str, dict[str, object]]:
-        config.run.dir = str(tmp_path / run)
-        return {
-            name: {key: value for key, value in block.items() if key != "seconds"}
-            for name, block in evaluate_models(folders, config, rows).items()
-        }
+def test_a_killed_evaluation_is_resumed_and_equals_the_whole_one(
+    whole: Evaluated, tmp_path: Path, socket_path: Path
+) -> None:
+    config = _config(tmp_path)
+    config.eval = whole.config.eval
+    folders = {name: whole.folders[name] for name in ("base", "tuned")}
 
     # Each model is asked in two calls, the samples apart; killed in the last one.
     with (
         Listener(socket_path, once("evaluate", "answering", count=4)),
         pytest.raises(RaftError, match=r"EvalActor on .*: the process died"),
     ):
-        evaluated("killed")
-    kept = {path: path.read_bytes() for path in (tmp_path / "killed/answers").rglob("*.jsonl")}
+        evaluate_models(folders, config, whole.rows)
+    kept = {path: path.read_bytes() for path in (tmp_path / "run/answers").rglob("*.jsonl")}
     calls = {path.name: content.count(b"\n") for path, content in kept.items()}
     assert calls == {"base.jsonl": 2, "tuned.jsonl": 1}
-    resumed = evaluated("killed")
+    resumed = evaluate_models(folders, config, whole.rows)
     for path, content in kept.items():
         added = path.read_bytes().removeprefix(content)
         assert added.count(b"\n") == 2 - calls[path.name], "what was finished was generated again"
-    assert resumed == evaluated("whole")
-    for block in resumed.values():
-        assert block["ifeval"]["samples"] == 2  # type: ignore[index]
+    assert resumed.keys() == folders.keys()
+    for name, block in resumed.items():
+        assert block | {"seconds": {}} == whole.result[name] | {"seconds": {}}
+        assert block["ifeval"]["samples"] == 2
 
 
-def test_choices_and_mmlu_are_measured_by_likelihood(tmp_path: Path) -> None:
-    config = _config(tmp_path)
-    base = models.resolve(models.TINY)
-    tuned = _perturbed(base, tmp_path / "tuned", config)
-    rows = [replace(row, choices=["red", "green", "blue and yellow"]) for row in _rows(["red", "green"] * 4)]
-    _write_mmlu(tmp_path / "mmlu")
-    config.eval.mmlu = str(tmp_path / "mmlu")
+@pytest.fixture(scope="module")
+def with_choices(ray_cluster: None, tmp_path_factory: pytest.TempPathFactory) -> Evaluated:
+    """Of the base, a perturbed copy, and an adapter on the base, apart and merged."""
+    folder = tmp_path_factory.mktemp("choices")
+    config = _config(folder)
+    _write_mmlu(folder / "mmlu")
+    config.eval.mmlu = str(folder / "mmlu")
     config.eval.mmlu_shots = [0, 2]
-    config.eval.ifeval_rows = 0
-    config.eval.general_rows = 2
-    seen: list[str] = []
-    result = evaluate_models({"tuned": tuned, "base": base}, config, rows, lambda stage, *_: seen.append(stage))
+    config.eval.ifeval_rows = config.eval.general_rows = 2
+    base = models.resolve(models.TINY)
+    tuned = _perturbed(base, folder / "tuned", config)
+    adapter = f"{models.TINY} + {save_adapter(Path(base), folder / 'adapter')}"
+    merged = shutil.copytree(models.resolve(adapter, config.model), folder / "merged")
+    rows = [replace(row, choices=["red", "green", "blue and yellow"]) for row in _rows(["red", "green"] * 4)]
+    return _evaluated(config, {"tuned": tuned, "base": base, "adapter": adapter, "merged": str(merged)}, rows)
 
-    for name, folder in (("base", base), ("tuned", tuned)):
-        domain = result[name]["domain"]
+
+def test_choices_and_mmlu_are_measured_by_likelihood(with_choices: Evaluated) -> None:
+    config, rows, result = with_choices.config, with_choices.rows, with_choices.result
+    for name in ("base", "tuned"):
+        folder, domain = with_choices.folders[name], result[name]["domain"]
         assert domain["metric"] == "choice"
         assert set(domain["metrics"]) == {"contains", "exact", "choice", "choice_norm", "letter"}
         assert domain["correct"] == domain["metrics"]["choice"]["correct"]
@@ -234,7 +263,7 @@ def test_choices_and_mmlu_are_measured_by_likelihood(tmp_path: Path) -> None:
             assert block["shortened"] == 0
             assert set(block["subjects"]) == {"counting", "naming"}
     assert result["tuned"]["drift"]["kl"] > 0
-    assert {"choices of base", "choices of tuned"} <= set(seen)
+    assert {"choices of base", "choices of tuned"} <= {stage for stage, _, _ in with_choices.seen}
 
 
 def _write_mmlu(folder: Path) -> None:
@@ -314,15 +343,9 @@ def test_an_actor_that_finds_no_place_is_reported_with_what_it_needs(tmp_path: P
         evaluate_models({"tuned": models.resolve(models.TINY)}, config, None)
 
 
-def test_an_adapter_on_its_base_is_measured_as_the_merged_model(tmp_path: Path) -> None:
-    config = _config(tmp_path)
-    config.eval.ifeval_rows = 2
-    base = Path(models.resolve(models.TINY))
-    name = f"{models.TINY} + {save_adapter(base, tmp_path / 'adapter')}"
-    merged = shutil.copytree(models.resolve(name, config.model), tmp_path / "merged")
-    rows = [replace(row, choices=["red", "green"]) for row in _rows(["red", "green"] * 2)]
-    result = evaluate_models({"base": str(base), "adapter": name, "merged": str(merged)}, config, rows)
-    assert result["adapter"]["model"] == name
+def test_an_adapter_on_its_base_is_measured_as_the_merged_model(with_choices: Evaluated) -> None:
+    result = with_choices.result
+    assert result["adapter"]["model"] == with_choices.folders["adapter"]
     assert result["adapter"]["drift"]["kl"] > 0
     layers = result["adapter"]["weight_distance"]["layers"]
     assert layers["0"] > 0

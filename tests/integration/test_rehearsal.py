@@ -12,6 +12,7 @@ import pytest
 from listener import Listener, first_of, once
 from run_files import cut_back, lines, outcome
 
+from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.distill.losses import BudgetBalancer
 from raft_ray.errors import RaftError
@@ -26,6 +27,17 @@ def run(config: Config) -> Path:
     from actors.run import train
 
     return train(config).parent
+
+
+def written_anew(config: Config) -> bytes:
+    """The `rehearsal.jsonl` that a new run begins with, without its training."""
+    from actors.refine.prompts import rehearsal_prompts
+
+    folder, run_dir = models.resolve(models.TINY), Path(config.run.dir)
+    run_dir.mkdir()
+    chat, context = models.load_chat(folder, config.model), models.model_context(folder, config.model)
+    rehearsal_prompts(config, chat, context, run_dir, run_dir, lambda phase: lambda done, total: None)
+    return (run_dir / "rehearsal.jsonl").read_bytes()
 
 
 @pytest.fixture(scope="module")
@@ -96,8 +108,8 @@ def test_the_original_models_answers_are_replayed_without_rollouts_and_resumed_b
         assert line["loss"] == pytest.approx(line["sft_loss"] + 2.0 * line["rehearsal_ce"], rel=1e-9)
         assert line["rehearsal_ce"] > 0
 
-    parts = run(make_config(tmp_path / "parts", *keys, "learner.max_steps=2", "learner.checkpoint_every=2"))
-    assert (parts / "rehearsal.jsonl").read_bytes() == (whole / "rehearsal.jsonl").read_bytes()
+    assert written_anew(make_config(tmp_path / "anew", *keys)) == (whole / "rehearsal.jsonl").read_bytes()
+    parts = cut_back(whole, tmp_path / "parts", 2)
     run(make_config(parts, *keys, "learner.max_steps=4", "learner.checkpoint_every=2", "run.resume=true"))
     assert outcome(parts) == outcome(whole)
 
@@ -142,7 +154,7 @@ def test_plain_fine_tuning_rehearses_now_and_then_and_two_sharded_ranks_do_and_m
         assert (a["rehearsal_rows"], a["rehearsal_kl"] is None) == ((0, True) if a["step"] % 2 else (2, False))
         assert a["loss"] == pytest.approx(a["sft_loss"] + 2 * 2.0 * (a["rehearsal_kl"] or 0), rel=1e-9)
         for key in ("sft_loss", "rehearsal_kl", "loss", "grad_norm"):
-            assert a[key] == pytest.approx(b[key], rel=1e-3, abs=1e-6)
+            assert (a[key] or 0) == pytest.approx(b[key] or 0, rel=1e-3, abs=1e-6)
         assert a["rehearsal_length"] == b["rehearsal_length"]
     drifts = [[line["drift"] for line in lines(each / "evaluations.jsonl")] for each in (one, two)]
     assert drifts[0] == pytest.approx(drifts[1], rel=1e-3, abs=1e-9)

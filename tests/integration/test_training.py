@@ -19,6 +19,8 @@ from raft_ray.runs.records import PHASES
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 MakeConfig = Callable[..., Config]
+CHUNKS = "rollout.batch_rows=2"
+ONE = (CHUNKS, "learner.max_steps=2", "learner.max_tokens_per_microbatch=80")
 
 
 def run(config: Config) -> Path:
@@ -27,12 +29,29 @@ def run(config: Config) -> Path:
     return train(config).parent
 
 
-def test_two_learners_and_two_rollout_actors_leave_a_complete_record(tmp_path: Path, make_config: MakeConfig) -> None:
-    folder = run(
-        make_config(
-            tmp_path / "run", "learner.num_workers=2", "learner.zero_stage=2", "rollout.actors=2", "teacher.actors=2"
-        )
-    )
+def checkpointed(folder: Path, step: int) -> dict[str, torch.Tensor]:
+    """The weights in the checkpoint of a step, below ZeRO-3."""
+    (state,) = folder.glob(f"checkpoints/checkpoint_{step:08d}_*/state/mp_rank_00_model_states.pt")
+    trained = torch.load(state, weights_only=False)["module"]
+    return {name.removeprefix("model."): tensor for name, tensor in trained.items()}
+
+
+@pytest.fixture(scope="module")
+def one(ray_cluster: None, tmp_path_factory: pytest.TempPathFactory, make_config: MakeConfig) -> Path:
+    """Two steps with one process of each role, whose learner accumulates."""
+    return run(make_config(tmp_path_factory.mktemp("one") / "run", *ONE))
+
+
+@pytest.fixture(scope="module")
+def two_of_each(ray_cluster: None, tmp_path_factory: pytest.TempPathFactory, make_config: MakeConfig) -> Path:
+    """Five steps at ZeRO-2 with two processes of each role, and checkpoints of steps 2, 4 and 5."""
+    keys = ("learner.num_workers=2", "learner.zero_stage=2", "rollout.actors=2", "teacher.actors=2")
+    kept = ("learner.checkpoint_every=2", "learner.keep=3")
+    return run(make_config(tmp_path_factory.mktemp("two") / "run", *keys, *kept))
+
+
+def test_two_learners_and_two_rollout_actors_leave_a_complete_record(two_of_each: Path) -> None:
+    folder = two_of_each
     metrics, trace = lines(folder / "metrics.jsonl"), lines(folder / "trace.jsonl")
     assert [line["step"] for line in metrics] == [0, 1, 2, 3, 4]
     balancer = EmaBalancer(0.9, max_lambda=20.0)
@@ -71,22 +90,31 @@ def test_two_learners_and_two_rollout_actors_leave_a_complete_record(tmp_path: P
     assert (folder / "config.yaml").exists()
 
 
-def test_two_ranks_and_sharded_weights_train_what_one_rank_trains(tmp_path: Path, make_config: MakeConfig) -> None:
+def test_samples_do_not_depend_on_the_number_of_actors_when_chunks_are_fixed(
+    one: Path, tmp_path: Path, make_config: MakeConfig
+) -> None:
+    """So a run resumed on another number of rollout actors is the same run, bit for bit."""
+    two = run(make_config(tmp_path / "two", *ONE, "rollout.actors=2"))
+    assert (two / "model" / "model.safetensors").read_bytes() == (one / "model" / "model.safetensors").read_bytes()
+
+
+def test_two_ranks_and_sharded_weights_train_what_one_rank_trains(
+    one: Path, two_of_each: Path, tmp_path: Path, make_config: MakeConfig
+) -> None:
     """Accumulation on one rank, ZeRO-2 and ZeRO-3 on two: the same losses, λ and weights, to rounding."""
-    one = run(make_config(tmp_path / "one", "learner.max_steps=2", "learner.max_tokens_per_microbatch=80"))
     original = dict(load_model(resolve(TINY), ModelConfig(dtype=Dtype.float32)).named_parameters())
     want = load_file(one / "model" / "model.safetensors")
-    for stage in (2, 3):
-        two = run(
-            make_config(
-                tmp_path / f"two-{stage}", "learner.max_steps=2", "learner.num_workers=2", f"learner.zero_stage={stage}"
-            )
-        )
-        for a, b in zip(lines(one / "metrics.jsonl"), lines(two / "metrics.jsonl"), strict=True):
+    keys = (CHUNKS, "learner.max_steps=2", "learner.num_workers=2", "learner.zero_stage=3")
+    sharded = run(make_config(tmp_path / "sharded", *keys))
+    # Two actors cut a step as `CHUNKS` does. Their run is longer: its model is its last checkpoint's, its first counts.
+    exported, last = load_file(two_of_each / "model" / "model.safetensors"), checkpointed(two_of_each, 5)
+    assert all(torch.equal(tensor, last[name]) for name, tensor in exported.items())
+    first = {name: tensor for name, tensor in checkpointed(two_of_each, 2).items() if name in exported}
+    for two, found in ((two_of_each, first), (sharded, load_file(sharded / "model" / "model.safetensors"))):
+        for a, b in zip(lines(one / "metrics.jsonl"), lines(two / "metrics.jsonl")[:2], strict=True):
             for key in ("sft_loss", "kl_loss", "lambda", "loss", "grad_norm"):
                 assert a[key] == pytest.approx(b[key], rel=1e-4)
             assert a["response_length"] == b["response_length"]
-        found = load_file(two / "model" / "model.safetensors")
         assert found.keys() == want.keys()
         for name, tensor in want.items():
             moved = float((tensor - original[name].detach()).abs().max())
@@ -99,10 +127,9 @@ def test_the_exported_model_answers_in_vllm_as_in_transformers_and_is_the_traine
 ) -> None:
     folder = undisturbed_run
     model: Any = load_model(str(folder / "model"), ModelConfig(dtype=Dtype.float32)).eval()
-    state = max((folder / "checkpoints").rglob("mp_rank_00_model_states.pt"))
-    trained = torch.load(state, weights_only=False)["module"]
+    trained = checkpointed(folder, 4)
     for name, parameter in model.named_parameters():
-        assert torch.equal(parameter, trained[f"model.{name}"])
+        assert torch.equal(parameter, trained[name])
     tokenizer = load_tokenizer(str(folder / "model"), ModelConfig())
     text = tokenizer.apply_chat_template(
         [{"role": "user", "content": "What do bees make?"}], tokenize=False, add_generation_prompt=True

@@ -83,6 +83,19 @@ def test_a_run_with_deaths_that_is_resumed_has_the_same_evaluations_and_the_same
     assert made.weights_of is not None
 
 
+@pytest.mark.timeout(1200)
+def test_turns_change_nothing_in_a_run_that_is_evaluated_and_whose_learner_and_engine_die(
+    watched: Path, tmp_path: Path, make_config: MakeConfig, questions: str, socket_path: Path
+) -> None:
+    keys = [*WATCH, questions, "eval.keep=best", "learner.max_steps=4", "learner.checkpoint_every=1"]
+    killed = [once("learner-0", "backward", 1), once("rollout-0", "generating", 2)]
+    with Listener(socket_path, first_of(killed)) as listener:
+        turns = run(make_config(tmp_path / "turns", *keys, "rollout.sleep_mode=true"))
+    assert len(listener.killed) == 2
+    assert outcome(turns) == outcome(watched)
+    assert evaluations(turns) == evaluations(watched)
+
+
 def test_training_ends_early_and_a_resumed_run_does_not_go_on(tmp_path: Path, make_config: MakeConfig) -> None:
     # Within so little drift lies no evaluation: the one with the least, the first, is the best.
     keys = [*WATCH, "eval.validation_rows=2", "eval.patience=1", "eval.max_drift=1e-9", "learner.max_steps=4"]

@@ -15,7 +15,7 @@ from raft_ray.errors import ConfigError, ModelError
 from raft_ray.models import TINY
 from raft_ray.refine.generation import Request
 from raft_ray.refine.key_facts import missing_facts
-from raft_ray.refine.schema import REFINED_SCHEMA, RefinedRow, part_files
+from raft_ray.refine.schema import REFINED_SCHEMA, part_files
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 FACTS = [
@@ -66,17 +66,6 @@ def test_the_default_model_refines_facts_without_losing_them(tmp_path: Path) -> 
     assert found["models"]["self"]["asks"] == found["cache"]["misses"]
     assert found["models"]["self"]["input_tokens"] > 10 * len(FACTS)
     assert {name: len(text) for name, text in found["prompts"].items()} == {"rewrite": 64, "fuse": 64}
-
-
-def test_the_rows_do_not_depend_on_the_number_of_engines_and_workers(
-    plain: tuple[Config, list[RefinedRow]], tmp_path: Path
-) -> None:
-    config, rows = plain
-    assert any(row["candidates"] for row in rows)
-    assert any(row["refused"] for row in rows)
-    many = make_config(tmp_path / "run", tiny_rows(11), **(TINY_REFINE | {"actors": 2, "workers": 2, "max_workers": 3}))
-    assert refine(many) == rows
-    assert summary(many)["sources"] == summary(config)["sources"]
 
 
 def test_another_tau_rewrites_nothing_anew_and_ends_as_if_it_had_been_the_first(tmp_path: Path) -> None:

@@ -35,9 +35,12 @@ def undisturbed(plain: tuple[Config, list[RefinedRow]]) -> tuple[list[RefinedRow
 
 
 CASES: dict[str, list[Rule]] = {
-    "engine": [once("refine-self-0", "generating"), once("refine-self-0", "generating", count=5)],
+    "engine and cache": [
+        once("refine-self-0", "generating"),
+        once("refine-self-0", "generating", count=5),
+        once("refine-cache", "writing", count=4),
+    ],
     "workers": [once("refine-rewrite", "working", 3), once("refine-fuse", "working", 6)],
-    "cache": [once("refine-cache", "writing", count=4)],
 }
 
 
