@@ -78,11 +78,11 @@ def long_answers(config: Config, test: list[Row]) -> str | None:
 def idle_keys(methods: list[Config]) -> Iterator[str]:
     """A note on each key that is set for a part which none of the `methods` has turned on."""
     default = flatten(Config())
+    given = {key: value for each in methods for key, value in flatten(each).items() if value != default[key]}
     for part, switch, is_on in _SWITCHES:
-        if not any(map(is_on, methods)):
-            given = {key: value for each in methods for key, value in flatten(each).items() if value != default[key]}
-            if keys := [assigned(key, value) for key, value in given.items() if key.startswith(part)]:
-                yield f"{', '.join(keys)}: without effect; set {switch} as well"
+        keys = [assigned(key, value) for key, value in given.items() if key.startswith(part)]
+        if keys and not any(map(is_on, methods)):
+            yield f"{', '.join(keys)}: without effect; set {switch} as well"
 
 
 def long_warmup(config: Config, rows: int) -> str | None:

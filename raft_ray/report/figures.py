@@ -3,7 +3,7 @@ read it and a legend; one whose values were not recorded is left out."""
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
@@ -17,9 +17,7 @@ from raft_ray.report.words import exact_percent, format_number, labelled, method
 def training_figures(run: Run) -> list[Figure]:
     """Losses, balance, responses and the teacher's mass over the steps, a line per method."""
     curve = partial(_curve, run.metrics, smooth=True)
-    # Between two steps that rehearse the line goes on.
-    steps = {name: [row for row in rows if row.get("rehearsal_rows") != 0] for name, rows in run.metrics.items()}
-    rehearsed = partial(_curve, steps, smooth=True)
+    rehearsed = partial(_curve, _steps(run, lambda row: row.get("rehearsal_rows") != 0), smooth=True)
     sft = "Cross-entropy on the answers trained on, nats per token; weighted by token with distill.loss=dft or eaft."
     rehearsal = "Original model to student on the student's own answers to general prompts, with T²."
     replay = "Cross-entropy on the original model's answers to general prompts, nats per token."
@@ -44,9 +42,7 @@ def training_figures(run: Run) -> list[Figure]:
     ]
     # Where every rollout was on-policy, a flat line at zero says nothing.
     if any(row.get("staleness") for rows in run.metrics.values() for row in rows):
-        sampled = {
-            name: [row for row in rows if row.get("staleness") is not None] for name, rows in run.metrics.items()
-        }
+        sampled = _steps(run, lambda row: row.get("staleness") is not None)
         note = "Versions between rollout and use, mean of a step."
         figures.append(_curve(sampled, "Staleness", "staleness", note, smooth=True, zero=True))
     return [figure for figure in figures if figure]
@@ -64,6 +60,11 @@ def evaluation_figures(run: Run) -> list[Figure | None]:
         share("Words of general answers", "of_base.words", words, reference=1.0),
         share("Instruction following", "of_base.ifeval", followed, reference=1.0),
     ]
+
+
+def _steps(run: Run, wanted: Callable[[Record], bool]) -> dict[str, list[Record]]:
+    """Each method's metrics of some steps alone: a line goes on over the others, where a null would leave a gap."""
+    return {name: list(filter(wanted, rows)) for name, rows in run.metrics.items()}
 
 
 def _curve(methods: dict[str, list[Record]], title: str, key: str, note: str, **options: Any) -> Figure | None:
