@@ -31,4 +31,5 @@ compare:
     # With more weight on how answers begin. To compare, name them in methods.
     front: {distill: {method: raft, rehearsal: {rows: 4, front_load: 0.5}}}
     spaced: {distill: {method: raft, rehearsal: {rows: 4, front_load: 0.5, every: 2}}}
+    capped: {distill: {method: raft, max_lambda: 1.0, rehearsal: {rows: 4, front_load: 0.5}}}
     replay_front: {distill: {method: sft, rehearsal: {rows: 4, kind: replay_kl, front_load: 0.5}}}
