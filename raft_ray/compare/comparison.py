@@ -44,7 +44,8 @@ def summarise_methods(
     where = {name: point for name, result in results.items() if (point := pareto_point(result))}
     for name, result in results.items():
         result["dominated_by"] = dominated_by(name, where) if name in where else None
-    several = {name: point for name, point in chosen.items() if len(grid[name]) > 1}
+    # Also a point that is left of several, where the others failed.
+    several = {name: point for name, point in chosen.items() if len(grid[name]) > 1 or (point and validation)}
     return {
         "main": main,
         "reference": REFERENCE,
@@ -77,7 +78,7 @@ def _score(score: str, name: str, verdicts: Mapping[str, Mapping[str, Verdicts]]
         # A base that scored 0 had nothing to retain; this tells it from one that was not measured.
         "base": float(np.mean(base)) if base else None,
         **on_base(own, base if name != BASE else []),
-        "against": asdict(paired(own, rival)) if rival and name != REFERENCE else None,
+        "against": asdict(paired(own, rival, both_trained=name != BASE)) if rival and name != REFERENCE else None,
     }
 
 

@@ -19,7 +19,7 @@ from raft_ray.printable import printable
 from raft_ray.report import write_page
 from raft_ray.report.details import answers, details, kinds_table, unscored
 from raft_ray.report.figures import distance_figure, tradeoff_figures, training_figures
-from raft_ray.report.files import Blocks, Run
+from raft_ray.report.files import Blocks, Run, at
 from raft_ray.report.parts import Part, Section, Table, TableRow, drawn
 from raft_ray.report.verdict import BASE, Claim, Verdict, score_label
 from raft_ray.report.words import format_number, format_percent, labelled, method_label
@@ -141,13 +141,14 @@ def _csv(comparison: dict[str, Any]) -> str:
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
     kept = ["retention", "retention_low", "retention_high"]
-    writer.writerow(["method", "point", "seeds", "measure", "mean", "low", "high", *kept, "difference", "p"])
+    tests = {"on_base": BASE, "against": comparison["reference"]}
+    tested = [f"{what}_to_{rival}" for rival in tests.values() for what in ("difference", "p")]
+    writer.writerow(["method", "point", "seeds", "measure", "mean", "low", "high", *kept, *tested])
     for name, point, result, _ in _all_points(comparison):
         for measure, value in {**result["scores"], **{key: result[key] for key in NUMBERS}}.items():
             if value is not None:
-                against = value.get("against") or {}
                 numbers = [value["mean"], value["low"], value["high"], *map(value.get, kept)]
-                numbers += [against.get("difference", {}).get("mean"), against.get("p")]
+                numbers += [at(value, f"{test}.{what}") for test in tests for what in ("difference.mean", "p")]
                 writer.writerow([_cell(name), _cell(point), result["seeds"], _cell(measure), *numbers])
     return text.getvalue()
 

@@ -9,15 +9,17 @@ from __future__ import annotations
 
 from typing import Any
 
-from raft_ray.compare.points import ParetoPoint, gain_at_loss, points_by_method
+from raft_ray.compare.points import ONLY, ParetoPoint, gain_at_loss, points_by_method
 from raft_ray.evaluate.statistics import describe_retention
 from raft_ray.report.files import at
 from raft_ray.report.verdict import (
     BASE,
     chance,
     describe_drift,
+    doubted,
     drift_sign,
     forgotten,
+    is_behind,
     score_label,
     sign,
     sign_of_models,
@@ -26,17 +28,25 @@ from raft_ray.report.verdict import (
 from raft_ray.report.words import format_number, format_percent, method_label
 
 OPD = "opd"
+ONE_SEED = "With one seed, intervals and p are of these very models; another training may differ (compare.seeds)."
 
 
 def verdict(comparison: dict[str, Any], failed: dict[str, str] | None = None) -> list[str]:
-    """Sentences: the summary, where there is what it compares, the grid's points, a line per method, what failed
-    (`{method: reason}`)."""
-    compared = {comparison["main"], comparison["reference"]} <= comparison["methods"].keys()
-    lines = [summary(comparison)] if compared else []
+    """Sentences, the first of which is the headline: the summary, where there is what it compares, the grid's points, a
+    line per method, what one seed leaves open, what failed (`{training: reason}`)."""
+    methods, main, failed = comparison["methods"], comparison["main"], failed or {}
+    compared = dict.fromkeys((main, comparison["reference"]))
+    lines = [summary(comparison)] if compared.keys() <= methods.keys() else []
+    lost = [name for name in failed if name.partition("/")[0] in compared]
+    if lines and lost:
+        lines[0] += f" This leaves out what failed: {', '.join(lost)}."
+    elif main not in methods and failed:
+        lines = [f"{method_label(main)}, which this comparison is about, could not be compared."]
     lines += frontier(comparison)
-    lines += [_line(name, comparison) for name in comparison["methods"] if name != BASE]
-    lines += [f"{method_label(name)} failed: {reason}" for name, reason in (failed or {}).items()]
-    return lines
+    lines += [_line(name, comparison) for name in methods if name != BASE]
+    if all(result["seeds"] == 1 for result in methods.values()):
+        lines.append(ONE_SEED)
+    return lines + [f"{method_label(name)} failed: {reason}" for name, reason in failed.items()]
 
 
 def summary(comparison: dict[str, Any]) -> str:
@@ -57,14 +67,15 @@ def summary(comparison: dict[str, Any]) -> str:
         reached = f"{format_percent(domain['mean'])} right, the base {format_percent(domain['base'])}"
         few = f"{name} was trained with too few seeds to say whether it learned the domain"
         return f"{few} ({reached}); name more in compare.seeds."
-    said, lost = standing(other, gained, learned, moved), forgotten(methods[main]["scores"])
+    behind, lost, doubt = is_behind(against), forgotten(methods[main]["scores"]), doubted(methods[main]["scores"])
+    said = standing(other, gained, learned, moved, behind=behind)
     if gained is not None and gained <= 0:
-        return f"{name} {said}.{lost}"
+        return f"{name} {said}.{lost}{doubt}"
     rivals = set(methods[main]["dominated_by"] or []) - {BASE, reference}
     if better := sorted(map(method_label, rivals)):
         said += f"; {' and '.join(better)} did at least as well in both"
-    kept = "did not keep its promise" if moved >= 0 else f"kept {'part of ' if learned < 0 or lost else ''}its promise"
-    return f"{name} {kept} on this data: it {said}.{lost}"
+    kept = "kept part of" if learned < 0 or lost else "may have kept" if behind or doubt else "kept"
+    return f"{name} {'did not keep' if moved >= 0 else kept} its promise on this data: it {said}.{lost}{doubt}"
 
 
 def _cautious_sign(test: dict[str, Any]) -> int:
@@ -100,6 +111,9 @@ def frontier(comparison: dict[str, Any]) -> list[str]:
         )
     if main != OPD and (rivals := points.get(OPD)):
         lines.append(_at_equal_drift(name, ours, method_label(OPD), rivals))
+    if lines:
+        base = f"; the base has {format_percent(points[BASE][ONLY].gain)}" if BASE in points else ""
+        lines.append(f"These points are picked on the reported questions, without a test{base}.")
     return lines
 
 

@@ -103,15 +103,19 @@ def estimate_of(values: Sequence[float]) -> Estimate:
     return Estimate(fmean(values), *((min(values), max(values)) if len(values) > 1 else (None, None)))
 
 
-def paired(a: Verdicts, b: Verdicts) -> Paired:
-    """Whether a is better than b on the same questions. Raises `ValueError` where these differ in number."""
+def paired(a: Verdicts, b: Verdicts, *, both_trained: bool = False) -> Paired:
+    """Whether a is better than b on the same questions. `both_trained`: a single seed has had luck, too, as much as
+    each of the other's; the base has had none. Raises `ValueError` where the questions differ in number."""
     first_SQ, second_SQ = _tables(a, b)
     wins = first_SQ.mean(0) > 0.5, second_SQ.mean(0) > 0.5
     only_a, only_b = int((wins[0] & ~wins[1]).sum()), int((wins[1] & ~wins[0]).sum())
     # Of equal scores, one and three seeds may have means that differ in their last bit.
     difference_Q = (first_SQ.mean(0) - second_SQ.mean(0)).round(12)
     mean = float(difference_Q.mean())
-    error, free = _error(difference_Q, first_SQ.mean(1), second_SQ.mean(1))
+    seeds = [first_SQ.mean(1), second_SQ.mean(1)]
+    if both_trained and min(map(len, seeds)) == 1:
+        seeds = [each * math.sqrt(len(each) + 1) for each in seeds]  # σ² / S + σ², in place of σ² / S.
+    error, free = _error(difference_Q, *seeds)
     one_each = len(first_SQ) == len(second_SQ) == 1
     exact = one_each and np.isin([first_SQ, second_SQ], (0.0, 1.0)).all()
     p = mcnemar(only_a, only_b) if exact else _t_test(difference_Q, error, free)

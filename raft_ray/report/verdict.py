@@ -18,6 +18,9 @@ from raft_ray.report.words import format_number, format_p, format_percent, metho
 SIGNIFICANT = 0.05
 SAME_DRIFT = 1.25
 """Drifts within this factor of each other are called about the same."""
+FAR_BEHIND, LITTLE_KEPT = 0.05, 0.8
+"""A domain accuracy that far below the rival's, or no more of a general score than this share of the base's, does not
+pass for equal where the questions are too few to tell it from chance."""
 
 BASE = "base"
 
@@ -101,14 +104,22 @@ def describe_drift(drift: float, other: float | None, name: str) -> str:
     return f"{text}, {factor}{'less' if moved < 0 else 'more'} than {name}"
 
 
-def standing(rival: str, gained: int | None, learned: int | None, moved: int | None) -> str:
+def is_behind(test: Record | None) -> bool:
+    """Whether a domain accuracy is `FAR_BEHIND` another, which the `Paired` test cannot tell from chance."""
+    return bool(test and round(test["difference"]["mean"], 9) <= -FAR_BEHIND and not sign_of_models(test))
+
+
+def standing(rival: str, gained: int | None, learned: int | None, moved: int | None, *, behind: bool) -> str:
     """`learned less than SFT but stayed closer to the base model`; empty where nothing was measured. `rival`: empty
     without one. `gained`, `learned`: the `sign` of the domain accuracy's difference to the base and to the rival;
-    `moved`: the `drift_sign` beside the rival."""
+    `moved`: the `drift_sign` beside the rival; `behind`: see `is_behind`."""
     said = []
     if gained is not None and (gained <= 0 or not rival):
         said.append({1: "learned", 0: "did not clearly learn", -1: "got worse on"}[gained] + " the domain")
         learned = -1  # To have learned as much as another says nothing then.
+    elif behind:
+        said.append(f"may have learned less than {rival}")
+        learned = -1
     elif learned is not None:
         said.append({1: "learned more than", 0: "learned about as much as", -1: "learned less than"}[learned])
         said[0] += f" {rival}"
@@ -128,6 +139,17 @@ def forgotten(scores: Mapping[str, Record | None]) -> str:
         if score != "domain" and kept and kept["on_base"] and sign_of_models(kept["on_base"]) < 0
     ]
     return f" It lost {' and '.join(lost)}." if lost else ""
+
+
+def doubted(scores: Mapping[str, Record | None]) -> str:
+    """As `forgotten`, of the scores of which `LITTLE_KEPT` is left, but on too few questions to tell."""
+    lost = [
+        f"{format_percent(1 - kept['retention'])} of the base's {score_label(score)}"
+        for score, kept in scores.items()
+        if score != "domain" and kept and kept["retention"] is not None
+        if kept["retention"] <= LITTLE_KEPT and not sign_of_models(kept["on_base"])
+    ]
+    return f" It may have lost {' and '.join(lost)}; more questions would tell." if lost else ""
 
 
 PARTS = {
@@ -151,7 +173,8 @@ def verdict(main: str, methods: dict[str, Record]) -> Verdict:
     gained, learned = better_accuracy(own, base), better_accuracy(own, beside)
     drift, other_drift = at(own, "drift.kl"), at(beside, "drift.kl")
     moved = drift_sign(drift, other_drift)
-    said = standing(called, sign(gained) if gained else None, sign(learned) if learned else None, moved)
+    signs = (sign(gained) if gained else None), (sign(learned) if learned else None)
+    said = standing(called, *signs, moved, behind=is_behind(learned))
     if rival:
         headline = (
             f"{name} {said}." if said else f"Neither domain accuracy nor drift was measured for {name} and {called}."
@@ -176,7 +199,7 @@ def verdict(main: str, methods: dict[str, Record]) -> Verdict:
     claims += [_kept(score, values) for score, values in kept.items() if score != "ifeval"]
     if missing := [text for part, text in PARTS.items() if own.get(part) is None]:
         claims.append(Claim(f"Not measured: {', '.join(missing)}."))
-    return Verdict(headline + forgotten(kept), claims)
+    return Verdict(headline + forgotten(kept) + doubted(kept), claims)
 
 
 def better_accuracy(a: Record, b: Record) -> Record | None:

@@ -7,6 +7,7 @@ import json
 from pathlib import Path
 from typing import Any
 
+import pytest
 from plain_comparison import compare, evaluation
 
 from raft_ray.compare.output import write_comparison
@@ -38,6 +39,11 @@ def test_four_files_with_the_same_numbers(tmp_path: Path) -> None:
     low, high = (float(found["raft", "domain"][f"retention_{end}"]) for end in ("low", "high"))
     assert low < 5.5 < high
     assert found["base", "drift"]["low"] == ""
+    assert float(found["raft", "domain"]["difference_to_base"]) == pytest.approx(0.45)
+    tests = content["methods"]["raft"]["scores"]["domain"]
+    assert float(found["raft", "domain"]["p_to_base"]) == tests["on_base"]["p"]
+    assert float(found["raft", "domain"]["p_to_sft"]) == tests["against"]["p"]
+    assert found["sft", "domain"]["p_to_sft"] == found["base", "domain"]["p_to_base"] == ""
     assert ("raft", "weight_distance") not in found
 
     text = (tmp_path / "compare.md").read_text()

@@ -121,6 +121,7 @@ def test_what_the_points_say_in_words() -> None:
         "With at most half the drift of SFT's best point (lr=1: 80%, drift 0.4): RAFT reaches 60%, SFT drifts further "
         "everywhere.",
         "At the drift of OPD's points RAFT is more accurate in 1 of 1; 1 more drifts less than any of RAFT's.",
+        "These points are picked on the reported questions, without a test; the base has 10%.",
     ]
     assert any(line.startswith("SFT at lr=2, chosen on 40 other questions: ") for line in verdict(comparison))
     tied = _grid() | {"sft": {"lr=2": [_block(0.6, 0.8, 0.6)], "lr=1": [_block(0.5, 0.8, 0.4)]}}
@@ -136,7 +137,7 @@ def test_what_the_points_say_in_words() -> None:
         "drift.",
     ]
     far["opd"] = {"lr=1": [_block(0.2, 0.2, 0.02)]}
-    assert frontier(_compared(far))[-1] == (
+    assert frontier(_compared(far))[-2] == (
         "Nothing can be said of RAFT at OPD's drifts: it has no point that drifts as little."
     )
     del far["raft"]
@@ -151,7 +152,15 @@ def test_a_method_without_a_grid_is_named_without_a_point() -> None:
         "With at most half the drift of SFT's best point (70%, drift 0.4): RAFT drifts further everywhere, SFT drifts "
         "further everywhere.",
         "SFT (70%, drift 0.4) is at least as accurate as RAFT's chosen point (70%, drift 0.5), with no more drift.",
+        "These points are picked on the reported questions, without a test; the base has 70%.",
     ]
+
+
+def test_a_point_is_named_also_where_the_others_of_its_row_have_failed() -> None:
+    grid = {name: dict([*points.items()][:1]) for name, points in _grid().items()}
+    comparison = _compared(grid)
+    assert comparison["chosen"] == {name: point for name, (point,) in grid.items() if name != "base"}
+    assert any(line.startswith("RAFT at lr=1") for line in verdict(comparison))
 
 
 def test_files_show_every_point_the_front_and_the_curves(tmp_path: Path) -> None:

@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from plain_comparison import compare, evaluation
 
-from raft_ray.compare.verdict import summary, verdict
+from raft_ray.compare.verdict import ONE_SEED, summary, verdict
 from raft_ray.report.verdict import verdict as report_verdict
 
 QUESTIONS = 200
@@ -167,7 +167,7 @@ def test_a_promise_that_another_method_keeps_better_is_told() -> None:
 def test_the_lines_of_a_verdict() -> None:
     result = compare(_methods(raft=[_block(150, 0.1, ifeval=19)]))
     lines = verdict(result, {"fapm": "no room on the disk"})
-    assert len(lines) == 4
+    assert len(lines) == 5
     assert lines[1].startswith("SFT: domain accuracy 50% [")
     assert (
         "+40.0 points on the base (p < 0.001); keeps 75% [58% to 97%] of IFEval (prompt-strict), "
@@ -179,7 +179,40 @@ def test_the_lines_of_a_verdict() -> None:
         in lines[2]
     )
     assert lines[2].endswith("drift 0.1 nats per token, 5 times less than SFT.")
-    assert lines[3] == "FAPM failed: no room on the disk"
+    assert lines[3:] == [ONE_SEED, "FAPM failed: no room on the disk"]
+    assert ONE_SEED not in verdict(compare(_methods(raft=[_block(150, 0.1)] * 2)))
+
+
+def test_the_headline_tells_of_trainings_that_it_lacks() -> None:
+    failed = dict.fromkeys(("raft/seed1", "opd/seed1", "sft/seed1"), "no memory")
+    headline = verdict(compare(_methods(raft=[_block(150, 0.1)])), failed)[0]
+    assert headline.endswith("the base model. This leaves out what failed: raft/seed1, sft/seed1.")
+    assert verdict(compare(_methods()), failed)[0] == "RAFT, which this comparison is about, could not be compared."
+
+
+@pytest.mark.parametrize(
+    ("right", "ifeval", "said"),
+    [
+        (15, 5, "may have learned less than SFT but stayed closer to the base model."),
+        (
+            19,
+            0,
+            "learned about as much as SFT and stayed closer to the base model. It may have lost 100% of the base's "
+            "IFEval (prompt-strict); more questions would tell.",
+        ),
+    ],
+)
+def test_too_few_questions_keep_no_promise(right: int, ifeval: int, said: str) -> None:
+    def block(right: int, drift: float, ifeval: int) -> dict[str, Any]:
+        followed = {"correct": [place < ifeval for place in range(40)], "prompt_strict": ifeval / 40}
+        found = evaluation([place < right for place in range(25)], drift)
+        found["domain"]["accuracy"] = sum(found["domain"]["correct"]) / 25
+        return found | {"ifeval": followed}
+
+    blocks = {"base": block(0, 0.0, 5), "sft": block(19, 0.5, 5), "raft": block(right, 0.1, ifeval)}
+    compared = compare({name: [one] for name, one in blocks.items()})
+    assert summary(compared) == f"RAFT may have kept its promise on this data: it {said}"
+    assert report_verdict("raft", blocks).headline == f"RAFT {said}"
 
 
 def test_a_base_that_scored_0_is_said() -> None:

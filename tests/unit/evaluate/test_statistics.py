@@ -58,6 +58,17 @@ def test_seeds_that_differ_by_luck_make_no_difference(seeds: int, apart: float, 
     assert sum(one.difference.low <= 0 <= one.difference.high for one in found) >= 0.92 * 400  # type: ignore[operator]
 
 
+@pytest.mark.parametrize("seeds", [3, 5])
+def test_one_trained_model_has_had_as_much_luck_as_each_of_several(seeds: int) -> None:
+    random = np.random.default_rng(0)
+    answers = (random.random((400, seeds + 1, 500)) < random.normal(0.5, 0.08, (400, seeds + 1, 1))).astype(float)
+
+    def different(**kind: bool) -> float:
+        return float(np.mean([paired(each[:1], each[1:], **kind).p < 0.05 for each in answers]))
+
+    assert different(both_trained=True) <= 0.08 < different()
+
+
 def test_seeds_that_disagree_widen_the_interval() -> None:
     agreeing = [[1, 0] * 50, [1, 0] * 50]
     disagreeing = [[1] * 90 + [0] * 10, [1] * 10 + [0] * 90]
