@@ -20,6 +20,7 @@ from raft_ray.compare.comparison import REFERENCE
 from raft_ray.compare.points import ONLY
 from raft_ray.config import CompareConfig, Config, Method, settings
 from raft_ray.config.keys import assigned
+from raft_ray.config.resume import unused
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.models.weight_files import matched_files
 from raft_ray.report.files import at
@@ -109,8 +110,7 @@ def plan(config: Config, run_dir: Path) -> list[Training]:
         if name not in _METHODS and at(wanted.overrides[name], "distill.method") is None:
             raise ConfigError(f"compare.overrides.{name}: no such row in compare.methods={rows}")
         _row_config(config, name, {})
-    points = grid_points(wanted.grid)
-    configs = {(row, point): _row_config(config, row, values) for point, values in points.items() for row in rows}
+    configs = _row_configs(config)
     trainings = [
         Training(run_dir, row, ONLY, seed, given=models.given(folder, config.model))
         for row, folders in wanted.models.items()
@@ -221,6 +221,21 @@ def _check_once(key: str, values: Sequence[Any]) -> None:
 
 def _shown(value: Any) -> str:
     return f"{value:g}" if isinstance(value, float) else str(value)
+
+
+def _row_configs(config: Config) -> dict[tuple[str, str], Config | None]:
+    """By row and point. A row's points have the keys of the grid that it uses: the others would train it again."""
+    configs: dict[tuple[str, str], Config | None] = {}
+    idle = set(config.compare.grid)
+    for values, row in product(grid_points(config.compare.grid).values(), config.compare.methods):
+        made = _row_config(config, row, values)
+        used = {key: [value] for key, value in values.items() if made and key not in unused(made)}
+        (point,) = grid_points(used)
+        configs.setdefault((row, point), made)
+        idle -= used.keys()
+    if idle and configs:
+        raise ConfigError(f"compare.grid.{min(idle)}: no row of compare.methods uses this key; leave it out")
+    return configs
 
 
 def _row_config(config: Config, row: str, point: dict[str, Any]) -> Config | None:

@@ -126,6 +126,7 @@ def unused(config: Config) -> set[str]:
         "eval.validation": config.eval.every > 0,
         "distill.": distill.method in (Method.opd, Method.raft) or distill.rehearsal.rows > 0,
         "distill.drift_budget": distill.balance is Balance.budget,
+        "distill.fixed_lambda": distill.balance is Balance.fixed,
         "distill.rehearsal.": distill.rehearsal.rows > 0,
     }
     others = tuple(name for name, is_used in used.items() if not is_used)

@@ -93,6 +93,18 @@ def test_a_grid_goes_into_sections_of_sections() -> None:
     assert found == [("rehearsal.weight=1", 2, 1), ("rehearsal.weight=4", 2, 4)]
 
 
+def test_no_row_is_trained_again_for_a_key_that_it_does_not_use() -> None:
+    grid = "compare.grid={learner.lr: [1], distill.top_k: [8, 16]}"
+    names = [one.name.removesuffix("/seed0") for one in plan(_config("compare.methods=[sft,fapm,raft]", grid), RUN)]
+    assert names == ["sft/lr=1", "raft/lr=1,top_k=8", "raft/lr=1,top_k=16", "fapm/lr=1"]
+
+
+@pytest.mark.parametrize("key", ["distill.fixed_lambda", "distill.rehearsal.weight"])
+def test_a_grid_over_a_key_that_no_row_uses_is_refused(key: str) -> None:
+    with pytest.raises(ConfigError, match=f"^compare.grid.{key}: no row of compare.methods uses this key"):
+        plan(_config(f"compare.grid={{{key}: [1, 2]}}"), RUN)
+
+
 def test_what_belongs_to_a_method_that_is_no_row_is_told() -> None:
     def note(*keys: str) -> str | None:
         config = _config(*keys)
