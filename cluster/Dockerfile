@@ -5,14 +5,16 @@ ARG VARIANT=gpu
 
 # A devel image: vLLM and DeepSpeed compile some of their GPU operations when they are first used.
 FROM nvidia/cuda:13.0.1-devel-ubuntu24.04 AS base-gpu
-# python3.12 here and python3.11 below: the locks are for both. Ray's launcher copies files by the image's rsync.
+# python3.12 here and python3.11 below: the locks are for both. vLLM's operations for the CPU need libnuma, and Ray's
+# launcher sets workers up by the head's ssh and rsync.
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends python3 python3-dev python3-venv g++ git rsync wget \
+    && apt-get install -y --no-install-recommends python3 python3-dev python3-venv \
+        g++ git libnuma1 openssh-client rsync wget \
     && rm -rf /var/lib/apt/lists/*
 
 FROM python:3.11-slim-bookworm AS base-cpu
 RUN apt-get update \
-    && apt-get install -y --no-install-recommends g++ git rsync wget \
+    && apt-get install -y --no-install-recommends g++ git libnuma1 openssh-client rsync wget \
     && rm -rf /var/lib/apt/lists/*
 
 FROM base-${VARIANT} AS image
@@ -29,6 +31,8 @@ RUN if [ "$VARIANT" = cpu ]; then \
         pip install --no-deps --extra-index-url "$TORCH_INDEX" "$(grep '^torch==' requirements/cpu.lock)"; \
     fi \
     && pip install --no-deps -r "requirements/$VARIANT.lock"
+# For Ray's autoscaler on AWS, which could not install it without root.
+RUN pip install --no-deps boto3==1.45.8 botocore==1.45.8 s3transfer==0.19.5
 
 COPY . .
 RUN pip install --no-deps --no-build-isolation -e .

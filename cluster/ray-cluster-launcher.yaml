@@ -1,6 +1,6 @@
 # A Ray cluster on machines in a cloud (here AWS), with Ray's own launcher:
 #
-#   ray get-auth-token --generate
+#   ray get-auth-token --generate && chmod 600 ~/.ray/auth_token
 #   ray up cluster/ray-cluster-launcher.yaml
 #   ray dashboard cluster/ray-cluster-launcher.yaml &     # forwards port 8265 to this machine
 #   export RAY_AUTH_MODE=token RAY_ADDRESS=http://127.0.0.1:8265
@@ -51,7 +51,9 @@ available_node_types:
     resources: {}
 head_node_type: head
 
+# The image has all that Ray would install.
 setup_commands: []
+head_setup_commands: []
 head_start_ray_commands:
   - ray stop
   - ulimit -n 65536; RAY_AUTH_MODE=token ray start --head --port=6379 --autoscaling-config=~/ray_bootstrap_config.yaml

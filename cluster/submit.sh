@@ -8,7 +8,8 @@ usage: cluster/submit.sh CONFIG [KEY=VALUE]... [--resume] [--run-dir DIR]
 
 Runs `raft-ray run` with these arguments on the cluster that RAY_ADDRESS names. Paths are the cluster's; the files
 of this checkout go along, so a config file or prompt may be named as it is here. Keys such as WANDB_API_KEY or
-AWS_ACCESS_KEY_ID are those of the cluster's own processes: set them there before `ray start`.
+AWS_ACCESS_KEY_ID are those of the cluster's own processes: set them there before `ray start`. The status is 0 once
+the job has succeeded.
 
 environment:
   RAY_ADDRESS      the dashboard, such as http://127.0.0.1:8265
@@ -48,4 +49,11 @@ command -v "$ray" >/dev/null || fail "ray is not installed here: run make env"
 export RAY_AUTH_MODE=token
 # What a run does not need there; Ray leaves out what .gitignore names by itself.
 environment='{"excludes": [".git", "tests", "docs"]}'
-exec "$ray" job submit --working-dir . --runtime-env-json "$environment" -- python -m raft_ray run "$@"
+job="raft-ray-$(date +%Y%m%d-%H%M%S)-$RANDOM"
+"$ray" job submit --submission-id "$job" --working-dir . --runtime-env-json "$environment" \
+    -- python -m raft_ray run "$@"
+# Ray's own status is 0 also for a job that was stopped, and for one that goes on after its log broke off.
+if [[ "$("$ray" job status "$job" 2>&1)" != *"'$job' succeeded"* ]]; then
+    echo "error: job $job has not succeeded; see ray job status $job" >&2
+    exit 1
+fi

@@ -23,7 +23,7 @@ from raft_ray.config.keys import assigned, nearest
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING, for_method, make
 from raft_ray.errors import ConfigError
-from raft_ray.machine import take_gpus
+from raft_ray.machine import lacks_libnuma, take_gpus
 
 SHARED = ("run", "model", "data", "refine", "eval")
 """Sections that belong to the run as a whole, so that all its methods are compared on the same ground."""
@@ -76,10 +76,12 @@ def _check_vllm(config: Config, scope: Scope) -> None:
     try:
         on_gpus = "cpu" not in version("vllm")
     except PackageNotFoundError:
-        return
+        on_gpus = False
     engines = ["rollout", *(f"refine.models.{name}" for name, model in config.refine.models.items() if model.path)]
-    for one in chain(*stages(config, scope)) if on_gpus else ():
-        if one.section in engines and not one.gpus:
+    for one in (each for each in chain(*stages(config, scope)) if each.section in engines):
+        if lacks_libnuma():
+            raise ConfigError(f"{one.section}: vLLM cannot start without libnuma here; apt-get install libnuma1")
+        if on_gpus and not one.gpus:
             others = ", and teacher.num_gpus=0.2 learner.num_gpus=0.4 where these shall not compute on the CPU"
             raise ConfigError(
                 f"{one.section}.num_gpus=0: the vllm that is installed here computes on GPUs alone; set "

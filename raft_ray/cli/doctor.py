@@ -26,7 +26,7 @@ from raft_ray.cli.app import BEFORE, Overrides, command, named_config
 from raft_ray.config import Config, ModelConfig
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.files import home
-from raft_ray.machine import Machine, cores, memory, this_machine
+from raft_ray.machine import Machine, cores, lacks_libnuma, memory, this_machine
 from raft_ray.printable import plain
 
 if TYPE_CHECKING:
@@ -199,6 +199,8 @@ def _vllm() -> Finding:
     if finding.verdict == "ok" and for_cpu != ("+cpu" in torch):
         wrong = f"{finding.found}, but torch {torch} is {'not ' * for_cpu}the CPU build"
         return Finding("fail", finding.what, wrong, "make clean env" if for_cpu else "install torch's CUDA build")
+    if lacks_libnuma():
+        return Finding("fail", finding.what, f"{finding.found}, but no libnuma", "apt-get install libnuma1")
     return finding
 
 
@@ -250,6 +252,8 @@ def _ray_token() -> Finding:
     if address and mode is None:
         fix = "export RAY_AUTH_MODE=token: without it clients leave the token out"
         return Finding("warn", "Ray token", "a token, but RAY_AUTH_MODE is unset", fix)
+    if path.is_file() and path.stat().st_mode & 0o044 and path.parent.stat().st_mode & 0o011:
+        return Finding("warn", "Ray token", "others may read its file", f"chmod 600 {path}")
     return Finding("ok", "Ray token", "there" if have_token else "made with the first local run")
 
 

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import os
+import re
 import signal
+import subprocess
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -13,7 +15,7 @@ from subprocess import CompletedProcess
 import pytest
 from http_status import status_of
 from listener import Listener, Said, once
-from ray_head import Head, running_head
+from ray_head import BIN, ROOT, Head, running_head
 from run_files import outcome
 
 from raft_ray.announce import VARIABLE
@@ -81,6 +83,17 @@ def test_too_few_cpus_on_the_cluster_end_the_run_before_it_starts(jobs: dict[str
     assert result.returncode != 0
     assert "the roles ask for 43 CPUs" in result.stdout
     assert "the cluster has 8" in result.stdout
+
+
+@pytest.mark.usefixtures("jobs")  # After which the cluster takes jobs.
+def test_the_script_succeeds_with_its_job_alone(head: Head, tmp_path: Path) -> None:
+    script, options = [ROOT / "cluster/submit.sh", "smoke"], {"env": head.environment, "text": True}
+    assert subprocess.run([*script, "--help"], **options, capture_output=True, timeout=120).returncode == 0
+    with subprocess.Popen([*script, "--run-dir", tmp_path / "run"], **options, stdout=subprocess.PIPE) as following:
+        job = next(found[1] for line in following.stdout if (found := re.search(r"ray job stop ([\w-]+)", line)))
+        subprocess.run([BIN / "ray", "job", "stop", job], **options, capture_output=True, timeout=120, check=True)
+        assert "was stopped" in following.communicate(timeout=120)[0]
+    assert following.returncode == 1
 
 
 @pytest.mark.timeout(1200)

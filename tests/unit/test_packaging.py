@@ -218,7 +218,7 @@ def test_every_pod_of_a_kubernetes_cluster_has_the_token_and_the_shared_folder(n
     assert spec["rayVersion"] == LOCK["ray"]
 
 
-def test_the_images_user_may_write_to_the_volume_and_rays_launcher_finds_rsync() -> None:
+def test_the_images_user_may_write_to_the_volume_and_its_programs_find_what_they_need() -> None:
     image = (CLUSTER / "Dockerfile").read_text()
     (user,) = re.findall(r"useradd .*--uid (\d+) ", image)
     for name in ("rayjob.yaml", "raycluster.yaml"):
@@ -226,7 +226,8 @@ def test_the_images_user_may_write_to_the_volume_and_rays_launcher_finds_rsync()
         cluster = spec.get("rayClusterSpec", spec)
         for group in (cluster["headGroupSpec"], *cluster["workerGroupSpecs"]):
             assert group["template"]["spec"]["securityContext"]["fsGroup"] == int(user)
-    assert all(" rsync " in line for line in image.splitlines() if "--no-install-recommends" in line)
+    installs = [line.split() for line in image.replace("\\\n", "").splitlines() if "--no-install-recommends" in line]
+    assert [{"libnuma1", "openssh-client", "rsync"} <= set(line) for line in installs] == [True, True]
 
 
 @pytest.mark.parametrize("name", ["rayjob.yaml", "raycluster.yaml"])
@@ -252,7 +253,10 @@ def test_the_launcher_file_is_what_ray_up_accepts() -> None:
     from ray.autoscaler._private.util import prepare_config, validate_config
 
     config = manifest("ray-cluster-launcher.yaml")
-    validate_config(prepare_config(config))
+    validate_config(prepared := prepare_config(config))
+    # The image's user could install nothing.
+    assert prepared["head_setup_commands"] == prepared["worker_setup_commands"] == []
+    assert " boto3==" in (CLUSTER / "Dockerfile").read_text()
 
     token = [target for target in config["file_mounts"] if target.endswith(".ray/auth_token")]
     starts = [config["head_start_ray_commands"][-1], config["worker_start_ray_commands"][-1]]

@@ -420,6 +420,14 @@ def test_doctor_warns_of_a_cluster_without_a_token(monkeypatch: pytest.MonkeyPat
     monkeypatch.setenv("RAY_AUTH_MODE", "token")
     assert doctor._ray_token().verdict == "ok"
 
+    token = workspace / "token"
+    token.touch()
+    workspace.chmod(0o755)
+    monkeypatch.setenv("RAY_AUTH_TOKEN_PATH", str(token))
+    for mode, verdict in ((0o644, "warn"), (0o600, "ok")):
+        token.chmod(mode)
+        assert doctor._ray_token().verdict == verdict
+
     monkeypatch.setenv("RAY_AUTH_MODE", "disabled")
     assert doctor._ray_token().verdict == "fail"
 

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ctypes
 import re
 from collections.abc import Iterable
 from pathlib import Path
@@ -10,6 +11,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raft_ray import cli
+from raft_ray.cli import doctor
 
 # A command that is refused, and pieces of its one line on stderr. An indented line goes on with the one before it.
 BAD_CONFIGS = """
@@ -304,6 +306,13 @@ def test_a_package_that_a_key_needs_and_is_not_there_is_named(
 def test_engines_without_a_gpu_are_refused_where_vllm_computes_on_gpus_alone(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raft_ray.checks.version", lambda _: "0.32.0")
     assert_refused("run smoke", ["rollout.num_gpus=0: the vllm", "set rollout.num_gpus=0.4"])
+
+
+def test_engines_on_the_cpu_are_refused_without_libnuma(monkeypatch: pytest.MonkeyPatch) -> None:
+    load = ctypes.CDLL
+    monkeypatch.setattr("ctypes.CDLL", lambda name, *a, **k: load(name and name.replace("numa", "none"), *a, **k))
+    assert_refused("run smoke", ["rollout: vLLM cannot start without libnuma", "install libnuma1"])
+    assert doctor._vllm().verdict == "fail"
 
 
 @pytest.mark.parametrize(("command", "pieces"), cases(BAD_INPUTS))
