@@ -208,15 +208,14 @@ class PipelineActor:
         self._metrics.learned(step, record["seconds"])
         record["seconds"] |= self._metrics.seconds.pop(step, {})
         quarantined = self._flow.ledger.quarantined_of(step)
+        record["object_store_peak"] = self._flow.ledger.nbytes
         infos = self._flow.ledger.done(step)
         loaded = self._sampled and self._config.uses_engines
-        record["object_store_peak"] = self._flow.ledger.peak_bytes
         if loaded:
             # All versions have one size, and the last is not packed where no engine takes it up.
             before = self._flow.published
             record["object_store_peak"] += 2 * before.nbytes + (before.base.nbytes if before.base else 0)
             record["sync_bytes"] = before.nbytes
-        self._flow.ledger.peak_bytes = 0
         self._records.add(step, infos, record, quarantined)
         self._flow.evaluation = self._validation.evaluation_of(weights.version)
         self._flow.publish(weights)

@@ -81,10 +81,6 @@ class Ledger:
         self.capacity = Capacity(order.rows_per_step, max_staleness)
         self.quarantined: set[int] = set(quarantined)
         """Row indices that are never dispatched again."""
-        self.nbytes = 0
-        """Of the scored samples that are held."""
-        self.peak_bytes = 0
-        """Most of these since this was last reset."""
         self.scored_by_learners: dict[SampleId, SampleInfo] = {}
         """Of samples that learners score themselves, once they have (`teacher.place=learner`)."""
         self._max_failures = max_failures
@@ -155,8 +151,6 @@ class Ledger:
                 record.missing.remove(info.sample_id)
                 record.samples[info.sample_id] = info, sample, batch
                 self.capacity.scored(1)
-                self.nbytes += _nbytes(info)
-        self.peak_bytes = max(self.peak_bytes, self.nbytes)
         self._remaking.discard((batch.step, batch.index))
 
     def regenerate(self, step: int, lost: Iterable[SampleId]) -> None:
@@ -166,9 +160,8 @@ class Ledger:
         for sample_id in lost:
             if sample_id not in record.samples:
                 continue
-            info, _, batch = record.samples.pop(sample_id)
+            *_, batch = record.samples.pop(sample_id)
             record.missing.add(sample_id)
-            self.nbytes -= _nbytes(info)
             self.capacity.unready(1)
             if sample_id.row in self.quarantined:
                 self._quarantine(step, [sample_id])
@@ -211,13 +204,18 @@ class Ledger:
         self._version = step + 1
         record = self._records.pop(step, None) or StepRecord([], set())
         self.capacity.release(len(record.sample_ids))
-        self.nbytes -= sum(_nbytes(info) for info, *_ in record.samples.values())
         infos = [record.samples[each][0] for each in record.sample_ids if each in record.samples]
         return [self.scored_by_learners.pop(info.sample_id, info) for info in infos]
 
     def quarantined_of(self, step: int) -> list[SampleId]:
         record = self._records.get(step)
         return [each for each in record.sample_ids if each in record.quarantined] if record else []
+
+    @property
+    def nbytes(self) -> int:
+        """Of the scored samples that are held: targets and token ids. It rises until a step is `done`."""
+        held = (info for record in self._records.values() for info, *_ in record.samples.values())
+        return sum(info.target_bytes + 4 * info.length for info in held)
 
     @property
     def waiting(self) -> int:
@@ -251,8 +249,3 @@ class Ledger:
             record.quarantined.add(sample_id)
             record.lengths.setdefault(sample_id, 0)
             self.capacity.scored(1)
-
-
-def _nbytes(info: SampleInfo) -> int:
-    """Of a scored sample that is held: targets and token ids."""
-    return info.target_bytes + 4 * info.length

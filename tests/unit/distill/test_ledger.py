@@ -177,6 +177,16 @@ def test_a_rank_gets_its_share_before_the_others_are_scored() -> None:
     assert [sample.sample_id for sample, _ in ledger.shard(0, 1, 2) or []] == list(second.sample_ids)
 
 
+def test_samples_count_for_as_long_as_they_are_held() -> None:
+    """Also in a step during which nothing is scored, as the last one is where rollouts run ahead."""
+    ledger = Ledger(RowOrder(rows=4, batch=2, epochs=1, seed=0), 1)
+    for _ in range(2):
+        score(ledger, ledger.take(1))
+    both = ledger.nbytes
+    ledger.done(0)
+    assert 0 < ledger.nbytes == both / 2
+
+
 def test_lost_samples_are_made_again_and_stay_with_their_rank() -> None:
     ledger = Ledger(RowOrder(rows=4, batch=4, epochs=1, seed=0), 0)
     rollout_batch = ledger.take(1)
