@@ -77,7 +77,7 @@ class RankManifest:
             part = cls(**value)
         except (ValueError, TypeError, KeyError, AttributeError):
             return None
-        return part if hmac.compare_digest(str(mac), part._mac(key)) else None
+        return part if hmac.compare_digest(ascii(mac), ascii(part._mac(key))) else None
 
     def _mac(self, key: bytes) -> str:
         return hmac.new(key, json.dumps(asdict(self), sort_keys=True).encode(), "sha256").hexdigest()
@@ -87,6 +87,8 @@ def make_key(run_dir: Path) -> None:
     """Put a new key into a run folder that has none. Raises `RaftError` where it cannot be written."""
     path = run_dir / KEY_FILE
     with writing(path):
+        if path.exists() and not path.stat().st_size:  # Left by a full disk.
+            path.unlink()
         try:
             descriptor = os.open(path, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600)
         except FileExistsError:

@@ -365,7 +365,9 @@ def _fix(config: Config, need: Need, place: Device) -> str:
             keys.append(f"a lower learner.num_workers than {need.count}")
         if on_gpu and learner.zero_stage < 3:
             keys.append("learner.zero_stage=3 over more learner.num_workers")
-        return f"set {' or '.join(keys)}" if keys else "lower learner.num_workers"
+        elif on_gpu:
+            keys.append(f"more learner.num_workers than {learner.num_workers}")
+        return f"set {' or '.join(keys) or 'a smaller model.path'}"
     if need.role == "teacher":
         return "lower teacher.actors" if need.count > 1 else "set another teacher.path"
     return f"set {_HALF if config.model.dtype is Dtype.float32 else 'distill.method=sft'}"

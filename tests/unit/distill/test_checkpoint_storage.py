@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 import shutil
 import tempfile
 from pathlib import Path
@@ -11,7 +12,7 @@ from ray.train import CheckpointConfig
 from ray.train.v2._internal.execution.checkpoint.checkpoint_manager import CheckpointManager
 from ray.train.v2._internal.execution.storage import StorageContext
 
-from actors.distill.storage import RankManifest, Storage, locate, make_key, read_key, seal
+from actors.distill.storage import KEY_FILE, RankManifest, Storage, locate, make_key, read_key, seal
 from raft_ray.config import settings
 from raft_ray.errors import RaftError
 
@@ -248,3 +249,16 @@ def test_a_note_of_the_storage_that_names_no_runs_folder_is_refused(tmp_path: Pa
 
     with pytest.raises(RaftError, match=rf"storage\.json ?{message}.* write .* there again"):
         locate(settings.load("smoke", [f"run.dir={tmp_path}", "run.storage=gs://bucket"]), tmp_path)
+
+
+def test_a_key_that_a_full_disk_left_empty_is_made_again(tmp_path: Path) -> None:
+    (tmp_path / KEY_FILE).touch()
+    make_key(tmp_path)
+    assert len(read_key(tmp_path)) == 32
+
+
+@pytest.mark.parametrize("mac", ["é", "\ud800", None, 1, []])
+def test_a_part_with_any_other_mac_is_none(mac: object) -> None:
+    part = json.loads(RankManifest(0, {}, {}).pack(KEY))
+    assert RankManifest.unpack(json.dumps(part).encode(), KEY)
+    assert RankManifest.unpack(json.dumps(part | {"mac": mac}).encode(), KEY) is None

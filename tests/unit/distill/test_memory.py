@@ -311,6 +311,12 @@ def test_the_small_gpu_holds_neither_a_whole_3b_model_nor_one_in_a_fifth_of_it(b
             check_memory(run, big, big, Machine(128 * GIB, [24 * GIB]))
 
 
+def test_learners_that_have_saved_what_they_can_are_not_told_to_be_fewer(big: str) -> None:
+    keys = ["learner.lora.rank=8", "model.dtype=bfloat16", "distill.method=sft", "refine.enabled=false"]
+    with pytest.raises(ConfigError, match=r"learner rank does not fit.*; set a smaller model\.path"):
+        check_memory(config(f"model.path={big}", *keys), big, big, Machine(4 * GIB))
+
+
 def test_who_sleeps_leaves_the_gpu_and_keeps_what_it_needs_in_the_machines_memory(few: str) -> None:
     def plan(*keys: str) -> memory.Plan:
         run = settings.load("gpu_24gb", ["data.train=rows.jsonl", f"model.path={few}", *keys])
