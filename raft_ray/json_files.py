@@ -1,7 +1,4 @@
-"""JSON read back: the one reader of objects by line, for data sets and for a run's files, and one of whole files.
-
-Knows nothing about what the files hold.
-"""
+"""JSON read back: the one reader of objects by line, for data sets and for a run's files, and one of whole files."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """Finds what is wrong with model, tokenizer, prompts and rows of a run whose config has passed `raft_ray.checks`.
 
-Loads tokenizers, configs and the embedder, never a language model's weights; knows nothing about Ray. What it returns
-is what a run starts from.
+Loads tokenizers, configs and the embedder, never a language model's weights. What it returns is what a run starts from.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """The AdamW of a learner (`learner.optimizer`): PyTorch's, or bitsandbytes' with quantised or paged states.
 
 DeepSpeed joins the parameters of a group into one tensor, of which ranks have a part each, and gives the optimizer
-that. Knows nothing about Ray.
+that.
 """
 
 from __future__ import annotations

@@ -4,7 +4,7 @@
     worker ── requests ──>  (a queue)  └> RefineEngine refine-NAME-1     texts depend on its requests and its seed alone
 
 Engines start with the first call, since none is needed where the cache knows everything, or with `start`. One that dies
-is started again by Ray, and its call repeated. Knows nothing about rows or prompts.
+is started again by Ray, and its call repeated.
 """
 
 from __future__ import annotations

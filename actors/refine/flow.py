@@ -8,7 +8,7 @@
 The driver keeps the checked rows on disk, where slices of them are read, and writes what has become of each. A batch
 (`refine.batch` rows) is asked as a whole, and everything that decides its texts is in its rows and the config, so the
 result does not depend on how many workers and engines there are. Ray Data moves the slices, holds back whoever is
-ahead, and starts dead workers again; no model lives in a worker. Knows nothing about training.
+ahead, and starts dead workers again; no model lives in a worker.
 """
 
 from __future__ import annotations

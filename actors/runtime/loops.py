@@ -1,6 +1,6 @@
 """Background loops of an asyncio actor, of which the first failure is everybody's.
 
-Knows nothing about what the loops do. Whoever waits here is woken by `notify` and by a failure, which they then raise.
+Whoever waits here is woken by `notify` and by a failure, which they then raise.
 """
 
 from __future__ import annotations

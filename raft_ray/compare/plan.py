@@ -1,6 +1,6 @@
 """Which trainings a comparison consists of, the config of each, and whether models from elsewhere fit beside them.
 
-Reads configs, tokenizers and headers of weight files, never a tensor; knows nothing about Ray.
+Reads configs, tokenizers and headers of weight files, never a tensor.
 """
 
 from __future__ import annotations

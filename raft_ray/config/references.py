@@ -1,6 +1,4 @@
 """Values that came from the environment (`${oc.env:NAME}`): resolved in memory, a reference wherever they are written.
-
-Knows nothing about which keys there are.
 """
 
 from __future__ import annotations

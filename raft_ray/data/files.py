@@ -11,7 +11,7 @@ Texts are in UTF-8, or in UTF-16 with its mark. Endings may be in capitals.
 
 A table whose first line lacks its ending's separator has another, such as the semicolons of many spreadsheets. These
 may name it in a line of its own (`sep=;`). A space behind every separator of the header is one behind all of them.
-Holds no more than a batch of a file at a time. Knows nothing about what a record must contain.
+Holds no more than a batch of a file at a time.
 """
 
 from __future__ import annotations

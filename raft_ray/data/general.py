@@ -1,8 +1,7 @@
 """The general prompts: what a model is asked to see whether it still answers as it did before.
 
-Response length and drift are measured on them, so they are about everyday matters and about none of the
-shipped domains. Sixty lie in `general_prompts.jsonl` beside this module; `eval.general` names a file to use
-instead. Knows nothing about models or about how the answers are judged.
+Response length and drift are measured on them, so they are about everyday matters and about none of the shipped
+domains. Sixty lie in `general_prompts.jsonl` beside this module; `eval.general` names a file to use instead.
 """
 
 from __future__ import annotations

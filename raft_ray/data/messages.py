@@ -1,8 +1,7 @@
 """The chat of a record: messages with role and content, every other field of them refused rather than dropped.
 
 ShareGPT's `from` and `value` are read as well. Content is text, or a list of text parts, which are joined. Whether a
-chat template takes a role is for whoever has the tokenizer to find out (`raft_ray.preflight`). Knows nothing about
-files or about which fields a record has besides.
+chat template takes a role is for whoever has the tokenizer to find out (`raft_ray.preflight`).
 """
 
 from __future__ import annotations

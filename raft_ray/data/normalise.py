@@ -1,7 +1,7 @@
 """What two texts have in common where spelling does not matter: texts as tokens with a key that is compared.
 
-Evaluation (`raft_ray.evaluate.domain`) and stage 1 (`raft_ray.refine.key_facts`) read texts through it, so that a
-fact which stage 1 keeps is one that evaluation finds. Knows nothing about models, rows or what counts as right.
+Evaluation (`raft_ray.evaluate.domain`) and stage 1 (`raft_ray.refine.key_facts`) read texts through it, so that a fact
+which stage 1 keeps is one that evaluation finds.
 
 | what | rule | example |
 |---|---|---|

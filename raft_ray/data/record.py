@@ -10,7 +10,7 @@
 
 A `system` or `system_prompt` beside them is the system message. A list of answers counts as right whole, and the first
 of it is the gold answer; `answers` may stand alone (SQuAD). An answer may be the number or letter of a choice. Texts
-are taken as they stand: nothing is stripped, cut or repaired. Knows nothing of files.
+are taken as they stand: nothing is stripped, cut or repaired.
 """
 
 from __future__ import annotations

@@ -2,7 +2,7 @@
 
     source ──> files, data sets, domains ──> records, each with its place     (`files` reads a file)
 
-Knows nothing about what a record must contain. `datasets` is imported inside the functions.
+`datasets` is imported inside the functions.
 """
 
 from __future__ import annotations

@@ -14,7 +14,7 @@ cache here, on a CPU they are not counted.
 
 All but activations is certain, so that a run that cannot fit is refused; activations are found by `live_memory`. Roles
 of a place are added up though they may take turns: PyTorch keeps what a phase has freed. Only with `rollout.sleep_mode`
-does who sleeps leave a GPU, of which the fuller turn counts then. Knows nothing about Ray.
+does who sleeps leave a GPU, of which the fuller turn counts then.
 """
 
 from __future__ import annotations

@@ -11,9 +11,9 @@ A rehearsal row is prompt and response, or prompt and replayed answer, in either
 kind.
 
 Both layouts give the same losses where all that a layer knows of a sequence is who sees whom and at which position;
-`sharing_error` measures on a row whether that is so. Sharing saves the prompt's second pass. The losses are
-computed inside `forward`, from hidden states, so that no [batch, tokens, vocabulary] tensor exists and so that
-DeepSpeed's ZeRO-3 has the head gathered while it is needed. Knows nothing about Ray, DeepSpeed or ranks.
+`sharing_error` measures on a row whether that is so. Sharing saves the prompt's second pass. The losses are computed
+inside `forward`, from hidden states, so that no [batch, tokens, vocabulary] tensor exists and so that DeepSpeed's
+ZeRO-3 has the head gathered while it is needed.
 
 Shapes: B sequences, L padded tokens, n predicting positions of all rows in one list, K kept by the teacher, D hidden.
 """

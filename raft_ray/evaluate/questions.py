@@ -7,7 +7,7 @@ Open questions, which have no one right answer, are read from a JSONL file of th
 | `prompt`, perhaps `reference` and `category` | one turn |
 | `turns`, a list of one or two texts; perhaps `reference`, a list of texts, and `category` | MT-Bench's own form |
 
-Other fields (`question_id`) are passed over. Knows nothing about models or judges.
+Other fields (`question_id`) are passed over.
 """
 
 from __future__ import annotations

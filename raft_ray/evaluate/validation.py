@@ -6,8 +6,7 @@
  IFEval (a slice) ───────────────────> ifeval ──┘                                    drift (the learner's) ──────┘
 ```
 
-Scores are those of the evaluation at the end (`domain`, `ifeval`, `answers`, `drift`), of greedy answers. Knows nothing
-about engines or who asks.
+Scores are those of the evaluation at the end (`domain`, `ifeval`, `answers`, `drift`), of greedy answers.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@
     W' = m (W + s B A) / ‖W + s B A‖        DoRA (arXiv 2402.09353), m [out] trained, the norm of each row
 
 peft puts its layers into the model itself, whose class, config, decoder and head stay where everybody finds them.
-Without an adapter nothing here imports peft. Knows nothing about Ray, DeepSpeed or ranks.
+Without an adapter nothing here imports peft.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Resolves the name of a model (`raft_ray.models.sources`) to a folder, checks it, and loads from it what a run needs.
 
-All functions take such names. Knows nothing about Ray or vLLM. Torch and transformers are imported inside the
-functions.
+All functions take such names. Torch and transformers are imported inside the functions.
 """
 
 from __future__ import annotations

@@ -1,7 +1,7 @@
 """Prompt files: text with literal fields such as `{prompt}` and `{answer}`.
 
-Knows nothing about chat templates, tokens or what the text is for. Fields are replaced literally, in one pass:
-what a user's row contains (braces, other field names) is never read as a template.
+Fields are replaced literally, in one pass: what a user's row contains (braces, other field names) is never read as a
+template.
 """
 
 from __future__ import annotations

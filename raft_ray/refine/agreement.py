@@ -1,7 +1,6 @@
 """How far the judges agree: Krippendorff's alpha over candidates that several of them scored.
 
-1 is full agreement, 0 what chance would give, below 0 they contradict each other. Knows nothing about rows or about
-what judges are.
+1 is full agreement, 0 what chance would give, below 0 they contradict each other.
 """
 
 from __future__ import annotations

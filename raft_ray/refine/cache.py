@@ -4,7 +4,6 @@
                     └──> the missing ones, in one call ──> model ──> store, in one transaction ──> texts
 
 So a run that goes on generates nothing again, and a changed setting only what it decides. One SQLite file, one writer.
-Knows nothing about rows or prompts.
 """
 
 from __future__ import annotations

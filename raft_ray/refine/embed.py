@@ -1,7 +1,7 @@
 """Sentence embeddings φ (the static vectors that a package ships, or any sentence-transformers model), and the filter
 on their cosine: does a rewrite still mean what the gold answer means?
 
-Of a long text nothing is left out. Knows nothing about rows. The libraries are imported when an embedder is made.
+Of a long text nothing is left out. The libraries are imported when an embedder is made.
 """
 
 from __future__ import annotations

@@ -5,7 +5,7 @@ question in the chat template, under the original model. Gold answers are unlike
 rewritten and fused ones should be likelier: closing this gap is what stage 1 is for.
 
 The fused answer is read once more in the teacher's place (Eq. 7), with itself as the reference: how far that raises its
-likelihood tells whether the teacher uses what it is shown. Knows nothing about Ray, or about models but their function.
+likelihood tells whether the teacher uses what it is shown.
 """
 
 from __future__ import annotations

@@ -1,7 +1,4 @@
-"""What stage 1 requests of a model, and what it gets back; whoever generates (an engine, an endpoint) keeps to this.
-
-Knows nothing about prompts, judges or who the model is.
-"""
+"""What stage 1 requests of a model, and what it gets back; whoever generates (an engine, an endpoint) keeps to this."""
 
 from __future__ import annotations
 

@@ -1,7 +1,6 @@
 """Guards: what makes a rewrite or a fused answer unusable, whatever its cosine to the gold answer.
 
-Rules on text only; knows nothing about embeddings or models. A guard is one function in `GUARDS`: of the text beside
-its gold answer, and of section `refine`.
+Rules on text only. A guard is one function in `GUARDS`: of the text beside its gold answer, and of section `refine`.
 """
 
 from __future__ import annotations

@@ -1,7 +1,6 @@
 """Judges: score candidate answers in [0, 1] against the gold answer (Eq. 4's multi-judge selection).
 
 Three are rules; `LlmJudge` is a language model, whose text comes from a `Generate`. Another judge is another function.
-Knows nothing about rounds, rows or who wrote a candidate.
 """
 
 from __future__ import annotations

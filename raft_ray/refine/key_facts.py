@@ -1,7 +1,7 @@
 """Key facts: the parts of a gold answer that a rewrite must not lose, and whether a text still has them.
 
-Facts are numbers, names, code and quoted strings; of a terse answer, which is all fact, its whole content.
-A cosine does not see them: `1868` and `1886` embed alike. Rules only; knows nothing about models or embeddings.
+Facts are numbers, names, code and quoted strings; of a terse answer, which is all fact, its whole content. A cosine
+does not see them: `1868` and `1886` embed alike. Rules only.
 """
 
 from __future__ import annotations

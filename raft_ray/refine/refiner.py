@@ -3,8 +3,8 @@
     row (x, y) ── rewrite ──> ỹ ── filter, guards ──> accepted ── fuse, judge, r rounds ──> ŷ = best candidate
                                        └──────────── refused ─────────────────────────────> ŷ = y
 
-Engine-free: text comes from a `Generate` a role. Knows nothing about Ray, tokens or files. What it returns for
-a batch depends on the rows, the config and `run.seed`, never on who runs it or when.
+Engine-free: text comes from a `Generate` a role. What it returns for a batch depends on the rows, the config and
+`run.seed`, never on who runs it or when.
 """
 
 from __future__ import annotations

@@ -7,8 +7,6 @@ is asked: the prompt files, which a run records with their hashes.
 | a key of `refine.models` | a model on engines of this run (`path`), or behind an endpoint (`base_url`) |
 | `embedding`, `key_facts`, `exact` | a judge that is no model |
 | `none` | nobody: no fusion |
-
-Knows nothing about engines, endpoints or rows.
 """
 
 from __future__ import annotations

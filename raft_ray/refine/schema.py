@@ -3,7 +3,7 @@
     part-<first row>.parquet   rows, and in the metadata: settings (a fingerprint), digest (of the gold rows),
                                content (digest of the refined rows)
 
-Knows nothing about how rows are refined. `docs/design.md` ("A refined row") says what each column means.
+`docs/design.md` ("A refined row") says what each column means.
 """
 
 from __future__ import annotations

@@ -1,4 +1,4 @@
-"""How numbers read in the report: percentages, losses, durations. Knows nothing about where they come from."""
+"""How numbers read in the report: percentages, losses, durations."""
 
 from __future__ import annotations
 

@@ -1,7 +1,7 @@
 """What each role of a training run did when, and how much of its time each worked.
 
 A span is one piece of one actor's time: `rollout-0` generated for step 7 from second 12.3 to second 13.9. Pure
-arithmetic on spans and their file, `spans.jsonl`; knows nothing about Ray, nor about how a report draws them.
+arithmetic on spans and their file, `spans.jsonl`.
 
     loads(read_spans(run / "spans.jsonl"), since, until)
     -> {"rollout": Load(...), "teacher": Load(...), "learner": Load(...)}
