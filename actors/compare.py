@@ -57,7 +57,7 @@ from raft_ray.models import source, weights_folder
 from raft_ray.preflight import Prepared
 from raft_ray.printable import plain
 from raft_ray.report.details import unscored
-from raft_ray.report.files import Run, read_metrics
+from raft_ray.report.files import Run, at, read_metrics
 from raft_ray.report.verdict import BASE
 from raft_ray.report.words import in_order
 from raft_ray.runs.records import steps_done
@@ -157,7 +157,8 @@ class _Work:
         grid: dict[str, dict[str, list[Block]]] = {}
         for training in trainings:
             if training.name in blocks:
-                grid.setdefault(training.row, {}).setdefault(training.point, []).append(blocks[training.name])
+                block = blocks[training.name] | {"training": _time_of(training.source or training)}
+                grid.setdefault(training.row, {}).setdefault(training.point, []).append(block)
         if not grid:
             raise RaftError(f"no method could be compared: {'; '.join(f'{k}: {v}' for k, v in self.failed.items())}")
         return {BASE: {ONLY: [blocks[BASE]]}} | grid
@@ -242,6 +243,12 @@ def _measured_before(trainings: list[Training], base: str, run_dir: Path) -> dic
             shutil.rmtree(training.folder, ignore_errors=True)
             blocks.pop(training.name, None)
     return blocks
+
+
+def _time_of(training: Training) -> dict[str, float] | None:
+    """What the steps of a training took, without stage 1 and the start of its processes; none of a given model."""
+    steps = [at(step, "seconds.total") for step in read_metrics(training.folder / "metrics.jsonl")]
+    return {"seconds": sum(steps)} if steps and None not in steps else None
 
 
 def _first_trainings(main: str, trainings: list[Training], grid: Grid, chosen: dict[str, str], run_dir: Path) -> Run:

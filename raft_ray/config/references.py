@@ -1,5 +1,4 @@
-"""Values that came from the environment (`${oc.env:NAME}`): resolved in memory, a reference wherever they are written.
-"""
+"""Values that came from the environment (`${oc.env:NAME}`): resolved in memory, a reference wherever they are written."""
 
 from __future__ import annotations
 

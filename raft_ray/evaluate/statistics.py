@@ -33,6 +33,7 @@ NUMBERS = {
     "agreement": ("drift", "top1_agreement", "Top-1 agreement"),
     "words": ("length", "words_mean", "Words (general)"),
     "weight_distance": ("weight_distance", "total", "Weight distance"),
+    "seconds": ("training", "seconds", "Steps (seconds)"),
 }
 """Of each key of the comparison: part of a block, the number in it, and what it is called."""
 

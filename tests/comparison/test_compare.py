@@ -67,6 +67,10 @@ def test_all_methods_are_compared_and_a_failed_one_loses_none(
     ]
     assert result["main"] == json.loads((run / "eval.json").read_text())["main"] == "raft"
     assert list(result["failed"]) == ["broken/seed0"]
+    seconds = {name: method["seconds"] and method["seconds"]["mean"] for name, method in result["methods"].items()}
+    steps = map(json.loads, (run / "methods/sft/seed0/metrics.jsonl").read_text().splitlines())
+    assert seconds["wise"] == seconds["sft"] == pytest.approx(sum(step["seconds"]["total"] for step in steps))
+    assert seconds["base"] is seconds["theirs"] is None
     assert "rollout-0" in result["failed"]["broken/seed0"]
     assert any("broken/seed0 failed: " in line for line in result["verdict"])
     assert page.is_file()
