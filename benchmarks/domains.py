@@ -74,6 +74,8 @@ def aims(domains: dict[str, Comparison]) -> list[str]:
     lines, reached = [], []
     for domain, comparison in domains.items():
         places = _places(comparison)
+        if not {"raft", REFERENCE} <= places.keys():
+            return [f"{domain} lacks RAFT or SFT, which the aims are about"]
         best = max(places[REFERENCE].values(), key=lambda place: (place.gain, -place.loss))
         raft, sft = (gain_at_loss(places[name], best.loss / 2) for name in ("raft", REFERENCE))
         reached.append((best.gain, raft or 0.0))
@@ -150,7 +152,7 @@ def chart(domains: dict[str, Comparison], path: Path) -> None:
 
     figure = Figure(figsize=(max(7, 4.2 * len(domains)), 7.6), layout="constrained")
     names = list(dict.fromkeys(name for comparison in domains.values() for name in _places(comparison)))
-    panels = figure.subplots(len(LOSSES), len(domains), squeeze=False)
+    panels = figure.subplots(len(LOSSES), len(domains), sharex="row", squeeze=False)
     for row, (axis, places) in zip(panels, LOSSES.items(), strict=True):
         row[0].set_ylabel("domain accuracy")
         for panel, (domain, comparison) in zip(row, domains.items(), strict=True):
@@ -185,7 +187,10 @@ def main() -> None:
     arguments = parser.parse_args()
     domains = {}
     for run in arguments.runs:
-        domains[run.stem] = json.loads((run / "compare.json" if run.is_dir() else run).read_text(encoding="utf-8"))
+        name = run.resolve().parent.name if run.name == "compare.json" else run.stem
+        if name in domains:
+            parser.error(f"{run}: two comparisons are called {name}; rename one")
+        domains[name] = json.loads((run / "compare.json" if run.is_dir() else run).read_text(encoding="utf-8"))
     for row in [list(COLUMNS), ["---"] + ["---:"] * (len(COLUMNS) - 1), *averages(domains)]:
         print(f"| {' | '.join(row)} |")
     print()

@@ -71,3 +71,15 @@ def test_trls_own_trainer_trains_on_the_same_rows(tmp_path: Path) -> None:
     check_given(config, models.resolve("random:tiny"))
     before, after = (load_file(Path(folder) / "model.safetensors") for folder in (models.resolve("random:tiny"), out))
     assert any((before[name].bfloat16() != after[name]).any() for name in before)
+
+
+def test_comparisons_are_joined_by_the_names_of_their_folders_whatever_rows_they_have(tmp_path: Path) -> None:
+    files = [tmp_path / name / "compare.json" for name in ("front", "baselines")]
+    for file in files:
+        file.parent.mkdir()
+        file.write_bytes((ROOT / "docs" / f"{file.parent.name}.json").read_bytes())
+    command = [sys.executable, ROOT / "benchmarks/domains.py", *files, "--chart", tmp_path / "front.png"]
+    done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
+    assert "| SFT | 83.1% |" in done.stdout  # Of 86.25% and 80%.
+    assert "baselines lacks RAFT or SFT" in done.stdout
+    assert (tmp_path / "front.png").stat().st_size > 10_000
