@@ -46,10 +46,10 @@ def averages(domains: dict[str, Comparison]) -> list[list[str]]:
     rows = []
     for name in names:
         accuracy, drift, ifeval, words = (_values(found, name, key) for key in ("domain", "drift", "ifeval", "words"))
-        cells = [f"{mean(accuracy):.1%}", _ratio(accuracy, _values(found, REFERENCE, "domain"))]
+        cells = [_mean(accuracy, ".1%"), _ratio(accuracy, _values(found, REFERENCE, "domain"))]
         cells += [_difference(found, name, "domain", "against")]
-        cells += [f"{mean(drift):.3f}", _ratio(drift, _values(found, REFERENCE, "drift"))]
-        cells += [f"{mean(ifeval):.1%}", _ratio(ifeval, _values(found, "base", "ifeval"))]
+        cells += [_mean(drift, ".3f"), _ratio(drift, _values(found, REFERENCE, "drift"))]
+        cells += [_mean(ifeval, ".1%"), _ratio(ifeval, _values(found, "base", "ifeval"))]
         cells += [_difference(found, name, "ifeval", "on_base")]
         rows.append([method_label(name), *cells, _ratio(words, _values(found, "base", "words"))])
     return rows
@@ -75,7 +75,8 @@ def aims(domains: dict[str, Comparison]) -> list[str]:
     for domain, comparison in domains.items():
         places = _places(comparison)
         if not {"raft", REFERENCE} <= places.keys():
-            return [f"{domain} lacks RAFT or SFT, which the aims are about"]
+            lines.append(f"{domain} lacks RAFT or SFT, which the aims are about")
+            continue
         best = max(places[REFERENCE].values(), key=lambda place: (place.gain, -place.loss))
         raft, sft = (gain_at_loss(places[name], best.loss / 2) for name in ("raft", REFERENCE))
         reached.append((best.gain, raft or 0.0))
@@ -89,26 +90,34 @@ def aims(domains: dict[str, Comparison]) -> list[str]:
             f"{'none' if raft is None else f'{raft:.1%}'}, SFT {'none' if sft is None else f'{sft:.1%}'}; "
             f"RAFT to OPD at its drifts: {', '.join(level) or 'no OPD'}"
         )
+    if len(reached) < len(domains):
+        return lines
     best, raft = (mean(values) for values in zip(*reached, strict=True))
     lines.append(f"average: SFT's best points {best:.1%}; RAFT with at most half of their drift {raft:.1%} (none as 0)")
     return lines
 
 
 def _values(found: list[dict[str, Any]], name: str, key: str) -> list[float]:
-    results = [methods[name] for methods in found]
-    return [float((result["scores"].get(key) or result[key])["mean"]) for result in results]
+    """Of each domain; nothing where one lacks the method or the measure."""
+    results = [methods.get(name, {"scores": {}}) for methods in found]
+    measures = [result["scores"].get(key) or result.get(key) for result in results]
+    return [float(measure["mean"]) for measure in measures] if all(measures) else []
+
+
+def _mean(values: list[float], form: str) -> str:
+    return format(mean(values), form) if values else ""
 
 
 def _ratio(values: list[float], others: list[float]) -> str:
     """The mean of the ratios; none where a rival has 0, as the base's drift."""
-    if not all(others):
+    if not (values and others and all(others)):
         return ""
     return f"{mean(value / other for value, other in zip(values, others, strict=True)):.0%}"
 
 
 def _difference(found: list[dict[str, Any]], name: str, score: str, rival: str) -> str:
     """The mean difference to a rival in points; blank for the rival itself."""
-    tests = [methods[name]["scores"][score][rival] for methods in found]
+    tests = [(methods[name]["scores"].get(score) or {}).get(rival) for methods in found]
     if not all(tests):
         return ""
     # IFEval's prompts are the same everywhere.
@@ -187,7 +196,7 @@ def main() -> None:
     arguments = parser.parse_args()
     domains = {}
     for run in arguments.runs:
-        name = run.resolve().parent.name if run.name == "compare.json" else run.stem
+        name = run.resolve().parent.name if run.name == "compare.json" else run.resolve().name.removesuffix(".json")
         if name in domains:
             parser.error(f"{run}: two comparisons are called {name}; rename one")
         domains[name] = json.loads((run / "compare.json" if run.is_dir() else run).read_text(encoding="utf-8"))

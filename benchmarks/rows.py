@@ -24,7 +24,7 @@ def spread(
 ) -> Iterator[dict[str, Any]]:
     """`rows` rows of `file`, or all if it has fewer; only those of its first `answers` different answers, and with
     at most `words` words before the answer, which is put into `sentence`."""
-    found = [json.loads(line) for line in file.read_text(encoding="utf-8").splitlines()]
+    found = [json.loads(line) for line in file.read_bytes().splitlines() if line.strip()]
     found = [row for row in found if words is None or len(_prompt(row).split()) <= words]
     kept = set(list(dict.fromkeys(row["answer"] for row in found))[:answers])
     found = [row for row in found if row["answer"] in kept]

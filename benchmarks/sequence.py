@@ -44,6 +44,8 @@ def main() -> None:
     parser.add_argument("--out", type=Path, required=True)
     parser.add_argument("--rows", type=Path, help="YAML file of rows")
     arguments = parser.parse_intermixed_args()
+    for domain in filter(Path.is_file, map(Path, (arguments.first, arguments.second))):
+        parser.error(f"{domain}: a file has no test questions; name a folder with train.jsonl and test.jsonl")
     rows = yaml.safe_load(arguments.rows.read_text(encoding="utf-8")) if arguments.rows else ROWS
     models: dict[str, list[str]] = {}
     for row, own in rows.items():

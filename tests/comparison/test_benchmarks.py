@@ -11,9 +11,11 @@ from pathlib import Path
 from interrupting import SERVER
 from safetensors.torch import load_file
 
+from benchmarks.domains import aims, averages
 from raft_ray import models
 from raft_ray.compare.plan import check_given
 from raft_ray.config import settings
+from raft_ray.report.words import method_label
 
 ROOT = Path(__file__).parents[2]
 
@@ -83,3 +85,13 @@ def test_comparisons_are_joined_by_the_names_of_their_folders_whatever_rows_they
     assert "| SFT | 83.1% |" in done.stdout  # Of 86.25% and 80%.
     assert "baselines lacks RAFT or SFT" in done.stdout
     assert (tmp_path / "front.png").stat().st_size > 10_000
+
+
+def test_every_published_comparison_can_be_averaged() -> None:
+    """Among them those without SFT, RAFT or IFEval."""
+    contents = {file.stem: json.loads(file.read_text()) for file in (ROOT / "docs").glob("*.json")}
+    comparisons = {name: content for name, content in contents.items() if {"methods", "chosen"} <= set(content)}
+    assert {"lora", "reference-dropout", "baselines"} <= comparisons.keys()
+    for name, comparison in comparisons.items():
+        assert [row[0] for row in averages({name: comparison})] == [*map(method_label, comparison["methods"])]
+        assert aims({name: comparison})[0].startswith(name)
