@@ -155,7 +155,9 @@ def _line(name: str, comparison: dict[str, Any]) -> str:
         parts.append(describe_drift(result["drift"]["mean"], other, method_label(reference)))
     seeds = f" ({result['seeds']} seeds)" if result["seeds"] > 1 else ""
     point = comparison["chosen"].get(name)
-    where = f" at {point}, chosen on {comparison['validation_questions']} other questions" if point else ""
+    where = f" at {point}" if point else ""
+    if sum(one["method"] == name for one in comparison["points"]) > 1:
+        where += f", chosen on {comparison['validation_questions']} other questions"
     return f"{method_label(name)}{where}{seeds}: {'; '.join(parts)}."
 
 

@@ -1,4 +1,4 @@
-"""Values that came from the environment (`${oc.env:NAME}`): resolved in memory, a reference wherever they are written."""
+"""Values that came from the environment (`${oc.env:NAME}`): resolved in memory, and written as a reference."""
 
 from __future__ import annotations
 

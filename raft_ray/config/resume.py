@@ -121,6 +121,7 @@ def unused(config: Config) -> set[str]:
     used = {
         "refine.": config.target is not Target.gold,
         "teacher.": config.uses_rollouts,
+        "teacher.reference_dropout": distill.method is Method.raft,
         "rollout.": config.uses_engines,
         "sync.": config.uses_engines,
         "eval.validation": config.eval.every > 0,

@@ -264,8 +264,8 @@ class CompareConfig:
     """Keys by row: `{sft: {learner: {lr: 1e-4}}, fixed: {distill: {method: raft, balance: fixed}}}`. A row with keys of
     `refine` gets refined rows of its own; what models wrote before is not asked for again."""
     grid: dict[str, Any] = field(default_factory=dict)
-    """Values that every row is trained with in turn, `{learner.lr: [1e-4, 2e-4]}`. The one that does best on validation
-    questions stands for the row; all are shown."""
+    """Values to train with in turn, `{learner.lr: [1e-4, 2e-4]}`, of each row that uses the key. The one that does best
+    on validation questions stands for the row; all are shown."""
     grid_seeds: PositiveInt | None = None
     """How many of the seeds train the whole grid; the others train each row's chosen point alone. Null: all."""
     validation: OpenFraction = 0.5

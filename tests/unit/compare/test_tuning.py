@@ -160,7 +160,7 @@ def test_a_point_is_named_also_where_the_others_of_its_row_have_failed() -> None
     grid = {name: dict([*points.items()][:1]) for name, points in _grid().items()}
     comparison = _compared(grid)
     assert comparison["chosen"] == {name: point for name, (point,) in grid.items() if name != "base"}
-    assert any(line.startswith("RAFT at lr=1") for line in verdict(comparison))
+    assert any(line.startswith("RAFT at lr=1:") for line in verdict(comparison))
 
 
 def test_files_show_every_point_the_front_and_the_curves(tmp_path: Path) -> None:
