@@ -13,6 +13,7 @@ from typing import Any
 
 from actors.distill.actor_group import Activity, ActorState
 from actors.runtime.remote import Limits
+from raft_ray.config import Config
 from raft_ray.distill.elastic import Load, bottleneck
 from raft_ray.runs.records import RunRecords
 from raft_ray.runs.spans import Span, loads
@@ -74,9 +75,11 @@ class Metrics:
             "tokens_per_second": sum(metrics["tokens"] for metrics in done) / seconds,
         }
 
-    def advice(self) -> str | None:
-        """Which role limits the last steps, and what to do about it; none before the first."""
-        found = bottleneck(self.loads(self._steps[0][0])) if self._steps else None
+    def advice(self, config: Config) -> str | None:
+        """Which role limits the last steps, and what to do about it; none before the second is done. Of whole steps:
+        what learners do in one is not known before its end."""
+        recent = loads(self._spans, self._steps[0][0], self._steps[-1][0]) if self._steps else {}
+        found = bottleneck(recent, overlap=config.sync.max_staleness > 0, sleep_mode=config.takes_turns)
         return found.advice if found else None
 
     def loads(self, since: float) -> dict[str, Load]:

@@ -316,7 +316,7 @@ class PipelineActor:
                 "quarantined": len(self._flow.ledger.quarantined),
             },
             "rates": self._metrics.rates(),
-            "advice": self._overdue() or self._metrics.advice(),
+            "advice": self._overdue() or self._metrics.advice(self._config),
         }
 
     def _overdue(self) -> str | None:

@@ -43,10 +43,16 @@ class Bottleneck:
     advice: str
 
 
-def bottleneck(loads: Mapping[str, Load]) -> Bottleneck | None:
+def bottleneck(loads: Mapping[str, Load], *, overlap: bool = True, sleep_mode: bool = False) -> Bottleneck | None:
     """Which role the others wait for, from `loads`; None as long as no learner is among them. Learners that do not wait
     limit the run, unless the rollouts or teachers are full too (balanced). For learners that wait, it is the busier of
-    the other two roles, unless that one has room as well: then they wait in turns."""
+    the other two roles, unless that one has room as well: then they wait in turns.
+
+    Args:
+        overlap: `sync.max_staleness` is above 0. Else learners wait for all that the others do, so that no actor of
+            these is spare.
+        sleep_mode: `rollout.sleep_mode`, with which neither the staleness nor the number of actors can change.
+    """
     learner = loads.get("learner")
     if learner is None:
         return None
@@ -61,7 +67,7 @@ def bottleneck(loads: Mapping[str, Load]) -> Bottleneck | None:
         spare = "".join(
             f"; {role}s wait, {load.enough} of {load.members} would do"
             for role, load in feeding.items()
-            if load.enough < load.members
+            if overlap and load.enough < load.members
         )
         teach, own = "", ""
         if learner.scoring > SCARCE:
@@ -71,6 +77,8 @@ def bottleneck(loads: Mapping[str, Load]) -> Bottleneck | None:
             f"Learners are the bottleneck (busy {learner.busy:.0%}{teach}, they wait {learner.waiting:.0%} of the "
             f"time): add learner.num_workers{own}{spare}.",
         )
+    if sleep_mode:
+        return Bottleneck(None, f"The roles take turns ({listed}): on GPUs of their own they could overlap.")
     if busiest is None or not full:
         return Bottleneck(
             None, f"The roles wait for each other ({listed}): raise sync.max_staleness so that they overlap."

@@ -107,10 +107,12 @@ def time_parts(run: Run) -> list[Part]:
         )
         parts.append(("quiet", said))
     if run.summary:
-        parts.append(("quiet", f"Stage 1 took {format_duration(run.summary['seconds'])}."))
+        parts.append(("quiet", f"Stage 1 took {format_duration(run.summary['seconds'])} in its last run."))
+    between = {name: sum(line.get("seconds") or 0 for line in lines) for name, lines in run.evaluations.items()}
     evaluated = {name: sum((m.get("seconds") or {}).values()) for name, m in run.evaluation.items()}
-    if texts := [f"{method_label(name)} {format_duration(seconds)}" for name, seconds in evaluated.items() if seconds]:
-        parts.append(("quiet", f"Evaluation: {', '.join(texts)}."))
+    for what, took in (("Evaluations between steps, beside the wall time", between), ("Evaluation", evaluated)):
+        if texts := [f"{method_label(name)} {format_duration(seconds)}" for name, seconds in took.items() if seconds]:
+            parts.append(("quiet", f"{what}: {', '.join(texts)}."))
     return parts
 
 
@@ -128,7 +130,8 @@ def timeline(run: Run) -> list[Part]:
     since, until = begun[shown[0]], begun[after[0]] if after else math.inf
     inside = [span for span in read_spans(path) if span.start < until and span.end > since]
     found = loads(read_spans(path), *training_window(begun, read_spans(path)))
-    limit, bars = bottleneck(found), []
+    overlap, sleep_mode = run.setting("sync.max_staleness") != 0, bool(run.setting("rollout.sleep_mode"))
+    limit, bars = bottleneck(found, overlap=overlap, sleep_mode=sleep_mode), []
     for role, load in found.items():
         called = f"{role.capitalize()}s" + (f" ({load.members})" if load.members > 1 else "")
         waits = f"wait {format_percent(load.waiting)}" if load.waiting else ""

@@ -87,11 +87,19 @@ def read_span(where: str, value: dict[str, Any]) -> Span:
 def loads(spans: Iterable[Span], since: float, until: float) -> dict[str, Load]:
     """The `Load` of each role that was there between `since` and `until` (seconds), in the order of `ROLES`. A member
     is there from its first span after its start on, and gone after its last one if its role went on to later steps
-    without it: an actor that joined late or left early is no less busy for it. Holds 16 bytes of each span."""
+    without it: an actor that joined late or left early is no less busy for it. The time of evaluations between
+    steps counts for nobody. Holds 16 bytes of each span."""
     times: defaultdict[str, defaultdict[str, array[float]]] = defaultdict(lambda: defaultdict(lambda: array("d")))
     steps: defaultdict[str, int] = defaultdict(int)
+    paused = array("d")
+
+    def covered(some: array[float], first: float, last: float) -> float:
+        return _covered(some + paused, first, last) - _covered(paused, first, last)
+
     for span in spans:
-        if span.what != "start" and span.start < until:
+        if span.what == "evaluate":
+            paused.extend((span.start, span.end))
+        elif span.what != "start" and span.start < until:
             times[span.who][span.what if span.what in ("wait", "score") else "work"].extend((span.start, span.end))
             steps[span.who] = max(steps[span.who], span.step)
     found: dict[str, Load] = {}
@@ -105,10 +113,10 @@ def loads(spans: Iterable[Span], since: float, until: float) -> dict[str, Load]:
             last = min(until, max(max(some[1::2]) for some in times[who].values())) if gone else until
             if first < last:
                 members += not gone
-                there += last - first
-                busy += _covered(times[who]["work"] + times[who]["score"], first, last)
-                waiting += _covered(times[who]["wait"], first, last)
-                scoring += _covered(times[who]["score"], first, last)
+                there += covered(array("d", (first, last)), first, last)
+                busy += covered(times[who]["work"] + times[who]["score"], first, last)
+                waiting += covered(times[who]["wait"], first, last)
+                scoring += covered(times[who]["score"], first, last)
         if there:
             found[role] = Load(members, _share(busy, there), _share(waiting, there), _share(scoring, there))
     return found
@@ -142,5 +150,5 @@ def _covered(times: array[float], since: float, until: float) -> float:
 
 
 def _share(part: float, whole: float) -> float:
-    """Sums of floats can pass the whole by a rounding error."""
-    return min(1.0, part / whole)
+    """Sums of floats can pass the whole, or 0, by a rounding error."""
+    return min(1.0, max(0.0, part / whole))

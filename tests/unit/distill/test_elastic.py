@@ -6,6 +6,7 @@ import asyncio
 import math
 from itertools import pairwise
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import ray
@@ -13,6 +14,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from actors.distill import slots as slots_module
+from actors.distill.metrics import Metrics
 from actors.distill.slots import Growth, free_slots
 from actors.runtime.loops import Loops
 from actors.runtime.room import PLENTY
@@ -89,6 +91,28 @@ def test_learners_that_limit_the_run_as_its_teacher_too_are_told_that_this_can_b
     found = bottleneck(loads)
     assert found.role == "rollout"
     assert "teacher" not in found.advice
+
+
+def test_no_actor_is_spare_where_learners_wait_for_all_that_it_does() -> None:
+    assert "1 of 8 would do" in bottleneck(roles(8, 0.09, 0.08)).advice
+    assert "would do" not in bottleneck(roles(8, 0.09, 0.08), overlap=False).advice
+
+
+@pytest.mark.parametrize("busy", [0.4, 0.9])
+def test_engines_that_sleep_get_no_advice_that_would_be_refused(busy: float) -> None:
+    assert bottleneck(roles(1, busy, busy), overlap=False, sleep_mode=True).advice.startswith("The roles take turns")
+
+
+def test_the_advice_of_a_run_is_of_whole_steps_however_far_the_next_one_is() -> None:
+    metrics, config, said = Metrics(Mock()), settings.load("smoke"), []
+    for step in range(2):
+        metrics.now = lambda at=10.0 * (step + 1): at
+        metrics.learned(step, {"wait": 5.0, "forward_backward": 5.0, "total": 10.0})
+        metrics.step_done({})
+        metrics.now = lambda at=10.0 * (step + 1) + 9: at
+        said.append(metrics.advice(config))
+    assert said[0] is None
+    assert "learners busy 50%" in said[1]
 
 
 class Group:

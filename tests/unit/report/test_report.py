@@ -120,6 +120,7 @@ def test_what_evaluations_found_while_it_trained_is_drawn_and_the_weights_taken_
             "accuracy": 0.3 + step / 100,
             "drift": step / 100,
             "words": 40 - step,
+            "seconds": 10.0,
             "of_base": {"accuracy": 1 + step / 30, "ifeval": None if step else 1.0, "words": (40 - step) / 40},
         }
         for step in (0, 10, 20)
@@ -130,6 +131,7 @@ def test_what_evaluations_found_while_it_trained_is_drawn_and_the_weights_taken_
     for name in ("Validation accuracy", "Drift", "Words of general answers", "Instruction following"):
         assert name in page.sections[title]
     assert "RAFT has the weights of step 10: the most accurate." in page.sections[title]
+    assert "Evaluations between steps, beside the wall time: RAFT 30 s." in page.sections["Time"]
     assert "60 steps, weights of step 10" in page.sections["Results"]
     (run / "evaluations.jsonl").write_text(json.dumps(lines[0] | {"drift": "much"}) + "\n")
     with pytest.raises(RaftError, match=r"evaluations\.jsonl line 1: `drift` must be a number, found 'much'"):

@@ -59,6 +59,17 @@ def test_waiting_and_starting_are_no_work_and_overlap_counts_once() -> None:
     assert loads(spans, 3, 3) == {}
 
 
+def test_evaluations_between_steps_change_no_load() -> None:
+    def run(pause: float) -> dict[str, Load]:
+        spans = [Span("rollout-0", "evaluate", 1, 10, 10 + pause)]
+        for step, at in enumerate((0, 10 + pause)):
+            spans += [Span("rollout-0", "generate", step, at, at + 4), Span("learner", "wait", step, at, at + 4)]
+            spans += [Span("learner", "forward_backward", step, at + 4, at + 10)]
+        return loads(spans, 0, 20 + pause)
+
+    assert run(800) == run(0) == {"rollout": Load(1, 0.4, 0.0), "learner": Load(1, 0.6, 0.4)}
+
+
 def test_an_actor_that_joined_late_or_left_counts_for_the_time_that_it_was_there() -> None:
     spans = [Span("rollout-0", "generate", i, 10 * i, 10 * i + 9) for i in range(10)]
     late = [Span("rollout-1", "start", 8, 60, 80), Span("rollout-1", "generate", 8, 80, 90)]
