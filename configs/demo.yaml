@@ -45,6 +45,8 @@ learner:
 distill:
   # A student close to its teacher has a KL near 0, and λ = SFT / KL explodes.
   max_lambda: 20.0
+  # Rehearsal keeps more (docs/results.md), but makes a step about twice as long: too much for a first try. With it:
+  #   make demo ARGS="distill.rehearsal.rows=4 distill.rehearsal.count=240 learner.lr=3e-4 learner.schedule=linear"
 
 eval:
   domain_max_new_tokens: 48

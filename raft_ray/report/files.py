@@ -203,7 +203,7 @@ _Dict: Any = dict
 _NULLABLE = StrictFloat | None
 _SAMPLE = _shape(version=(StrictInt | None, None))
 """A line of trace.jsonl."""
-_MEANWHILE = _shape("accuracy", "drift", "words", seconds=_NULLABLE, of_base=_Dict[str, _NULLABLE])
+_MEANWHILE = _shape("accuracy", "drift", "words", seconds=(_NULLABLE, None), of_base=_Dict[str, _NULLABLE])
 """A line of evaluations.jsonl."""
 _SUMMARY = _shape(
     "seconds",
