@@ -117,7 +117,7 @@ def _ratio(values: list[float], others: list[float]) -> str:
 
 def _difference(found: list[dict[str, Any]], name: str, score: str, rival: str) -> str:
     """The mean difference to a rival in points; blank for the rival itself."""
-    tests = [(methods[name]["scores"].get(score) or {}).get(rival) for methods in found]
+    tests: list[Any] = [(methods[name]["scores"].get(score) or {}).get(rival) for methods in found]
     if not all(tests):
         return ""
     # IFEval's prompts are the same everywhere.
