@@ -20,6 +20,7 @@ from typing import Any
 
 from raft_ray.compare.points import gain_at_loss, points_by_method
 from raft_ray.evaluate.statistics import Estimate
+from raft_ray.report.files import at
 from raft_ray.report.verdict import ParetoPoint, pareto_front
 from raft_ray.report.words import method_label
 
@@ -117,7 +118,7 @@ def _ratio(values: list[float], others: list[float]) -> str:
 
 def _difference(found: list[dict[str, Any]], name: str, score: str, rival: str) -> str:
     """The mean difference to a rival in points; blank for the rival itself."""
-    tests: list[Any] = [(methods[name]["scores"].get(score) or {}).get(rival) for methods in found]
+    tests = [at(methods[name]["scores"], f"{score}.{rival}") for methods in found]
     if not all(tests):
         return ""
     # IFEval's prompts are the same everywhere.

@@ -229,7 +229,8 @@ def _row_configs(config: Config) -> dict[tuple[str, str], Config | None]:
     idle = set(config.compare.grid)
     for values, row in product(grid_points(config.compare.grid).values(), config.compare.methods):
         made = _row_config(config, row, values)
-        used = {key: [value] for key, value in values.items() if made and key not in unused(made)}
+        others = unused(made) if made else values
+        used = {key: [value] for key, value in values.items() if key not in others}
         (point,) = grid_points(used)
         configs.setdefault((row, point), made)
         idle -= used.keys()

@@ -133,23 +133,23 @@ def forgotten(scores: Mapping[str, Record | None]) -> str:
     """` It lost 24% of the base's IFEval (prompt-strict).`, of all general scores in which the trained models are
     significantly below the base, which a small drift does not rule out; else nothing. `scores`: by their keys in
     `compare.json`, each as `on_base` returns it."""
-    lost = [
-        f"{format_percent(1 - kept['retention'])} of the base's {score_label(score)}"
-        for score, kept in scores.items()
-        if score != "domain" and kept and kept["on_base"] and sign_of_models(kept["on_base"]) < 0
-    ]
-    return f" It lost {' and '.join(lost)}." if lost else ""
+    lost = _losses(scores, lambda kept: sign_of_models(kept["on_base"]) < 0)
+    return f" It lost {lost}." if lost else ""
 
 
 def doubted(scores: Mapping[str, Record | None]) -> str:
     """As `forgotten`, of the scores of which `LITTLE_KEPT` is left, but on too few questions to tell."""
-    lost = [
+    lost = _losses(scores, lambda kept: kept["retention"] <= LITTLE_KEPT and not sign_of_models(kept["on_base"]))
+    return f" It may have lost {lost}; more questions would tell." if lost else ""
+
+
+def _losses(scores: Mapping[str, Record | None], counts: Callable[[Record], bool]) -> str:
+    """`24% of the base's IFEval (prompt-strict) and ..`, of the general scores that the base had and that count."""
+    return " and ".join(
         f"{format_percent(1 - kept['retention'])} of the base's {score_label(score)}"
         for score, kept in scores.items()
-        if score != "domain" and kept and kept["retention"] is not None
-        if kept["retention"] <= LITTLE_KEPT and not sign_of_models(kept["on_base"])
-    ]
-    return f" It may have lost {' and '.join(lost)}; more questions would tell." if lost else ""
+        if score != "domain" and kept and kept["retention"] is not None and counts(kept)
+    )
 
 
 PARTS = {
