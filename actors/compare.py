@@ -31,6 +31,7 @@ from actors.runtime.progress import Bars
 from actors.runtime.remote import get
 from raft_ray.compare.comparison import summarise_methods
 from raft_ray.compare.derived import derive_folder, interpolate, prune
+from raft_ray.compare.findings import verdict
 from raft_ray.compare.output import write_comparison
 from raft_ray.compare.plan import (
     DERIVED,
@@ -45,7 +46,6 @@ from raft_ray.compare.plan import (
     plan,
 )
 from raft_ray.compare.points import ONLY, Block, Grid, choose_points, reported, split_questions
-from raft_ray.compare.verdict import verdict
 from raft_ray.config import Config, ModelConfig
 from raft_ray.config.references import shown
 from raft_ray.config.resume import check_same_run
@@ -57,7 +57,7 @@ from raft_ray.models import source, weights_folder
 from raft_ray.preflight import Prepared
 from raft_ray.printable import plain
 from raft_ray.report.details import unscored
-from raft_ray.report.files import Run, at, read_metrics
+from raft_ray.report.inputs import Run, at, read_metrics
 from raft_ray.report.verdict import BASE
 from raft_ray.report.words import in_order
 from raft_ray.runs.records import steps_done

@@ -19,17 +19,17 @@ from ray.train import TrainingFailedError
 from rich.console import Console
 
 from actors.distill.checkpoint import check_resumable, newest_kept
+from actors.distill.evaluations import check_continues
 from actors.distill.learner import LearnerTask
 from actors.distill.start import start_pipeline, train_workers
 from actors.distill.storage import check_storage, locate, make_key, read_key
 from actors.distill.student_engine import try_model
 from actors.distill.trackers import check_node, track_evaluations
-from actors.distill.validation import check_continues
 from actors.engine.support import check_packages
 from actors.evaluate.evaluation import check_inputs, measure, measured_before, recorded, write_evaluation
-from actors.refine.flow import refine_rows
-from actors.refine.gap import measure_gap
-from actors.refine.prompts import rehearsal_prompts
+from actors.refine.gap_actor import measure_gap
+from actors.refine.rehearsal_prompts import rehearsal_prompts
+from actors.refine.stage1 import refine_rows
 from actors.runtime import attach
 from actors.runtime.cluster import address_of, cluster, here, notices_logged, own_tmp
 from actors.runtime.downloads import fetch_weights, models_of
@@ -58,7 +58,7 @@ from raft_ray.printable import plain
 from raft_ray.refine.schema import SUMMARY, headline
 from raft_ray.report import write_refine_report, write_report
 from raft_ray.report.details import summary_table, unscored
-from raft_ray.report.files import read_evaluation
+from raft_ray.report.inputs import read_evaluation
 from raft_ray.runs.folders import check_run_dir, is_new
 from raft_ray.runs.lock import locked
 from raft_ray.runs.records import missing_steps, write_event

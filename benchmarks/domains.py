@@ -20,7 +20,7 @@ from typing import Any
 
 from raft_ray.compare.points import gain_at_loss, points_by_method
 from raft_ray.evaluate.statistics import Estimate
-from raft_ray.report.files import at
+from raft_ray.report.inputs import at
 from raft_ray.report.verdict import ParetoPoint, pareto_front
 from raft_ray.report.words import method_label
 

@@ -47,7 +47,7 @@ from raft_ray.distill.step import train_step
 from raft_ray.distill.student import MicroBatch, Student, make_micro_batches
 from raft_ray.distill.teacher import score
 from raft_ray.models.adapters import adapted_layers, add_adapter
-from raft_ray.models.checks import use_liger
+from raft_ray.models.load_checks import use_liger
 
 SHAPES = {
     "3b": {"hidden_size": 2048, "intermediate_size": 11008, "num_hidden_layers": 36, "vocab_size": 151936},

@@ -79,7 +79,7 @@ def stage_1(config: Config, found: RowTable, folder: Path) -> tuple[float, int]:
     """Seconds from the first call of the engine to the last file, and tokens, of stage 1 in a new run folder."""
     from listener import Listener, Said
 
-    from actors.refine.flow import refine_rows
+    from actors.refine.stage1 import refine_rows
 
     times: dict[str, float] = {}
 

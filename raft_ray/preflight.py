@@ -40,7 +40,7 @@ class Prepared:
     """A run's checked ingredients."""
 
     folder: str
-    """The student's original model: a folder, a hub name, or a base with an adapter (`raft_ray.models.sources`)."""
+    """The student's original model: a folder, a hub name, or a base with an adapter (`raft_ray.models.locations`)."""
     context: int
     """Longest prompt + response in tokens."""
     train: RowTable

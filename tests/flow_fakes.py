@@ -9,9 +9,9 @@ from typing import Any
 
 from actors.distill import slots
 from actors.distill.actor_group import ActorGroup
+from actors.distill.evaluations import ValidationBatch
 from actors.distill.flow import Flow
 from actors.distill.metrics import Metrics
-from actors.distill.validation import ValidationBatch
 from actors.engine.weight_sync import WeightVersion
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder

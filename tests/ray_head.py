@@ -13,8 +13,10 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
+from urllib.request import urlopen
 
 from http_status import free_port, read_json, status_of
+from prometheus_client.parser import text_string_to_metric_families
 from tenacity import retry, retry_if_result, stop_after_delay, wait_fixed
 
 ROOT = Path(__file__).parents[1]
@@ -28,6 +30,7 @@ class Head:
     dashboard: str
     token: str
     environment: dict[str, str]
+    metrics: str
 
     def submit(
         self, *arguments: str, timeout: float, env_vars: Mapping[str, str] | None = None
@@ -49,6 +52,13 @@ class Head:
             retry_error_callback=lambda state: state.outcome.result() if state.outcome else None,
         )
         return patient(run)()
+
+    def gauges(self, run: Path) -> dict[str, float]:
+        """What Prometheus would read of a run now, by name."""
+        with urlopen(self.metrics, timeout=60) as answer:
+            families = text_string_to_metric_families(answer.read().decode())
+        samples = (sample for family in families for sample in family.samples)
+        return {sample.name: sample.value for sample in samples if sample.labels.get("run") == str(run)}
 
     def driver_pid(self) -> int:
         """The process of the one job that runs."""
@@ -78,7 +88,7 @@ def running_head(folder: Path) -> Iterator[Head]:
         "RAY_AUTH_TOKEN_PATH": str(folder / "token"),
         "PATH": f"{BIN}:{os.environ['PATH']}",
     }
-    port, dashboard = free_port(), free_port()
+    port, dashboard, metrics = free_port(), free_port(), free_port()
     process = subprocess.Popen(
         [
             sys.executable,
@@ -92,6 +102,7 @@ def running_head(folder: Path) -> Iterator[Head]:
             f"--dashboard-port={dashboard}",
             # Another cluster on this machine may have the default one, and without its agent no job starts.
             f"--dashboard-agent-listen-port={free_port()}",
+            f"--metrics-export-port={metrics}",
             "--num-cpus=8",
             f"--temp-dir={session}",
             "--disable-usage-stats",
@@ -113,7 +124,7 @@ def running_head(folder: Path) -> Iterator[Head]:
             time.sleep(0.5)
         else:
             raise AssertionError("the head's dashboard did not come up")
-        yield Head(url, token, environment | {"RAY_ADDRESS": url})
+        yield Head(url, token, environment | {"RAY_ADDRESS": url}, f"http://127.0.0.1:{metrics}/metrics")
     finally:
         # The whole session of processes that `ray start --block` made, and nothing else.
         os.killpg(process.pid, signal.SIGTERM)

@@ -63,7 +63,7 @@ def make_config(folder: Path, rows: list[Row], model: str = TINY, **refine: Any)
 
 def refine(config: Config, progress: Any = lambda *_: None) -> list[RefinedRow]:
     """Stage 1 in the run folder; Ray must be running."""
-    from actors.refine.flow import refine_rows
+    from actors.refine.stage1 import refine_rows
 
     found = read_table(config.data.train, config.data, split="train")
     return read_refined(refine_rows(found, config, refined_folder(config), progress))

@@ -26,7 +26,7 @@ from typing import Any
 
 import ray
 
-from actors.distill.validation import ValidationBatch
+from actors.distill.evaluations import ValidationBatch
 from actors.runtime.remote import ActorLost, StartFailed, within
 from raft_ray.config import Config
 from raft_ray.distill.trajectory import RolloutBatch

@@ -16,7 +16,7 @@ import torch
 from torch import Tensor
 
 from actors.distill.checkpoint import TAG, TrainingState, newest_kept, weights_only
-from actors.distill.export import adapter_beside, write_chat
+from actors.distill.model_export import adapter_beside, write_chat
 from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.distill.memory import student
@@ -25,7 +25,7 @@ from raft_ray.evaluate.drift import weight_distance
 from raft_ray.files import writing
 from raft_ray.models import rope
 from raft_ray.models.adapters import adapter_files
-from raft_ray.models.sources import copy_own_tokenizer
+from raft_ray.models.locations import copy_own_tokenizer
 from raft_ray.runs.trained import hashed, read_trained, what_decides
 
 _STUDENT = "model."

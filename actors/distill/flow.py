@@ -9,7 +9,7 @@
 
 Who waits for whom: an idle rollout actor waits for a batch, for which slots must be free (`publish` frees them), and
 takes up the newest version before it begins; a generated batch waits for an idle teacher. An evaluation
-(`actors.distill.validation`) goes before all rollouts of its version. Each event looks only at what it concerns, so
+(`actors.distill.evaluations`) goes before all rollouts of its version. Each event looks only at what it concerns, so
 that the work of a step grows with its batches, not with batches times actors.
 
 A death brings the batch back to the ledger, or to the other teachers once it is sampled, and a new actor in the dead
@@ -28,9 +28,9 @@ from typing import Any
 import ray
 
 from actors.distill.actor_group import Activity, ActorGroup, ActorState
+from actors.distill.evaluations import ValidationBatch, ValidationRound
 from actors.distill.metrics import Metrics
 from actors.distill.slots import Growth
-from actors.distill.validation import ValidationBatch, ValidationRound
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.loops import Loops
 from actors.runtime.remote import ActorLost, DataLost, StartFailed, within

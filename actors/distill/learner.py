@@ -31,13 +31,13 @@ import torch
 
 from actors.distill.base_teacher import score_with_base
 from actors.distill.checkpoint import Checkpoints
-from actors.distill.export import export_model
+from actors.distill.evaluations import Decision
 from actors.distill.learner_turns import LearnerTurns
 from actors.distill.metrics import Clock
+from actors.distill.model_export import export_model
 from actors.distill.probes import DriftMeter, make_probe, may_share_prompts
 from actors.distill.storage import Storage
 from actors.distill.student_engine import bind_device, make_engine
-from actors.distill.validation import Decision
 from actors.engine.weight_sync import Publisher, WeightVersion
 from actors.engine.weights import adapter_tensors
 from actors.runtime.cluster import here, log_to_file, on_node

@@ -7,9 +7,12 @@ from __future__ import annotations
 
 import time
 from collections import defaultdict, deque
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager
+from pathlib import Path
 from typing import Any
+
+from ray.util.metrics import Gauge
 
 from actors.distill.actor_group import Activity, ActorState
 from actors.runtime.remote import Limits
@@ -17,6 +20,7 @@ from raft_ray.config import Config
 from raft_ray.distill.elastic import Load, bottleneck
 from raft_ray.runs.records import RunRecords
 from raft_ray.runs.spans import Span, loads
+from raft_ray.runs.trackers import scalars_of
 
 RECENT = 20
 """Steps that rates and advice look back on."""
@@ -89,6 +93,23 @@ class Metrics:
     def _note(self, span: Span) -> None:
         self._spans.append(span)
         self._records.span(span)
+
+
+class Gauges:
+    """The last step's numbers among Ray's own metrics, for a cluster's Prometheus. `seconds/wait` of `scalars_of` is
+    `ray_raft_seconds_wait{run="RUN_DIR"}` there. Ray reports them every ten seconds, while this process lives."""
+
+    def __init__(self, run_dir: Path) -> None:
+        self._tags = {"run": str(run_dir)}
+        self._gauges: dict[str, Gauge] = {}
+
+    def set(self, line: Mapping[str, Any]) -> None:
+        """`line`: of `metrics.jsonl`. A number that it lacks keeps the value that it had."""
+        for key, value in {"step": line["step"], **scalars_of(line)}.items():
+            if key not in self._gauges:
+                name = "raft_" + key.replace("/", "_")
+                self._gauges[key] = Gauge(name, f"{key} of raft-ray's metrics.jsonl", ("run",))
+            self._gauges[key].set(value, self._tags)
 
 
 class Clock:

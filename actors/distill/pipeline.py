@@ -25,10 +25,10 @@ from typing import TYPE_CHECKING, Any
 import ray
 
 from actors.distill.actor_group import ActorGroup
+from actors.distill.evaluations import Decision, Validation
 from actors.distill.flow import Flow
-from actors.distill.metrics import Metrics
+from actors.distill.metrics import Gauges, Metrics
 from actors.distill.storage import read_key
-from actors.distill.validation import Decision, Validation
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime import attach
 from actors.runtime.cluster import log_to_file
@@ -80,6 +80,7 @@ class PipelineActor:
         self._run_dir = Path(run_dir)
         self._preparing = asyncio.Lock()
         self._metrics = Metrics(self._records)
+        self._gauges = Gauges(self._run_dir)
         self._going: Flow | None = None
         self._ranks: dict[int, tuple[str, float]] = {}
         """What each learner rank does, and since when."""
@@ -216,10 +217,11 @@ class PipelineActor:
             before = self._flow.published
             record["object_store_peak"] += 2 * before.nbytes + (before.base.nbytes if before.base else 0)
             record["sync_bytes"] = before.nbytes
-        self._records.add(step, infos, record, quarantined)
+        line = self._records.add(step, infos, record, quarantined)
         self._flow.evaluation = self._validation.evaluation_of(weights.version)
         self._flow.publish(weights)
-        self._metrics.step_done(self._records.last or {})
+        self._metrics.step_done(line)
+        self._gauges.set(line)
         self._tell_failures()
         if loaded and infos:  # Between two steps that rehearse, all actors may look idle.
             await self._resize()

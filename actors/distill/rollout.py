@@ -12,7 +12,7 @@ from pathlib import Path
 
 import numpy as np
 
-from actors.distill.validation import ValidationBatch
+from actors.distill.evaluations import ValidationBatch
 from actors.engine.vllm_engine import Engine
 from actors.engine.weight_sync import WeightReceiver
 from actors.runtime.cluster import here, log_to_file

@@ -18,7 +18,7 @@ from tenacity import retry, retry_if_exception_type, stop_after_delay, wait_fixe
 from actors.distill.learner import LearnerTask, train_loop
 from actors.distill.pipeline import PipelineActor
 from actors.distill.rollout import RolloutActor
-from actors.distill.teacher import TeacherActor
+from actors.distill.teacher_actor import TeacherActor
 from actors.runtime import attach
 from actors.runtime.cluster import actor_options, is_local, on_node, role_options
 from actors.runtime.process_group import ProcessGroupConfig

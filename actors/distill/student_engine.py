@@ -15,8 +15,8 @@ from raft_ray import models
 from raft_ray.config import Config, Offload
 from raft_ray.distill.learner_memory import BUCKET
 from raft_ray.distill.student import Student, as_trained, training_dtype
-from raft_ray.models.checks import use_liger
 from raft_ray.models.head import Head
+from raft_ray.models.load_checks import use_liger
 
 
 def load_student(config: Config, folder: str) -> Any:

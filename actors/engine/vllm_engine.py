@@ -25,7 +25,7 @@ from raft_ray.evaluate.answers import SampledTokens
 from raft_ray.models import rope
 from raft_ray.models.adapters import FIELDS
 from raft_ray.models.architectures import trained_part
-from raft_ray.models.sources import tokenizer_folder
+from raft_ray.models.locations import tokenizer_folder
 
 if TYPE_CHECKING:
     from vllm import RequestOutput, SamplingParams, TokensPrompt
@@ -64,7 +64,7 @@ class Engine:
     draws for each, so the same seed would not be the same tokens.
 
     Args:
-        folder: the model's, or another of its names (`raft_ray.models.sources`).
+        folder: the model's, or another of its names (`raft_ray.models.locations`).
         resources: section `rollout`, of which it takes threads, GPUs and memory.
         context: longest prompt + response in tokens.
         own_seeds: prompts may have seeds of their own. On the CPU vLLM then must not read a prompt in parts: its

@@ -35,8 +35,8 @@ import ray
 from actors.evaluate.eval_actor import EvalActor
 from actors.evaluate.process import process
 from actors.evaluate.score_actor import ScoreActor
-from actors.refine.cache import cache_actor
 from actors.refine.engines import identity, single_model
+from actors.refine.shared_cache import cache_actor
 from actors.runtime.cluster import actor_options, enter_folder, sized_by
 from actors.runtime.progress import Bars
 from actors.runtime.remote import Limits, get, last_line, root_cause, understood
@@ -59,7 +59,7 @@ from raft_ray.models.architectures import computes_alike
 from raft_ray.models.head import Pair
 from raft_ray.printable import plain
 from raft_ray.refine.cache import CachedGenerate, Store
-from raft_ray.report.files import Blocks, read_evaluation
+from raft_ray.report.inputs import Blocks, read_evaluation
 
 StageProgress = Callable[[str, int, int], None]
 

@@ -5,7 +5,9 @@ Every error that a user can mend is one line on stderr; only defects show a trac
 Ray, vLLM and torch are imported inside the commands that need them, so that `--help` answers at once.
 """
 
-from raft_ray.cli import stages, view, doctor  # isort: skip - commands in the order of --help
+# Each module adds its command, in the order of --help.
+from raft_ray.cli import run, refine, export, train, compare, evaluate, report  # isort: skip
+from raft_ray.cli import show_config, show_prompts, status, scale, doctor  # isort: skip
 from raft_ray.cli.app import app
 
-__all__ = ["app", "doctor", "stages", "view"]
+__all__ = ["app"]

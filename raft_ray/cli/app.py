@@ -104,6 +104,13 @@ def there(run: Path) -> Path:
     return run
 
 
+RunFolder = Annotated[Path, typer.Argument(metavar="RUN", callback=there, help="The folder of a run that is going on.")]
+Address = Annotated[
+    str | None,
+    typer.Option("--address", metavar="HOST:PORT", help="Its Ray cluster, if not the one on record in the folder."),
+]
+
+
 @app.callback(invoke_without_command=True)
 def _top(version: Annotated[bool, typer.Option("--version", help="Print the version.")] = False) -> None:
     if version:

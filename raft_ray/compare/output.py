@@ -12,14 +12,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from raft_ray.compare.verdict import verdict
+from raft_ray.compare.findings import verdict
 from raft_ray.evaluate.statistics import NUMBERS, describe_retention
 from raft_ray.files import write_whole
 from raft_ray.printable import printable
 from raft_ray.report import write_page
 from raft_ray.report.details import answers, details, kinds_table, unscored
 from raft_ray.report.figures import distance_figure, tradeoff_figures, training_figures
-from raft_ray.report.files import Blocks, Run, at
+from raft_ray.report.inputs import Blocks, Run, at
 from raft_ray.report.parts import Part, Section, Table, TableRow, drawn
 from raft_ray.report.verdict import BASE, Claim, Verdict, score_label
 from raft_ray.report.words import format_number, format_percent, labelled, method_label

@@ -23,7 +23,7 @@ from raft_ray.config.keys import assigned
 from raft_ray.config.resume import unused
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.models.weight_files import matched_files
-from raft_ray.report.files import at
+from raft_ray.report.inputs import at
 from raft_ray.report.verdict import BASE
 
 FAPM, WISE = "fapm", "wise"
@@ -60,7 +60,7 @@ class Training:
     alpha: float | None = None
     """Of `wise`: the tuned model's share."""
     given: str | None = None
-    """Of a row that was trained elsewhere (`compare.models`): the name of its model (`raft_ray.models.sources`)."""
+    """Of a row that was trained elsewhere (`compare.models`): the name of its model (`raft_ray.models.locations`)."""
 
     @property
     def folder(self) -> Path:

@@ -12,8 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import ClassVar
 
-from raft_ray.config.refine import RefineConfig, RefineGuardsConfig, RefineModelConfig, SimilarityOn
-from raft_ray.config.run import (
+from raft_ray.config.common import (
     DEFAULT_MODEL,
     ColumnsConfig,
     CompareConfig,
@@ -27,6 +26,7 @@ from raft_ray.config.run import (
     RunConfig,
     Tracker,
 )
+from raft_ray.config.refine import RefineConfig, RefineGuardsConfig, RefineModelConfig, SimilarityOn
 from raft_ray.config.training import (
     Balance,
     DistillConfig,

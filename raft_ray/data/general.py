@@ -8,8 +8,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from raft_ray.data.files import read_all
 from raft_ray.data.messages import checked
+from raft_ray.data.readers import read_all
 from raft_ray.errors import DataError
 from raft_ray.files import home
 

@@ -17,8 +17,8 @@ from pathlib import Path
 
 from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.config.references import leaves
-from raft_ray.data.files import SourceOffset
 from raft_ray.data.messages import Messages
+from raft_ray.data.readers import SourceOffset
 from raft_ray.data.record import MISCOUNTED, row_fields, unread_fields
 from raft_ray.data.sources import DOMAIN, Source, Split, records
 from raft_ray.errors import DataError

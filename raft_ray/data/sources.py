@@ -17,7 +17,7 @@ from typing import Any
 
 from raft_ray.config import DataConfig
 from raft_ray.data.domains import Split, domain_records
-from raft_ray.data.files import Records, SourceOffset, ending, has_known_ending, read_file
+from raft_ray.data.readers import Records, SourceOffset, ending, has_known_ending, read_file
 from raft_ray.errors import DataError, first_line
 from raft_ray.files import home
 from raft_ray.hub import ask_hub, split_revision

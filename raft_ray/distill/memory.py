@@ -36,8 +36,8 @@ from raft_ray.distill.student import as_trained, training_dtype
 from raft_ray.errors import ConfigError
 from raft_ray.machine import Machine, take_gpus
 from raft_ray.models.architectures import longest_sequence
-from raft_ray.models.checks import settle_attention
 from raft_ray.models.head import Head
+from raft_ray.models.load_checks import settle_attention
 from raft_ray.models.quantised import saved_bytes
 
 GIB = 2**30

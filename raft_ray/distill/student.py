@@ -37,8 +37,8 @@ from raft_ray.distill.losses import front_loaded, measured_kl, sft_loss
 from raft_ray.distill.teacher import TopK, targets
 from raft_ray.distill.trajectory import Sample
 from raft_ray.models.adapters import adapter_off, add_adapter, load_adapter
-from raft_ray.models.checks import attend_by, checkpoint_layers
 from raft_ray.models.head import Head, Pair, decoder_of, last_hidden, micro_batches, pad_right
+from raft_ray.models.load_checks import attend_by, checkpoint_layers
 from raft_ray.models.prompts import EncodedRow
 
 SDPA_FLOAT32 = "sdpa_float32"

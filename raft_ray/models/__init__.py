@@ -24,4 +24,4 @@ from raft_ray.models.loading import (
     weights_folder,
     write_merged,
 )
-from raft_ray.models.sources import base_folder, given, model_identity, other_base, settled, source, split
+from raft_ray.models.locations import base_folder, given, model_identity, other_base, settled, source, split

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING, Any
 from raft_ray.errors import ModelError, first_line
 from raft_ray.files import home
 from raft_ray.json_files import read_json
-from raft_ray.models.checks import tensor_faults
+from raft_ray.models.load_checks import tensor_faults
 
 if TYPE_CHECKING:
     from torch import Tensor

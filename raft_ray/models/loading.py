@@ -1,4 +1,4 @@
-"""Resolves the name of a model (`raft_ray.models.sources`) to a folder, checks it, and loads from it what a run needs.
+"""Resolves a model's name (`raft_ray.models.locations`) to a folder, checks it, and loads from it what a run needs.
 
 All functions take such names. Torch and transformers are imported inside the functions.
 """
@@ -16,13 +16,13 @@ from raft_ray.config import Config, LoraBase, LoraConfig, ModelConfig
 from raft_ray.errors import ModelError, first_line
 from raft_ray.hub import fetch
 from raft_ray.json_files import read_json
-from raft_ray.models import adapters, checks, rope, sources
+from raft_ray.models import adapters, load_checks, locations, rope
 from raft_ray.models.adapter_folder import read_settings
 from raft_ray.models.architectures import READ_ONCE, auto_class, longest_sequence, trained_part
 from raft_ray.models.builtin import MERGED, cached
 from raft_ray.models.chat import Chat, with_thinking
-from raft_ray.models.checks import model_error
-from raft_ray.models.sources import FILES
+from raft_ray.models.load_checks import model_error
+from raft_ray.models.locations import FILES
 from raft_ray.models.weight_files import let_read, passed_over, weight_files
 
 if TYPE_CHECKING:
@@ -34,12 +34,12 @@ def resolve(name: str, config: ModelConfig | None = None) -> str:
     """A local folder with the weights of `name`, or the hub name itself. Built-in models, and bases merged with their
     adapter, are made in this node's cache where they are missing, safe among processes. `config`: what a base that is
     merged is trusted with. Raises `ModelError` for a name without a model, and for an adapter that does not fit."""
-    base, adapter = sources.split(name)
+    base, adapter = locations.split(name)
     if adapter is None:
-        return sources.base_folder(base)
+        return locations.base_folder(base)
     config = config or ModelConfig()
     original = weights_folder(base, config)
-    name = f"{MERGED}{sources.model_identity(sources.adapted(original, adapter))[:16]}"
+    name = f"{MERGED}{locations.model_identity(locations.adapted(original, adapter))[:16]}"
     return cached(name, partial(write_merged, original, adapter, config))
 
 
@@ -89,8 +89,8 @@ def write_merged(original: str, adapter: str, config: ModelConfig, folder: Path)
     folder.mkdir(parents=True)
     save_torch_state_dict(checkpoint_tensors(original, config, state), folder, max_shard_size="5GB")
     let_read(folder)
-    tokenizer = sources.tokenizer_files(adapter) or sources.tokenizer_files(original)
-    sources.copy_files([*sources.other_files(original), *tokenizer], folder)
+    tokenizer = locations.tokenizer_files(adapter) or locations.tokenizer_files(original)
+    locations.copy_files([*locations.other_files(original), *tokenizer], folder)
 
 
 def load_tokenizer(folder: str, config: ModelConfig) -> PreTrainedTokenizerBase:
@@ -99,12 +99,13 @@ def load_tokenizer(folder: str, config: ModelConfig) -> PreTrainedTokenizerBase:
     from transformers.integrations.mistral.tokenizer import resolve_mistral_format
 
     load_config(folder, config)  # which checks what else is there
-    files = _here(folder := sources.tokenizer_folder(folder))
+    files = _here(folder := locations.tokenizer_folder(folder))
     with _foreign(folder, "no tokenizer could be loaded", "; save the whole tokenizer there with save_pretrained"):
         # Instead of it transformers would take Mistral's own beside it, which has no template and cuts words otherwise.
         beside = {"fix_mistral_regex": True} if resolve_mistral_format(files)[0] else {}
         tokenizer = AutoTokenizer.from_pretrained(files, trust_remote_code=config.trust_remote_code, **beside)
-        if not checks.keeps_spaces(tokenizer):  # Llama's class, which DeepSeek's byte-level models name, is not theirs.
+        # Llama's class, which DeepSeek's byte-level models name, is not theirs.
+        if not load_checks.keeps_spaces(tokenizer):
             tokenizer = PreTrainedTokenizerFast.from_pretrained(files)
     if isinstance(templates := tokenizer.chat_template, dict):
         tokenizer.chat_template = {name: with_thinking(text, config.thinking) for name, text in templates.items()}
@@ -116,14 +117,16 @@ def load_tokenizer(folder: str, config: ModelConfig) -> PreTrainedTokenizerBase:
 def load_chat(folder: str, config: ModelConfig) -> Chat:
     """The tokenizer with its chat template, checked, as this run uses it. Raises `ModelError`."""
     text = load_config(folder, config).get_text_config()
-    generation = Path(_here(sources.base_folder(folder)), "generation_config.json")
+    generation = Path(_here(locations.base_folder(folder)), "generation_config.json")
     eos = read_json(generation).get("eos_token_id") if generation.is_file() else text.eos_token_id
     stops = eos if isinstance(eos, list) else [] if eos is None else [eos]
     if not all(isinstance(stop, int) and stop < text.vocab_size for stop in stops):
         fix = f"name one or more of the model's {text.vocab_size} tokens"
-        raise model_error(sources.base_folder(folder), f"eos_token_id of its generation_config.json is {eos!r}; {fix}")
+        raise model_error(
+            locations.base_folder(folder), f"eos_token_id of its generation_config.json is {eos!r}; {fix}"
+        )
     tokenizer = load_tokenizer(folder, config)
-    where = f"model.path={sources.tokenizer_folder(folder)}"
+    where = f"model.path={locations.tokenizer_folder(folder)}"
     return Chat(tokenizer, size=text.vocab_size, stops=stops, thinking=config.thinking, date=config.date, where=where)
 
 
@@ -153,11 +156,11 @@ def load_model(
     quantised.settle_layers(model, dtype)
     quantised.check_reads(model)
     with _foreign(folder, "its forward pass failed"):
-        checks.settle_attention(model)
+        load_checks.settle_attention(model)
         check_head(model)
-        checks.check_causal(model)
+        load_checks.check_causal(model)
         if dropout is not None:
-            checks.check_repeatable(model, dropout)
+            load_checks.check_repeatable(model, dropout)
     return model
 
 
@@ -167,7 +170,7 @@ def empty_model(folder: str, config: ModelConfig, dtype: torch.dtype | None = No
     import torch
     from transformers import AutoConfig
 
-    folder, trust = sources.base_folder(folder), config.trust_remote_code
+    folder, trust = locations.base_folder(folder), config.trust_remote_code
     dtype = dtype if dtype is not None else getattr(torch, config.dtype.value)
     with _foreign(folder, "no model could be made of its config"):
         settings = AutoConfig.from_pretrained(_here(folder), trust_remote_code=trust)
@@ -179,14 +182,14 @@ def empty_model(folder: str, config: ModelConfig, dtype: torch.dtype | None = No
 def check_weights(name: str, config: ModelConfig) -> None:
     """Refuse a model in a local folder whose tensors are not those of its architecture, and adapters that do not fit
     it; reads names and shapes, not the tensors. Hub names pass: loading tells. Raises `ModelError`."""
-    if not os.path.isdir(folder := sources.base_folder(name)):
+    if not os.path.isdir(folder := locations.base_folder(name)):
         return
     model = _from_checkpoint(folder, config, device_map="meta")
-    base, adapter = sources.split(name)
+    base, adapter = locations.split(name)
     if adapter is not None:
         adapters.load_adapter(model, adapter, allow_pickle=config.allow_pickle)
-        sources.other_base(name)
-        if sources.split(base)[1] is not None:
+        locations.other_base(name)
+        if locations.split(base)[1] is not None:
             check_weights(base, config)
 
 
@@ -194,7 +197,7 @@ def check_adapter(name: str, config: Config) -> str | None:
     """Refuse `learner.lora` for layers that the model does not have, or whose adapters its engines cannot swap, and
     where it contradicts the adapter that is trained on. Returns what is to be known of the adapter. Raises
     `ModelError`."""
-    adapter, lora = sources.split(name)[1], config.learner.lora
+    adapter, lora = locations.split(name)[1], config.learner.lora
     if config.trains_on_quantised:
         from raft_ray.models.quantised import check_quantisable
 
@@ -251,7 +254,7 @@ def check_trainable(folder: str, config: ModelConfig, *, engines: bool = False) 
     """Refuse quantised weights and, for a run with `engines`, an architecture whose engines cannot follow a learner.
     Raises `ModelError`."""
     settings = load_config(folder, config)
-    checks.check_unquantised(folder, settings.to_dict())
+    load_checks.check_unquantised(folder, settings.to_dict())
     kind = settings.get_text_config().model_type
     if engines and kind in READ_ONCE:
         raise model_error(
@@ -269,7 +272,7 @@ def checkpoint_tensors(folder: str, config: ModelConfig, state: dict[str, torch.
     from transformers.core_model_loading import revert_weight_conversion
 
     # A checkpoint tells more of its form than its architecture.
-    model = _from_checkpoint(folder := sources.base_folder(folder), config, device_map="meta")
+    model = _from_checkpoint(folder := locations.base_folder(folder), config, device_map="meta")
     others = passed_over(weights_folder(folder, config), model)
     # Copies of parts: safetensors wants memory of its own for each tensor.
     return others | {
@@ -320,9 +323,9 @@ def _from_checkpoint(folder: str, config: ModelConfig, *, dropout: bool = False,
     set_verbosity_error()  # what it says of keys is a table; `checks` has a line for them
     settings = rope.freeze(load_config(folder, config), config.context)
     if os.path.isdir(folder):
-        checks.check_unquantised(folder, settings.to_dict())
+        load_checks.check_unquantised(folder, settings.to_dict())
     if not dropout:
-        checks.remove_randomness(settings.get_text_config())
+        load_checks.remove_randomness(settings.get_text_config())
     # By a hub's name transformers would go on to the base of an adapter there, and to other files than vLLM.
     folder = weights_folder(folder, config)
     if not config.allow_pickle or any(Path(folder).glob("*.safetensors")):
@@ -340,8 +343,8 @@ def _from_checkpoint(folder: str, config: ModelConfig, *, dropout: bool = False,
             ignore_mismatched_sizes=True,  # they are refused below, by name
             **arguments,
         )
-    checks.check_keys(folder, found)
-    checks.check_ties(folder, model)
+    load_checks.check_keys(folder, found)
+    load_checks.check_ties(folder, model)
     return model
 
 
@@ -349,8 +352,8 @@ def load_config(folder: str, config: ModelConfig) -> Any:
     """The folder's whole config, made anew at each call."""
     from transformers import AutoConfig
 
-    files = _here(folder := sources.base_folder(folder))
-    checks.check_folder(folder, files, config)
+    files = _here(folder := locations.base_folder(folder))
+    load_checks.check_folder(folder, files, config)
     with _foreign(folder, "no model config could be loaded"):
         settings = AutoConfig.from_pretrained(files, trust_remote_code=config.trust_remote_code)
     if getattr(settings, "is_encoder_decoder", False):

@@ -25,7 +25,7 @@ from raft_ray.data import Slice
 from raft_ray.data.sources import SUMMARY
 from raft_ray.errors import DataError
 from raft_ray.files import write_whole, writing
-from raft_ray.models.sources import model_identity
+from raft_ray.models.locations import model_identity
 from raft_ray.refine.generation import Message
 
 OFF = "off"

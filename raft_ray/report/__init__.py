@@ -2,7 +2,7 @@
 
 `report.html` is about the run; `refine_report.html` about stage 1, also of a run that only refined.
 
-    files.py    reads and checks the run folder; refine_facts.py the refined rows, in one pass
+    inputs.py   reads and checks the run folder; refine_facts.py the refined rows, in one pass
     verdict.py  what eval.json says, in words; details.py in tables and samples
     figures.py  values -> charts, drawn by charts.py; timing.py likewise
     page.py, refine_page.py     a page's sections, of the parts in parts.py
@@ -21,7 +21,7 @@ from raft_ray.errors import RaftError
 from raft_ray.files import write_whole
 
 if TYPE_CHECKING:
-    from raft_ray.report.files import Run
+    from raft_ray.report.inputs import Run
     from raft_ray.report.parts import Section
 
 REPORT = "report.html"
@@ -32,7 +32,7 @@ def write_report(run_dir: Path) -> Path:
     """Write `run_dir/report.html` and return its path; and stage 1's report, where there are refined rows. The pages
     hold their own style and charts and load nothing. Sections whose files are missing say so. Raises `RaftError` for a
     folder without a run, for a comparison's, or naming file and line (or key) of a malformed file."""
-    from raft_ray.report.files import read_run
+    from raft_ray.report.inputs import read_run
     from raft_ray.report.page import facts, sections, title
     from raft_ray.runs.folders import is_comparison
 
@@ -49,7 +49,7 @@ def write_report(run_dir: Path) -> Path:
 def write_refine_report(run_dir: Path, run: Run | None = None) -> Path:
     """Write `run_dir/refine_report.html` alone and return its path. `run`: its content, where it has been read.
     Raises `RaftError` as `write_report` does."""
-    from raft_ray.report.files import read_run
+    from raft_ray.report.inputs import read_run
     from raft_ray.report.refine_page import facts, sections, title
 
     run = run or read_run(Path(run_dir))

@@ -9,7 +9,7 @@ from raft_ray.evaluate.statistics import measured
 from raft_ray.report.charts import Format
 from raft_ray.report.details import answers, details, kinds_table, results
 from raft_ray.report.figures import distance_figure, evaluation_figures, tradeoff_figures, training_figures
-from raft_ray.report.files import ASIDE, Run, at
+from raft_ray.report.inputs import ASIDE, Run, at
 from raft_ray.report.parts import Bar, Figure, Part, Section, drawn, empty_section
 from raft_ray.report.refine_page import refinement
 from raft_ray.report.timing import time_parts, timeline

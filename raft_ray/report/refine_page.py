@@ -8,7 +8,7 @@ from typing import Any
 from raft_ray.refine.gap import CONDITIONED, describe, describe_reference
 from raft_ray.refine.schema import answer_source
 from raft_ray.report.charts import Series, line_chart, stacked_bars
-from raft_ray.report.files import Record, Run
+from raft_ray.report.inputs import Record, Run
 from raft_ray.report.parts import Bar, Column, Example, Figure, Part, Section, Table, TableRow, drawn, empty_section
 from raft_ray.report.refine_facts import BELOW_TAU, SEGMENT, STYLED, Facts, Histogram, used_range
 from raft_ray.report.verdict import Claim, Verdict

@@ -17,7 +17,7 @@ from markupsafe import Markup
 
 from raft_ray.distill.elastic import bottleneck
 from raft_ray.report.charts import COLOUR, DARK, QUIET, SOFT, Chart, Series, stacked_bars, styled
-from raft_ray.report.files import Run
+from raft_ray.report.inputs import Run
 from raft_ray.report.parts import Bar, Figure, Part, Table, TableRow, empty_section
 from raft_ray.report.words import ABSENT, format_duration, format_number, format_percent, labelled, method_label
 from raft_ray.runs.spans import Span, loads, read_spans, step_starts, training_window

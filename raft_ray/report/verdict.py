@@ -2,7 +2,7 @@
 
 It says what the main method won and what it lost, and never more than the numbers hold: two accuracies count as
 different only if a paired exact test (McNemar) over the same questions finds them so, and what was not measured
-is named as such. `raft_ray.compare.verdict` judges by the same rules and in the same words (`standing`).
+is named as such. `raft_ray.compare.findings` judges by the same rules and in the same words (`standing`).
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import asdict, dataclass
 from typing import TypeVar
 
 from raft_ray.evaluate.statistics import describe_retention, on_base, paired, verdicts_of
-from raft_ray.report.files import Record, at
+from raft_ray.report.inputs import Record, at
 from raft_ray.report.words import format_number, format_p, format_percent, method_label
 
 SIGNIFICANT = 0.05

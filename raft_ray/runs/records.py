@@ -94,9 +94,10 @@ class RunRecords:
 
     def add(
         self, step: int, infos: Sequence[SampleInfo], record: dict[str, Any], quarantined: Collection[SampleId] = ()
-    ) -> None:
+    ) -> dict[str, Any]:
         """Write a step: `record` is the learner's part, `infos` are the step's samples (none without rollouts).
-        `quarantined`: samples of the step whose rows were quarantined, so that nothing was trained on them."""
+        `quarantined`: samples of the step whose rows were quarantined, so that nothing was trained on them.
+        Returns its line of `metrics.jsonl`."""
         sample_ids = [sample_id for sample_id in self._order.batch_of(step) if sample_id not in quarantined]
         ages = [step - info.version for info in infos]
         own = [info for info in infos if self._order.owns(info.sample_id)]
@@ -131,6 +132,7 @@ class RunRecords:
             self._trackers.log(line | self._coming)
         self._coming = {"step": step + 1}
         self.last = line
+        return line
 
     def add_evaluation(self, line: dict[str, Any]) -> None:
         """Write an evaluation that was made while the method trains (`raft_ray.evaluate.validation`)."""

@@ -21,7 +21,7 @@ from raft_ray.config.settings import flatten
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.files import home, write_whole
 from raft_ray.json_files import read_json
-from raft_ray.models.sources import files_identity
+from raft_ray.models.locations import files_identity
 
 FILE = "raft_ray.json"
 

@@ -17,6 +17,7 @@ from http_status import status_of
 from listener import Listener, Said, once
 from ray_head import BIN, ROOT, Head, running_head
 from run_files import outcome
+from tenacity import retry, stop_after_delay, wait_fixed
 
 from raft_ray.announce import VARIABLE
 from raft_ray.config import Config, settings
@@ -100,12 +101,21 @@ def test_the_script_succeeds_with_its_job_alone(head: Head, tmp_path: Path) -> N
 def test_a_job_whose_driver_is_killed_is_submitted_again_and_goes_on(
     head: Head, undisturbed_run: Path, make_config: Callable[..., Config], tmp_path: Path, socket_path: Path
 ) -> None:
-    """On a cluster that outlives both jobs, with the same run folder."""
+    """On a cluster that outlives both jobs, with the same run folder. Until then Prometheus can follow it."""
     run = tmp_path / "run"
     settings.save(make_config(run, "learner.max_steps=4", "learner.checkpoint_every=2"), tmp_path / "config.yaml")
     arguments = ("train", str(tmp_path / "config.yaml"))
 
+    @retry(wait=wait_fixed(1), stop=stop_after_delay(120), reraise=True)
+    def check_gauges() -> None:
+        last = json.loads((run / "metrics.jsonl").read_text().splitlines()[-1])
+        gauges = head.gauges(run)
+        assert gauges["ray_raft_step"] == last["step"] == 2
+        assert gauges["ray_raft_lambda"] == pytest.approx(last["lambda"])
+        assert gauges["ray_raft_seconds_total"] == pytest.approx(last["seconds"]["total"])
+
     def kill(_: Said) -> None:
+        check_gauges()
         os.kill(head.driver_pid(), signal.SIGKILL)
 
     with Listener(socket_path, once("learner-0", "forward", 3), act=kill) as listener:

@@ -31,7 +31,7 @@ def run(config: Config) -> Path:
 
 def written_anew(config: Config) -> bytes:
     """The `rehearsal.jsonl` that a new run begins with, without its training."""
-    from actors.refine.prompts import rehearsal_prompts
+    from actors.refine.rehearsal_prompts import rehearsal_prompts
 
     folder, run_dir = models.resolve(models.TINY), Path(config.run.dir)
     run_dir.mkdir()

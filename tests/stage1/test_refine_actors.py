@@ -155,7 +155,7 @@ def test_what_cannot_start_ends_stage_1_with_its_own_words(tmp_path: Path) -> No
 
 
 def test_without_refinement_rows_pass_as_they_were_checked_whatever_happens_to_their_file(tmp_path: Path) -> None:
-    from actors.refine.flow import refine_rows
+    from actors.refine.stage1 import refine_rows
     from raft_ray.data import read_table
 
     config = make_config(tmp_path / "run", FACTS, enabled=False, batch=2)

@@ -10,6 +10,7 @@ import inspect
 import pkgutil
 import subprocess
 import sys
+from collections import Counter
 from collections.abc import Iterator
 from graphlib import TopologicalSorter
 from pathlib import Path
@@ -129,6 +130,12 @@ def test_no_modules_import_each_other_in_a_circle() -> None:
     list(TopologicalSorter(graph).static_order())
 
 
+def test_no_two_modules_have_one_name() -> None:
+    """But for a command's, which is called as what it drives."""
+    names = Counter(path.stem for name, path in MODULES.items() if room(name) != COMMANDS)
+    assert [name for name, count in names.items() if count > 1] == ["__init__"]
+
+
 def test_the_name_of_a_type_or_public_function_has_one_meaning() -> None:
     defined: dict[str, list[str]] = {}
     for module, path in MODULES.items():
@@ -150,7 +157,7 @@ def test_the_name_of_a_type_or_public_function_has_one_meaning() -> None:
         {"raft_ray.cli": "torch ray vllm deepspeed transformers", "raft_ray.distill.losses": "ray vllm deepspeed"},
         # The pipeline actor's process imports the classes of the actors that it makes.
         {
-            "actors.distill.pipeline, actors.distill.rollout, actors.distill.teacher": "torch",
+            "actors.distill.pipeline, actors.distill.rollout, actors.distill.teacher_actor": "torch",
             "actors.run": "transformers",
         },
     ],

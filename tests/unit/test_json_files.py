@@ -14,7 +14,7 @@ from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
 from raft_ray.files import write_whole
 from raft_ray.json_files import append_lines, read_json, read_lines
-from raft_ray.report.files import read_run
+from raft_ray.report.inputs import read_run
 from raft_ray.runs import trained
 from raft_ray.runs.records import RunRecords, missing_steps, steps_done, write_event
 from raft_ray.runs.spans import read_spans

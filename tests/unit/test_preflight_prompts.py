@@ -18,7 +18,7 @@ from transformers import AutoTokenizer, PreTrainedTokenizerFast
 
 from raft_ray import models
 from raft_ray.cli.app import named_config
-from raft_ray.cli.view import print_prompts
+from raft_ray.cli.show_prompts import print_prompts
 from raft_ray.config import Config, Method, ModelConfig, settings
 from raft_ray.config.resume import settle_names
 from raft_ray.config.scope import Scope

@@ -228,7 +228,7 @@ CLIENTS: dict[Tracker, type[TrackerClient]] = {
 def scalars_of(line: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
     """The numbers in a line of `metrics.jsonl`, those of an object in it under `OBJECT/KEY`; `step` and nulls left out.
 
-    >>> flatten({"step": 7, "loss": 0.5, "kl_loss": None, "seconds": {"wait": 1.5}})
+    >>> scalars_of({"step": 7, "loss": 0.5, "kl_loss": None, "seconds": {"wait": 1.5}})
     {'loss': 0.5, 'seconds/wait': 1.5}
     """
     found: dict[str, float] = {}

@@ -24,8 +24,8 @@ from raft_ray.files import write_whole
 from raft_ray.json_files import read_json
 from raft_ray.printable import hide, printable
 from raft_ray.runs.folders import copied_from
-from raft_ray.runs.trackers.checks import SECRETS
 from raft_ray.runs.trackers.clients import CLIENTS, TrackedRun, TrackerClient, scalars_of
+from raft_ray.runs.trackers.prerequisites import SECRETS
 from raft_ray.runs.trained import hashed
 
 HANGS = 120.0

@@ -21,7 +21,7 @@ from typer.testing import CliRunner, Result
 from actors.compare import _facts
 from raft_ray import cli
 from raft_ray.cli.app import named_config, ready
-from raft_ray.cli.view import show_config
+from raft_ray.cli.show_config import show_config
 from raft_ray.config import Config, settings
 from raft_ray.errors import ConfigError, DataError, RaftError
 
@@ -175,7 +175,7 @@ def test_a_defect_keeps_its_traceback(failing: Callable[[BaseException], Result]
 
 
 def test_an_interrupted_command_that_cannot_go_on_says_no_such_thing(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raft_ray.cli.view.named_config", fails_with(KeyboardInterrupt()))
+    monkeypatch.setattr("raft_ray.cli.show_config.named_config", fails_with(KeyboardInterrupt()))
     result = raft_ray("show-config", "smoke")
 
     assert (result.exit_code, result.stderr) == (128 + signal.SIGINT, "interrupted\n")

@@ -27,7 +27,7 @@ from raft_ray.errors import ConfigError, ModelError, RaftError
 from raft_ray.evaluate.answers import keep
 from raft_ray.models import model_identity
 from raft_ray.preflight import Prepared
-from raft_ray.report.files import Run
+from raft_ray.report.inputs import Run
 
 FOLDERS = {"base": "b", "sft/seed0": "s", "raft/seed0": "r"}
 

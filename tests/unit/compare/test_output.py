@@ -11,7 +11,7 @@ import pytest
 from plain_comparison import compare, evaluation
 
 from raft_ray.compare.output import write_comparison
-from raft_ray.report.files import Run
+from raft_ray.report.inputs import Run
 
 
 def _block(right: int, drift: float) -> dict[str, Any]:

@@ -10,11 +10,11 @@ import pytest
 from plain_comparison import evaluation
 
 from raft_ray.compare.comparison import summarise_methods
+from raft_ray.compare.findings import frontier, verdict
 from raft_ray.compare.output import points_table, write_comparison
 from raft_ray.compare.points import ONLY, choose_points, reported, split_questions
-from raft_ray.compare.verdict import frontier, verdict
 from raft_ray.errors import ConfigError
-from raft_ray.report.files import Run
+from raft_ray.report.inputs import Run
 
 QUESTIONS = 100
 VALIDATION, REPORTED = split_questions(QUESTIONS, 0.4, seed=7)

@@ -16,8 +16,8 @@ from flow_fakes import PACKED, Actor, Running
 
 from actors.distill import flow
 from actors.distill.actor_group import MAX_FAILED_STARTS, Activity
+from actors.distill.evaluations import ValidationBatch, ValidationRound
 from actors.distill.metrics import Metrics
-from actors.distill.validation import ValidationBatch, ValidationRound
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import FACTOR, ActorLost, DataLost
 from raft_ray.config import DomainMetric, settings

@@ -12,7 +12,7 @@ import numpy.typing as npt
 import pytest
 from rich.console import Console
 
-from actors.refine.prompts import _answered, rehearsal_prompts
+from actors.refine.rehearsal_prompts import _answered, rehearsal_prompts
 from actors.runtime.progress import Bars
 from raft_ray.config import Config, settings
 from raft_ray.data.general import general_prompts

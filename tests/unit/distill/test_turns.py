@@ -13,9 +13,9 @@ from flow_fakes import Actor, Running
 from step_fixture import tiny_model
 
 from actors.distill import learner_turns
+from actors.distill.evaluations import ValidationBatch, ValidationRound
 from actors.distill.learner_turns import LearnerTurns
 from actors.distill.probes import DriftMeter
-from actors.distill.validation import ValidationBatch, ValidationRound
 from actors.runtime.remote import ActorLost
 from raft_ray.config import Config, DomainMetric, settings
 from raft_ray.distill.live_memory import LiveTensors

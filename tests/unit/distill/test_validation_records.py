@@ -8,7 +8,7 @@ from typing import Any
 
 import pytest
 
-from actors.distill.validation import BASE, Validation, check_continues
+from actors.distill.evaluations import BASE, Validation, check_continues
 from raft_ray.config import Config, DomainMetric, settings
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.answers import Answer

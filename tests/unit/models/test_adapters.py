@@ -26,7 +26,7 @@ from raft_ray.errors import ModelError
 from raft_ray.models import adapters
 from raft_ray.models.adapters import ALL, adapted_layers, add_adapter, base_parameters, target_modules
 from raft_ray.models.head import Head, last_hidden
-from raft_ray.models.sources import copy_own_tokenizer
+from raft_ray.models.locations import copy_own_tokenizer
 
 LORA = LoraConfig(rank=3, alpha=12)
 KINDS = {

@@ -12,7 +12,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from rich.console import Console
 
-from raft_ray.cli.view import print_row
+from raft_ray.cli.show_prompts import print_row
 from raft_ray.config import ModelConfig, OnLongReference
 from raft_ray.errors import DataError
 from raft_ray.models import TINY, load_chat, resolve

@@ -20,7 +20,7 @@ from actors.distill import student_engine
 from raft_ray import models
 from raft_ray.config import settings
 from raft_ray.errors import ModelError
-from raft_ray.models.checks import use_liger
+from raft_ray.models.load_checks import use_liger
 from raft_ray.models.quantised import dense, settle_layers
 
 KEYS = ["data.train=x.jsonl", "learner.lora.rank=4", "learner.lora.target_modules=[o_proj]", "model.dtype=float32"]
@@ -86,7 +86,7 @@ from step_fixture import rows_and_samples, tiny_model
 from raft_ray.config import LoraConfig
 from raft_ray.distill.student import Student, make_micro_batches
 from raft_ray.models.adapters import add_adapter
-from raft_ray.models.checks import use_liger
+from raft_ray.models.load_checks import use_liger
 
 # What the interpreter lacks: functions of a GPU's library, and methods of plain numbers.
 class Number(float):

@@ -14,7 +14,7 @@ import pytest
 import torch
 from transformers import AutoModelForCausalLM
 
-from actors.refine.gap import _fingerprint
+from actors.refine.gap_actor import _fingerprint
 from raft_ray.config import Config, ModelConfig, OnLongReference
 from raft_ray.errors import DataError
 from raft_ray.models import load_chat

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from actors.refine import flow
+from actors.refine import stage1
 from raft_ray.config import settings
 from raft_ray.data import read_table
 from raft_ray.refine.gap import GAP, VALUES
@@ -23,11 +23,11 @@ def test_a_finished_stage_1_keeps_its_records_until_its_rows_change(
     rows, out = read_table(config.data.train, config.data, split="train"), tmp_path / "refined"
     out.mkdir()
     (part,) = rows.slices(config.refine.batch)
-    hashes = {name: flow.prompt_hash(text) for name, text in flow.load_templates(config.refine).items()}
+    hashes = {name: stage1.prompt_hash(text) for name, text in stage1.load_templates(config.refine).items()}
     write_part(refined_table([unrefined(row) for row in rows]), part, fingerprint(config, hashes, {}), out)
     write_summary(out, {"seconds": 3600.0})
     seen: list[tuple[int, int]] = []
-    assert flow.refine_rows(rows, config, out, lambda *done: seen.append(done)) == out
+    assert stage1.refine_rows(rows, config, out, lambda *done: seen.append(done)) == out
     assert seen == [(0, 1), (1, 1)]
     assert json.loads((out / SUMMARY).read_text()) == {"seconds": 3600.0}
 
@@ -37,9 +37,9 @@ def test_a_finished_stage_1_keeps_its_records_until_its_rows_change(
     for name in (GAP, VALUES):
         (out / name).touch()
     config.refine.tau = 0.5
-    monkeypatch.setattr(flow, "cache_actor", interrupted)
+    monkeypatch.setattr(stage1, "cache_actor", interrupted)
     with pytest.raises(KeyboardInterrupt):
-        flow.refine_rows(rows, config, out)
+        stage1.refine_rows(rows, config, out)
     assert not list(out.iterdir())
 
 
@@ -48,7 +48,7 @@ def test_refined_rows_count_as_used_once_a_method_that_reads_them_has_taken_a_st
         folder = tmp_path / "methods" / method
         folder.mkdir(parents=True)
         settings.save(settings.for_method(settings.load("smoke", []), method), folder / "config.yaml")
-        assert not flow._trained_on(tmp_path / "refined")
+        assert not stage1._trained_on(tmp_path / "refined")
         (folder / "metrics.jsonl").write_text('{"step": 0}\n')
-        assert flow._trained_on(tmp_path / "refined") is used
-    assert not flow._trained_on(tmp_path / "refined-other")
+        assert stage1._trained_on(tmp_path / "refined") is used
+    assert not stage1._trained_on(tmp_path / "refined-other")

@@ -14,7 +14,7 @@ from report_fixture import edit_evaluation
 
 from raft_ray.errors import RaftError
 from raft_ray.report import write_report
-from raft_ray.report.files import Trace, read_trace
+from raft_ray.report.inputs import Trace, read_trace
 
 
 def turn(one: dict[str, Any]) -> dict[str, Any]:

@@ -13,7 +13,7 @@ from report_fixture import edit_evaluation, report, spans
 
 from raft_ray.report import write_page
 from raft_ray.report.charts import Series, line_chart
-from raft_ray.report.files import read_evaluation
+from raft_ray.report.inputs import read_evaluation
 from raft_ray.report.parts import Table, TableRow
 from raft_ray.report.words import format_number, labelled
 

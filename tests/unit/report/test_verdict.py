@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 
 from raft_ray.report import timing
-from raft_ray.report.files import Run
+from raft_ray.report.inputs import Run
 from raft_ray.report.verdict import better_accuracy, sign, verdict
 
 

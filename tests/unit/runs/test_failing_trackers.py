@@ -274,7 +274,9 @@ def test_what_is_certain_beforehand_is_refused(
     for name, value in environment.items():
         monkeypatch.setenv(name, value)
     installed = {"wandb", "mlflow", "trackio", "swanlab"}
-    monkeypatch.setattr("raft_ray.runs.trackers.checks.find_spec", lambda name: name if name in installed else None)
+    monkeypatch.setattr(
+        "raft_ray.runs.trackers.prerequisites.find_spec", lambda name: name if name in installed else None
+    )
     if message is None:
         check_trackers([Tracker(tracker)])
     else:
@@ -294,7 +296,7 @@ def test_what_is_certain_beforehand_is_refused(
 @pytest.mark.usefixtures("no_keys")
 def test_a_login_counts_as_a_key(monkeypatch: pytest.MonkeyPatch, tmp_path: Path, tracker: str, file: str) -> None:
     monkeypatch.setenv("TRACKIO_SPACE_ID", "me/space")
-    monkeypatch.setattr("raft_ray.runs.trackers.checks.find_spec", lambda name: name)
+    monkeypatch.setattr("raft_ray.runs.trackers.prerequisites.find_spec", lambda name: name)
     with pytest.raises(ConfigError, match="is not set"):
         check_trackers([Tracker(tracker)])
     (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)

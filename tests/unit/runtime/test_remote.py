@@ -21,8 +21,8 @@ from ray.exceptions import (
 from ray.train.v2._internal.callbacks.backend_setup import BackendSetupCallback
 from ray.train.v2.api.exceptions import ControllerError, WorkerGroupError
 
-from actors.refine.cache import RemoteStore
-from actors.refine.flow import quiet_data
+from actors.refine.shared_cache import RemoteStore
+from actors.refine.stage1 import quiet_data
 from actors.runtime import cluster, remote
 from actors.runtime.process_group import ProcessGroupConfig
 from actors.runtime.remote import ActorLost, DataLost, failure, get, root_cause, understood
@@ -126,7 +126,7 @@ def died(text: str) -> ActorDiedErrorContext:
 
 
 TRACEBACK = """Traceback (most recent call last):
-  File "actors/refine/flow.py", line 1, in __call__
+  File "actors/refine/stage1.py", line 1, in __call__
 raft_ray.errors.DataError: a.jsonl: line 3: empty
 
 The above exception was the direct cause of the following exception:

@@ -15,9 +15,9 @@ from contextlib import AbstractContextManager, contextmanager, nullcontext
 from pathlib import Path
 from typing import Any
 
-from actors.refine.cache import cache_actor
 from actors.refine.engines import identity, single_model
-from actors.refine.flow import Progress
+from actors.refine.shared_cache import cache_actor
+from actors.refine.stage1 import Progress
 from actors.runtime.cluster import here
 from raft_ray.config import Config
 from raft_ray.config.references import shown

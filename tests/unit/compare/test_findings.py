@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from plain_comparison import compare, evaluation
 
-from raft_ray.compare.verdict import ONE_SEED, summary, verdict
+from raft_ray.compare.findings import ONE_SEED, summary, verdict
 from raft_ray.report.verdict import verdict as report_verdict
 
 QUESTIONS = 200

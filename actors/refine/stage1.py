@@ -30,8 +30,8 @@ import ray
 from ray.data import ActorPoolStrategy, DataContext
 from ray.data.exceptions import UserCodeException
 
-from actors.refine.cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating
 from actors.refine.engines import engine_pools, identity, light, model_of, plan_pool
+from actors.refine.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating
 from actors.runtime.cluster import here, log_to_file
 from actors.runtime.remote import last_line, understood, written
 from raft_ray.announce import announce

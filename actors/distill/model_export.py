@@ -16,7 +16,7 @@ from raft_ray.announce import announce
 from raft_ray.config import ModelConfig
 from raft_ray.files import writing
 from raft_ray.models import rope
-from raft_ray.models.sources import copy_files, copy_own_tokenizer, other_files
+from raft_ray.models.locations import copy_files, copy_own_tokenizer, other_files
 from raft_ray.models.transformers4 import add_old_keys
 from raft_ray.models.weight_files import let_read
 from raft_ray.runs.trained import Trained

@@ -11,7 +11,7 @@ from typing import Any
 
 from raft_ray.compare.points import ONLY, ParetoPoint, gain_at_loss, points_by_method
 from raft_ray.evaluate.statistics import describe_retention
-from raft_ray.report.files import at
+from raft_ray.report.inputs import at
 from raft_ray.report.verdict import (
     BASE,
     chance,

@@ -19,7 +19,7 @@ from safetensors.torch import load_file, save_file
 from raft_ray import models
 from raft_ray.config import Dtype, ModelConfig
 from raft_ray.errors import ModelError
-from raft_ray.models.checks import check_repeatable, checkpoint_layers, keeps_spaces
+from raft_ray.models.load_checks import check_repeatable, checkpoint_layers, keeps_spaces
 from raft_ray.models.weight_files import INDEX
 
 FLOAT32 = ModelConfig(dtype=Dtype.float32)

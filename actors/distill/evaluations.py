@@ -23,7 +23,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from actors.distill.export import move_model
+from actors.distill.model_export import move_model
 from raft_ray.config import Config, Keep
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.answers import Answer

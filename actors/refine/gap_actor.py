@@ -22,15 +22,15 @@ import pyarrow.parquet as pq
 import ray
 from ray.data import ActorPoolStrategy
 
-from actors.refine.flow import Progress, quiet_data
+from actors.refine.stage1 import Progress, quiet_data
 from actors.runtime.cluster import log_to_file, sized_by
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.errors import DataError, RaftError
 from raft_ray.files import write_whole
 from raft_ray.models import load_chat, load_model, model_context, source
+from raft_ray.models.locations import model_identity
 from raft_ray.models.prompts import PromptEncoder, load_teacher_template
-from raft_ray.models.sources import model_identity
 from raft_ray.refine.gap import COLUMNS, GAP, VALUES, VALUES_SCHEMA, measure_rows, read_gap, summarise_gap
 from raft_ray.refine.schema import part_files
 

@@ -20,7 +20,7 @@ from seeing_model import save_seeing_model
 from transformers import AutoModelForCausalLM, Qwen3_5ForCausalLM
 from typer.testing import CliRunner, Result
 
-from actors.distill import export
+from actors.distill import model_export
 from actors.distill.adapter_export import export_adapter
 from actors.distill.checkpoint import TAG, TrainingState
 from actors.distill.storage import Storage, make_key, read_key, seal
@@ -68,8 +68,8 @@ def exported(
     """The folder of the model, or of its tensors whose names have `only` in them."""
     tensors = full_tensors(load_model(str(original), MODEL), 0)
     weights = PackedWeights.of([(name, tensor) for name, tensor in tensors if only in name])
-    monkeypatch.setattr(export.ray, "get", lambda _, timeout: weights)
-    export.export_model._function(MODEL, str(original), WeightVersion(3, weights), str(folder), OF, adapter)
+    monkeypatch.setattr(model_export.ray, "get", lambda _, timeout: weights)
+    model_export.export_model._function(MODEL, str(original), WeightVersion(3, weights), str(folder), OF, adapter)
     return folder
 
 
@@ -191,7 +191,7 @@ def test_an_adapter_lies_beside_its_model_and_moves_with_it(
     assert {path.name for path in run.iterdir()} == {"best", "model", "adapter"}
     assert (run / "adapter" / "adapter_config.json").read_bytes() == b"2"
 
-    export.move_model(run / "best" / "step-3", run / "model")
+    model_export.move_model(run / "best" / "step-3", run / "model")
     assert (run / "adapter" / "adapter_config.json").read_bytes() == b"3"
     assert not list((run / "best").iterdir())
     exported(original, run / "model", monkeypatch)
@@ -204,7 +204,7 @@ def test_an_adapter_that_comes_alone_is_merged_into_the_original_weights(origina
     for parameter in learner.parameters():
         parameter.data.add_(0.1 * parameter.requires_grad)
     files = adapter_files(learner, dict(adapter_tensors(learner, 0)), str(original))
-    export.export_model._function(MODEL, str(original), WeightVersion(3), str(tmp_path / "model"), OF, files)
+    model_export.export_model._function(MODEL, str(original), WeightVersion(3), str(tmp_path / "model"), OF, files)
 
     found = load_model(str(tmp_path / "model"), MODEL).state_dict()
     assert all(torch.equal(found[name], tensor) for name, tensor in full_tensors(learner, 0))

@@ -1,0 +1,25 @@
+"""`raft-ray compare`: several methods on the same data."""
+
+from __future__ import annotations
+
+from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, ready, say
+
+
+@command("compare")
+def compare(
+    config: ConfigArgument = "demo", overrides: Overrides = None, resume: Resume = False, run_dir: RunDir = None
+) -> None:
+    r"""Train several methods on the same data and compare them.
+
+    Evaluates every model, says what each gained and kept, and writes
+    RUN/compare.html.
+
+    [bold]Examples[/bold]
+      raft-ray compare demo --run-dir runs/comparison
+      raft-ray compare demo "compare.methods=\[sft,raft]" "compare.seeds=\[0,1,2]"
+      raft-ray compare runs/comparison --resume
+    """
+    checked = ready("compare", config, overrides, resume, run_dir)
+    from actors.compare import compare as compare_methods
+
+    say("comparison", compare_methods(checked))

@@ -1,0 +1,113 @@
+"""`raft-ray eval`: which model an argument names, and its measurement."""
+
+from __future__ import annotations
+
+import os
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from raft_ray.checks import check
+from raft_ray.cli.app import Overrides, Resume, RunDir, command, named_config, say
+from raft_ray.config import Config
+from raft_ray.config.references import at_commit
+from raft_ray.config.resume import settle_names
+from raft_ray.config.scope import Scope
+from raft_ray.config.settings import configs_dir
+from raft_ray.errors import ConfigError
+from raft_ray.runs.folders import check_run_dir
+
+PRESET = configs_dir() / "raft.yaml"
+"""Whose settings a model alone is measured with; `raft` may be a run here."""
+
+
+@command("eval")
+def evaluate(
+    target: Annotated[
+        str, typer.Argument(metavar="MODEL|CONFIG", help="Model, adapter or run folder, hub name, preset or YAML file.")
+    ],
+    overrides: Overrides = None,
+    model: Annotated[
+        str | None,
+        typer.Option("--model", metavar="PATH", help="With a CONFIG: the model; else a run folder's, or model.path."),
+    ] = None,
+    base: Annotated[
+        str | None,
+        typer.Option("--base", metavar="PATH", help="With a MODEL: the model it came from, to measure what it lost."),
+    ] = None,
+    run_dir: RunDir = None,
+    resume: Resume = False,
+) -> None:
+    """Measure a model, alone or beside the base that it came from.
+
+    Takes accuracy on data.test, IFEval and length; beside the base also drift
+    and distance of the weights. Writes eval.json into a run folder of its own,
+    such as runs/demo-eval. MODEL may be a model folder, a peft adapter (of
+    --base, or of the base that it names), a run folder (whose trained model it
+    is), or a config with --model.
+
+    [bold]Examples[/bold]
+      raft-ray eval ./my-model
+      raft-ray eval ./my-model --base ./original data.test=test.jsonl
+      raft-ray eval ./my-adapter --base HuggingFaceTB/SmolLM3-3B
+      raft-ray eval runs/demo
+      raft-ray eval demo --model ./my-model
+      raft-ray eval runs/demo --resume
+    """
+    config, named, has_base = _read(target, overrides or [], model, base, run_dir)
+    config.run.resume |= resume
+    settle_names(config, overrides or [])
+    check(config, Scope.EVALUATE)
+    check_run_dir(config)
+    from raft_ray import models
+
+    original = measured = models.source(config.model)
+    if named:
+        measured = models.given(at_commit(named, "model"), config.model)
+        models.check_weights(measured, config.model)
+        models.load_chat(measured, config.model)
+    from actors.run import evaluate_model
+
+    evaluate_model(config, measured, base=original if has_base else None)
+    say("results", Path(config.run.dir) / "eval.json")
+
+
+def _read(
+    target: str, overrides: list[str], model: str | None, base: str | None, run_dir: str | None
+) -> tuple[Config, str | None, bool]:
+    """The settings to measure with, the model to measure unless it is theirs, and whether theirs is known as its base.
+    Raises `ConfigError` for an option that does not go with the argument."""
+    path = Path(target)
+    if path.is_dir():
+        is_model = any((path / name).is_file() for name in ("config.json", "adapter_config.json"))
+        if not is_model and not (path / "config.yaml").is_file():
+            raise ConfigError(
+                f"{target}: holds no model (config.json), adapter (adapter_config.json) or run (config.yaml)"
+            )
+    else:  # A built-in name, or one of the hub, which has a slash.
+        named = target.startswith("random:") or target.count("/") == 1
+        is_model = named and not path.exists() and path.suffix not in (".yaml", ".yml")
+    if is_model:
+        if model is not None:
+            raise ConfigError(
+                f"--model {model}: goes with a config, and {target} is a model itself; leave one of them out"
+            )
+        whole = os.path.abspath(target.replace(":", "/"))
+        folder = f"runs/eval-{os.path.basename(whole) or 'model'}"
+        if Path(whole) in (Path.cwd(), *Path.cwd().parents):  # Not into the model's own folder.
+            folder = f"{whole}-eval"
+        keys = [f"model.path={base or target}", f"run.dir={folder}", *overrides]
+        return named_config(str(PRESET), keys, run_dir=run_dir), base and target, base is not None
+    if base is not None:
+        raise ConfigError(f"--base {base}: goes with a model, and {target} is a config; set model.path={base}")
+    config = named_config(target, overrides, run_dir=run_dir)
+    if run_dir is None:
+        # Beside the run folder: a run's own eval.json compares all of its methods, and must not be overwritten.
+        run = Path(config.run.dir)
+        # `.` and `..` have no name of their own.
+        config.run.dir = f"{run if run.name.strip('.') else os.path.abspath(run)}-eval"
+    trained = str(path / "model") if path.is_dir() else None
+    if trained and model is None and not Path(trained).is_dir():
+        raise ConfigError(f"{target}: has no trained model; finish that run with --resume, or name one with --model")
+    return config, model or trained, True

@@ -1,0 +1,54 @@
+"""`raft-ray export`: refined rows or an adapter, for other tools."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Annotated
+
+import typer
+
+from raft_ray.cli.app import Overrides, command, named_config, say, there
+from raft_ray.errors import ConfigError
+
+
+@command("export")
+def export_run(
+    run: Annotated[
+        Path, typer.Argument(metavar="RUN", callback=there, help="The folder of a run that refined, or trained LoRA.")
+    ],
+    out: Annotated[Path, typer.Argument(metavar="OUT", help="The new file or folder.")],
+    overrides: Overrides = None,
+    form: Annotated[
+        str | None,
+        typer.Option("--format", metavar="FORMAT", help="hf, jsonl, parquet, adapter or merged; else by OUT's ending."),
+    ] = None,
+    step: Annotated[
+        int | None, typer.Option("--step", metavar="STEP", help="The adapter of this checkpoint.", show_default=False)
+    ] = None,
+) -> None:
+    """Write a run's refined rows or LoRA adapter for other tools.
+
+    Each row is a chat that ends with the fused answer. hf is a folder for
+    datasets.load_from_disk; jsonl a file for TRL, axolotl or LLaMA-Factory.
+    adapter is a folder for peft and vllm serve --lora-modules, merged the
+    whole model; both also of a checkpoint, while a run goes on.
+
+    [bold]Examples[/bold]
+      raft-ray export runs/refined refined-hf
+      raft-ray export runs/refined refined.jsonl
+      raft-ray export runs/lora my-adapter --format adapter --step 100
+    """
+    if form in ("adapter", "merged"):
+        if not (run / "config.yaml").is_file():
+            raise ConfigError(f"{run}: no config.yaml there; name the folder of a run that trained")
+        from actors.distill.adapter_export import export_adapter
+
+        say(export_adapter(named_config(str(run), overrides), out, merged=form == "merged", step=step), out)
+        return
+    if step is not None or overrides:
+        extra = " ".join(overrides or [f"--step {step}"])
+        raise ConfigError(f"{extra}: refined rows have no steps or keys; leave it out, or add --format adapter")
+    from raft_ray.refine.export import export as export_rows
+
+    count = export_rows(run / "refined", form or out.suffix.removeprefix(".") or "hf", out)
+    say(f"exported {count:,} rows", out)

@@ -1,0 +1,25 @@
+"""`raft-ray run`: a whole run."""
+
+from __future__ import annotations
+
+from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, ready
+
+
+@command("run")
+def run(
+    config: ConfigArgument = "demo", overrides: Overrides = None, resume: Resume = False, run_dir: RunDir = None
+) -> None:
+    r"""Refine, train, evaluate and report: a whole run, in order.
+
+    Takes the data that the config names, and ends with RUN/report.html.
+
+    [bold]Examples[/bold]
+      raft-ray run demo
+      raft-ray run raft data.train=train.jsonl data.test=test.jsonl
+      raft-ray run demo "run.baselines=\[sft,opd]" --run-dir runs/three
+      raft-ray run runs/three --resume
+    """
+    checked = ready("run", config, overrides, resume, run_dir)
+    from actors.run import run as run_all
+
+    run_all(checked)
