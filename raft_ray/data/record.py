@@ -69,6 +69,7 @@ def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: 
         # A file made elsewhere may hold the fused answers alone.
         field = _field(record, columns, "answer") or _field(record, columns, "fused")
         field = field or columns.answer or _blank(record, "answer")
+        _check_gap(record, columns, field)
         if field == others and type(record.get("label")) is int:
             raise Unusable("`answers` beside a `label` may be choices; name both with data.columns.choices and .answer")
         value = record[field] = _chosen(record.get(field), labels, choices, question)
@@ -295,6 +296,17 @@ def _field(record: dict[str, Any], columns: ColumnsConfig, key: str) -> str | No
 def _blank(record: dict[str, Any], key: str) -> str:
     """What an error calls the field that a record lacks: as its file does, where that has an empty cell."""
     return next((name for name in _USUAL[key] if name in record and record[name] is None), key)
+
+
+def _check_gap(record: dict[str, Any], columns: ColumnsConfig, field: str) -> None:
+    """Refuse an answer that stands in for an empty cell: beside `answer`, a `response` is often what some model said.
+    In a table of rows of several shapes, where `instruction` and `output` stand in for `prompt` and `answer`, a cell
+    for the question is empty as well."""
+    there = record.keys() - {*_named(columns), "answer.value", "answers", "input"}
+    answers = [name for name in _USUAL["answer"] if name in there]
+    asked = [record[name] for name in (*_USUAL["prompt"], *_USUAL["messages"]) if name in there]
+    if field in answers[1:] and None not in asked:
+        raise Unusable(f"field '{answers[0]}' is empty beside '{field}'; fill it, or set data.columns.answer={field}")
 
 
 def _text(record: dict[str, Any], field: str) -> str:
