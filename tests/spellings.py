@@ -186,10 +186,6 @@ E = mc^2 | $E = mc^2$
 5 kg | 5\\text{ kg}
 90° | 90^\\circ
 x^2 | x^{2}
-x/2 | x / 2 | \\frac{x}{2}
-2x/3 | \\frac{2x}{3}
-2*x | 2x
-5 g/l | 5 grams per litre
 -5 | 答案是-5
 x > 5 | x>5 | so x > 5 holds | $x > 5$
 x >= 5 | x ≥ 5
@@ -308,11 +304,6 @@ x > 5 | x < 5 | x >= 5 | x 5 | x = 5
 x = 5 | x ≠ 5
 x + 5 | x - 5
 x - 5 | x + 5
-x/2 | x*2 | x-2 | x + 2
-2/x | 2x | 2*x
-2*x | 2/x
-b*c | b/c
-a/b | a*b
 3 × 4 | 3 + 4 | 34
 a -> b | a <- b
 AT&T | ATT

@@ -104,8 +104,9 @@ class Gauges:
         self._gauges: dict[str, Gauge] = {}
 
     def set(self, line: Mapping[str, Any]) -> None:
-        """`line`: of `metrics.jsonl`. A number that it lacks keeps the value that it had."""
-        for key, value in {"step": line["step"], **scalars_of(line)}.items():
+        """`line`: of `metrics.jsonl`. A number that it lacks keeps the value that it had; so rows by staleness, of
+        which it lacks those that are 0, are left out."""
+        for key, value in {"step": line["step"], **scalars_of({**line, "staleness_rows": None})}.items():
             if key not in self._gauges:
                 name = "raft_" + key.replace("/", "_")
                 self._gauges[key] = Gauge(name, f"{key} of raft-ray's metrics.jsonl", ("run",))

@@ -1,6 +1,6 @@
 """Rows from any source, read once and refused by line or row.
 
-`sources` finds what a source names, `files` reads it, `record` makes a row of each record, `table` keeps rows on disk.
+`sources` finds what a source names, `readers` reads it, `record` makes rows, `table` keeps them on disk.
 """
 
 from raft_ray.data.rows import BadRow, Check, Row, length_check, with_source, write_bad_rows

@@ -27,7 +27,6 @@ which stage 1 keeps is one that evaluation finds.
 | units | currency after its number; percent, metric and time: sign, code or word | `$5` is `5 USD` |
 | a unit of two numbers | may stand behind the last alone (`reworded`) | `5–10 kg` is `5 kg to 10 kg` |
 | symbols | mathematical signs, `^`, `&` (`and`), emoji are tokens | `x > 5` is not `x < 5` |
-| division | `/` beside a single letter is a token | `x/2` is not `x*2` |
 | LaTeX | fractions, thousands, powers, degrees and text | `\\frac{1}{2}` is `1/2`, `1{,}000` `1000` |
 | other punctuation | separates words | `card_arrival` is `card arrival` |
 """
@@ -57,7 +56,7 @@ _LATEX = (
     (r"(?<=\d)(?:\{,\}|,\\!|\\,)(?=\d{3})", ","),
     (r"\\(?:text|mathrm)\{([^{}]*)\}|\\[,;!]", r" \1"),
     (r"(?<=\d)(?=\\[dt]?frac)", " "),
-    (r"\\[dt]?frac\{(\w+)\}\{(\w+)\}", r"\1/\2"),
+    (r"\\[dt]?frac\{(\d+)\}\{(\d+)\}", r"\1/\2"),
     (r"\^\{?\\circ\}?", "°"),
     (r"\\times\b", "×"),
     (r"\^\{(-?\d+)\}", r"^\1"),
@@ -113,7 +112,7 @@ _PARTED = regex.compile(
 _PERCENT = regex.compile(r"(?i)\b(?:p(?:er|our|or) c(?:ent|ento|iento)|pro[zc]ent|процент(?:а|ов)?)\b")
 _SQUARED = regex.compile(r"(?i)\b(square|cubic) ((?:kilo|centi|milli)?met(?:er|re))s?\b")
 _UNIT = "|".join(map(regex.escape, sorted(UNITS | {"c", "f"})))
-_PER = regex.compile(rf"(?<=\0(?:{_UNIT}))\0(?:per|/)(?=\0)")
+_PER = regex.compile(rf"(?<=\0(?:{_UNIT}))\0per(?=\0)")
 _SHARED = regex.compile(rf"(?<=\0)(\d[^\0]*)\0(-|and|or)\0(\d[^\0]*)\0({_UNIT})(?=\0)")
 _WHOLE = r"""
     (?<mixed>\d{1,9}\ )?(?<![/\d])(?<over>\d{1,9})/(?<under>\d{1,9})(?![/\d])
@@ -146,7 +145,6 @@ _TOKEN = regex.compile(
   | (?<word>(?:(?<![\p{{L}}\p{{N}}.])\.(?=\p{{Ll}}{{1,5}}\b|(?i:NET)\b))?
       {_IN_WORD}+(?:'(?i:t|s|ll|re|ve|d|m)\b)?
       (?:\+\+|[+\#]+(?!{_IN_WORD}|[+\#])|(?<=\b\p{{Lu}}\p{{Ll}}?\d?|OH)-(?=[\s.,;:!?)\]"'”»`*_]|$)(?!\ (?:and|or)\b))?)
-  | (?<divided>(?<=\b\d*\p{{L}}|\d(?!\ ?/\ ?\d))\ ?/\ ?(?=\d|\p{{L}}\b))
   | (?<symbol>->|=>|<=|>=|!=|==|(?<=\d):(?=\d)|(?<=\b\w)\ -\ (?=\w\b)|[\p{{Sc}}\p{{Sm}}\p{{So}}%‰°&^--[|~]])
     """,
     regex.VERBOSE | regex.VERSION1,
@@ -257,8 +255,8 @@ def tokens(text: str) -> tuple[Token, ...]:
             found.append(Token(value, value, start, end, is_number=True))
             if currency := match.group("currency"):
                 found.append(Token(currency, _SAME.get(currency.lower(), currency), end, end, is_symbol=True))
-        elif kind in ("range", "times", "divided", "symbol"):
-            key = {"range": "-", "times": "×", "divided": "/"}.get(kind) or _SIGNS.get(written, written)
+        elif kind in ("range", "times", "symbol"):
+            key = {"range": "-", "times": "×"}.get(kind) or _SIGNS.get(written, written)
             found.append(Token(written.strip(), key, start, end, is_symbol=True))
         else:
             if kind == "degrees":

@@ -298,15 +298,19 @@ def _blank(record: dict[str, Any], key: str) -> str:
     return next((name for name in _USUAL[key] if name in record and record[name] is None), key)
 
 
-def _check_gap(record: dict[str, Any], columns: ColumnsConfig, field: str) -> None:
-    """Refuse an answer that stands in for an empty cell: beside `answer`, a `response` is often what some model said.
-    In a table of rows of several shapes, where `instruction` and `output` stand in for `prompt` and `answer`, a cell
-    for the question is empty as well."""
-    there = record.keys() - {*_named(columns), "answer.value", "answers", "input"}
-    answers = [name for name in _USUAL["answer"] if name in there]
-    asked = [record[name] for name in (*_USUAL["prompt"], *_USUAL["messages"]) if name in there]
-    if field in answers[1:] and None not in asked:
-        raise Unusable(f"field '{answers[0]}' is empty beside '{field}'; fill it, or set data.columns.answer={field}")
+def _check_gap(record: dict[str, Any], columns: ColumnsConfig, answer: str) -> None:
+    """Refuse a field that stands in for an empty cell: beside `answer`, a `response` is often what some model said, and
+    beside `instruction` an `input` is no question. Where both sides have a stand-in, a table has rows of several
+    shapes."""
+    there = record.keys() - {*_named(columns), "answer.value", "answers"}
+    asked = None if _field(record, columns, "messages") else _field(record, columns, "prompt")
+    gaps = []
+    for key, field in (("prompt", asked), ("answer", answer)):
+        names = [name for name in _USUAL[key] if name in there]
+        gaps += [(key, names[0], field)] if field in names[1:] else []
+    if len(gaps) == 1 and gaps[0][2] in ("input", answer):
+        key, empty, field = gaps[0]
+        raise Unusable(f"field '{empty}' is empty beside '{field}'; fill it, or set data.columns.{key}={field}")
 
 
 def _text(record: dict[str, Any], field: str) -> str:

@@ -1,6 +1,6 @@
 """What a source names, and its records: files, globs, folders, Hugging Face data sets, domains, or a list of them.
 
-    source ──> files, data sets, domains ──> records, each with its place     (`files` reads a file)
+    source ──> files, data sets, domains ──> records, each with its place     (`readers` reads a file)
 
 `datasets` is imported inside the functions.
 """

@@ -1,6 +1,6 @@
 """Where a model comes from, and everything of it that student, teacher, engine and evaluation must agree on.
 
-`sources` names it; `loading` resolves, checks and loads it; `prompts` and `chat` make the token ids that a row becomes;
+`locations` names it; `loading` resolves, checks and loads it; `prompts` and `chat` make the token ids of a row;
 `head` and `likelihood` compute what it says of them.
 """
 

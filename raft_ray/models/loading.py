@@ -320,7 +320,7 @@ def _from_checkpoint(folder: str, config: ModelConfig, *, dropout: bool = False,
     from transformers.utils.logging import disable_progress_bar, set_verbosity_error
 
     disable_progress_bar()  # drawn by every process of a run, over the run's own bars
-    set_verbosity_error()  # what it says of keys is a table; `checks` has a line for them
+    set_verbosity_error()  # what it says of keys is a table; `load_checks` has a line for them
     settings = rope.freeze(load_config(folder, config), config.context)
     if os.path.isdir(folder):
         load_checks.check_unquantised(folder, settings.to_dict())

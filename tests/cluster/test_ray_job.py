@@ -111,6 +111,7 @@ def test_a_job_whose_driver_is_killed_is_submitted_again_and_goes_on(
         last = json.loads((run / "metrics.jsonl").read_text().splitlines()[-1])
         gauges = head.gauges(run)
         assert gauges["ray_raft_step"] == last["step"] == 2
+        assert "ray_raft_staleness_rows_0" not in gauges
         assert gauges["ray_raft_lambda"] == pytest.approx(last["lambda"])
         assert gauges["ray_raft_seconds_total"] == pytest.approx(last["seconds"]["total"])
 
