@@ -1,7 +1,7 @@
 """The prompts of rehearsal rows: read from a source, kept in `rehearsal.jsonl`, and made rows of the table.
 
 ```
- the model itself (actors/refine/rehearsal_prompts.py, Sieve) ──┐
+ the model itself (`rehearsal_prompts.py`, Sieve) ────┐
  a file, data set, .. (`given_prompts`) ──────────────┴─> with_forms ──> RUN/rehearsal.jsonl ──> encode_prompts
                     the model's own answers, for `replay` ───┘
 ```
