@@ -4,9 +4,10 @@ A method's answers are a list of verdicts (0 or 1, or any score in [0, 1]) for e
 same order. Where a question was answered several times, its score is the mean over these samples: the question is what
 is drawn. Questions differ in difficulty and training runs in luck, so both add to a mean's error, and Student's t takes
 into account how little two or three seeds tell of theirs. (One seed tells nothing of it: its intervals are of questions
-alone.) In simulations tests call equal methods different in 6% of cases at most, also against one model without seeds,
-such as the base. There two seeds miss three in ten differences of 25 points where training moves accuracy by 2; three
-seeds miss none.
+alone.) In simulations tests call equal methods different in about 6% of cases at most, also against one model without
+seeds, such as the base. Where the seeds of one method scatter far more than those of the other it is up to 12% with two
+seeds, and 8% with three. Against the base two seeds miss three in ten differences of 25 points where training moves
+accuracy by 2; three seeds miss none.
 
 Shapes: S seeds, Q questions.
 """

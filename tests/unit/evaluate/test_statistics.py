@@ -58,6 +58,15 @@ def test_seeds_that_differ_by_luck_make_no_difference(seeds: int, apart: float, 
     assert sum(one.difference.low <= 0 <= one.difference.high for one in found) >= 0.92 * 400  # type: ignore[operator]
 
 
+@pytest.mark.parametrize(("seeds", "most"), [(2, 0.14), (3, 0.1)])
+def test_a_method_whose_seeds_alone_scatter_is_called_different_more_often(seeds: int, most: float) -> None:
+    """The module's 12% and 8%, and the error of so few trials."""
+    random = np.random.default_rng(0)
+    shares = random.normal(0.5, np.repeat([0.15, 0.0], seeds)[:, None], (1000, 2 * seeds, 1))
+    answers = (random.random((1000, 2 * seeds, 1000)) < shares).astype(float)
+    assert 0.05 < np.mean([paired(each[:seeds], each[seeds:]).p < 0.05 for each in answers]) <= most
+
+
 @pytest.mark.parametrize("seeds", [3, 5])
 def test_one_trained_model_has_had_as_much_luck_as_each_of_several(seeds: int) -> None:
     random = np.random.default_rng(0)
