@@ -40,8 +40,8 @@ from raft_ray import data
 from raft_ray.checks import needs_stage1
 from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
-from raft_ray.config.resume import unused
 from raft_ray.config.scope import Scope
+from raft_ray.config.usage import unused
 from raft_ray.distill.memory import check_memory
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.rehearsal import encode_prompts, read_answers

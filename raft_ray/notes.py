@@ -6,9 +6,10 @@ from collections.abc import Callable, Iterator
 
 import numpy as np
 
-from raft_ray.config import Balance, Config, DomainMetric, Method
+from raft_ray.config import Config, DomainMetric
 from raft_ray.config.keys import assigned
-from raft_ray.config.settings import flatten
+from raft_ray.config.settings import as_written, flatten, presets
+from raft_ray.config.usage import unread
 from raft_ray.data import Row, RowTable
 from raft_ray.data.normalise import count_words
 from raft_ray.data.rows import LOOKED_AT
@@ -17,13 +18,6 @@ from raft_ray.refine.embed import Embed, semantic_filter
 
 _SAMPLE = 64
 """Answers that an embedder must tell apart."""
-_SWITCHES: list[tuple[str, str, Callable[[Config], bool]]] = [
-    ("distill.fixed_lambda", "distill.balance=fixed", lambda config: config.distill.balance is Balance.fixed),
-    ("distill.drift_budget", "distill.balance=budget", lambda config: config.distill.balance is Balance.budget),
-    ("distill.rehearsal.", "distill.rehearsal.rows=4", lambda config: config.distill.rehearsal.rows > 0),
-    ("teacher.reference_dropout", "distill.method=raft", lambda config: config.distill.method is Method.raft),
-]
-"""What keys begin with, and what turns them on. They are not refused: rows of a comparison share them."""
 
 
 def blind_filters(methods: list[Config], rows: RowTable, embedder: Callable[[str], Embed]) -> list[str]:
@@ -76,13 +70,20 @@ def long_answers(config: Config, test: list[Row]) -> str | None:
 
 
 def idle_keys(methods: list[Config]) -> Iterator[str]:
-    """A note on each key that is set for a part which none of the `methods` has turned on."""
+    """A note on the keys that are set for each part which none of the `methods` has turned on. They are not refused,
+    since rows of a comparison share them. Values that a preset has are not told: `demo distill.method=sft` inherits
+    them."""
+    idle = [unread(each) for each in methods]
     default = flatten(Config())
-    given = {key: value for each in methods for key, value in flatten(each).items() if value != default[key]}
-    for part, switch, is_on in _SWITCHES:
-        keys = [assigned(key, value) for key, value in given.items() if key.startswith(part)]
-        if keys and not any(map(is_on, methods)):
-            yield f"{', '.join(keys)}: without effect; set {switch} as well"
+    given = [(key, value) for each in methods for key, value in flatten(each).items() if value != default[key]]
+    given = [(key, value) for key, value in given if all(key in keys for keys in idle)]
+    inherited = [flatten(as_written(name)) for name in presets()] if given else []
+    by_part: dict[str, dict[str, None]] = {}
+    for key, value in given:
+        if all(value != preset[key] for preset in inherited):
+            by_part.setdefault(idle[0][key], {})[assigned(key, value)] = None
+    for needs, keys in by_part.items():
+        yield f"{', '.join(keys)}: without effect; needs {needs}"
 
 
 def long_warmup(config: Config, rows: int) -> str | None:

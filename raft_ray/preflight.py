@@ -78,7 +78,8 @@ def preflight(
     """
     # Test rows are read also where a later command evaluates: validation rows must be none of them.
     tests = (scope | Scope.EVALUATE).of(config).eval.enabled
-    methods, trains = [scope.of(each) for each in (config, *others)], Scope.TRAIN in scope
+    whole = [config, *others]  # What another command reads is not without effect.
+    methods, trains = [scope.of(each) for each in whole], Scope.TRAIN in scope
     config = methods[0]
     name = models.source(config.model)
     models.check_weights(name, config.model)
@@ -120,9 +121,8 @@ def preflight(
             if not each.refine.enabled:
                 check_targets(each, train)
             notes.append(long_warmup(each, len(train)))
-        notes += idle_keys(methods)
     train.bad += unfit
-    told = [note for note in dict.fromkeys([models.other_base(name), *notes]) if note]
+    told = [note for note in dict.fromkeys([models.other_base(name), *notes, *idle_keys(whole)]) if note]
     if Path(folder).is_dir():  # learners work in folders of their own
         folder = str(Path(folder).absolute())
     return Prepared(folder, context, train, test, told, validation, scope)

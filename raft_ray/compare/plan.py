@@ -20,7 +20,7 @@ from raft_ray.compare.comparison import REFERENCE
 from raft_ray.compare.points import ONLY
 from raft_ray.config import CompareConfig, Config, Method, settings
 from raft_ray.config.keys import assigned
-from raft_ray.config.resume import unused
+from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.models.weight_files import matched_files
 from raft_ray.report.inputs import at

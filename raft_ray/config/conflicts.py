@@ -227,9 +227,6 @@ def _engines(config: Config) -> Mapping[str, bool]:
         f"$rollout.batch_rows: a step has no more than {of_a_step} rows; lower it": (
             config.uses_rollouts and (rollout.batch_rows or 0) > sum(rows.values())
         ),
-        "$distill.max_lambda: below $distill.fixed_lambda, which it would replace; raise it, or $reset": (
-            distill.balance is Balance.fixed and (distill.max_lambda or 0) < distill.fixed_lambda
-        ),
         "$rollout.sleep_mode: $sync.max_staleness has engines write while learners train; set it to 0, or $reset": (
             turns and staleness > 0
         ),

@@ -12,9 +12,10 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
-from raft_ray.config import Balance, Config, Method, Target, settings
-from raft_ray.config.keys import assigned, keys, names, typed
+from raft_ray.config import Config, Keep, settings
+from raft_ray.config.keys import assigned, names, typed
 from raft_ray.config.references import at_commit, texts
+from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError
 from raft_ray.files import home
 from raft_ray.hub import COMMIT
@@ -51,6 +52,11 @@ _OF_HUB = {"path": "model", "embedder": "model"} | dict.fromkeys(("train", "test
 _LENGTH = {"learner.epochs", "learner.max_steps"}
 _SELECTING = {"eval.keep", "eval.max_drift", "eval.patience"}
 """Which of the weights of a training become its model, where it is evaluated meanwhile."""
+_SCORING = {
+    *("eval.domain_metric", "eval.domain_max_new_tokens"),
+    *("eval.general", "eval.general_rows", "eval.general_max_new_tokens"),
+}
+"""The accuracy and the drift by which they are selected."""
 _MEASURED = {"data.test", "data.test_split", "model.context", "compare.sparsity", *_LENGTH}
 """Beside all of section `eval`: what `eval.json` follows from and the model does not, or not alone."""
 
@@ -94,7 +100,7 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     for key, (was, value) in changed(saved, now, unused(config), {}).items():
         if key.startswith(apart):
             continue
-        if trained and (_trains(key) or (key in _LENGTH and not longer)):
+        if trained and (_trains(key, config) or (key in _LENGTH and not longer)):
             what, anew = f"the model in {folder} was trained", retrain
         elif key in _CHECKPOINT and (begun or not key.startswith(("learner.", "distill.rehearsal."))):
             what, anew = f"the run in {folder} was started", another
@@ -110,30 +116,8 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
 
 def deciding(config: Config) -> dict[str, Any]:
     """The values, as JSON has them, of the keys that decide what model a number of steps makes."""
-    others = unused(config) | {"run.storage"}
-    return {key: value for key, value in settings.flatten(config).items() if _trains(key) and key not in others}
-
-
-def unused(config: Config) -> set[str]:
-    """Keys that change nothing of a training, since its method has no use for them. None of them decides which these
-    are."""
-    distill = config.distill
-    used = {
-        "refine.": config.target is not Target.gold,
-        "teacher.": config.uses_rollouts,
-        "teacher.reference_dropout": distill.method is Method.raft,
-        "rollout.": config.uses_engines,
-        "sync.": config.uses_engines,
-        "eval.validation": config.eval.every > 0,
-        "distill.": distill.method in (Method.opd, Method.raft) or distill.rehearsal.rows > 0,
-        "distill.drift_budget": distill.balance is Balance.budget,
-        "distill.fixed_lambda": distill.balance is Balance.fixed,
-        "distill.rehearsal.": distill.rehearsal.rows > 0,
-    }
-    others = tuple(name for name, is_used in used.items() if not is_used)
-    always = {*(f"distill.{name}" for name in ("method", "target", "loss")), "distill.rehearsal.rows"}
-    always |= {"rollout.temperature"} if config.keeps_answers else set()
-    return {key for key in keys() if key.startswith(others)} - always
+    others = {*unused(config), "run.storage"}
+    return {key: value for key, value in settings.flatten(config).items() if _trains(key, config) and key not in others}
 
 
 def changed(
@@ -153,8 +137,10 @@ def changes(before: Mapping[str, Any], now: Mapping[str, Any], config: Config) -
     return [f"{assigned(key, value)} (was {typed(was)})" for key, (was, value) in sorted(found.items())]
 
 
-def _trains(key: str) -> bool:
-    """It decides what model comes out."""
+def _trains(key: str, config: Config) -> bool:
+    """It decides what model comes out of `config`."""
+    if key in _SCORING:
+        return config.eval.keep is Keep.best or config.eval.patience is not None
     section, _, name = key.partition(".")
     if key in _CHECKPOINT | _SELECTING or section in ("run", "compare") or _measures(key):
         return key in _CHECKPOINT | _SELECTING

@@ -1,4 +1,7 @@
-"""Rehearsal for real: the tiny model writes its prompts, answers them, and is held to how it answered at first."""
+"""Rehearsal for real: the tiny model writes its prompts, answers them, and is held to how it answered at first.
+
+Runs that must equal another have other values of all keys which their method has no use for.
+"""
 
 from __future__ import annotations
 
@@ -10,6 +13,7 @@ from pathlib import Path
 
 import pytest
 from listener import Listener, first_of, once
+from own_config import with_unused_changed
 from run_files import cut_back, lines, outcome
 
 from raft_ray import models
@@ -87,7 +91,7 @@ def test_a_run_with_prompts_of_its_model_and_a_drift_budget_is_resumed_bit_for_b
         with pytest.raises(RaftError, match=r"rehearsal\.jsonl: gone, .*; put it back"):
             run(resumed)
         shutil.move(tmp_path / "rehearsal.jsonl", parts)
-        run(resumed)
+        run(with_unused_changed(resumed))
     assert len(listener.killed) == 3
     assert (parts / "rehearsal.jsonl").read_bytes() == written == (whole / "rehearsal.jsonl").read_bytes()
     assert outcome(parts) == outcome(whole)
@@ -110,7 +114,8 @@ def test_the_original_models_answers_are_replayed_without_rollouts_and_resumed_b
 
     assert written_anew(make_config(tmp_path / "anew", *keys)) == (whole / "rehearsal.jsonl").read_bytes()
     parts = cut_back(whole, tmp_path / "parts", 2)
-    run(make_config(parts, *keys, "learner.max_steps=4", "learner.checkpoint_every=2", "run.resume=true"))
+    resumed = make_config(parts, *keys, "learner.max_steps=4", "learner.checkpoint_every=2", "run.resume=true")
+    run(with_unused_changed(resumed))
     assert outcome(parts) == outcome(whole)
 
 
@@ -133,7 +138,7 @@ def test_the_kl_on_given_answers_needs_no_engine_and_is_resumed_bit_for_bit(
         assert line["loss"] == pytest.approx(total, rel=1e-9)
         assert line["staleness"] == 0
     parts = cut_back(whole, tmp_path / "parts", 1)
-    run(make_config(parts, *keys, "run.resume=true"))
+    run(with_unused_changed(make_config(parts, *keys, "run.resume=true")))
     assert outcome(parts) == outcome(whole)
 
 
@@ -147,7 +152,8 @@ def test_plain_fine_tuning_rehearses_now_and_then_and_two_sharded_ranks_do_and_m
     keys += ["eval.every=1", "eval.validation_ifeval_rows=0", f"eval.validation={questions}"]
     keys += ["eval.general_rows=3", "eval.general_max_new_tokens=12", "eval.domain_max_new_tokens=8"]
     one = run(make_config(tmp_path / "one", *keys, "learner.max_tokens_per_microbatch=80"))
-    two = run(make_config(tmp_path / "two", *keys, "learner.num_workers=2", "learner.zero_stage=3"))
+    sharded = make_config(tmp_path / "two", *keys, "learner.num_workers=2", "learner.zero_stage=3")
+    two = run(with_unused_changed(sharded))
     for a, b in zip(lines(one / "metrics.jsonl"), lines(two / "metrics.jsonl"), strict=True):
         assert a["kl_loss"] is a["lambda"] is a["response_length"] is None
         # The first of two steps rehearses for both.

@@ -14,12 +14,12 @@ from own_config import on_rows
 from actors.evaluate.score_actor import ScoreActor
 from raft_ray import models
 from raft_ray.config import Config, DomainMetric, ModelConfig, settings
+from raft_ray.config.scope import Scope
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate.questions import Questions
 from raft_ray.models.chat import Chat
 from raft_ray.models.likelihood import Chosen
-from raft_ray.notes import idle_keys
 from raft_ray.preflight import check_targets, preflight
 from raft_ray.refine.embed import make_embedder
 
@@ -163,18 +163,11 @@ def test_a_warm_up_that_few_rows_do_not_outlast_is_told(tmp_path: Path) -> None:
     assert note.startswith("learner.warmup_steps=5: the training ends before the warm-up, after 5 steps, and never")
 
 
-@pytest.mark.parametrize(
-    ("key", "switch"),
-    [
-        ("distill.fixed_lambda=0.0", "distill.balance=fixed"),
-        ("distill.drift_budget=0.02", "distill.balance=budget"),
-        ("distill.rehearsal.front_load=0.5", "distill.rehearsal.rows=4"),
-    ],
-)
-def test_a_key_of_a_part_that_no_method_has_is_told(tmp_path: Path, key: str, switch: str) -> None:
-    config = on_rows(tmp_path, [PLAIN, OTHER], key)
-    assert preflight(config).notes == [f"{key}: without effect; set {switch} as well"]
-    assert not list(idle_keys([config, on_rows(tmp_path, [PLAIN], key, switch, "distill.rehearsal.rows=4")]))
+def test_a_key_without_effect_is_told_unless_another_command_reads_it(tmp_path: Path) -> None:
+    config = on_rows(tmp_path, [PLAIN, OTHER], "distill.drift_budget=0.02")
+    assert preflight(config).notes == ["distill.drift_budget=0.02: without effect; needs distill.balance=budget"]
+    refined = on_rows(tmp_path, [PLAIN, OTHER], "refine.enabled=true", "refine.tau=0.1")
+    assert preflight(refined, Scope.TRAIN).notes == []
 
 
 def test_an_embedder_is_loaded_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:

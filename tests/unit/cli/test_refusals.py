@@ -188,7 +188,6 @@ scale none --rollouts 2 | none: no such run folder
 run smoke model.date=31.1.2026 | model.date=31.1.2026 | 2026-01-31
 show-prompts smoke data.max_prompt=0 | data.max_prompt=0 | at least 1
 run smoke learner.max_steps=5 learner.warmup_steps=5 | learner.warmup_steps=5: the warm-up would never end
-run smoke distill.balance=fixed distill.fixed_lambda=2 distill.max_lambda=1 | distill.max_lambda=1.0: below
 run smoke data.columns.answer=q data.columns.prompt=q | data.columns.prompt is the same
 run smoke run.dir= | run.dir
 run smoke rollout.num_gpus=1.5 | whole unless between 0.0001 and 1

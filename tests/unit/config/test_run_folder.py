@@ -11,6 +11,7 @@ from own_config import fine
 from raft_ray.config import Config, resume, settings
 from raft_ray.config.keys import keys
 from raft_ray.config.resume import check_same_run, settle_names
+from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError
 from raft_ray.runs.folders import check_kind, check_run_dir
 from raft_ray.runs.trained import Trained, hashed, what_decides
@@ -141,6 +142,12 @@ def test_resume_refuses_what_made_a_model_that_is_there(tmp_path: Path, key: str
         ("sft", "distill.rehearsal.rows=4", True),
         ("sft", "distill.target=fused", True),
         ("sft", "distill.loss=dft", True),
+        ("sft distill.rehearsal.rows=4", "refine.embedder=other", True),
+        ("sft distill.rehearsal.rows=4", "distill.balance=budget", True),
+        ("opd distill.off_policy=true", "rollout.max_new_tokens=9", True),
+        ("raft eval.every=2", "eval.domain_metric=exact", False),
+        ("raft eval.every=2 eval.keep=best", "eval.domain_metric=exact", True),
+        ("raft eval.every=2 eval.patience=1", "eval.general_rows=9", True),
         ("sdft", "refine.tau=0.1", True),
         ("sdft", "distill.top_k=9", False),
         ("opd", "distill.balance=fixed", True),
@@ -153,13 +160,13 @@ def test_a_model_that_is_there_is_kept_unless_its_method_has_a_use_for_what_has_
     method: str, key: str, decides: bool, tmp_path: Path
 ) -> None:
     folder = tmp_path / "row"
-    before = started(folder, f"distill.method={method}")
-    now = fine(f"run.dir={folder}", f"distill.method={method}", key)
+    before = started(folder, *f"distill.method={method}".split())
+    now = fine(f"run.dir={folder}", *f"distill.method={method}".split(), key)
     with pytest.raises(ConfigError, match=f"^{key}: the model in") if decides else nullcontext():
         check_same_run(now, folder, longer=False)
     Trained(1, "rows", hashed(what_decides(before))).write(folder)
     with pytest.raises(ConfigError, match=rf"{key.partition('=')[0]}\b.*: the model in") if decides else nullcontext():
-        assert Trained(1, "rows", hashed(what_decides(now))).is_finished(folder, resume.unused(now))
+        assert Trained(1, "rows", hashed(what_decides(now))).is_finished(folder, unused(now))
 
 
 def test_a_comparison_goes_on_with_another_main_method_since_its_rows_are_looked_at_one_by_one(tmp_path: Path) -> None:

@@ -1,0 +1,78 @@
+"""Which keys a config has no use for, because the part that reads them is off.
+
+A resumed run may change them, the grid of a comparison does not train them twice, and whoever sets one is told.
+"""
+
+from __future__ import annotations
+
+from dataclasses import replace
+
+from raft_ray.config import Balance, Config, Method, Target
+from raft_ray.config.keys import keys
+
+
+def unused(config: Config) -> dict[str, str]:
+    """Keys that change neither model nor evaluation, each with what it needs for that. None of them decides which these
+    are. Of the beginnings that a key has in `_parts`, the longest counts."""
+    parts = {start: None if used else needs for used, needs, starts in _parts(config) for start in starts.split()}
+    found = {key: parts.get(max(filter(key.startswith, parts), key=len, default="")) for key in keys()}
+    return {key: needs for key, needs in found.items() if needs}
+
+
+def unread(config: Config) -> dict[str, str]:
+    """Those of `unused` that decide nothing else either, such as where an evaluation runs."""
+    # `raft-ray refine` refines whatever is trained on; commands that do not have turned stage 1 off.
+    config = replace(config, distill=replace(config.distill, target=Target.fused))
+    resources = ("num_cpus", "num_gpus", "threads", "timeout", "max_restarts", "max_failures")
+    elsewhere = {f"{role}.{name}" for role in ("rollout", "teacher") for name in resources}
+    elsewhere |= {f"rollout.{name}" for name in ("tensor_parallel", "kv_cache_gib", "gpu_memory_utilization")}
+    elsewhere |= {"teacher.tokens", "refine.models"}
+    if config.refine.enabled and config.refine.gap:
+        elsewhere |= {"teacher.actors", "teacher.template", "teacher.on_long_reference"}
+    return {key: needs for key, needs in unused(config).items() if key not in elsewhere}
+
+
+def _parts(config: Config) -> list[tuple[bool, str, str]]:
+    """Of each part of a run: whether it is on, what it needs, and what its keys begin with."""
+    distill, asked = config.distill, config.eval
+    refines = config.refine.enabled and config.target is not Target.gold
+    has_kl, distils = distill.method in (Method.opd, Method.raft), config.uses_distillation
+    rehearses, ema = distill.rehearsal.rows > 0, distils and distill.balance is Balance.ema
+    budget = rehearses and distill.balance is Balance.budget
+    invents = rehearses and distill.rehearsal.prompts == "self"
+    samples = config.uses_rollouts and not config.uses_given_trajectories
+    stage1 = "stage 1 (refine.enabled=true), which methods that train on gold answers do not have"
+    teacher, sampling = "a teacher, as with distill.method=raft", "rollouts, as with distill.method=raft"
+    return [
+        (config.target is not Target.gold, stage1, "refine.enabled"),
+        (refines, stage1, "refine."),
+        (refines or invents, stage1, "refine.embedder"),
+        (refines or invents or config.keeps_answers, stage1, "refine.batch"),
+        (
+            refines and config.refine.fuser != "none",
+            "stage 1 with fusion (refine.fuser=self)",
+            "refine.fuse_ refine.judge refine.candidate refine.rounds refine.stop_score",
+        ),
+        (config.uses_engines, sampling, "rollout. sync."),
+        (samples, sampling, "rollout.top_p rollout.batch_rows sync.max_staleness sync.in_flight"),
+        (samples or config.keeps_answers, sampling, "rollout.temperature"),
+        (distils, "rollouts of the training rows, as with distill.method=raft", "rollout.max_new_tokens"),
+        (config.uses_rollouts, teacher, "teacher. distill.temperature distill.top_k"),
+        (
+            distils and distill.method is Method.raft,
+            "a teacher that reads the answer (distill.method=raft)",
+            "teacher.template teacher.on_long_reference teacher.reference_dropout",
+        ),
+        (has_kl or rehearses, teacher, "distill.balance distill.off_policy"),
+        (has_kl and distill.balance is Balance.fixed, f"distill.balance=fixed and {teacher}", "distill.fixed_lambda"),
+        (budget, "distill.balance=budget", "distill.drift_budget"),
+        (ema or budget, f"distill.balance=ema and {teacher}", "distill.ema_beta distill.max_lambda"),
+        (True, "", "distill.rehearsal.rows"),
+        (rehearses, "rehearsal, as with distill.rehearsal.rows=4", "distill.rehearsal."),
+        (asked.every > 0, "eval.every", "eval.validation"),
+        (config.data.test is not None, "data.test", "eval.domain_rows"),
+        (asked.ifeval_rows != 0, "eval.ifeval_rows above 0", "eval.ifeval_samples"),
+        (asked.mmlu is not None, "eval.mmlu", "eval.mmlu_"),
+        (asked.open is not None, "eval.open", "eval.open_"),
+        (bool(asked.judges), "eval.judges", "eval.judge_"),
+    ]

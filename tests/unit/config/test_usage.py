@@ -1,0 +1,72 @@
+"""Keys of parts that are off. That they change no training is shown by resumed runs, in `tests/integration`."""
+
+from __future__ import annotations
+
+import pytest
+from own_config import fine, other_values, with_unused_changed
+
+from raft_ray.config import Config, settings
+from raft_ray.config.keys import keys
+from raft_ray.config.resume import deciding
+from raft_ray.config.usage import _parts, unused
+from raft_ray.notes import idle_keys
+
+SFT, REHEARSAL = "distill.method=sft", "distill.rehearsal.rows=4"
+
+
+def test_every_part_names_keys_that_are_there() -> None:
+    starts = [start for _, _, starts in _parts(Config()) for start in starts.split()]
+    assert len(set(starts)) == len(starts)
+    assert [start for start in starts if not any(key.startswith(start) for key in keys())] == []
+
+
+@pytest.mark.parametrize(
+    "method",
+    [
+        SFT,
+        f"{SFT} {REHEARSAL}",
+        "distill.method=sdft refine.fuser=none",
+        "distill.balance=fixed distill.fixed_lambda=0 refine.enabled=false",
+    ],
+)
+def test_no_unused_key_turns_a_part_on_so_that_a_resumed_run_would_not_see_it(method: str) -> None:
+    config = fine(*method.split())
+    idle = unused(config).keys()
+    assert [key for key in idle if any(unused(made).keys() != idle for made in other_values(config, key))] == []
+    changed = with_unused_changed(config)
+    assert changed != config
+    assert deciding(changed) == deciding(config)
+
+
+@pytest.mark.parametrize(
+    ("off", "key", "on"),
+    [
+        ("", "distill.fixed_lambda=0.3", "distill.balance=fixed"),
+        (f"{SFT} {REHEARSAL} distill.balance=fixed", "distill.fixed_lambda=0.3", "distill.method=raft"),
+        ("", "distill.drift_budget=0.02", f"distill.balance=budget {REHEARSAL}"),
+        ("", "distill.rehearsal.front_load=0.5", REHEARSAL),
+        ("distill.balance=fixed", "distill.max_lambda=0.5", "distill.balance=ema"),
+        (SFT, "distill.temperature=2.0", REHEARSAL),
+        (SFT, "teacher.path=acme/other", "distill.method=opd"),
+        ("distill.method=opd refine.gap=false", "teacher.template=mine.txt", "refine.gap=true"),
+        (f"{SFT} {REHEARSAL}", "rollout.max_new_tokens=77", "distill.method=raft"),
+        (f"{SFT} {REHEARSAL} distill.rehearsal.kind=replay", "rollout.top_p=0.5", "distill.rehearsal.kind=rollout"),
+        (SFT, "rollout.actors=7", "eval.every=5"),
+        (f"{SFT} refine.enabled=false", "refine.tau=0.1", "refine.enabled=true"),
+        ("refine.enabled=false", "refine.embedder=acme/embedder", REHEARSAL),
+        ("refine.fuser=none", "refine.candidates=7", "refine.fuser=self"),
+        ("", "eval.validation_rows=7", "eval.every=5"),
+        ("", "eval.mmlu_rows=7", "eval.mmlu=mmlu"),
+        ("", "eval.judge_max_new_tokens=7", "eval.judges=[self]"),
+    ],
+)
+def test_a_key_of_a_part_that_no_method_has_is_told(off: str, key: str, on: str) -> None:
+    without, having = (settings.load("raft", f"{off} {key} {more}".split()) for more in ("", on))
+    (note,) = idle_keys([without, without])
+    assert note.startswith(f"{key}: without effect; needs ")
+    assert not list(idle_keys([without, having]))
+
+
+def test_nothing_is_told_of_what_a_preset_brings_nor_of_what_an_evaluation_takes() -> None:
+    for preset in settings.presets():
+        assert not list(idle_keys([settings.load(preset, [SFT, "rollout.threads=1", "teacher.tokens=77"])])), preset
