@@ -31,7 +31,7 @@ rollout:
   max_new_tokens: 64
 
 learner:
-  # For a model of this size. Plain fine-tuning does best with it, too, of 1e-4, 2e-4 and 3e-4.
+  # For a model of this size. Of 1e-4, 2e-4 and 3e-4, plain fine-tuning does best with it.
   lr: 1.0e-4
   global_batch_size: 8
   # Sixty steps of these 40 rows; of more rows fewer epochs do.
