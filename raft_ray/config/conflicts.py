@@ -146,6 +146,10 @@ def _adapters(config: Config) -> Mapping[str, bool]:
         "$learner.lora.base: $learner.zero_stage cannot take such weights apart; set learner.zero_stage=2, or $reset": (
             sharded
         ),
+        "$distill.balance: would count the rounding of $learner.lora.base as drift, which the exported model does not "
+        "have; set teacher.place=learner, or learner.lora.base=full": (
+            config.distill.balance is Balance.budget and config.trains_on_quantised and config.uses_teachers
+        ),
         **(_learners_as_teacher(config) if config.learners_score else {}),
     }
 

@@ -254,7 +254,8 @@ class LoraConfig:
     """s = alpha / √rank (arXiv 2312.03732)."""
     base: LoraBase = LoraBase.full
     """`4bit` takes about a third of a learner's memory for weights, `8bit` a good half; packed experts stay as they
-    are. Engines get the weights that the learner computes with; the export has the original ones."""
+    are. Engines get the weights that the learner computes with; the export has the original ones. So has a teacher
+    of its own, whose KL then includes the rounding; `teacher.place=learner` leaves that out."""
     dora: bool = False
     """Train the length of each row of a weight apart from its direction (arXiv 2402.09353). vLLM cannot serve such an
     adapter apart from its base."""
