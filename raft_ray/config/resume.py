@@ -97,12 +97,13 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     # The folder of a main run holds refined rows and every other model as well.
     retrain = another if longer and folder == Path(config.run.dir) else "remove that folder to train it anew"
     saved, now = settings.flatten(settings.load(str(saved_path))), settings.flatten(config)
+    fixed = _CHECKPOINT | _rehearsed(config)
     for key, (was, value) in changed(saved, now, unused(config), {}).items():
         if key.startswith(apart):
             continue
         if trained and (_trains(key, config) or (key in _LENGTH and not longer)):
             what, anew = f"the model in {folder} was trained", retrain
-        elif key in _CHECKPOINT and (begun or not key.startswith(("learner.", "distill.rehearsal."))):
+        elif key in fixed and (begun or not key.startswith(("learner.", "distill.rehearsal.", "refine.", "rollout."))):
             what, anew = f"the run in {folder} was started", another
         elif (folder / "eval.json").exists() and _measures(key):
             what, anew = f"{folder / 'eval.json'} was measured", "remove that file to measure all models anew"
@@ -135,6 +136,14 @@ def changes(before: Mapping[str, Any], now: Mapping[str, Any], config: Config) -
     """`KEY=VALUE (was VALUE)` of each key that had another value `before` and decides what `config` trains."""
     found = changed(before, now, unused(config), settings.flatten(Config()))
     return [f"{assigned(key, value)} (was {typed(was)})" for key, (was, value) in sorted(found.items())]
+
+
+def _rehearsed(config: Config) -> set[str]:
+    """Keys with which the model wrote rehearsal's prompts and answers, which are kept from the first step on."""
+    rehearsal = config.distill.rehearsal
+    prompts = {"refine.embedder", "refine.batch"} if rehearsal.rows and rehearsal.prompts == "self" else set()
+    answers = {"refine.batch", "rollout.temperature", "distill.rehearsal.max_new_tokens"}
+    return prompts | answers if config.keeps_answers else prompts
 
 
 def _trains(key: str, config: Config) -> bool:

@@ -82,6 +82,27 @@ def test_resume_refuses_what_its_checkpoint_depends_on(tmp_path: Path, key: str,
     assert message.startswith(f"{key}={value}: the run in")
 
 
+@pytest.mark.parametrize(
+    ("kind", "key", "kept"),
+    [
+        ("rollout", "refine.embedder=acme/embedder", True),
+        ("rollout", "refine.batch=7", True),
+        ("rollout", "rollout.temperature=0.3", False),
+        ("rollout", "distill.rehearsal.max_new_tokens=77", False),
+        ("replay", "rollout.temperature=0.3", True),
+        ("replay_kl", "distill.rehearsal.max_new_tokens=77", True),
+    ],
+)
+def test_what_rehearsal_keeps_is_fixed_by_the_first_step(tmp_path: Path, kind: str, key: str, kept: bool) -> None:
+    method = ("distill.method=sft", "distill.rehearsal.rows=4", f"distill.rehearsal.kind={kind}")
+    started(tmp_path / "run", *method)
+    resumed = fine(f"run.dir={tmp_path}/run", "run.resume=true", *method, key)
+    check_run_dir(resumed)
+    (tmp_path / "run" / "metrics.jsonl").write_text('{"step": 0}\n')
+    with pytest.raises(ConfigError, match=f"^{key}: the run in") if kept else nullcontext():
+        check_run_dir(resumed)
+
+
 def test_a_resumed_run_names_files_as_when_it_was_started(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     before = started(tmp_path / "run", "data.train=[a.jsonl,b.jsonl]", "model.path=models/m", "model.adapter=./lora")
