@@ -28,7 +28,9 @@ def unread(config: Config) -> dict[str, str]:
     elsewhere |= {f"rollout.{name}" for name in ("tensor_parallel", "kv_cache_gib", "gpu_memory_utilization")}
     elsewhere |= {"teacher.tokens", "refine.models"}
     if config.refine.enabled and config.refine.gap:
-        elsewhere |= {"teacher.actors", "teacher.template", "teacher.on_long_reference"}
+        elsewhere |= {"teacher.actors", "teacher.path", "teacher.template", "teacher.on_long_reference"}
+    if config.uses_rollouts:  # Teachers score given trajectories that far ahead.
+        elsewhere.add("sync.max_staleness")
     return {key: needs for key, needs in unused(config).items() if key not in elsewhere}
 
 
@@ -43,6 +45,9 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
     samples = config.uses_rollouts and not config.uses_given_trajectories
     stage1 = "stage 1 (refine.enabled=true), which methods that train on gold answers do not have"
     teacher, sampling = "a teacher, as with distill.method=raft", "rollouts, as with distill.method=raft"
+    of_rows = "rollouts of the training rows, as with distill.method=raft"
+    if has_kl and not distils:
+        teacher = sampling = of_rows = "distill.fixed_lambda above 0"
     return [
         (config.target is not Target.gold, stage1, "refine.enabled"),
         (refines, stage1, "refine."),
@@ -50,13 +55,13 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (refines or invents or config.keeps_answers, stage1, "refine.batch"),
         (
             refines and config.refine.fuser != "none",
-            "stage 1 with fusion (refine.fuser=self)",
+            "stage 1 with fusion (refine.fuser=self)" if refines else stage1,
             "refine.fuse_ refine.judge refine.candidate refine.rounds refine.stop_score",
         ),
         (config.uses_engines, sampling, "rollout. sync."),
         (samples, sampling, "rollout.top_p rollout.batch_rows sync.max_staleness sync.in_flight"),
         (samples or config.keeps_answers, sampling, "rollout.temperature"),
-        (distils, "rollouts of the training rows, as with distill.method=raft", "rollout.max_new_tokens"),
+        (distils, of_rows, "rollout.max_new_tokens"),
         (config.uses_rollouts, teacher, "teacher. distill.temperature distill.top_k"),
         (
             distils and distill.method is Method.raft,
@@ -65,7 +70,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         ),
         (has_kl or rehearses, teacher, "distill.balance distill.off_policy"),
         (has_kl and distill.balance is Balance.fixed, f"distill.balance=fixed and {teacher}", "distill.fixed_lambda"),
-        (budget, "distill.balance=budget", "distill.drift_budget"),
+        (budget, "distill.balance=budget with distill.rehearsal.rows above 0", "distill.drift_budget"),
         (ema or budget, f"distill.balance=ema and {teacher}", "distill.ema_beta distill.max_lambda"),
         (True, "", "distill.rehearsal.rows"),
         (rehearses, "rehearsal, as with distill.rehearsal.rows=4", "distill.rehearsal."),

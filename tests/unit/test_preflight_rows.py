@@ -165,7 +165,8 @@ def test_a_warm_up_that_few_rows_do_not_outlast_is_told(tmp_path: Path) -> None:
 
 def test_a_key_without_effect_is_told_unless_another_command_reads_it(tmp_path: Path) -> None:
     config = on_rows(tmp_path, [PLAIN, OTHER], "distill.drift_budget=0.02")
-    assert preflight(config).notes == ["distill.drift_budget=0.02: without effect; needs distill.balance=budget"]
+    (note,) = preflight(config).notes
+    assert note.startswith("distill.drift_budget=0.02: without effect; needs distill.balance=budget with")
     refined = on_rows(tmp_path, [PLAIN, OTHER], "refine.enabled=true", "refine.tau=0.1")
     assert preflight(refined, Scope.TRAIN).notes == []
 

@@ -47,7 +47,7 @@ def test_no_unused_key_turns_a_part_on_so_that_a_resumed_run_would_not_see_it(me
         ("", "distill.rehearsal.front_load=0.5", REHEARSAL),
         ("distill.balance=fixed", "distill.max_lambda=0.5", "distill.balance=ema"),
         (SFT, "distill.temperature=2.0", REHEARSAL),
-        (SFT, "teacher.path=acme/other", "distill.method=opd"),
+        (f"{SFT} refine.gap=false", "teacher.path=acme/other", "distill.method=opd"),
         ("distill.method=opd refine.gap=false", "teacher.template=mine.txt", "refine.gap=true"),
         (f"{SFT} {REHEARSAL}", "rollout.max_new_tokens=77", "distill.method=raft"),
         (f"{SFT} {REHEARSAL} distill.rehearsal.kind=replay", "rollout.top_p=0.5", "distill.rehearsal.kind=rollout"),
@@ -55,6 +55,8 @@ def test_no_unused_key_turns_a_part_on_so_that_a_resumed_run_would_not_see_it(me
         (f"{SFT} refine.enabled=false", "refine.tau=0.1", "refine.enabled=true"),
         ("refine.enabled=false", "refine.embedder=acme/embedder", REHEARSAL),
         ("refine.fuser=none", "refine.candidates=7", "refine.fuser=self"),
+        ("distill.method=sdft refine.gap=false", "teacher.path=acme/other", "refine.gap=true"),
+        (SFT, "sync.max_staleness=2", f"{REHEARSAL} distill.rehearsal.kind=replay_kl"),
         ("", "eval.validation_rows=7", "eval.every=5"),
         ("", "eval.mmlu_rows=7", "eval.mmlu=mmlu"),
         ("", "eval.judge_max_new_tokens=7", "eval.judges=[self]"),
@@ -65,6 +67,19 @@ def test_a_key_of_a_part_that_no_method_has_is_told(off: str, key: str, on: str)
     (note,) = idle_keys([without, without])
     assert note.startswith(f"{key}: without effect; needs ")
     assert not list(idle_keys([without, having]))
+
+
+@pytest.mark.parametrize(
+    ("off", "key", "advice"),
+    [
+        ("distill.balance=fixed distill.fixed_lambda=0", "distill.temperature=2.0", "distill.fixed_lambda above 0"),
+        ("distill.balance=fixed distill.fixed_lambda=0", "rollout.top_p=0.5", "distill.fixed_lambda above 0"),
+        ("refine.enabled=false", "refine.candidates=7", "stage 1 (refine.enabled=true)"),
+    ],
+)
+def test_the_advice_is_not_what_is_set_already(off: str, key: str, advice: str) -> None:
+    (note,) = idle_keys([settings.load("raft", f"{off} {key}".split())])
+    assert note.startswith(f"{key}: without effect; needs {advice}")
 
 
 def test_nothing_is_told_of_what_a_preset_brings_nor_of_what_an_evaluation_takes() -> None:
