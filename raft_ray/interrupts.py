@@ -130,8 +130,9 @@ class Interrupts:
                     break
                 if self._ending:
                     signal.pthread_kill(main, _AGAIN)
-        self.say()
-        os._exit(self.status)
+            # With the socket still open: a signal that finds it closed prints a traceback.
+            self.say()
+            os._exit(self.status)
 
     def _next(self, reader: socket.socket) -> int | None:
         """Waits for one of our signals; none where there will be none. The socket tells of every handled one."""
