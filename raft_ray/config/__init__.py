@@ -132,6 +132,11 @@ class Config:
         return self.learner.lora.rank > 0 and self.learner.lora.base is not LoraBase.full
 
     @property
+    def invents_prompts(self) -> bool:
+        """The original model writes the rehearsal's prompts."""
+        return self.distill.rehearsal.rows > 0 and self.distill.rehearsal.prompts == "self"
+
+    @property
     def keeps_answers(self) -> bool:
         """The original model answers the rehearsal's prompts, once."""
         return self.distill.rehearsal.rows > 0 and self.distill.rehearsal.kind is not RehearsalKind.rollout

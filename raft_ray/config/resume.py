@@ -97,13 +97,15 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     # The folder of a main run holds refined rows and every other model as well.
     retrain = another if longer and folder == Path(config.run.dir) else "remove that folder to train it anew"
     saved, now = settings.flatten(settings.load(str(saved_path))), settings.flatten(config)
-    fixed = _CHECKPOINT | _rehearsed(config)
+    # Until the first step, another learner or rehearsal loses nothing.
+    before_steps = {key for key in _CHECKPOINT if not key.startswith(("learner.", "distill.rehearsal."))}
+    fixed = _CHECKPOINT | _rehearsed(config) if begun else before_steps
     for key, (was, value) in changed(saved, now, unused(config), {}).items():
         if key.startswith(apart):
             continue
         if trained and (_trains(key, config) or (key in _LENGTH and not longer)):
             what, anew = f"the model in {folder} was trained", retrain
-        elif key in fixed and (begun or not key.startswith(("learner.", "distill.rehearsal.", "refine.", "rollout."))):
+        elif key in fixed:
             what, anew = f"the run in {folder} was started", another
         elif (folder / "eval.json").exists() and _measures(key):
             what, anew = f"{folder / 'eval.json'} was measured", "remove that file to measure all models anew"
@@ -140,8 +142,7 @@ def changes(before: Mapping[str, Any], now: Mapping[str, Any], config: Config) -
 
 def _rehearsed(config: Config) -> set[str]:
     """Keys with which the model wrote rehearsal's prompts and answers, which are kept from the first step on."""
-    rehearsal = config.distill.rehearsal
-    prompts = {"refine.embedder", "refine.batch"} if rehearsal.rows and rehearsal.prompts == "self" else set()
+    prompts = {"refine.embedder", "refine.batch"} if config.invents_prompts else set()
     answers = {"refine.batch", "rollout.temperature", "distill.rehearsal.max_new_tokens"}
     return prompts | answers if config.keeps_answers else prompts
 

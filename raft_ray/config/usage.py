@@ -41,7 +41,6 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
     has_kl, distils = distill.method in (Method.opd, Method.raft), config.uses_distillation
     rehearses, ema = distill.rehearsal.rows > 0, distils and distill.balance is Balance.ema
     budget = rehearses and distill.balance is Balance.budget
-    invents = rehearses and distill.rehearsal.prompts == "self"
     samples = config.uses_rollouts and not config.uses_given_trajectories
     stage1 = "stage 1 (refine.enabled=true), which methods that train on gold answers do not have"
     teacher, sampling = "a teacher, as with distill.method=raft", "rollouts, as with distill.method=raft"
@@ -51,8 +50,8 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
     return [
         (config.target is not Target.gold, stage1, "refine.enabled"),
         (refines, stage1, "refine."),
-        (refines or invents, stage1, "refine.embedder"),
-        (refines or invents or config.keeps_answers, stage1, "refine.batch"),
+        (refines or config.invents_prompts, stage1, "refine.embedder"),
+        (refines or config.invents_prompts or config.keeps_answers, stage1, "refine.batch"),
         (
             refines and config.refine.fuser != "none",
             "stage 1 with fusion (refine.fuser=self)" if refines else stage1,
