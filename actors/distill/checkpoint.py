@@ -94,7 +94,8 @@ class TrainingState:
             also = " or, in rehearsal.jsonl, its prompts are other ones" if order.rehearsal else ""
             raise RaftError(
                 f"data.train: its {order.rows} rows are not the {self.order['rows']} that the run's checkpoint of step "
-                f"{self.step} was trained on, in their order{also}; put them back, or start anew with another --run-dir"
+                f"{self.step} was trained on, in their order and with the same prompts for the teacher{also}; put rows "
+                "and keys back, or start anew with another --run-dir"
             )
         if place != self.order:
             raise RaftError(
@@ -199,6 +200,7 @@ class Checkpoints:
         more. Raises `RaftError` when a file is not what was sealed, or DeepSpeed cannot convert or load it."""
         if self._state is None:
             return None
+        learner = self._task.config.learner
         with weights_only(), self._readable() as (folder, shards):
             # Frozen weights are the original model's.
             loaded, _ = engine.load_checkpoint(str(shards), tag=TAG, load_module_strict=False)
@@ -206,6 +208,10 @@ class Checkpoints:
                 raise RaftError(f"checkpoint {self._storage}/{self._name}: DeepSpeed finds no state in it")
             if self.universal:
                 place_steps(engine.optimizer.optimizer)
+            # DeepSpeed has put the checkpoint's values in the place of these, which `run.allow_changes` may change.
+            engine.optimizer.clip_grad = engine.gradient_clipping()
+            for group in engine.optimizer.param_groups:
+                group["weight_decay"] = learner.weight_decay
             if self._state.ranks == self._ranks:
                 set_random_state(torch.load(folder / f"random-{self._rank}.pt"))
             else:

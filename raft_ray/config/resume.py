@@ -30,6 +30,8 @@ _CHECKPOINT = {
     *("eval.every", "eval.validation", "eval.validation_rows"),
     *(f"learner.lora.{name}" for name in ("rank", "alpha", "target_modules", "rslora", "dora", "base")),
 }
+_FROM_FIRST_STEP = {"learner.beta1", "learner.beta2", "distill.ema_beta", "teacher.template"}
+"""A moving average is corrected for its start with the β that made it; the teacher's prompts are part of the rows."""
 _RESOURCES = {"actors", "num_cpus", "num_gpus", "threads", "tokens", "timeout", "max_restarts", "max_failures"}
 # By section; all others of its keys decide what model comes out.
 _WITHOUT_EFFECT = {
@@ -45,7 +47,6 @@ _WITHOUT_EFFECT = {
         *("gradient_checkpointing", "offload", "liger", "checkpoint_every", "checkpoint_minutes", "keep"),
     },
     "sync": {"backend", "checksum"},
-    "teacher": {"place"},
 }
 _OF_HUB = {"path": "model", "embedder": "model"} | dict.fromkeys(("train", "test", "validation", "prompts"), "dataset")
 """Last parts of keys whose texts may name something of the hub, and what."""
@@ -99,7 +100,7 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     saved, now = settings.flatten(settings.load(str(saved_path))), settings.flatten(config)
     # Until the first step, another learner or rehearsal loses nothing.
     before_steps = {key for key in _CHECKPOINT if not key.startswith(("learner.", "distill.rehearsal."))}
-    fixed = _CHECKPOINT | _rehearsed(config) if begun else before_steps
+    fixed = _CHECKPOINT | _FROM_FIRST_STEP | _rehearsed(config) if begun else before_steps
     for key, (was, value) in changed(saved, now, unused(config), {}).items():
         if key.startswith(apart):
             continue
@@ -151,6 +152,8 @@ def _trains(key: str, config: Config) -> bool:
     """It decides what model comes out of `config`."""
     if key in _SCORING:
         return config.eval.keep is Keep.best or config.eval.patience is not None
+    if key == "teacher.place":  # Learners teach with their rounded base, actors with the original one.
+        return config.trains_on_quantised
     section, _, name = key.partition(".")
     if key in _CHECKPOINT | _SELECTING or section in ("run", "compare") or _measures(key):
         return key in _CHECKPOINT | _SELECTING

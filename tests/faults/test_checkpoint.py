@@ -121,6 +121,7 @@ def life(arguments: dict[str, Any]) -> None:
     else:
         seen |= {"step": restored.step, "balancer": restored.balancer, "order": restored.order}
         seen["random"] = torch.rand(1)
+    seen["settings"] = {(engine.optimizer.clip_grad, each["weight_decay"]) for each in engine.optimizer.param_groups}
     seen["folders"] = sorted(path.name for path in Path(str(arguments["storage"])).glob("checkpoint_0*"))
     for step in range(restored.step if restored else 0, stop):
         train_step(
@@ -152,7 +153,7 @@ def assert_equal(found: dict[str, torch.Tensor], want: dict[str, torch.Tensor]) 
 def test_another_number_of_ranks_takes_up_the_whole_state_bit_for_bit(
     tmp_path: Path, make_config: MakeConfig, stage: int, dtype: str, lora: int, downloads: bool
 ) -> None:
-    """Two ranks, one, two again: fp32 weights and both moments of all that is trained."""
+    """Two ranks, one, two again: fp32 weights and both moments of all that is trained, with the settings of now."""
     options: dict[str, Any] = {}
     if downloads:
         # To Ray Train this file system is a remote one.
@@ -162,15 +163,16 @@ def test_another_number_of_ranks_takes_up_the_whole_state_bit_for_bit(
         options["storage_filesystem"] = PyFileSystem(FSSpecHandler(LocalFileSystem()))
     storage = Storage(str(tmp_path), "checkpoints")
     keys = (f"learner.zero_stage={stage}", f"model.dtype={dtype}", f"learner.lora.rank={lora}")
-    config = make_config(tmp_path / "run", *keys)
-    common = {"config": config, "folder": resolve(TINY), "out": str(tmp_path)}
+    common = {"folder": resolve(TINY), "out": str(tmp_path)}
     for ranks, stop in ((2, 1), (1, 2), (2, 3)):
-        fit(life, {**common, "stop": stop}, ranks, storage, **options)
+        config = make_config(tmp_path / "run", *keys, f"learner.grad_clip={stop}", f"learner.weight_decay=0.{stop}")
+        fit(life, {**common, "config": config, "stop": stop}, ranks, storage, **options)
 
     first, second, third = (torch.load(tmp_path / f"{stop}-0.pt", weights_only=False) for stop in (1, 2, 3))
     assert_equal(second["loaded"], first["saved"])
     assert_equal(third["loaded"], second["saved"])
     assert (second["step"], third["step"]) == (1, 2)
+    assert (second["settings"], third["settings"]) == ({(2, 0.2)}, {(3, 0.3)})
     assert third["balancer"] == {"steps": 2, "sft": 1 / 3, "kl": 0.1}
     assert third["order"] == {"rows": 4, "batch": 4, "seed": 7, "position": 8}
 

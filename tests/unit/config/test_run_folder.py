@@ -68,12 +68,16 @@ def test_a_submitted_job_leaves_nothing_among_its_files_which_ray_deletes(
         ("learner.lora.rank", "4"),
         ("learner.optimizer", "adamw_8bit"),
         ("model.adapter", "./other"),
+        ("learner.beta1", "0.5"),
+        ("learner.beta2", "0.5"),
+        ("distill.ema_beta", "0.5"),
+        ("teacher.template", str(settings.configs_dir() / "prompts/teacher.txt")),
     ],
 )
 def test_resume_refuses_what_its_checkpoint_depends_on(tmp_path: Path, key: str, value: str) -> None:
     started(tmp_path / "run")
     resumed = fine(f"run.dir={tmp_path}/run", "run.resume=true", f"{key}={value}")
-    if key.startswith("learner."):  # Stage 1 is kept for a learner that fits.
+    if key.startswith("learner.") or key in resume._FROM_FIRST_STEP:  # Stage 1 is kept for a learner that fits.
         check_run_dir(resumed)
         (tmp_path / "run" / "metrics.jsonl").write_text('{"step": 0}\n')
 
@@ -267,8 +271,14 @@ def test_the_keys_of_an_adapter_decide_the_model_of_a_run_that_has_one_and_the_t
     assert placed == resume.deciding(fine("learner.lora.rank=4"))
 
 
+def test_on_a_quantised_base_the_teachers_place_decides_the_model() -> None:
+    own = fine("learner.lora.rank=4", "learner.lora.base=4bit")
+    learner = fine("learner.lora.rank=4", "learner.lora.base=4bit", "teacher.place=learner")
+    assert resume.changes(resume.deciding(learner), resume.deciding(own), own) == ["teacher.place=own (was learner)"]
+
+
 def test_what_a_resumed_run_may_change_is_named_as_the_keys_are() -> None:
     known = set(keys())
     without_effect = {f"{section}.{name}" for section, names in resume._WITHOUT_EFFECT.items() for name in names}
     assert {key.partition(".")[2] for key in known} >= resume._RESOURCES
-    assert known >= resume._CHECKPOINT | without_effect | resume._LENGTH | resume._MEASURED
+    assert known >= resume._CHECKPOINT | resume._FROM_FIRST_STEP | without_effect | resume._LENGTH | resume._MEASURED
