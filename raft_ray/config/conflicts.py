@@ -184,6 +184,9 @@ def _answers(config: Config) -> Mapping[str, bool]:
         "(with distill.rehearsal.kind=rollout), or distill.balance=ema": (
             distill.balance is Balance.budget and (not rehearses or replays)
         ),
+        "$learner.dropout: $distill.balance would count its noise as drift; set distill.balance=ema, or $reset": (
+            distill.balance is Balance.budget
+        ),
         'distill.rehearsal.prompts is empty; set it to "self", or name a file or data set with prompts': (
             rehearses and not rehearsal.prompts
         ),

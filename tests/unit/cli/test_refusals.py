@@ -50,6 +50,7 @@ run smoke teacher.place=learner learner.lora.rank=2 run.baselines=[opd] run.over
 run smoke learner.lora.base=4bit | learner.lora.base=4bit: learner.lora.rank=0 | set learner.lora.rank=16
 run smoke learner.lora.rank=2 learner.lora.base=4bit learner.lora.dora=true | set learner.lora.dora=false
 run smoke learner.lora.rank=2 learner.lora.base=8bit distill.balance=budget distill.rehearsal.rows=2 | rounding
+run smoke learner.dropout=true distill.balance=budget distill.rehearsal.rows=2 | learner.dropout=true | noise
 run smoke learner.lora.rank=2 learner.lora.base=4bit learner.zero_stage=3 | learner.lora.base=4bit
     | set learner.zero_stage=2
 run smoke learner.optimizer=paged | learner.optimizer=paged | learner.num_gpus=0 | set learner.optimizer=
