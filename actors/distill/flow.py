@@ -146,7 +146,7 @@ class Flow:
         """Whether there is work for `step`, and no rollout actor has the weights nor gets them before the next push."""
         if not self._unloadable:
             return False
-        works = self.evaluation is not None or self.ledger.needs_rollouts(step)
+        works = self.evaluation is not None or (self._config.uses_rollouts and self.ledger.needs_rollouts(step))
         held = self._held is not None or any(actor.version == self.published.version for actor in self._rollouts)
         return works and not held
 

@@ -177,7 +177,8 @@ class Ledger:
         if not self.generated_whole(step):
             return None
         record = self._records[step]
-        if record.quarantined:
+        # The order of rehearsal alone is that of SFT, which has rows that no engine sees.
+        if record.quarantined and not self.order.first:
             own = [each for each in record.sample_ids if self.order.owns(each)]
             if record.quarantined.issuperset(own):
                 raise RaftError(f"step {step}: engines died on each of its {len(own)} rows; see quarantined.jsonl")

@@ -152,6 +152,11 @@ def test_a_step_goes_on_without_prompts_that_are_quarantined_but_not_without_row
     with pytest.raises(RaftError, match="engines died on each of its 2 rows"):
         ledger.shard(0, 0, 1)
 
+    # Of SFT the ledger has the prompts alone.
+    ledger = Ledger(order.rehearsal, 0, quarantined=[2, 3])
+    assert ledger.take(1) is None
+    assert ledger.shard(0, 0, 1) == []
+
 
 def test_an_answer_that_is_given_was_cut_off_where_it_lacks_the_end_of_its_turn() -> None:
     """As some of the original model's are, with `distill.rehearsal.kind=replay_kl`."""

@@ -17,10 +17,12 @@ from actors.distill import pipeline as module
 from actors.distill.pipeline import BeginAnewError, PipelineActor
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import ActorLost, StartFailed
-from raft_ray.config import settings
+from raft_ray.config import DomainMetric, settings
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo
 from raft_ray.errors import RaftError
+from raft_ray.evaluate.drift import Drift
+from raft_ray.evaluate.validation import Question, ValidationSet
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.runs.spans import read_spans
 
@@ -154,6 +156,20 @@ async def test_an_actor_that_is_busy_is_offered_new_weights_where_they_may_come_
     assert {info.version for info in await pipeline.shard(1)} == {1}
     await pipeline.publishes(2)
     assert {info.version for info in await pipeline.shard(2)} <= {1, 2}
+
+
+async def test_a_rank_may_wait_for_an_evaluation_before_its_version_is_published(start: Callable[..., Started]) -> None:
+    """Without rollouts no engine has the version before."""
+    pipeline, drift = start("distill.method=sft", "eval.every=2", "learner.num_workers=2"), Drift(0.0, 0.0, 1.0, 1, 1)
+    questions = [Question("general", [1, 2], 4), Question("domain", [1], 4, ["a"])]
+    pipeline._validation.questions = ValidationSet(questions, DomainMetric.auto, 10)
+    await pipeline.begins()
+    await pipeline.evaluated(0, 0, drift)
+    await pipeline.publishes(1, None)
+    early = asyncio.ensure_future(pipeline.evaluated(2, 1, None))
+    await asyncio.sleep(0.01)
+    await pipeline.publishes(2)
+    assert await pipeline.evaluated(2, 0, drift) == await early
 
 
 async def test_samples_that_a_learner_cannot_fetch_are_made_again(start: Callable[..., Started]) -> None:
