@@ -11,9 +11,9 @@ from raft_ray.config.keys import assigned
 from raft_ray.config.settings import as_written, flatten, presets
 from raft_ray.config.usage import unread
 from raft_ray.data import Row, RowTable
-from raft_ray.data.normalise import count_words
 from raft_ray.data.rows import LOOKED_AT
 from raft_ray.distill.order import RowOrder
+from raft_ray.evaluate.domain import LONG, too_long_to_match
 from raft_ray.refine.embed import Embed, semantic_filter
 
 _SAMPLE = 64
@@ -60,11 +60,11 @@ def known_questions(name: str, asked: int, known: int) -> str | None:
 
 def long_answers(config: Config, test: list[Row]) -> str | None:
     """A note on test answers that no response has word for word."""
-    long = sum(min(map(count_words, row.answers)) > 20 for row in test if not row.choices)
+    long = too_long_to_match(row.answers for row in test if not row.choices)
     if 2 * long < len(test) or config.eval.domain_metric is DomainMetric.judged:
         return None
     return (
-        f"data.test={config.data.test}: {long:,} of {len(test):,} answers have more than 20 words; a response "
+        f"data.test={config.data.test}: {long:,} of {len(test):,} answers have more than {LONG} words; a response "
         "that does not hold them word for word counts as wrong: set eval.domain_metric=judged, or add short `answers`"
     )
 

@@ -23,7 +23,7 @@ from raft_ray.distill.rehearsal import given_prompts
 from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.evaluate.mmlu import LETTERS
 from raft_ray.evaluate.questions import load_questions
-from raft_ray.evaluate.validation import validation_rows
+from raft_ray.evaluate.validation import check_matchable, validation_rows
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRows, PromptEncoder, load_teacher_template
 from raft_ray.models.thinking import begins_with_thinking
@@ -117,6 +117,7 @@ def preflight(
     if trains:
         if config.eval.every:
             train, validation = validation_rows(config, train, partial(_count, chat), test or ())
+            notes += [check_matchable(each.eval, validation) for each in methods]
         for each in methods:
             if not each.refine.enabled:
                 check_targets(each, train)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import contextlib
 from dataclasses import asdict, replace
+from itertools import pairwise
 from pathlib import Path
 from typing import Any
 
@@ -128,9 +129,11 @@ class ScoreActor:
             }
             for part, questions in parts.items():
                 messages, texts = read[part]
-                # As answers are trained, without the end of the turn.
-                ids, lengths = [self.chat.turn(messages, text)[:-1] for text in texts], [len(text) for text in texts]
-                questions.append(Choices(self.chat.prompt(messages), ids, lengths))
+                turns = [self.chat.turn(messages, text) for text in texts]
+                # As lm-eval, without the end of the turn; but without it `10` could never be more likely than `1`.
+                ids = [turn[:-1] for turn in turns]
+                nested = any(len(one) < len(other) and one == other[: len(one)] for one, other in pairwise(sorted(ids)))
+                questions.append(Choices(self.chat.prompt(messages), turns if nested else ids, [*map(len, texts)]))
         return parts
 
 

@@ -60,7 +60,8 @@ class RunConfig:
     """Go on with the run in `run.dir`, from its last checkpoint; begin it where there is none (`--resume`)."""
     allow_changes: bool = False
     """Go on from a checkpoint although keys that decide the model, such as `learner.lr`, have changed since; each is
-    named, and noted in `events.jsonl`. Off: they are refused."""
+    named, and noted in `events.jsonl`. Off: they are refused, as is always what the checkpoint's own state rests on,
+    such as `learner.beta2`."""
     storage: str | None = None
     """Where checkpoints go: a folder or URI (`s3://`, `gs://`, `abfs://`, `hdfs://`, `file:///`) that every learner's
     node reaches, and that runs may share; null takes the run folder."""
@@ -166,7 +167,8 @@ class DomainMetric(StrEnum):
     exact = "exact"
     """The response is one of the right answers, apart from case, punctuation and articles."""
     choice = "choice"
-    """The right choice is the most likely response."""
+    """The right choice is the most likely beginning of a response; where one choice begins with another (`1`, `10`),
+    the most likely whole response."""
     letter = "letter"
     """The letter of the right choice is the most likely response to the question with lettered choices."""
     judged = "judged"

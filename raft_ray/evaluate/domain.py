@@ -10,7 +10,8 @@ response side by side, numbers with their sign and unit. Three things need more 
   symbol is an English word too (`In`, `As`, `I`), its use as that word at the start of a sentence does not count.
 - `yes` and `no` (`true` and `false`, and `yes` and `no` in some other languages) exclude each other: the first of them
   in the response decides.
-- The word after `not` or `non-` is denied (`not spam`), and the numbers of steps (`1.`, `Step 2`) are no results.
+- The word after `not`, `isn't` or `non-` is denied, also in bold or in quotes (`not **spam**`), and the numbers of
+  steps (`1.`, `Step 2`) are no results.
 
 Knows nothing about models, prompts or files: texts only.
 """
@@ -18,15 +19,17 @@ Knows nothing about models, prompts or files: texts only.
 from __future__ import annotations
 
 import re
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import count
 from statistics import fmean
 from typing import Any
 
 from raft_ray.config import DomainMetric
-from raft_ray.data.normalise import Passage, has_symbol, is_short, token_keys, tokens, visible
+from raft_ray.data.normalise import Passage, count_words, has_symbol, is_short, token_keys, tokens, visible
 from raft_ray.errors import DataError
 
+LONG = 20
+"""Words of an answer beyond which hardly any response has it word for word."""
 _OPPOSITES = (
     *({"yes", "no"}, {"true", "false"}, {"да", "нет"}, {"oui", "non"}, {"sim", "nao"}),
     {"ja", "nein", "nee", "nej", "nei"},
@@ -34,7 +37,10 @@ _OPPOSITES = (
 """As keys, which have no accents."""
 _SI = re.compile(r"(?i)\bs[íì]\b")
 """Yes in Spanish and Italian, whose no is that of English; without its accent it is silicon."""
-_DENIED = re.compile(r"(?i)(?<!why )(?<!or )(?<!-)\b(?:not[ _](?:an? |the )?|non[-_\u2010-\u2013])[^\W\d]\w*")
+_ISNT = re.compile(r"(?i)\b(is|are|was|were)n['’]t\b")
+_DENIED = re.compile(
+    r"""(?i)(?<!why )(?<!or )(?<!-)\b(?:not\**[ _]\**(?:an? |the )?[*"'`“‘]*|non[-_\u2010-\u2013])[^\W\d]\w*"""
+)
 _STEP = re.compile(r"(?im)^[ \t*#]*(?:step (\d\d?)\b|(\d\d?)[.)](?=\**[ \t]+\S))")
 
 
@@ -49,6 +55,11 @@ def exact(response: str, answers: Sequence[str]) -> bool:
         _contains(response, answer) and Passage(token_keys(answer, answer=True)).has(token_keys(response, answer=True))
         for answer in answers
     )
+
+
+def too_long_to_match(answers: Iterable[Sequence[str]]) -> int:
+    """How many questions, each given by its right answers, have none of up to `LONG` words."""
+    return sum(min(map(count_words, right)) > LONG for right in answers)
 
 
 def domain_scores(verdicts: Mapping[str, Sequence[bool]], metric: DomainMetric) -> dict[str, Any]:
@@ -70,7 +81,7 @@ def domain_scores(verdicts: Mapping[str, Sequence[bool]], metric: DomainMetric) 
 def _contains(response: str, answer: str) -> bool:
     if not visible(answer):
         raise DataError("an answer is blank: every response would count as right; remove the row")
-    response, answer = (_SI.sub("yes", text) for text in (response, answer))
+    response, answer = (_ISNT.sub(r"\1 not", _SI.sub("yes", text)) for text in (response, answer))
     wanted = tokens(answer)
     if not wanted:  # punctuation, which must stand by itself or in quotes
         return answer.strip() in (response.strip(), *re.split(r"[\s\"'`“”‘’«»()]+", response))

@@ -19,7 +19,7 @@ from dataclasses import dataclass, field
 from statistics import fmean
 from typing import TYPE_CHECKING, Any
 
-from raft_ray.config import Config, DomainMetric, EvalConfig
+from raft_ray.config import Config, DomainMetric, EvalConfig, Keep
 from raft_ray.data import Row, RowTable, length_check, read_table, with_source
 from raft_ray.data.general import general_prompts
 from raft_ray.data.rows import CountTokens
@@ -176,6 +176,23 @@ def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence
     if all(len(question.prompt) >= context for question in questions if question.kind == "general"):
         raise DataError(f"eval.general: no prompt leaves room for an answer in a context of {context}; name others")
     return ValidationSet(questions, asked.domain_metric, context)
+
+
+def check_matchable(asked: EvalConfig, rows: Sequence[Row]) -> str | None:
+    """A note on validation answers that no response has word for word. Raises `ConfigError` where their accuracy is to
+    choose weights: it would stay at 0, and of equals the earliest, least trained ones are taken."""
+    long = domain.too_long_to_match(row.answers for row in rows)
+    if 2 * long < len(rows):
+        return None
+    said = (
+        f"{long:,} of {len(rows):,} validation answers have more than {domain.LONG} words, and a response that does "
+        "not hold them word for word counts as wrong; name rows with short `answers` in eval.validation"
+    )
+    if asked.keep is Keep.best:
+        raise ConfigError(f"eval.keep=best: {said}, or set eval.keep=last")
+    if asked.patience is not None:
+        raise ConfigError(f"eval.patience={asked.patience}: {said}, or set eval.patience=null")
+    return f"eval.every={asked.every}: {said}"
 
 
 def validation_rows(

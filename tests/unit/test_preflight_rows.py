@@ -91,6 +91,17 @@ def test_every_choice_that_is_among_the_answers_is_right_to_a_question_that_was_
         assert actor.measure()["too_long"] == told
 
 
+@pytest.mark.parametrize(
+    ("choices", "ended"), [(["10", "2", "1"], True), (["red and blue", "red"], True), (["1", "2", "2"], False)]
+)
+def test_a_choice_that_begins_with_another_can_be_the_most_likely(choices: list[str], ended: bool) -> None:
+    row = Row(0, 1, [{"role": "user", "content": "Which?"}], choices[0], choices[:1], choices)
+    actor = ScoreActor("", Config(), Questions([row], [], []))
+    actor.chat = Chat(TOKENIZERS["zephyr"]())
+    (question,) = actor._domain()["choice"]
+    assert [ids[-1] == actor.chat.end_id for ids in question.continuations] == [ended] * len(choices)
+
+
 def test_a_choice_is_read_as_the_template_writes_an_answer() -> None:
     row = Row(0, 1, [{"role": "user", "content": "Which?"}], "green", ["green"], ["green", "red"])
     actor = ScoreActor("", Config(), Questions([row], [], []))
@@ -123,6 +134,20 @@ def test_long_answers_that_no_response_repeats_are_told_where_words_count(tmp_pa
     (note,) = notes(long, PLAIN)
     assert re.match(r"data\.test=\S+: 1 of 2 answers have more than 20 words; .* eval\.domain_metric=judged", note)
     assert notes(long, PLAIN, PLAIN) == notes({**long, "answers": ["that"]}) == []
+
+
+@pytest.mark.parametrize("key", ["eval.keep=best", "eval.patience=2"])
+def test_long_answers_choose_no_weights(tmp_path: Path, key: str) -> None:
+    def watched(answer: str, *keys: str) -> Config:
+        rows = [{"prompt": f"Why {number}?", "answer": answer} for number in range(4)]
+        return on_rows(tmp_path, rows, "eval.every=1", "eval.validation_rows=2", *keys)
+
+    said = "2 of 2 validation answers have more than 20 words"
+    with pytest.raises(ConfigError, match=f"^{key}: {said}"):
+        preflight(watched("because " * 21, key))
+    (note,) = preflight(watched("because " * 21)).notes
+    assert note.startswith(f"eval.every=1: {said}")
+    assert preflight(watched("because " * 20, key)).notes == []
 
 
 @pytest.mark.parametrize(
