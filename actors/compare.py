@@ -56,7 +56,7 @@ from raft_ray.evaluate.subset import subset
 from raft_ray.models import source, weights_folder
 from raft_ray.preflight import Prepared
 from raft_ray.printable import plain
-from raft_ray.report.details import unscored
+from raft_ray.report.details import chosen_weights, unscored
 from raft_ray.report.inputs import Run, at, read_metrics
 from raft_ray.report.verdict import BASE
 from raft_ray.report.words import in_order
@@ -112,7 +112,7 @@ def compare(config: Config) -> Path:
     comparison = summarise_methods(grid, chosen, main=main, validation=len(validation))
     run = _first_trainings(main, [each for each in trainings if each.name in work.evaluated], grid, chosen, run_dir)
     page = write_comparison(run, comparison, work.failed, facts, work.evaluated)
-    for line in [*verdict(comparison, work.failed), *unscored(work.evaluated)]:
+    for line in [*verdict(comparison, work.failed), *chosen_weights(work.evaluated), *unscored(work.evaluated)]:
         console.print(plain(line), highlight=False)
     if main not in grid:
         raise RaftError(f"{main} failed, which this comparison is about; {page} has the others, and why")
@@ -235,7 +235,9 @@ def _measured_before(trainings: list[Training], base: str, run_dir: Path) -> dic
     there = {each.name: each.given or str(each.model) for each in trainings if each.given or each.model.exists()}
     blocks = measured_before(run_dir, {BASE: base, **there})
     for training in trainings:
-        if training.name not in there and blocks.pop(training.name, None) is not None and training.row == SOURCE:
+        if training.name not in there:
+            blocks.pop(training.name, None)
+        if training.row == SOURCE and training.name not in blocks:
             # What was derived from it goes too, also where its row is left out today.
             derived = [row + training.name.removeprefix(SOURCE) for row in DERIVED]
             blocks = {name: one for name, one in blocks.items() if re.sub("[,/]alpha=[^/]*", "", name) not in derived}

@@ -26,7 +26,7 @@ from actors.distill.storage import check_storage, locate, make_key, read_key
 from actors.distill.student_engine import try_model
 from actors.distill.trackers import check_node, track_evaluations
 from actors.engine.support import check_packages
-from actors.evaluate.evaluation import check_inputs, measure, measured_before, recorded, write_evaluation
+from actors.evaluate.evaluation import check_inputs, described, measure, measured_before, recorded, write_evaluation
 from actors.refine.gap_actor import measure_gap
 from actors.refine.rehearsal_prompts import rehearsal_prompts
 from actors.refine.stage1 import refine_rows
@@ -62,7 +62,7 @@ from raft_ray.report.inputs import read_evaluation
 from raft_ray.runs.folders import check_run_dir, is_new
 from raft_ray.runs.lock import locked
 from raft_ray.runs.records import missing_steps, write_event
-from raft_ray.runs.trained import Trained, hashed, read_trained, what_decides
+from raft_ray.runs.trained import Trained, hashed, what_decides
 
 console = Console(soft_wrap=True)
 """Breaks no line: in the log of a job each is found whole."""
@@ -371,13 +371,7 @@ def _evaluated(
         return read_evaluation(run_dir / "eval.json")
     start = time.perf_counter()
     failed |= measure(folders, known, config, prepared.test, bars)
-    for name, folder in folders.items():
-        if name not in known:
-            known[name] = {"model": shown(folder), "identity": model_identity(folder)}
-        made = read_trained(Path(folder))
-        if made is not None and made.weights_of is not None:
-            known[name] |= {"weights_of": made.weights_of, "why": made.why}
-    methods = {name: known[name] for name in folders}
+    methods = {name: known.get(name) or described(folder) for name, folder in folders.items()}
     for name, why in failed.items():
         methods.setdefault(name, {})["failed"] = why
     data = {

@@ -138,10 +138,10 @@ def _instructions(comparison: Comparison) -> dict[str, dict[str, ParetoPoint]]:
     """Where they stand in accuracy and in the share of the base's IFEval that is lost; nowhere if it was not taken."""
     base = comparison["methods"]["base"]["scores"].get("ifeval")
     found: dict[str, dict[str, ParetoPoint]] = {}
-    for one in _every_point(comparison) if base else []:
-        scores = one["scores"]
-        place = ParetoPoint(scores["domain"]["mean"], 1 - scores["ifeval"]["mean"] / base["mean"])
-        found.setdefault(one["method"], {})[one["point"]] = place
+    for one in _every_point(comparison) if base and base["mean"] else []:
+        right, followed = (at(one, f"scores.{score}.mean") for score in ("domain", "ifeval"))
+        if right is not None and followed is not None:
+            found.setdefault(one["method"], {})[one["point"]] = ParetoPoint(right, 1 - followed / base["mean"])
     return found
 
 

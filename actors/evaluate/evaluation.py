@@ -60,6 +60,7 @@ from raft_ray.models.head import Pair
 from raft_ray.printable import plain
 from raft_ray.refine.cache import CachedGenerate, Store
 from raft_ray.report.inputs import Blocks, read_evaluation
+from raft_ray.runs.trained import read_trained
 
 StageProgress = Callable[[str, int, int], None]
 
@@ -125,6 +126,13 @@ def measured_before(run_dir: Path, folders: dict[str, str]) -> Blocks:
     return same if "base" in same or "base" not in blocks else {}
 
 
+def described(folder: str) -> dict[str, Any]:
+    """How a model's block begins: which model it is and, where an evaluation chose them, which step's weights."""
+    made = read_trained(Path(folder))
+    chosen = {"weights_of": made.weights_of, "why": made.why} if made and made.weights_of is not None else {}
+    return {"model": shown(folder), "identity": sources.model_identity(folder), **chosen}
+
+
 def evaluate_models(
     models: dict[str, str],
     config: Config,
@@ -150,8 +158,7 @@ def evaluate_models(
     known = read_json(base_answers, kind=list) if base_answers and base_answers.exists() else None
     measured: dict[str, dict[str, Any]] = {
         name: {
-            "model": shown(folder),
-            "identity": sources.model_identity(folder),
+            **described(folder),
             **dict.fromkeys(("domain", "ifeval", "mmlu", "open", "length", "drift", "weight_distance")),
             **{key: [] for key in ("answers", "general_answers", "open_answers")},
             **{key: {} for key in ("seconds", "too_long", "truncated")},

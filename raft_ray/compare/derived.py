@@ -25,6 +25,7 @@ from typing import TYPE_CHECKING
 
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.models.weight_files import INDEX, let_read, matched_files
+from raft_ray.runs import trained
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -117,7 +118,8 @@ def derive_folder(
         shards[file].append(name)
     part = out.with_name(f"{out.name}.part")
     shutil.rmtree(part, ignore_errors=True)
-    shutil.copytree(tuned, part, ignore=shutil.ignore_patterns("*.safetensors", INDEX, "*.bin", "*.pt"))
+    # What the tuned model says of its training and its validation is not true of this one.
+    shutil.copytree(tuned, part, ignore=shutil.ignore_patterns("*.safetensors", INDEX, "*.bin", "*.pt", trained.FILE))
     size = 0
     for file, names in shards.items():
         state = {}

@@ -63,11 +63,12 @@ def summary(comparison: dict[str, Any]) -> str:
         what = "domain accuracy" if against is None else "drift"
         return f"Nothing can be said of {name}'s promise: {what} was not measured for it and {other}."
     gained, learned = _cautious_sign(on_base) if on_base else None, _cautious_sign(against)
+    behind, lost, doubt = is_behind(against), forgotten(methods[main]["scores"]), doubted(methods[main]["scores"])
     if on_base and gained == 0 and sign_of_models(on_base):
         reached = f"{format_percent(domain['mean'])} right, the base {format_percent(domain['base'])}"
         few = f"{name} was trained with too few seeds to say whether it learned the domain"
-        return f"{few} ({reached}); name more in compare.seeds."
-    behind, lost, doubt = is_behind(against), forgotten(methods[main]["scores"]), doubted(methods[main]["scores"])
+        worse = f" It {standing(other, None, learned, moved, behind=behind)}." * (learned < 0 or behind or moved >= 0)
+        return f"{few} ({reached}); name more in compare.seeds.{worse}{lost}{doubt}"
     said = standing(other, gained, learned, moved, behind=behind)
     if gained is not None and gained <= 0:
         return f"{name} {said}.{lost}{doubt}"

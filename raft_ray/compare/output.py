@@ -17,7 +17,7 @@ from raft_ray.evaluate.statistics import NUMBERS, describe_retention
 from raft_ray.files import write_whole
 from raft_ray.printable import printable
 from raft_ray.report import write_page
-from raft_ray.report.details import answers, details, kinds_table, unscored
+from raft_ray.report.details import answers, chosen_weights, details, kinds_table, unscored
 from raft_ray.report.figures import distance_figure, tradeoff_figures, training_figures
 from raft_ray.report.inputs import Blocks, Run, at
 from raft_ray.report.parts import Part, Section, Table, TableRow, drawn
@@ -54,12 +54,12 @@ def write_comparison(
     """Write all four files into the run folder; returns the path of the page. `run`: of each method the metrics and the
     evaluation of one training, for curves and samples. `failed`: reason by training that failed. `facts`: what was
     compared (model, data, steps), in the order shown. `evaluated`: by model, all evaluations."""
-    lines = verdict(comparison, failed)
+    lines, chosen = verdict(comparison, failed), chosen_weights(evaluated)
     content = {"facts": facts, "verdict": lines, "failed": failed, **comparison}
     texts = {
         "json": json.dumps(content, indent=1, ensure_ascii=False, allow_nan=False),
         "csv": _csv(comparison),
-        "md": _markdown(comparison, [*lines, *unscored(evaluated)], facts),
+        "md": _markdown(comparison, [*lines, *chosen, *unscored(evaluated)], facts),
     }
     for kind, text in texts.items():
         write_whole(run.folder / f"compare.{kind}", text, errors="replace")
@@ -73,7 +73,7 @@ def write_comparison(
         ("What was lost, by kind of instruction", _kinds(comparison)),
         ("All points", [("quiet", POINTS), ("table", points)] if points.lines else []),
         ("How they got there", drawn(*curves, distance_figure(run.evaluation))),
-        ("Every model, on all questions", details(evaluated)),
+        ("Every model, on all questions", [*details(evaluated), *(("quiet", text) for text in chosen)]),
         ("Answers to open questions", [("quiet", "Of each method's first seed."), *samples] if samples else []),
     ]
     return write_page(run.folder / "compare.html", "Comparison of methods", facts, sections)

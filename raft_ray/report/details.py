@@ -28,6 +28,7 @@ UNSCORED = {
     "open.unjudged": "Open questions that no judge could score, and count as 0",
 }
 """By key of a number in a block, what it counts."""
+_JUDGES = ("domain.judged.judges", "open.judges")
 TRUNCATED = {"domain": "Domain", "ifeval": "IFEval", "general": "General", "open": "Open"}
 """By kind of question, what its answers are called."""
 KINDS_NOTE = (
@@ -102,6 +103,14 @@ def summary_table(evaluation: Mapping[str, Any]) -> Grid:
     return grid
 
 
+def chosen_weights(methods: Blocks) -> list[str]:
+    """A sentence for each model whose weights an evaluation chose while it was trained."""
+    chosen = {name: block for name, block in methods.items() if block.get("weights_of") is not None}
+    return [
+        f"{method_label(name)} has the weights of step {m['weights_of']}: {m['why']}." for name, m in chosen.items()
+    ]
+
+
 def unscored(methods: Blocks) -> list[str]:
     """A sentence for each model that could not be evaluated, and for each kind of question that a score holds against a
     model although nobody answered or judged it, or takes from answers without their end."""
@@ -117,6 +126,10 @@ def unscored(methods: Blocks) -> list[str]:
             # Questions that are too long are so for all models.
             same = len(counts) > 1 == len(set(counts.values()))
             told.append(f"{text}: {f'{next(iter(counts.values())):,} for each model' if same else listed}.")
+    judges = [at(block, key) or {} for block in methods.values() for key in _JUDGES]
+    if lost := sum(one["failures"].get("failed", 0) for found in judges for one in found.values()):
+        again = "remove eval.json and go on with --resume to ask for them again"
+        told.append(f"Requests to judges that got no answer: {lost:,}; {again}.")
     for kind, called in TRUNCATED.items():
         shares = {name: share for name, block in methods.items() if (share := at(block, f"truncated.{kind}"))}
         if listed := ", ".join(f"{method_label(name)} {format_percent(share)}" for name, share in shares.items()):
@@ -142,7 +155,7 @@ def details(methods: Blocks) -> list[Part]:
             parts.append(("table", Table([heading, *keys], lines)))
     work: defaultdict[str, Counter[str]] = defaultdict(Counter)
     for block in methods.values():
-        for key in ("domain.judged.judges", "open.judges"):
+        for key in _JUDGES:
             for judge, one in (at(block, key) or {}).items():
                 failed = sum(one["failures"].values())
                 work[judge].update(one["usage"] | {"answered": one["answered"], "failed": failed})

@@ -7,7 +7,7 @@ from typing import Any
 
 from raft_ray.evaluate.statistics import measured
 from raft_ray.report.charts import Format
-from raft_ray.report.details import answers, details, kinds_table, results
+from raft_ray.report.details import answers, chosen_weights, details, kinds_table, results
 from raft_ray.report.figures import distance_figure, evaluation_figures, tradeoff_figures, training_figures
 from raft_ray.report.inputs import ASIDE, Run, at
 from raft_ray.report.parts import Bar, Figure, Part, Section, drawn, empty_section
@@ -177,9 +177,5 @@ def _training(run: Run) -> list[Part]:
 
 def _validation(run: Run) -> list[Part]:
     """Curves of the evaluations made meanwhile, and which weights became the models."""
-    notes: list[Part] = [
-        ("quiet", f"{method_label(name)} has the weights of step {m['weights_of']}: {m['why']}.")
-        for name, m in run.evaluation.items()
-        if m.get("weights_of") is not None
-    ]
+    notes: list[Part] = [("quiet", text) for text in chosen_weights(run.evaluation)]
     return drawn(*evaluation_figures(run)) + notes if run.evaluations else []

@@ -8,10 +8,11 @@ import subprocess
 import sys
 from pathlib import Path
 
+import pytest
 from interrupting import SERVER
 from safetensors.torch import load_file
 
-from benchmarks.domains import aims, averages
+from benchmarks.domains import aims, averages, chart
 from raft_ray import models
 from raft_ray.compare.plan import check_given
 from raft_ray.config import settings
@@ -85,6 +86,15 @@ def test_comparisons_are_joined_by_the_names_of_their_folders_whatever_rows_they
     assert "| SFT | 83.1% |" in done.stdout  # Of 86.25% and 80%.
     assert "baselines lacks RAFT or SFT" in done.stdout
     assert (tmp_path / "front.png").stat().st_size > 10_000
+
+
+@pytest.mark.parametrize("lacks", ["domain", "ifeval"])
+def test_a_comparison_without_domain_questions_or_an_instruction_followed_is_drawn(tmp_path: Path, lacks: str) -> None:
+    comparison = json.loads((ROOT / "docs/front.json").read_text())
+    for result in comparison["methods"].values():
+        result["scores"][lacks] = None if lacks == "domain" else {"mean": 0.0}
+    chart({"front": comparison}, tmp_path / "front.png")
+    assert (tmp_path / "front.png").exists()
 
 
 def test_every_published_comparison_can_be_averaged() -> None:

@@ -4,6 +4,7 @@ missing when it is resumed."""
 from __future__ import annotations
 
 import json
+import shutil
 from collections.abc import Callable
 from contextlib import nullcontext
 from pathlib import Path
@@ -28,6 +29,7 @@ from raft_ray.evaluate.answers import keep
 from raft_ray.models import model_identity
 from raft_ray.preflight import Prepared
 from raft_ray.report.inputs import Run
+from raft_ray.runs.trained import Trained
 
 FOLDERS = {"base": "b", "sft/seed0": "s", "raft/seed0": "r"}
 
@@ -132,10 +134,12 @@ def test_a_model_that_is_gone_or_another_is_evaluated_anew_and_what_was_derived_
         return set(module._measured_before(trainings, base, tmp_path))
 
     assert kept() == set(blocks)
-    (tmp_path / "methods/sft/seed0/model").rmdir()
-    assert "fapm/seed0" not in module._measured_before(
-        [one for one in trainings if not one.source], "random:tiny", tmp_path
-    )
+    # Also where their rows are left out: of a model that is trained anew already, and of one that is gone.
+    (other := tmp_path / "methods/sft/seed0/model/config.json").write_text("another model")
+    left_out = [one for one in trainings if not one.source]
+    assert "fapm/seed0" not in module._measured_before(left_out, "random:tiny", tmp_path)
+    shutil.rmtree(other.parent)
+    assert "fapm/seed0" not in module._measured_before(left_out, "random:tiny", tmp_path)
     assert kept() == {"base", "given/seed0", "raft/seed0", "other/seed0"}
     assert not (tmp_path / "methods/fapm/seed0").exists()
     assert not (tmp_path / "methods/wise/alpha=0.5/seed0").exists()
@@ -143,6 +147,20 @@ def test_a_model_that_is_gone_or_another_is_evaluated_anew_and_what_was_derived_
     (tmp_path / "given/config.json").write_text("another model")
     assert kept() == {"base", "raft/seed0", "other/seed0"}
     assert kept(base=str(tmp_path / "given")) == set()
+
+
+def test_a_comparison_says_of_which_step_chosen_weights_are_and_how_to_ask_judges_again(tmp_path: Path) -> None:
+    Trained(60, "rows", {}, weights_of=20, why="the most accurate").write(tmp_path)
+    judges = {"judges": {"strong": {"failures": {"failed": 3, "not_json": 1}, "answered": 0, "usage": {}}}}
+    blocks = {name: evaluation([True, False], 0.1) for name in ("base", "sft", "raft")}
+    comparison = compare({name: [block] for name, block in blocks.items()})
+    blocks["sft"] |= evaluation_module.described(str(tmp_path)) | {"open": judges}
+    write_comparison(Run(tmp_path, "raft", None), comparison, {}, {}, blocks)
+    for kind in ("md", "html"):
+        text = (tmp_path / f"compare.{kind}").read_text()
+        assert "SFT has the weights of step 20: the most accurate." in text
+        assert text.count("has the weights of") == 1
+        assert "Requests to judges that got no answer: 3; remove eval.json" in text
 
 
 def test_what_was_derived_of_a_model_fails_with_it(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:

@@ -110,6 +110,14 @@ def test_two_seeds_that_are_worlds_apart_are_called_too_few() -> None:
     )
 
 
+def test_seeds_that_are_too_few_for_the_domain_hide_no_loss() -> None:
+    methods = _methods(raft=[_block(45, 0.9, ifeval=2), _block(85, 0.9, ifeval=2)], sft=[_block(180, 0.5)])
+    assert summary(compare(methods)).endswith(
+        "name more in compare.seeds. It learned less than SFT and drifted further from the base model. It lost 90% of "
+        "the base's IFEval (prompt-strict)."
+    )
+
+
 @pytest.mark.parametrize(
     ("seeds", "said"),
     [
