@@ -50,5 +50,7 @@ def export_run(
         raise ConfigError(f"{extra}: refined rows have no steps or keys; leave it out, or add --format adapter")
     from raft_ray.refine.export import export as export_rows
 
-    count = export_rows(run / "refined", form or out.suffix.removeprefix(".") or "hf", out)
+    # A folder may be called `qwen3-0.6b` or `rows.v2`.
+    ending = out.suffix[1:] if out.suffix[1:].isalpha() else "hf"
+    count = export_rows(run / "refined", form or ending, out)
     say(f"exported {count:,} rows", out)

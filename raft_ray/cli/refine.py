@@ -8,6 +8,7 @@ from typing import Annotated
 import typer
 
 from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, ready, say
+from raft_ray.errors import ConfigError
 
 
 @command("refine")
@@ -32,6 +33,8 @@ def refine(
       raft-ray refine demo --export jsonl refined.jsonl
     """
     checked = ready("refine", config, overrides, resume, run_dir)
+    if not checked.refine.enabled:
+        raise ConfigError("refine.enabled=false: every row would get its gold answer; set refine.enabled=true")
     from raft_ray.refine import export as exports
 
     if export is not None:

@@ -111,7 +111,8 @@ class RefineConfig:
     """`wordllama`, or a sentence-transformers model by name or folder (`pip install 'raft-ray[embedder]'`)."""
     similarity_on: SimilarityOn = SimilarityOn.answer
     require_key_facts: bool = True
-    """Refuse a rewrite that loses the gold answer's numbers, names or terse content, whatever its cosine."""
+    """Refuse a rewrite that loses the gold answer's numbers, names, code or terse content, or that adds or drops an
+    English negation, whatever its cosine."""
     refuse_invented: bool = True
     """Refuse a rewrite with numbers or names that stand neither in the chat nor in the gold answer."""
     attempts: PositiveInt = 1

@@ -166,7 +166,8 @@ def spending(counts: Counts, before: Counts, refine: RefineConfig) -> dict[str, 
     included. `before`: the counts when this run began. Returns `cache`: `hits` and `misses` of this run, in requests.
     `stages`: of this run, `rows`, `seconds` of its workers (waiting for models included) and `rows_per_second` a
     worker. `models`: in all runs, by model `asks`, `failed`, `truncated`, `input_tokens`, `output_tokens`, `seconds`
-    of waiting, `cost`; and the same by role in `roles`."""
+    of waiting, `cost`; and the same by role in `roles`. `cut_off`: the roles most of whose texts reached their limit,
+    in this run if they wrote any, since it may have been raised."""
     now = defaultdict(float, {key: amount - before.get(key, 0.0) for key, amount in counts.items()})
     stages = {}
     for stage in ("rewrite", "fuse"):
@@ -185,7 +186,9 @@ def spending(counts: Counts, before: Counts, refine: RefineConfig) -> dict[str, 
         counted = {what: int(spent[what]) for what in ("failed", "truncated")}
         return usage(spent, price) | counted | {"seconds": round(spent["seconds"], 3)}
 
+    last = {role: now if now[role, "misses"] else defaultdict(float, counts) for role in roles}
     return {
+        "cut_off": [role for role, spent in last.items() if 2 * spent[role, "truncated"] > spent[role, "misses"]],
         "cache": {what: int(sum(now[role, what] for role in roles)) for what in ("hits", "misses")},
         "stages": stages,
         "models": {model: told(spent, model) for model, spent in sorted(models.items())},

@@ -13,8 +13,17 @@ from collections.abc import Callable, Iterator
 from raft_ray.config import RefineConfig
 from raft_ray.data.normalise import words
 from raft_ray.models.templates import fill, literals
+from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.judges import Case
-from raft_ray.refine.key_facts import LETTER, TERSE_WORDS, canonical, invented_facts, likelihoods, missing_facts
+from raft_ray.refine.key_facts import (
+    LETTER,
+    TERSE_WORDS,
+    canonical,
+    contradicts,
+    invented_facts,
+    likelihoods,
+    missing_facts,
+)
 
 _LABEL = re.compile(
     r"^[^\w\n]*(?:(?:reference|gold|short|correct|given|final|rewritten|fused|improved|draft) )?"
@@ -42,6 +51,11 @@ _PLAUSIBLE = 0.1
 def empty(case: Case, _: RefineConfig) -> bool:
     """Says nothing: no letter or digit."""
     return not any(map(str.isalnum, case.candidate))
+
+
+def tags(case: Case, _: RefineConfig) -> bool:
+    """Has lost a part with its thinking, since the gold answer itself has such tags (`<reasoning>`)."""
+    return without_thinking(case.gold) != case.gold.strip()
 
 
 def leak(case: Case, config: RefineConfig) -> bool:
@@ -122,14 +136,18 @@ def key_facts(case: Case, config: RefineConfig) -> bool:
     return config.require_key_facts and bool(missing_facts(case.gold, case.candidate, case.right))
 
 
+def opposite(case: Case, config: RefineConfig) -> bool:
+    """Denies what the gold answer says, or says what it denies: to an embedder they are nearly the same."""
+    return config.require_key_facts and contradicts(case.gold, case.candidate)
+
+
 def invented(case: Case, config: RefineConfig) -> bool:
-    """Has numbers or names that stand neither in the chat nor in the gold answer."""
-    return config.refuse_invented and bool(
-        invented_facts(f"{case.context}\n{case.question}\n{case.gold}", case.candidate)
-    )
+    """Has numbers or names that stand neither in the chat nor in a right answer."""
+    known = "\n".join((case.context, case.question, case.gold, *case.right))
+    return config.refuse_invented and bool(invented_facts(known, case.candidate))
 
 
-_IN_ORDER = (empty, leak, echo, unchanged, repetition, language, length, key_facts, invented)
+_IN_ORDER = (tags, empty, leak, echo, unchanged, repetition, language, length, key_facts, opposite, invented)
 GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard for guard in _IN_ORDER}
 """The first that fires gives the reason."""
 

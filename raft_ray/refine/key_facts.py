@@ -36,6 +36,9 @@ TERSE_WORDS = 6
 spaces two letters count as a word."""
 
 _CODE = re.compile(r"```(?:[\w+#-]*\r?\n)?(.+?)```|`([^`\n]+)`", re.DOTALL)
+_LINE_END = re.compile(r"(?<![ \t\r])[ \t\r]*\n")
+_CLAUSE = re.compile(r"(?i)[.,;:!?()\n]|\b(?:but|because|although)\b")
+_NEGATION = re.compile(r"(?i)(?:\b(?:not|no|never|cannot|neither|nor|without)|n['’]t)\b(?!\s(?:only|just)\b)")
 _QUOTED = re.compile(r'"([^"\n]+)"|“([^“”\n]+)”|«([^«»\n]+)»|(?<!\w)\'([^\'\n]+)\'(?!\w)')
 _GAP = ";"  # stands where a fact was taken out: what is on its two sides does not belong together
 # What ends a name: more than quotes and emphasis around words.
@@ -97,12 +100,38 @@ def missing_facts(answer: str, text: str, right: Sequence[str] = ()) -> list[str
     answers that count as `right`, the fact is one of them, and `answer` its wording. Numbers count by value (`1,538` is
     `1538`, `three` is `3`), words by their sequence without regard to case, accents, punctuation, articles and regular
     plurals. A fact that spells a function word (the symbols `He`, `As`, `No`) counts only in its own case. An
-    answer that begins with yes or no is lost in a text that begins with the other."""
+    answer that begins with yes or no is lost in a text that begins with the other. Code counts sign by sign."""
     if {*token_keys(answer)[:1], *token_keys(text)[:1]} == {"yes", "no"}:
         return words(answer)[:1]
     if right:
         return [] if any(states(text, fact) for fact in right) else [right[0]]
-    return [fact for fact in key_facts(answer) if not states(text, fact)]
+    said = _LINE_END.sub("\n", fold(text))
+    codes = ((fenced or inline).strip() for fenced, inline in _CODE.findall(fold(answer)))
+    changed = [code for code in codes if _LINE_END.sub("\n", code) not in said]
+    return [fact for fact in key_facts(answer) if not states(text, fact) or any(code in fact for code in changed)]
+
+
+def contradicts(answer: str, text: str) -> bool:
+    """Whether one text denies a word (`is not safe`) that the other has and never denies (`is safe`). English alone."""
+    if likelihoods(f"{answer}\n{text}").get("en", 1.0) < 0.5:  # In Portuguese `no` is `in the`.
+        return False
+    (denied, doubted, said), (other_denied, other_doubted, other_said) = _denials(answer), _denials(text)
+    return bool((denied - said) & (other_said - other_doubted) or (other_denied - other_said) & (said - doubted))
+
+
+def _denials(text: str) -> tuple[set[str], set[str], set[str]]:
+    """The words that come first behind a negation, all words of clauses that have one, and the words that stand before
+    it or in other clauses. Function words are left out."""
+    denied, doubted, said = set[str](), set[str](), set[str]()
+    for clause in _CLAUSE.split(fold(text)):
+        plain, *negated = (
+            [_singular(key) for key in token_keys(part) if key not in _FUNCTION_WORDS]
+            for part in _NEGATION.split(clause)
+        )
+        said.update(plain)
+        denied.update(part[0] for part in negated if part)
+        doubted.update(*negated, plain if negated else ())
+    return denied, doubted, said
 
 
 def invented_facts(known: str, text: str) -> list[str]:

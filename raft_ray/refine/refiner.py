@@ -15,12 +15,14 @@ from functools import cached_property, partial
 
 from raft_ray.config import RefineConfig
 from raft_ray.data import Row
+from raft_ray.data.normalise import count_words
 from raft_ray.models.templates import asking
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.embed import Embed
 from raft_ray.refine.generation import Completion, Generate, Request
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case, Judge, conversation, filter_cases, make_judges
+from raft_ray.refine.key_facts import TERSE_WORDS
 from raft_ray.refine.schema import OFF, Candidate, RefinedRow
 
 
@@ -154,6 +156,7 @@ def _candidate(text: str, source: str, number: int) -> Candidate:
 def _case(row: RefinedRow, text: str, template: str = "") -> Case:
     """A text, without its thinking, beside the gold answer of its row."""
     context = "\n".join(message["content"] for message in row["messages"][:-1])
-    # A row that names only the answer itself names no short ones.
-    right = () if row["answers"] == [row["answer"]] else tuple(row["answers"])
+    # The answer itself is no short one, nor are other long ones, which no rewrite has word for word.
+    short = any(answer != row["answer"] and count_words(answer) <= TERSE_WORDS for answer in row["answers"])
+    right = tuple(row["answers"]) if short else ()
     return Case(row["prompt"], row["answer"], text, right, context, template, conversation(row["messages"]))

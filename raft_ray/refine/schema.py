@@ -198,10 +198,9 @@ def headline(summary: dict[str, Any], folder: Path) -> str:
         said += f"; the others keep the gold answer ({refused})"
     if 2 * summary["refused"].get("similarity", 0) > summary["rows"]:
         said += "; most are below refine.tau: of long English answers wordllama wants 0.6 (docs/refinement.md)"
-    for role, spent in summary.get("roles", {}).items():
-        if 2 * spent.get("truncated", 0) > spent["asks"]:
-            limit = "judge_max_new_tokens" if role.startswith("judge ") else "max_new_tokens"
-            said += f"; most texts of {role} were cut off, thinking included: raise refine.{limit}"
+    for role in summary.get("cut_off", []):
+        limit = "judge_max_new_tokens" if role.startswith("judge ") else "max_new_tokens"
+        said += f"; most texts of {role} were cut off, thinking included: raise refine.{limit}"
     if FAILED in summary["refused"]:
         said += (
             f"; what failed is asked for again if you remove {folder} and go on with --resume before anything trains"

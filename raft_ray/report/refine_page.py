@@ -287,7 +287,7 @@ def _cost(run: Run) -> list[Part]:
         ("table", Table(["Stage", "Time", "Rows per second"], stages)),
         ("table", Table(["Model", "Tokens read", "Tokens written", "Cost"], models)),
         ("quiet", f"Stage 1 took {format_duration(summary['seconds'])} in its last run. Cache: {cache}."),
-        ("quiet", "Tokens and cost are of that run, too: what a run before it has paid for is not counted."),
+        ("quiet", "Tokens and cost are of all runs in this folder."),
         *(("quiet", f"Prompt {name}: SHA-256 {digest}") for name, digest in summary["prompts"].items()),
     ]
 

@@ -223,6 +223,7 @@ train smoke data.train=[good.jsonl,rows.csv] | line 2 of rows.csv: has 3 fields
 train smoke data.prompt_field=q | data.prompt_field | did you mean data.columns.prompt?
 train smoke data.train=long.jsonl | line 2 | tokens
 refine smoke data.train=long.jsonl | line 2 | tokens
+refine smoke refine.enabled=false | gold answer | set refine.enabled=true
 refine smoke data.train=thinking.jsonl | line 2: thinking in answers is lost in stage 1; set refine.enabled=false
 train smoke data.train=domain:chemisty | domain:chemisty | did you mean domain:chemistry?
 run smoke data.train=good.jsonl data.test=empty.jsonl | data.test=empty.jsonl | empty

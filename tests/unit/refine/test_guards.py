@@ -58,6 +58,28 @@ def test_each_guard_gives_its_reason(text: str, reason: str | None) -> None:
     assert refused_by_all(text) == reason
 
 
+@pytest.mark.parametrize(
+    ("one", "other", "opposite"),
+    [
+        ("The drug is not safe in the last weeks.", "The drug is safe in the last weeks.", True),
+        ("No, the policy doesn’t cover floods.", "The policy covers floods.", True),
+        ("positive", "The review is not positive.", True),
+        ("It can be returned without a receipt.", "It can be returned with a receipt.", True),
+        ("The drug is not safe in the last weeks.", "In the last weeks it isn't very safe.", False),
+        ("Dogs are not allowed in the shop.", "Dogs are banned from the shop.", False),
+        ("Floods are not covered by the policy.", "The policy does not cover floods.", False),
+        ("Fire is covered, but floods are not covered.", "Floods are not covered. Fire is covered.", False),
+        ("It is safe and cheap to take.", "It is not only safe to take, but also cheap.", False),
+        ("card arrival", "If the card has not come yet, that is about card arrival.", False),
+        ("A maior cidade no Brasil fica perto do mar.", "A maior cidade do Brasil fica perto do mar.", False),
+    ],
+)
+def test_a_negation_is_neither_added_nor_dropped(one: str, other: str, opposite: bool) -> None:
+    for case in (Case("", one, other), Case("", other, one)):
+        assert GUARDS["opposite"](case, RefineConfig()) == opposite
+        assert not GUARDS["opposite"](case, RefineConfig(require_key_facts=False))
+
+
 def test_what_stands_in_the_row_itself_is_no_leak_and_what_the_chat_said_before_no_invention() -> None:
     assert refused_by_all("Question: why is what it asks for.", "Question: why", "What does a form ask for?") is None
     text = "The symbol of gold is Au, as Berzelius wrote."

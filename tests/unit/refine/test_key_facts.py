@@ -16,6 +16,8 @@ from raft_ray.refine.embed import make_embedder
 from raft_ray.refine.judges import Case, make_judges
 from raft_ray.refine.key_facts import invented_facts, key_facts, missing_facts
 
+CODE = "def double(x):\n    return x + x"
+
 
 @pytest.mark.parametrize(
     ("answer", "facts"),
@@ -73,6 +75,7 @@ def test_key_facts_are_numbers_names_code_quotations_and_all_of_a_terse_answer(a
         ("A noble gas", "Helium is a noble gas."),
         ("no", "No, it is not safe."),
         ("```c++\r\nint a = 1;\r\n```", "Write `int a = 1;` there."),
+        (f"Like this, as ever:\n```python\n{CODE}\n```", "So:\n```\n" + CODE.replace("\n", " \r\n") + "\n```"),
         ("A", "It is (A) that is right."),
         ("(A) Paris", "It is Paris, choice A."),
         ("Pierre and Marie Curie", "Marie Curie and Pierre found it."),
@@ -92,6 +95,9 @@ def test_a_fact_is_kept_whatever_its_spelling(answer: str, text: str) -> None:
         ("A", "A metal is what it is.", ["A"]),
         ("(B) Paris", "It is Paris, choice C.", ["B"]),
         ("The answer is C.", "It is option D.", ["C"]),
+        ("For the quotient of the two you write `a / b` there.", "Write `a * b` for the quotient.", ["a / b"]),
+        ("`items[1:]`", "It is `items[:1]`.", ["`items[1:]`"]),
+        (f"Like this, as ever:\n```python\n{CODE}\n```", f"So:\n```\n{CODE.replace('    ', '')}\n```", [CODE]),
     ],
 )
 def test_a_lost_fact_is_named(answer: str, text: str, missing: list[str]) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Sequence
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -79,6 +80,25 @@ def test_the_rewriting_prompt_takes_the_place_of_the_last_message_only() -> None
     }
     assert (call["temperature"], call["max_new_tokens"]) == (0.4, 17)
     assert refined[0]["messages"][-1] == {"role": "user", "content": "{answer}?"}
+
+
+def test_other_right_answers_help_where_they_are_short_and_do_no_harm_where_they_are_long() -> None:
+    long = [
+        "Air scatters the blue part of sunlight more than the red.",
+        "Of all colours air scatters blue the most.",
+    ]
+    for answers, text in (
+        (long, "The air scatters blue sunlight more than red sunlight."),
+        (["USA", "United States"], "They came from the United States."),
+    ):
+        asked = replace(row(answer=answers[0]), answers=answers)
+        assert refiner(FakeModel(lambda _, text=text: text)).refine([asked])[0]["fused"] == text  # type: ignore[misc]
+
+
+def test_an_answer_about_tags_of_thinking_is_not_cut_at_them() -> None:
+    gold = "Ask the model to keep its notes inside <thinking> tags."
+    (refined,) = refiner(FakeModel(lambda _: gold.replace("Ask", "Tell"))).refine([row(answer=gold)])
+    assert (refined["refused"], refined["fused"]) == ("tags", gold)
 
 
 def test_a_rewrite_below_tau_is_dropped_and_the_row_keeps_gold() -> None:

@@ -140,8 +140,11 @@ def test_the_summary_has_reasons_by_frequency(tmp_path: Path) -> None:
     assert said.endswith(
         "; most are below refine.tau: of long English answers wordllama wants 0.6 (docs/refinement.md)"
     )
-    spent = {"rewriter self": {"asks": 9, "truncated": 4}, "fuser big": {"asks": 9, "truncated": 5}}
-    said = headline(found | {"roles": spent}, tmp_path)
+    before = {("rewriter self", "misses"): 4.0, ("rewriter self", "truncated"): 4.0}
+    before |= {("fuser big", "misses"): 9.0, ("fuser big", "truncated"): 5.0}
+    # The rewriter's limit was raised since.
+    said = headline(found | spending(before | {("rewriter self", "misses"): 6.0}, before, RefineConfig()), tmp_path)
+    assert "rewriter" not in said
     assert said.endswith("; most texts of fuser big were cut off, thinking included: raise refine.max_new_tokens")
     failed = headline(found | {"refused": {FAILED: 3}}, tmp_path)
     assert failed.endswith(f"if you remove {tmp_path} and go on with --resume before anything trains")
