@@ -59,7 +59,7 @@ from raft_ray.refine.schema import SUMMARY, headline
 from raft_ray.report import write_refine_report, write_report
 from raft_ray.report.details import summary_table, unscored
 from raft_ray.report.inputs import read_evaluation
-from raft_ray.runs.folders import check_run_dir, is_new
+from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
 from raft_ray.runs.records import missing_steps, write_event
 from raft_ray.runs.trained import Trained, hashed, what_decides
@@ -214,11 +214,10 @@ def running(
                 bars.update("Ray starts", 1, 1)
                 fetch_weights(chain.from_iterable(models_of(each, scope) for each in configs), bars)
                 check_node(one for one, _ in trainings)
-                settings.save(config, run_dir / "config.yaml")
-                data.write_bad_rows(prepared.train.bad, run_dir / "bad_rows.jsonl")
-                if bad := len(prepared.train.bad):
-                    tell([f"left out: {bad} of the rows, listed in {run_dir / 'bad_rows.jsonl'}"])
-                with notices_logged(run_dir):
+                with saved(config, run_dir), notices_logged(run_dir):
+                    data.write_bad_rows(prepared.train.bad, run_dir / "bad_rows.jsonl")
+                    if bad := len(prepared.train.bad):
+                        tell([f"left out: {bad} of the rows, listed in {run_dir / 'bad_rows.jsonl'}"])
                     yield bars, run_dir
 
 
@@ -283,7 +282,8 @@ def trained(
         return str(folder)
     with writing(run_dir):
         run_dir.mkdir(parents=True, exist_ok=True)
-    settings.save(config, run_dir / "config.yaml")
+    if not (run_dir / "config.yaml").exists():  # One that is there stays until its checkpoint has taken the new one.
+        settings.save(config, run_dir / "config.yaml")
     (run_dir / "gold_rows.jsonl").unlink(missing_ok=True)
     if unfit:
         data.write_bad_rows(unfit, run_dir / "gold_rows.jsonl")
@@ -308,6 +308,7 @@ def trained(
         start, step = check_resumable(storage, key, config, order, digest)
         if questions is not None:
             check_continues(config, run_dir, questions, step)
+        settings.save(config, run_dir / "config.yaml")
         if config.learner.num_gpus in (0, 1):  # Learners that share GPUs have theirs first, and call it themselves.
             ray.get(pipeline.prepare.remote(table, step), timeout=config.rollout.timeout + 120)
         # While engines start: a long run's records take minutes to read.

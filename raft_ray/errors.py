@@ -19,6 +19,10 @@ class ConfigError(RaftError):
     exit_code = 2
 
 
+class ResumeError(ConfigError):
+    """A run's checkpoint or model does not go with the settings or rows of now; its config stays as it was."""
+
+
 class DataError(RaftError):
     """A data set cannot be used (bad row, missing field, empty, unreadable). Exit code 2."""
 

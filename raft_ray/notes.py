@@ -11,9 +11,8 @@ from raft_ray.config.keys import assigned
 from raft_ray.config.settings import as_written, flatten, presets
 from raft_ray.config.usage import unread
 from raft_ray.data import Row, RowTable
-from raft_ray.data.rows import LOOKED_AT
+from raft_ray.data.rows import LONG, LOOKED_AT, too_long_to_match
 from raft_ray.distill.order import RowOrder
-from raft_ray.evaluate.domain import LONG, too_long_to_match
 from raft_ray.refine.embed import Embed, semantic_filter
 
 _SAMPLE = 64
@@ -60,7 +59,7 @@ def known_questions(name: str, asked: int, known: int) -> str | None:
 
 def long_answers(config: Config, test: list[Row]) -> str | None:
     """A note on test answers that no response has word for word."""
-    long = too_long_to_match(row.answers for row in test if not row.choices)
+    long = too_long_to_match(row for row in test if not row.choices)
     if 2 * long < len(test) or config.eval.domain_metric is DomainMetric.judged:
         return None
     return (

@@ -26,7 +26,7 @@ from raft_ray.files import writing
 from raft_ray.models import rope
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.locations import copy_own_tokenizer
-from raft_ray.runs.trained import hashed, read_trained, what_decides
+from raft_ray.runs.trained import check_same_base, hashed, read_trained
 
 _STUDENT = "model."
 """What `Student` puts before the names of its model."""
@@ -50,18 +50,14 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
     source = models.settled(models.source(config.model))
     finished = adapter_beside(run / "model")
     if step is None and finished.is_dir():
-        files = {path.name: path.read_bytes() for path in finished.iterdir()}
+        files = {path.name: path.read_bytes() for path in finished.iterdir() if path.is_file()}
         kept = read_trained(run / "model")
         said, decided = "the finished model", kept.settings if kept else {}
     else:
         files, state = _from_checkpoint(config, run, source, step)
         said, decided = f"step {state.step}", hashed(state.settings)
-    key = "files of model.path"
-    if merged and key in decided and decided[key] != hashed(what_decides(config)).get(key):
-        raise ConfigError(
-            f"model.path={config.model.path}: holds another model than the one that the adapter was trained on; put "
-            "that back, or export the adapter alone"
-        )
+    if merged:
+        check_same_base(decided, config, "export the adapter alone")
     with writing(out):
         out.parent.mkdir(parents=True, exist_ok=True)
         with tempfile.TemporaryDirectory(prefix=f"{out.name}.", dir=out.parent) as partial:
@@ -79,9 +75,10 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
             if rope.original_length(settings.get_text_config()):  # Rows of any length are computed as in training.
                 rope.freeze(settings, config.model.context).save_pretrained(model)
             write_chat(source, config.model, model)
-            distance = weight_distance(base, str(model))["total"]
+            if any(Path(base).glob("*.safetensors")):  # Pickles are not read tensor by tensor.
+                said += f", weight distance from its base {weight_distance(base, str(model))['total']:.3g}"
             model.rename(out)
-    return f"merged model of {said}, weight distance from its base {distance:.3g}"
+    return f"merged model of {said}"
 
 
 def _from_checkpoint(
@@ -99,6 +96,8 @@ def _from_checkpoint(
         trained = [name for name, parameter in model.named_parameters() if parameter.requires_grad]
         dtype = next(model.parameters()).dtype
         base = models.resolve(models.split(source)[0], config.model)
+        if Path(base).is_dir():  # The adapter is used from other folders, too.
+            base = str(Path(base).absolute())
         return adapter_files(model, {name: tensors[_STUDENT + name].to(dtype) for name in trained}, base), state
 
 

@@ -39,7 +39,7 @@ from raft_ray.config import Config, Optimizer
 from raft_ray.config.resume import changes
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.step import random_state, set_random_state
-from raft_ray.errors import RaftError
+from raft_ray.errors import RaftError, ResumeError
 from raft_ray.files import writing
 from raft_ray.runs.trained import what_decides
 
@@ -71,47 +71,47 @@ class TrainingState:
 
     def check_settings(self, config: Config) -> str | None:
         """Refuse keys that decide the model and have changed since, or name them where `run.allow_changes` allows it.
-        Raises `RaftError`."""
+        Raises `ResumeError`."""
         changed = "; ".join(changes(self.settings, what_decides(config), config))
         if not changed:
             return None
         if not config.run.allow_changes:
-            raise RaftError(
+            raise ResumeError(
                 f"{changed}: not what the run's checkpoint of step {self.step} was made with; resume with the old "
                 "values, set run.allow_changes=true to go on with the new ones, or start anew with another --run-dir"
             )
         return f"from step {self.step} on with {changed}"
 
     def check(self, ranks: int, zero_stage: int, order: RowOrder, digest: str) -> None:
-        """Refuse what these ranks cannot load whole, another training set, and a shorter run. Raises `RaftError`."""
+        """Refuse what these ranks cannot load whole, another training set, and a shorter run. Raises `ResumeError`."""
         if self.step > order.steps:
-            raise RaftError(
+            raise ResumeError(
                 f"learner.max_steps: the run's newest checkpoint is of step {self.step}, the run would end after "
                 f"{order.steps}; resume with as many steps, or start anew with another --run-dir"
             )
         place = order.done(self.step)
         if digest != self.digest or place | {"position": 0} != self.order | {"position": 0}:
             also = " or, in rehearsal.jsonl, its prompts are other ones" if order.rehearsal else ""
-            raise RaftError(
+            raise ResumeError(
                 f"data.train: its {order.rows} rows are not the {self.order['rows']} that the run's checkpoint of step "
                 f"{self.step} was trained on, in their order and with the same prompts for the teacher{also}; put rows "
                 "and keys back, or start anew with another --run-dir"
             )
         if place != self.order:
-            raise RaftError(
+            raise ResumeError(
                 f"learner.epochs: the run's checkpoint of step {self.step} ends with a short batch, after "
                 f"{self.order['position']} rows; going on from there would leave out the {place['position']}th row and "
                 "others before it; start anew with another --run-dir"
             )
         optimizer = self.settings.get("learner.optimizer", Optimizer.adamw)
         if ranks != self.ranks and zero_stage and optimizer != Optimizer.adamw:
-            raise RaftError(
+            raise ResumeError(
                 f"learner.num_workers={ranks}: the run's checkpoint of step {self.step} holds states of "
                 f"learner.optimizer={optimizer}, which DeepSpeed cannot cut anew; resume with "
                 f"learner.num_workers={self.ranks}"
             )
         if zero_stage != self.zero_stage:
-            raise RaftError(
+            raise ResumeError(
                 f"learner.zero_stage={zero_stage}: the run's checkpoint of step {self.step} was written by "
                 f"{self.ranks} ranks at ZeRO stage {self.zero_stage}, now {ranks} would read it at stage "
                 f"{zero_stage}; resume with learner.zero_stage={self.zero_stage}"

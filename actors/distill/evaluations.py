@@ -25,7 +25,7 @@ from typing import TYPE_CHECKING, Any
 
 from actors.distill.model_export import move_model
 from raft_ray.config import Config, Keep
-from raft_ray.errors import RaftError
+from raft_ray.errors import RaftError, ResumeError
 from raft_ray.evaluate.answers import Answer
 from raft_ray.evaluate.validation import Question, ValidationSet, best, evaluation_line, kept_steps, reason, stops
 from raft_ray.files import write_whole, writing
@@ -179,7 +179,7 @@ class Validation:
 
 def check_continues(config: Config, run_dir: Path, questions: ValidationSet, step: int) -> None:
     """Refuse to go on from `step` with other questions than the run began with, or without what it has kept; at step 0
-    begin anew. Raises `RaftError`."""
+    begin anew. Raises `ResumeError`."""
     base = run_dir / BASE
     if step == 0:
         for path in (base, run_dir / EVALUATIONS):
@@ -188,12 +188,12 @@ def check_continues(config: Config, run_dir: Path, questions: ValidationSet, ste
         return
     lines = [line for line in read_evaluations(run_dir) if line["step"] <= step]
     if not base.exists() or 0 not in {line["step"] for line in lines}:
-        raise RaftError(
+        raise ResumeError(
             f"{run_dir}: {EVALUATIONS} or {base.name} lacks what the original model answered; put them back, or start "
             "anew with another --run-dir"
         )
     if read_json(base).get("questions") != questions.digest():
-        raise RaftError(
+        raise ResumeError(
             f"{base}: the questions asked while it trains are others than at step 0 (rows of eval.*, their limits, the "
             "model's template, or the context); resume with the old ones, or start anew with another --run-dir"
         )

@@ -187,10 +187,11 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     if compares and not loaded.compare.methods:  # It is of models that are there.
         scope = Scope.EVALUATE
     # Presets may set either; what this user names would have no effect.
-    unread, instead = ("run.baselines=", "name rows in compare.methods") if compares else ("compare.", "leave it out")
     for key in overrides or [] if command != "refine" else ():
-        if key.startswith(unread) and not key.endswith("=[]"):
-            raise ConfigError(f"{key}: is for `raft-ray {'run' if compares else 'compare'}` alone; {instead}")
+        for start, reader in (("run.baselines=", "run"), ("compare.", "compare")):
+            if key.startswith(start) and command != reader and not key.endswith("=[]"):
+                instead = "name rows in compare.methods" if compares else "leave it out"
+                raise ConfigError(f"{key}: is for `raft-ray {reader}` alone; {instead}")
     if Scope.TRAIN in scope:
         check_trackers(loaded.run.trackers)
     if command == "run":  # A stage 1 that will not run needs no models and no API keys.

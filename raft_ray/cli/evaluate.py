@@ -11,6 +11,7 @@ import typer
 from raft_ray.checks import check
 from raft_ray.cli.app import Overrides, Resume, RunDir, command, named_config, say
 from raft_ray.config import Config
+from raft_ray.config.keys import names
 from raft_ray.config.references import at_commit
 from raft_ray.config.resume import settle_names
 from raft_ray.config.scope import Scope
@@ -61,12 +62,16 @@ def evaluate(
     check(config, Scope.EVALUATE)
     check_run_dir(config)
     from raft_ray import models
+    from raft_ray.runs.trained import check_same_base, read_trained
 
     original = measured = models.source(config.model)
     if named:
         measured = models.given(at_commit(named, "model"), config.model)
         models.check_weights(measured, config.model)
         models.load_chat(measured, config.model)
+        # The base that a run's config names may have been trained on since.
+        if not (base or model or names(overrides or [], "model.path")) and (made := read_trained(Path(named))):
+            check_same_base(made.settings, config, "name the base to measure against with model.path=FOLDER")
     from actors.run import evaluate_model
 
     evaluate_model(config, measured, base=original if has_base else None)

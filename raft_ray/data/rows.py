@@ -18,6 +18,7 @@ from pathlib import Path
 from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.config.references import leaves
 from raft_ray.data.messages import Messages
+from raft_ray.data.normalise import count_words
 from raft_ray.data.readers import SourceOffset
 from raft_ray.data.record import MISCOUNTED, row_fields, unread_fields
 from raft_ray.data.sources import DOMAIN, Source, Split, records
@@ -31,6 +32,8 @@ _SHOWN = 5
 """Reasons that a message names."""
 _REASON = 500
 """Characters of a reason at most: names of fields, which it may quote, can be of any length."""
+LONG = 20
+"""Words of an answer beyond which hardly any response has it word for word."""
 LOOKED_AT = 64
 """Rows at the beginning of each file whose unread fields are counted."""
 _CHARACTERS = 64
@@ -81,6 +84,11 @@ class BadRow(SourceOffset):
 
 Check = Callable[[Row], None]
 """Raises `DataError` for a row that cannot be used although it is one, such as for its length."""
+
+
+def too_long_to_match(rows: Iterable[Row]) -> int:
+    """How many of the rows have no right answer of up to `LONG` words."""
+    return sum(min(map(count_words, row.answers)) > LONG for row in rows)
 
 
 def iterate(

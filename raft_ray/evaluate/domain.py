@@ -19,17 +19,15 @@ Knows nothing about models, prompts or files: texts only.
 from __future__ import annotations
 
 import re
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Mapping, Sequence
 from itertools import count
 from statistics import fmean
 from typing import Any
 
 from raft_ray.config import DomainMetric
-from raft_ray.data.normalise import Passage, count_words, has_symbol, is_short, token_keys, tokens, visible
+from raft_ray.data.normalise import Passage, has_symbol, is_short, token_keys, tokens, visible
 from raft_ray.errors import DataError
 
-LONG = 20
-"""Words of an answer beyond which hardly any response has it word for word."""
 _OPPOSITES = (
     *({"yes", "no"}, {"true", "false"}, {"да", "нет"}, {"oui", "non"}, {"sim", "nao"}),
     {"ja", "nein", "nee", "nej", "nei"},
@@ -55,11 +53,6 @@ def exact(response: str, answers: Sequence[str]) -> bool:
         _contains(response, answer) and Passage(token_keys(answer, answer=True)).has(token_keys(response, answer=True))
         for answer in answers
     )
-
-
-def too_long_to_match(answers: Iterable[Sequence[str]]) -> int:
-    """How many questions, each given by its right answers, have none of up to `LONG` words."""
-    return sum(min(map(count_words, right)) > LONG for right in answers)
 
 
 def domain_scores(verdicts: Mapping[str, Sequence[bool]], metric: DomainMetric) -> dict[str, Any]:

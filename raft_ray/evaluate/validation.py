@@ -22,7 +22,7 @@ from typing import TYPE_CHECKING, Any
 from raft_ray.config import Config, DomainMetric, EvalConfig, Keep
 from raft_ray.data import Row, RowTable, length_check, read_table, with_source
 from raft_ray.data.general import general_prompts
-from raft_ray.data.rows import CountTokens
+from raft_ray.data.rows import LONG, CountTokens, too_long_to_match
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import domain, ifeval
 from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
@@ -181,11 +181,11 @@ def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence
 def check_matchable(asked: EvalConfig, rows: Sequence[Row]) -> str | None:
     """A note on validation answers that no response has word for word. Raises `ConfigError` where their accuracy is to
     choose weights: it would stay at 0, and of equals the earliest, least trained ones are taken."""
-    long = domain.too_long_to_match(row.answers for row in rows)
+    long = too_long_to_match(rows)
     if 2 * long < len(rows):
         return None
     said = (
-        f"{long:,} of {len(rows):,} validation answers have more than {domain.LONG} words, and a response that does "
+        f"{long:,} of {len(rows):,} validation answers have more than {LONG} words, and a response that does "
         "not hold them word for word counts as wrong; name rows with short `answers` in eval.validation"
     )
     if asked.keep is Keep.best:

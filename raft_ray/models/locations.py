@@ -27,7 +27,7 @@ FILES = {".json", ".model", ".txt", ".jinja", ".py"}
 _MODEL_FILES = {*FILES, ".safetensors", ".bin", ".pt"}
 _WEIGHTS = {".safetensors"}
 _TOKENIZERS = ("tokenizer", "chat_template", "special", "added", "vocab", "merges", "spiece", "tekken", "additional")
-_OF_WEIGHTS = (".index.json", "trainer_state.json", "_results.json")
+_OF_WEIGHTS = (".index.json", "trainer_state.json", "_results.json", "raft_ray.json")
 """Ends of the names of files that are true of one set of weights alone: their index, and records of a training."""
 _SAMPLE, _SAMPLES = 1 << 20, 32
 

@@ -3,19 +3,35 @@
 from __future__ import annotations
 
 import tempfile
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from raft_ray.config import Config, settings
 from raft_ray.config.resume import check_same_run
-from raft_ray.errors import ConfigError
-from raft_ray.files import home
+from raft_ray.errors import ConfigError, ResumeError
+from raft_ray.files import home, write_whole
 from raft_ray.runs.lock import LOCK
 
 _OF_JOBS = "working_dir_files"
 """The folder in which Ray keeps the files that came with a submitted job, among which that works, until it has no room
 for them or is ended."""
+
+
+@contextmanager
+def saved(config: Config, folder: Path) -> Iterator[None]:
+    """Write the folder's `config.yaml`, and put the one before back where the block raises `ResumeError`: `--resume`
+    alone would be refused from then on."""
+    path = folder / "config.yaml"
+    before = path.read_text(encoding="utf-8") if path.exists() else None
+    settings.save(config, path)
+    try:
+        yield
+    except ResumeError:
+        if before is not None:
+            write_whole(path, before)
+        raise
 
 
 def is_new(folder: Path) -> bool:

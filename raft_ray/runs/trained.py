@@ -15,13 +15,14 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray import __version__
-from raft_ray.config import Config
+from raft_ray.config import Config, ModelConfig
 from raft_ray.config.resume import changed, deciding
 from raft_ray.config.settings import flatten
-from raft_ray.errors import ConfigError, RaftError
+from raft_ray.errors import ConfigError, RaftError, ResumeError
 from raft_ray.files import home, write_whole
 from raft_ray.json_files import read_json
-from raft_ray.models.locations import files_identity
+from raft_ray.models import load_config, rope, source, split
+from raft_ray.models.locations import files_identity, model_identity
 
 FILE = "raft_ray.json"
 
@@ -49,18 +50,18 @@ class Trained:
 
     def is_finished(self, model: Path, unused: Collection[str] = ()) -> bool:
         """Whether `model` is the model that this training ends with; false where none, or one of fewer steps, is there.
-        `unused`: keys that this training has no use for. Raises `ConfigError` for a model of other rows, other settings
+        `unused`: keys that this training has no use for. Raises `ResumeError` for a model of other rows, other settings
         or more steps."""
         found = read_trained(model)
         if found is None:
             return False
         anew = "put that back, or start a new run with --run-dir"
         if keys := changed(found.settings, self.settings, unused, hashed(flatten(Config()))):
-            raise ConfigError(f"{', '.join(sorted(keys))}: the model in {model} was trained with other values; {anew}")
+            raise ResumeError(f"{', '.join(sorted(keys))}: the model in {model} was trained with other values; {anew}")
         if found.rows != self.rows:
-            raise ConfigError(f"data.train: the model in {model} was trained on other rows; {anew}")
+            raise ResumeError(f"data.train: the model in {model} was trained on other rows; {anew}")
         if found.steps > self.steps:
-            raise ConfigError(
+            raise ResumeError(
                 f"learner.max_steps: the model in {model} was trained for {found.steps} steps, the run would end after "
                 f"{self.steps}; {anew}"
             )
@@ -68,10 +69,35 @@ class Trained:
 
 
 def what_decides(config: Config) -> dict[str, Any]:
-    """`deciding`, and a hash of the files of each model in a folder of the user's, which may hold another by now."""
+    """`deciding`; a hash of the files of each model in a folder of the user's, which may hold another by now; and
+    `model.context` where it chooses the model's rotary factors (`raft_ray.models.rope`)."""
     named = {key: attrgetter(key)(config) for key in ("model.path", "model.adapter", "teacher.path")}
     folders = {key: home(name) for key, name in named.items() if name and home(name).is_dir()}
-    return deciding(config) | {f"files of {key}": files_identity(folder)[:12] for key, folder in folders.items()}
+    # An adapter that is named as a model stands on the base that it names.
+    hashes = {
+        f"files of {key}": (files_identity(folder) if key == "model.adapter" else model_identity(str(folder)))[:12]
+        for key, folder in folders.items()
+    }
+    return deciding(config) | hashes | {"model.context": _stretched(config.model)}
+
+
+def _stretched(model: ModelConfig) -> int | None:
+    """`model.context`, where it is above the length up to which the short rotary factors hold."""
+    if model.context is None:
+        return None
+    short = rope.original_length(load_config(split(source(model))[0], model).get_text_config())
+    return model.context if short and model.context > short else None
+
+
+def check_same_base(settings: Mapping[str, str], config: Config, instead: str) -> None:
+    """Refuse a folder in `model.path` that holds another model than when a training with these `Trained.settings`
+    began. `instead`: what a user can do but put it back. Raises `ConfigError`."""
+    key = "files of model.path"
+    if key in settings and settings[key] != hashed(what_decides(config)).get(key):
+        raise ConfigError(
+            f"model.path={config.model.path}: holds another model than the one that the run was trained on; put that "
+            f"back, or {instead}"
+        )
 
 
 def hashed(values: Mapping[str, Any]) -> dict[str, str]:

@@ -20,7 +20,7 @@ from raft_ray import models
 from raft_ray.config import Config, settings
 from raft_ray.config.scope import Scope
 from raft_ray.data import Row, RowTable
-from raft_ray.errors import ConfigError, ModelError, RaftError
+from raft_ray.errors import ConfigError, ModelError, RaftError, ResumeError
 from raft_ray.models import model_identity
 from raft_ray.preflight import Prepared
 from raft_ray.report import write_report
@@ -104,6 +104,25 @@ def test_a_refused_resume_leaves_the_config_of_the_run_as_it_is(
 
     assert (folder / "config.yaml").read_text() == before
     assert [path.name for path in folder.iterdir()] == ["config.yaml"]
+
+
+@pytest.mark.parametrize("place", ["", "other"])
+def test_so_does_one_that_its_checkpoint_refuses(config: Config, monkeypatch: pytest.MonkeyPatch, place: str) -> None:
+    def refuse(*_: Any) -> None:
+        raise ResumeError("ends with a short batch")
+
+    with_cluster(monkeypatch)
+    with_pipeline(monkeypatch, refuse)
+    monkeypatch.setattr(run, "check_resumable", refuse)
+    folders = [Path(config.run.dir), Path(config.run.dir, place)]
+    folders[1].mkdir(parents=True)
+    for folder in folders:
+        settings.save(config, folder / "config.yaml")
+    epochs = config.learner.epochs
+    config.run.resume, config.learner.epochs = True, epochs + 2
+    with pytest.raises(ResumeError), running(config, prepared(config)) as (bars, root):
+        run.trained(config, prepared(config), RowTable(), bars, root, Path(place))
+    assert [settings.load(str(folder)).learner.epochs for folder in folders] == [epochs, epochs]
 
 
 def test_of_two_drivers_in_a_new_folder_the_second_is_refused_and_later_finds_a_run_there(

@@ -132,6 +132,7 @@ run smoke run.baselines=[sft | not valid YAML
 run smoke nonsense | nonsense: not an override | key=value
 run smoke data.train=good.jsonl | data.test=domain:chemistry: asks of another domain than data.train=good.jsonl
 compare smoke data.train=domain:geography | data.test=domain:chemistry: asks of another domain | data.test=FILE
+train smoke run.baselines=[opd] | run.baselines=[opd]: is for `raft-ray run` alone; leave it out
 run smoke compare.seeds=[0,1] | compare.seeds=[0,1]: is for `raft-ray compare` alone
 compare smoke run.baselines=[opd] | run.baselines=[opd]: is for `raft-ray run` alone; name rows in compare.methods
 run smoke good.jsonl | good.jsonl: not an override; write key=value, such as data.train=good.jsonl

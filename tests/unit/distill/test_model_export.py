@@ -34,7 +34,7 @@ from raft_ray.evaluate.drift import weight_distance
 from raft_ray.models import load_model
 from raft_ray.models.adapters import adapter_files, add_adapter
 from raft_ray.models.weight_files import passed_over
-from raft_ray.runs.trained import Trained, read_trained
+from raft_ray.runs.trained import Trained, read_trained, what_decides
 
 MODEL = ModelConfig(dtype=Dtype.float32)
 OF = Trained(3, "rows", {"learner.lr": "5f2c"})
@@ -98,7 +98,7 @@ def test_a_model_that_also_sees_is_exported_with_all_that_transformers_passes_ov
     template = Path("additional_chat_templates", "tools.jinja")
     (original / template).parent.mkdir()
     (original / template).write_text("{{ messages }}")
-    records = ["trainer_state.json", "eval_results.json"]
+    records = ["trainer_state.json", "eval_results.json", "raft_ray.json"]
     for name in records:
         (original / name).write_text("{}")
     monkeypatch.setenv("RAFT_RAY_CACHE", str(tmp_path / "cache"))
@@ -111,7 +111,7 @@ def test_a_model_that_also_sees_is_exported_with_all_that_transformers_passes_ov
         assert all(torch.equal(ours[name], theirs[name]) for name in theirs if "down_proj" not in name)
         assert (made / "preprocessor_config.json").read_text() == '{"patch_size": 16}'
         assert (made / template).read_text() == "{{ messages }}"
-        assert not [name for name in records if (made / name).exists()]
+        assert not [name for name in records if (made / name).exists() and (made / name).read_text() == "{}"]
         # Whoever may read the one may read the other, such as an inference server's user.
         assert (made / "model.safetensors").stat().st_mode == (made / "config.json").stat().st_mode
     distances = [weight_distance(str(original), str(made))["total"] for made in (folder, merged)]
@@ -129,6 +129,18 @@ def test_of_pickled_weights_too_what_transformers_passes_over_is_kept(tmp_path: 
     assert all(torch.equal(ours[name], theirs[name]) for name in theirs)
 
 
+def test_an_adapter_with_several_chat_templates_is_merged_into_a_pickled_base(original: Path, tmp_path: Path) -> None:
+    templates = save_adapter(original, tmp_path / "adapter") / "additional_chat_templates"
+    templates.mkdir()
+    torch.save(load_file(original / "model.safetensors"), original / "pytorch_model.bin")
+    (original / "model.safetensors").unlink()
+    model = replace(MODEL, path=str(original), allow_pickle=True)
+    asked = Config(model=model, learner=LearnerConfig(lora=LoraConfig(rank=4)))
+    asked.run.dir = str(tmp_path)
+    assert export_adapter(asked, tmp_path / "merged", merged=True, step=None) == "merged model of the finished model"
+    assert (tmp_path / "merged/model.safetensors").exists()
+
+
 def test_rows_of_any_length_are_computed_as_in_the_context_that_was_trained(
     original: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -143,6 +155,9 @@ def test_rows_of_any_length_are_computed_as_in_the_context_that_was_trained(
     asked = Config(model=replace(MODEL, path=str(original)), learner=LearnerConfig(lora=LoraConfig(rank=4)))
     asked.run.dir = str(tmp_path)
     export_adapter(asked, merged, merged=True, step=None)
+    # So a resumed run may not change it, where it is above the length of the short factors.
+    for context, decides in ((128, 128), (64, None), (None, None)):
+        assert what_decides(replace(asked, model=replace(asked.model, context=context)))["model.context"] == decides
     for made, name in ((folder, str(original)), (merged, f"{original} + {adapter}")):
         trained: Any = load_model(name, MODEL)
         with torch.no_grad():

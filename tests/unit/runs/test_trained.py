@@ -3,11 +3,16 @@
 from __future__ import annotations
 
 import json
+import shutil
 from pathlib import Path
 
 import pytest
+from adapter_fixture import save_adapter
+from safetensors.torch import load_file, save_file
+from typer.testing import CliRunner
 
 from raft_ray import __version__
+from raft_ray.cli import app
 from raft_ray.config import settings
 from raft_ray.errors import ConfigError
 from raft_ray.runs.trained import FILE, Trained, hashed, read_trained, what_decides
@@ -70,3 +75,21 @@ def test_another_model_in_the_same_folder_is_noticed(tmp_path: Path, key: str) -
     weights.write_bytes(b"two")
     with pytest.raises(ConfigError, match=rf"^files of {key}: the model in .* was trained with other values; put that"):
         goal(named).is_finished(tmp_path)
+
+
+def test_a_base_that_was_trained_on_since_is_noticed_by_an_evaluation_and_below_an_adapter(
+    tmp_path: Path, tiny_model: Path
+) -> None:
+    base, run = shutil.copytree(tiny_model, tmp_path / "base"), tmp_path / "run"
+    adapter = save_adapter(base, tmp_path / "adapter")
+    shutil.copytree(base, run / "model")
+    goal(f"model.path={base}").write(run / "model")
+    settings.save(settings.load("smoke", [f"model.path={base}", f"run.dir={run}"]), run / "config.yaml")
+    before = goal(f"model.path={adapter}")
+    weights = base / "model.safetensors"
+    save_file({name: tensor + 1 for name, tensor in load_file(weights).items()}, base / "new")
+    (base / "new").replace(weights)
+    assert goal(f"model.path={adapter}") != before
+    refused = CliRunner().invoke(app, ["eval", str(run)])
+    assert refused.exit_code == 2
+    assert "holds another model than the one that the run was trained on" in refused.output
