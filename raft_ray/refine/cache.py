@@ -186,9 +186,12 @@ def spending(counts: Counts, before: Counts, refine: RefineConfig) -> dict[str, 
         counted = {what: int(spent[what]) for what in ("failed", "truncated")}
         return usage(spent, price) | counted | {"seconds": round(spent["seconds"], 3)}
 
-    last = {role: now if now[role, "misses"] else defaultdict(float, counts) for role in roles}
+    def cut_off(role: str) -> bool:
+        last = now if now[role, "misses"] else counts
+        return 2 * last.get((role, "truncated"), 0) > last.get((role, "misses"), 0)
+
     return {
-        "cut_off": [role for role, spent in last.items() if 2 * spent[role, "truncated"] > spent[role, "misses"]],
+        "cut_off": [role for role in roles if cut_off(role)],
         "cache": {what: int(sum(now[role, what] for role in roles)) for what in ("hits", "misses")},
         "stages": stages,
         "models": {model: told(spent, model) for model, spent in sorted(models.items())},

@@ -105,9 +105,10 @@ def summary_table(evaluation: Mapping[str, Any]) -> Grid:
 
 def chosen_weights(methods: Blocks) -> list[str]:
     """A sentence for each model whose weights an evaluation chose while it was trained."""
-    chosen = {name: block for name, block in methods.items() if block.get("weights_of") is not None}
     return [
-        f"{method_label(name)} has the weights of step {m['weights_of']}: {m['why']}." for name, m in chosen.items()
+        f"{method_label(name)} has the weights of step {m['weights_of']}: {m['why']}."
+        for name, m in methods.items()
+        if m.get("weights_of") is not None
     ]
 
 

@@ -98,8 +98,8 @@ def test_a_model_that_also_sees_is_exported_with_all_that_transformers_passes_ov
     template = Path("additional_chat_templates", "tools.jinja")
     (original / template).parent.mkdir()
     (original / template).write_text("{{ messages }}")
-    records = ["trainer_state.json", "eval_results.json", "raft_ray.json"]
-    for name in records:
+    records = ["trainer_state.json", "eval_results.json"]
+    for name in (*records, "raft_ray.json"):
         (original / name).write_text("{}")
     monkeypatch.setenv("RAFT_RAY_CACHE", str(tmp_path / "cache"))
     adapter = save_adapter(original, tmp_path / "adapter", target_modules=["down_proj"])
@@ -111,9 +111,11 @@ def test_a_model_that_also_sees_is_exported_with_all_that_transformers_passes_ov
         assert all(torch.equal(ours[name], theirs[name]) for name in theirs if "down_proj" not in name)
         assert (made / "preprocessor_config.json").read_text() == '{"patch_size": 16}'
         assert (made / template).read_text() == "{{ messages }}"
-        assert not [name for name in records if (made / name).exists() and (made / name).read_text() == "{}"]
+        assert not [name for name in records if (made / name).exists()]
         # Whoever may read the one may read the other, such as an inference server's user.
         assert (made / "model.safetensors").stat().st_mode == (made / "config.json").stat().st_mode
+    assert not (merged / "raft_ray.json").exists()
+    assert read_trained(folder) is not None  # Its own: the base's is no record that can be read.
     distances = [weight_distance(str(original), str(made))["total"] for made in (folder, merged)]
     assert distances[0] == 0 < distances[1]
 
