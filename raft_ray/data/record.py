@@ -39,6 +39,8 @@ _USUAL = {
 _ANY = frozenset(name for names in _USUAL.values() for name in names)
 _CHOICE = re.compile(r"[A-J]|(?i:(option|choice)[ _]?[a-j\d])")
 """What a field is called that has one of the choices."""
+_PYTHON_CHAT = re.compile(r"\[\{'(role|content|from)': .*\}\]\Z", re.DOTALL)
+"""What pandas writes of a chat into a CSV file."""
 _RESULT = re.compile(r"\n#### *(\S.*)\Z")
 """How GSM8K ends a worked solution: a response that has the result is right."""
 MISCOUNTED = "is the number of no choice"
@@ -60,7 +62,10 @@ def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: 
     chat = _field(record, columns, "messages")
     if chat or said:
         _check_beside(record, columns, chat or "messages", messages, said)
-    question, (labels, choices) = messages[-1]["content"], _offered(record, columns)
+    if chat and columns.answer in _named(columns) and record.get(columns.answer) not in (None, ""):
+        said = said if _messages(record[columns.answer]) else None
+    question, (own, choices) = messages[-1]["content"], _offered(record, columns)
+    labels = (own or list(ascii_uppercase))[: len(choices)] if isinstance(choices, list) else []
     if others := _field(record, columns, "answers"):
         record[others] = _listed(record[others])
     if said is None and chat and not _field(record, columns, "answer"):
@@ -72,6 +77,7 @@ def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: 
         _check_gap(record, columns, field)
         if field == others and type(record.get("label")) is int:
             raise Unusable("`answers` beside a `label` may be choices; name both with data.columns.choices and .answer")
+        _check_label(record.get(field), own, choices)
         value = record[field] = _chosen(record.get(field), labels, choices, question)
         several = isinstance(value, list) and any(isinstance(each, str) for each in value)
         right = _texts(value, field) if several else [_text(record, field)]
@@ -220,7 +226,8 @@ def _listed(value: Any) -> Any:
 
 
 def _offered(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str], Any]:
-    """Labels of the choices, and the choices: of one field, or of several that have one each and end with its label."""
+    """The choices' own labels, and the choices: of one field, or of several that have one each and end with its label.
+    One that is missing before the last keeps its place, as None."""
     if isinstance(columns.choices, str) and (field := _field(record, columns, "choices")):
         value, choices = record[field], _listed(record[field])
         labels = value.get("label") if isinstance(value, dict) else None
@@ -228,11 +235,22 @@ def _offered(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str],
             labels, choices = choices, list(choices.values())
     else:
         usual = [name for name in record if _CHOICE.fullmatch(name) and name not in _named(columns)]
-        names = columns.choices if isinstance(columns.choices, list) else usual
-        apart = {name: record[name] for name in names if record.get(name) is not None}
-        labels, choices = [name[-1:] for name in apart], list(apart.values()) if len(apart) > 1 else None
-    size = len(choices) if isinstance(choices, list) else 0
-    return list(map(str, labels or ascii_uppercase))[:size], choices
+        kinds = {name[:-1] for name in usual if record[name] is not None}
+        names = columns.choices if isinstance(columns.choices, list) else [name for name in usual if name[:-1] in kinds]
+        filled = [end for end, name in enumerate(names, start=1) if record.get(name) is not None]
+        names = names[: filled[-1]] if len(filled) > 1 else []
+        labels, choices = [name[-1:] for name in names], [record.get(name) for name in names] or None
+    return list(map(str, labels or ())), choices
+
+
+def _check_label(answer: Any, labels: list[str], choices: Any) -> None:
+    """Refuse an answer that is the label of one choice and the text of another, as `A` may be of vitamins."""
+    both = answer in labels and isinstance(choices, list) and answer in choices
+    if both and (answer, answer) not in zip(labels, choices, strict=False):
+        raise Unusable(
+            f"'{answer}' is the label of one choice and the text of another; write ({answer}) for the label, or for "
+            "the text give the choices as a list"
+        )
 
 
 def _chosen(answer: Any, labels: list[str], choices: Any, question: str) -> Any:
@@ -244,7 +262,8 @@ def _chosen(answer: Any, labels: list[str], choices: Any, question: str) -> Any:
     if type(answer) not in (int, str) or not isinstance(choices, list) or answer in choices:
         return answer
     is_number, said = type(answer) is int, str(answer)
-    if not is_number and all(re.search(rf"\b{re.escape(label)}\b", question) for label in labels):
+    listed = all(re.search(rf"\b{re.escape(label)}\b", question) for label in labels)
+    if not is_number and listed and all(str(text or "").strip() in question for text in choices):
         return answer
     if said.isdecimal():
         named = "1" in labels or any(re.search(rf"^{said}\b|\b{said}$", str(text)) for text in choices)
@@ -255,7 +274,10 @@ def _chosen(answer: Any, labels: list[str], choices: Any, question: str) -> Any:
     if said.islower() and said not in labels and any(len(str(text)) == 1 for text in choices):
         return answer  # a letter, as the choices are
     texts = dict(zip(ascii_uppercase, choices, strict=False)) | dict(zip(map(str.upper, labels), choices, strict=False))
-    return texts.get(said.strip(" ().").upper(), answer)
+    label = said.strip(" ().").upper()
+    if texts.get(label) is None and (label in texts or re.fullmatch("[A-J]", said)):
+        raise Unusable(f"'{said}' names a choice that is missing")
+    return texts.get(label, answer)
 
 
 def _choices(answer: str, labels: list[str], choices: Any, question: str) -> list[str] | None:
@@ -317,6 +339,8 @@ def _text(record: dict[str, Any], field: str) -> str:
     if record.get(field) is None:
         there = ", ".join(name for name, value in record.items() if value is not None) or "none"
         raise Unusable(f"field '{field}' is missing (fields there: {there})")
+    if isinstance(record[field], str) and _PYTHON_CHAT.match(record[field]):
+        raise Unusable(f"field '{field}' is a chat as Python prints it; write it in JSON (json.dumps)")
     return checked(record[field], field)
 
 

@@ -30,7 +30,10 @@ KINDS = ".jsonl, .json, .csv, .tsv, .parquet or .arrow"
 SUMMARY = "_summary.json"
 """In a refined folder, once all rows are there. The underscore hides it from what reads the folder as Parquet."""
 _SPLIT = re.compile(r"(train|test|val(id(ation)?)?)(?![a-z])|(training|testing|eval|dev)\.")
+_HELD_OUT = re.compile(r"(test(ing)?|val(id(ation)?)?|eval|dev)\.")
 _HUB_NAME = re.compile(r"(?P<name>[\w.-]+(/[\w.-]+)?)(:(?P<configuration>[\w.-]+))?")
+_UNREAD = {".xlsx", ".xls", ".ods", ".zip", ".tar", ".bz2", ".xz"}
+"""Endings of files that hold rows, in a form that is not read."""
 _NO_HUB_NAMES = {".txt", ".gz", ".zst", ".xlsx", ".yaml"}
 
 
@@ -102,20 +105,24 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
         except FileNotFoundError:
             by_split = {}
         files = [Path(name) for name in by_split.get(getattr(config, f"{split}_split"), [])]
-        if files and all(map(has_known_ending, files)):
-            _check_split(path, files, [Path(name) for names in by_split.values() for name in names], where)
-            return _files(files, where)
+        if known := list(filter(has_known_ending, files)):
+            read = {file.with_suffix("") for file in known}  # A workbook may lie beside its export.
+            if lost := [file for file in files if file.suffix.lower() in _UNREAD and file.with_suffix("") not in read]:
+                raise DataError(f"{where}: {lost[0].name} would be left out; convert it to {KINDS}, or name the files")
+            _check_split(path, known, split, [Path(name) for names in by_split.values() for name in names], where)
+            return _files(known, where)
     return [(str(path), _data_set(str(path), None, config, split, where))]
 
 
-def _check_split(folder: Path, files: list[Path], of_splits: list[Path], where: str) -> None:
+def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[Path], where: str) -> None:
     """`datasets` takes `staff_training.csv` for the split `train`, `sales.csv` beside it for none, and `Test.csv` for
     a part of `train`. Beside a file or folder that is called after its split alone, others are left out on purpose."""
     from datasets.data_files import DEFAULT_PATTERNS_ALL, resolve_pattern
 
     names, own = {each.name.lower() for each in files}, Path(os.path.relpath(files[0], folder)).parts
-    if any("train" in name and name.replace("train", "test") in names for name in names):
-        raise DataError(f"{where}: its test file would be read with its training file; name the file")
+    held = {name for name in names if split == "train" and _HELD_OUT.match(name)}
+    if (held and held != names) or any("train" in name and name.replace("train", "test") in names for name in names):
+        raise DataError(f"{where}: its test or validation file would be read with its training file; name the file")
     there = map(Path, resolve_pattern(DEFAULT_PATTERNS_ALL["train"][0], str(folder)))
     other = min((each for each in set(there) - set(of_splits) if has_known_ending(each)), default=None)
     if other and not any(map(_SPLIT.match, own)):

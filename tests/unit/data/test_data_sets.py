@@ -138,6 +138,12 @@ REFUSED: list[tuple[dict[str, Any], dict[str, Any], str]] = [
     ({"question": "u", "choices": ["1 kg", "2 kg"], "answer": "1"}, {}, "'1' is the number of no choice"),
     # A number counts from 0 on, whatever the fields are called.
     ({"question": "u", "option1": "a", "option2": "b", "answer": 2}, {}, "'2' is the number of no choice"),
+    ({"question": "u", **FOUR, "C": None, "answer": "C"}, {}, "'C' names a choice that is missing"),
+    ({"question": "u", **FOUR, "A": None, "answer": 0}, {}, "'0' names a choice that is missing"),
+    ({"question": "u", **FOUR, "answer": "E"}, {}, "'E' names a choice that is missing"),
+    ({"question": "Vitamin?", "A": "C", "B": "A", "answer": "A"}, {}, "'A' is the label of one choice and the text"),
+    ({"question": "3 + 3?", "option1": "2", "option2": "6", "answer": "2"}, {}, "'2' is the label of one choice and"),
+    ({"prompt": str([USER]), "completion": str([REPLY])}, {}, "field 'prompt' is a chat as Python prints it"),
 ]
 
 
@@ -176,6 +182,23 @@ def test_a_row_that_may_say_something_else_is_refused(
     with pytest.raises(DataError) as caught:
         read(tmp_path, record, columns, "train")
     assert f"(line 1: {reason}" in str(caught.value)
+
+
+@pytest.mark.parametrize(
+    ("record", "columns", "answer"),
+    [
+        ({"question": "u", **FOUR, "B": None, "answer": 2}, {}, "c"),
+        ({"question": "u", "A": None, "B": None, "option1": "x", "option2": "y", "answer": 1}, {}, "y"),
+        ({"question": "Vitamin?", "A": "C", "B": "A", "answer": "(A)"}, {}, "C"),
+        ({"question": "How far is A from B?", "A": "6", "B": "9", "answer": "B"}, {}, "9"),
+        ({"question": "How far?\nA. 6\nB. 9", "A": "6", "B": "9", "answer": "B"}, {}, "B"),
+        ({"messages": [USER, REPLY | {"content": "It is Paris."}], "short": "Paris"}, {"answer": "short"}, "Paris"),
+    ],
+)
+def test_the_gold_answer_is_the_one_that_a_row_means(
+    tmp_path: Path, record: dict[str, Any], columns: dict[str, Any], answer: str
+) -> None:
+    assert read(tmp_path, record, columns, "test").answer == answer
 
 
 @pytest.mark.parametrize("last", [3, "3"])

@@ -214,7 +214,7 @@ def test_a_missing_one_of_several_is_named_before_any_is_read(tmp_path: Path) ->
 def test_no_file_of_a_folder_is_left_out_for_a_readme_or_a_name(tmp_path: Path) -> None:
     (tmp_path / "README.md").write_text("# Ours\n")
     (tmp_path / "a.jsonl").write_bytes(as_lines([{"prompt": "When?", "answer": "2024-03-05"}]))
-    for name in ("b.csv", "c.csv"):
+    for name in ("b.csv", "c.csv", "b.xlsx", "notes.txt"):
         (tmp_path / name).write_text("prompt,answer\nWhich?,None\n")
     rows, _ = read_rows(str(tmp_path), DataConfig(), split="train")
     assert [row.answer for row in rows] == ["2024-03-05", "None", "None"]
@@ -226,9 +226,13 @@ def test_no_file_of_a_folder_is_left_out_for_a_readme_or_a_name(tmp_path: Path) 
 
 
 @pytest.mark.parametrize(
-    "names", ["Train.csv Test.csv", "training_manual.csv sales.csv", "hr/staff_training.csv sales/faq.csv"]
+    "names",
+    [
+        *("Train.csv Test.csv", "Train.csv Validation.csv", "faq.csv Test.csv", "faq.csv more.xlsx"),
+        *("training_manual.csv sales.csv", "hr/staff_training.csv sales/faq.csv"),
+    ],
 )
-def test_a_folder_whose_splits_are_unclear_is_refused(tmp_path: Path, names: str) -> None:
+def test_a_folder_whose_splits_or_files_are_unclear_is_refused(tmp_path: Path, names: str) -> None:
     for name in names.split():
         (tmp_path / name).parent.mkdir(exist_ok=True)
         (tmp_path / name).write_text("prompt,answer\nq,a\n")
