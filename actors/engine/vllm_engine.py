@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, get_args
 
 from filelock import FileLock
+from pydantic import ValidationError
 
 from raft_ray import models
 from raft_ray.config import LoraConfig, ModelConfig, RolloutConfig, SyncBackend
@@ -24,7 +25,7 @@ from raft_ray.errors import RaftError, first_line
 from raft_ray.evaluate.answers import SampledTokens
 from raft_ray.models import rope
 from raft_ray.models.adapters import FIELDS
-from raft_ray.models.architectures import trained_part
+from raft_ray.models.architectures import TIED_AS_TEXT, trained_part
 from raft_ray.models.locations import tokenizer_folder
 
 if TYPE_CHECKING:
@@ -169,11 +170,14 @@ class Engine:
         except ValueError as error:
             if adapter and "LoRA" in str(error):
                 raise RaftError(f"sync.adapter=hot: {first_line(error)}; set sync.adapter=merged") from error
+            if isinstance(error, ValidationError):  # whose last line is an address
+                raise RaftError(f"vLLM refuses its settings: {error.errors()[0]['msg']}") from error
             if not any(words in str(error) for words in ("KV cache", "cache blocks")):
                 raise
             value = resources.gpu_memory_utilization if on_gpu else resources.kv_cache_gib
             key = f"rollout.{'gpu_memory_utilization' if on_gpu else 'kv_cache_gib'}={value:g}"
-            raise RaftError(f"{key}: too little for {context} tokens; raise it, or lower model.context") from error
+            fix = "raise it" + " (for one of refine.models, or several engines of stage 1: their num_gpus)" * on_gpu
+            raise RaftError(f"{key}: too little for {context} tokens; {fix}, or lower model.context") from error
         finally:
             alone.release()
 
@@ -332,6 +336,8 @@ class Engine:
 
 def _settled(config: Any, context: int | None, trained: bool) -> Any:
     """The config by which vLLM makes a model: where learners send its weights, that of what they train."""
+    if config.model_type in TIED_AS_TEXT:  # vLLM finds that out only from weights that it reads itself.
+        config.tie_word_embeddings = config.text_config.tie_word_embeddings
     return rope.freeze(trained_part(config) if trained else config, context)
 
 

@@ -40,7 +40,8 @@ class Recording:
         self.checksum = Checksum()
         self.missing = {name.replace(".base_layer.", ".") for name, _ in self.model.named_parameters()}
         """Parameters that no part of the update has covered so far."""
-        if self.model_config.hf_text_config.tie_word_embeddings:
+        configs = self.model_config.hf_text_config, self.model_config.hf_config  # Qwen2-VL says it of the whole alone.
+        if next((each.tie_word_embeddings for each in configs if hasattr(each, "tie_word_embeddings")), False):
             # One tensor under two names; during a reload the tie is open.
             self.missing = {name for name in self.missing if not re.search(TIED_HEADS, name)}
 

@@ -172,18 +172,22 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
     return plan
 
 
+def _check_cache(config: Config, need: Need, place: str, capacity: int) -> None:
+    """Refuse an engine whose weights fill its share. Stage 1 and the evaluation have the same as rollouts."""
+    if need.role == "rollout engine" and need.weights and not need.kv_cache:
+        raise ConfigError(
+            f"rollout.gpu_memory_utilization={config.rollout.gpu_memory_utilization:g}: the rollout engine's weights "
+            f"take {_gib(need.weights)} GiB of {place}, which has {_gib(capacity)}: no KV cache is left; raise it"
+        )
+
+
 def check_memory(config: Config, folder: str, teacher: str, machine: Machine) -> None:
     """Refuse a run that cannot fit: what is certain of its roles is more than a place has. Raises `ConfigError`."""
     for place in make_plan(config, folder, teacher, machine, passes=False).places:
         if place.capacity is None:
             continue
         for need in place.needs:
-            if need.role == "rollout engine" and need.weights and not need.kv_cache:
-                value = config.rollout.gpu_memory_utilization
-                raise ConfigError(
-                    f"rollout.gpu_memory_utilization={value:g}: the rollout engine's weights take {_gib(need.weights)} "
-                    f"GiB of {place.name}, which has {_gib(place.capacity)}: no KV cache is left; raise it"
-                )
+            _check_cache(config, need, place.name, place.capacity)
         if (needed := place.sum()) <= place.capacity:
             continue
         largest = max(place.needs, key=lambda need: need.count * need.total)
@@ -192,6 +196,11 @@ def check_memory(config: Config, folder: str, teacher: str, machine: Machine) ->
             f"model.path={config.model.path}: the {largest.role} does not fit: the roles need at least {_gib(needed)} "
             f"GiB of {place.name} ({parts}), and there are {_gib(place.capacity)}; {_fix(config, largest, place)}, or "
             "take a smaller model or a larger machine"
+        )
+    generates = config.eval.enabled or (config.refine.enabled and config.refine.rewriter == "self")
+    if generates and not config.uses_engines and config.rollout.num_gpus and machine.gpus:
+        _check_cache(
+            config, _rollout(config, models.empty_model(folder, config.model), machine), "GPU 0", machine.gpus[0]
         )
     scores = config.eval.enabled or (config.refine.enabled and config.refine.gap)
     on_gpu = scores and config.teacher.num_gpus and machine.gpus

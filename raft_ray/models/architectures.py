@@ -21,6 +21,8 @@ READ_ONCE = ("gpt_oss",)
 """Values of `model_type` of which vLLM takes up no later weights."""
 TIED_HEADS = r"(?:^|\.)(?:lm_head|embed_out)\.weight$"
 """Names of the parameter that is a copy of the embeddings where a config ties them."""
+TIED_AS_TEXT = ("mistral3",)
+"""Values of `model_type` whose whole config ties them by default, while checkpoints follow the text config."""
 JITTER_IN_USE = ("phimoe",)
 """Values of `model_type` whose `router_jitter_noise` is no noise alone: in use, too, it says which experts are near."""
 NOT_LINEAR = ("Llama4Router", "PhimoeTopKRouter", "DeepseekV4GroupedLinear")

@@ -184,6 +184,12 @@ def refused(case: Case) -> AbstractContextManager[Any]:
     return nullcontext()
 
 
+def test_what_vllm_refuses_of_its_settings_is_said(ray_cluster: None, quick_engines: None, tmp_path: Path) -> None:
+    folder = str(write_model("gemma2", tmp_path))
+    with pytest.raises(RaftError, match=r"^vLLM refuses its settings: .*'gemma2' does not support float16"):
+        Engine(folder, ModelConfig(dtype=Dtype.float16), RolloutConfig(), context=CONTEXT)
+
+
 def test_a_cache_too_small_for_the_context_is_refused_by_its_key(
     make_engine: Callable[..., Engine], tiny_model: Path
 ) -> None:

@@ -89,6 +89,13 @@ def test_of_a_model_that_also_sees_engines_are_the_text_model_that_learners_send
         assert llm.hf_overrides(plain) is plain
 
 
+@pytest.mark.parametrize("tied", [False, True])
+def test_an_engine_without_weights_ties_the_head_of_mistral_3_as_its_checkpoints_do(vllm: Any, tied: bool) -> None:
+    llm = Engine(TINY, ModelConfig(), RolloutConfig(), context=64, weight_sync=SyncBackend.object_store).llm
+    config = AutoConfig.for_model("mistral3", text_config={"model_type": "mistral", "tie_word_embeddings": tied})
+    assert llm.hf_overrides(config).tie_word_embeddings is tied
+
+
 def test_an_engine_reads_the_files_that_transformers_reads_whatever_the_machine_says(
     vllm: Any, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -113,8 +120,10 @@ def test_a_tied_head_need_not_be_sent_wherever_the_model_has_it(vllm: Any, monke
         vars(module).update(contents)
         monkeypatch.setitem(sys.modules, name, module)
     engine = runpy.run_path(str(Path(vllm_engine.__file__).with_name("weight_engines.py")))["NcclEngine"]()
-    engine.model_config = SimpleNamespace(hf_text_config=SimpleNamespace(tie_word_embeddings=True))
-    for prefix in ("", "language_model."):
+    tied = SimpleNamespace(tie_word_embeddings=True)
+    # The text config of Qwen2.5-VL does not say it.
+    for prefix, text in (("", tied), ("language_model.", tied), ("language_model.", SimpleNamespace())):
+        engine.model_config = SimpleNamespace(hf_config=tied, hf_text_config=text)
         names = [f"{prefix}lm_head.weight", f"{prefix}model.embed_tokens.weight"]
         engine.model = SimpleNamespace(named_parameters=lambda names=names: [(name, None) for name in names])
         engine.start_weight_update()
