@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from datetime import date as Date
 from datetime import datetime, time
 from functools import cached_property
@@ -33,6 +34,8 @@ _SWITCHES = {
 }
 """Variables by which templates switch thinking on and off, and how one tells that a template has one."""
 _TAGS = ("<think>", "</think>")
+_THOUGHT = re.compile(r"\s*(<think>)(?:.*?(</think>))?|.*?^(</think>)", re.DOTALL | re.MULTILINE)
+"""The tags of the block that an answer begins with, which its template may have opened. Any others are text."""
 _HIDDEN = 0xF0000
 """Added to the characters of a marker's text in a content, which puts them into a private-use plane: no template and no
 tokenizer knows them there."""
@@ -106,6 +109,13 @@ class Chat:
         """The token that ends an assistant's turn."""
         self.stop_ids: list[int] = sorted({*stops, *ends})
         """The tokens on which generation stops: those of generation config, tokenizer and template together."""
+        with suppress(DataError):  # Rows will say it.
+            lead, said, _ = self.text(self.turn([{"role": "user", "content": _QUESTION}], _ANSWER)).partition(_ANSWER)
+            if said and lead.strip():
+                raise ModelError(
+                    f"{where}: its chat template writes {lead!r} before an answer, which would count as a part of "
+                    "every answer; let it write that where add_generation_prompt is true"
+                )
 
     def prompt(self, messages: Messages) -> list[int]:
         """Ids up to and including the marker that opens the assistant's turn. Raises `DataError`, also where the
@@ -128,6 +138,9 @@ class Chat:
                 f"the answer begins with a block of thinking ({_TAGS[0]}), and model.thinking is off; set "
                 "model.thinking=true, or remove the block"
             )
+        marker = self._marker.match(answer.lstrip())
+        if marker and marker.group() not in _TAGS and begins_with_thinking(answer):
+            raise DataError(f"the answer begins with thinking in {marker.group()}, which is not trained on; remove it")
         opening, closing = self._opening
         hidden = self._hide("assistant", answer)
         if opening and closing in hidden:
@@ -209,8 +222,9 @@ class Chat:
     def _hide(self, role: str, content: str) -> str:
         """`content` with the characters of all markers' texts in it shifted into a private-use plane."""
         # Templates leave the thinking of earlier turns out.
-        kept = _TAGS if role == "assistant" and (self.thinking or self._thinks(content)) else ()
-        return self._marker.sub(lambda m: m.group() if m.group() in kept else _shifted(m.group(), _HIDDEN), content)
+        block = _THOUGHT.match(content) if role == "assistant" and (self.thinking or self._thinks(content)) else None
+        kept = {block.start(group) for group in (1, 2, 3)} if block else ()
+        return self._marker.sub(lambda m: m.group() if m.start() in kept else _shifted(m.group(), _HIDDEN), content)
 
     def _encode(self, hidden: str) -> list[int]:
         """Ids of a rendered text, in which what is hidden becomes text again. Raises `DataError`."""

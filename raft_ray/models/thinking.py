@@ -18,6 +18,7 @@ _BLOCKS = [
         (r"<\|start_thinking\|>", r"<\|end_thinking\|>"),
         (r"<\|begin_of_thought\|>", r"<\|end_of_thought\|>"),
         (r"<\|channel>", r"<channel\|>"),  # Gemma 4
+        (r"to=self<\|message\|>", r"to=user<\|message\|>"),  # Muse Glimmer
         # gpt-oss: its other channels are for itself and its tools.
         (r"<\|channel\|>(?:analysis|commentary)", r"<\|channel\|>final(?:<\|message\|>)?"),
     )
