@@ -7,6 +7,7 @@ then reads the model and the rows themselves.
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import date
@@ -192,7 +193,8 @@ def _of_the_run(config: Config, scope: Scope) -> Iterator[str]:
             "data.train is missing: set data.train=FILE (.jsonl, .csv, .parquet ..), a Hugging Face dataset name, "
             "domain:chemistry, or a list of them"
         )
-    uri, where = urlsplit(config.run.storage or ""), f"run.storage={config.run.storage}"
+    # Brackets would be taken for those of an IP address.
+    uri, where = urlsplit(re.sub(r"[][]", "", config.run.storage or "")), f"run.storage={config.run.storage}"
     if uri.scheme and uri.scheme not in _SCHEMES:
         hint = nearest(uri.scheme, _SCHEMES)
         yield f"{where}: there is no file system {uri.scheme}{hint} (known: {', '.join(_SCHEMES)})"

@@ -57,7 +57,7 @@ from raft_ray.interrupts import interrupts
 from raft_ray.json_files import read_json
 from raft_ray.models.architectures import computes_alike
 from raft_ray.models.head import Pair
-from raft_ray.printable import plain
+from raft_ray.printable import plain, printable
 from raft_ray.refine.cache import CachedGenerate, Store
 from raft_ray.report.inputs import Blocks, read_evaluation
 from raft_ray.runs.trained import read_trained
@@ -108,7 +108,7 @@ def recorded(name: str, failed: dict[str, str], bars: Bars) -> Iterator[None]:
     except Exception as error:
         if interrupts.received is not None:
             raise
-        failed[name] = str(understood(error) or last_line(root_cause(error)))
+        failed[name] = printable(str(understood(error) or last_line(root_cause(error))))
         bars.console.print(f"[red]{plain(name)} failed[/]: {plain(failed[name])}", highlight=False, soft_wrap=True)
 
 

@@ -142,17 +142,15 @@ def named_config(
 def _check_asked(run: str, config: Config, overrides: list[str]) -> None:
     """Refuse what a run folder, which may be another person's, would have done with this user's rights and secrets,
     unless `overrides` ask for it as well."""
-    values = {".".join(map(str, path)): value for path, value in leaves(shown(config))}
-    for key, value in values.items():
-        section, _, name = key.rpartition(".")
-        secret = values.get(f"{section}.api_key_env") or "${" in str(value)
+    for path, value in leaves(shown(config)):
+        key = ".".join(map(str, path))
         does = {
             "trust_remote_code": value and "runs Python code of model folders",
             "allow_pickle": value and "opens weights that can run code",
             "ray_address": value not in (None, "auto") and "is sent your Ray token",
             "storage": "://" in str(value) and "is sent your checkpoints",
-            "base_url": value and secret and "is sent secrets of your environment",
-        }.get(name)
+            "base_url": value and "is sent your rows, and what the config names of your environment",
+        }.get(str(path[-1]))
         if does and not names(overrides, key):
             raise ConfigError(
                 f"{run}/config.yaml: {assigned(key, value)} {does}, and a run folder may be another person's; if you "

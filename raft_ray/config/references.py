@@ -118,6 +118,8 @@ def check_no_credentials(values: Mapping[str, Any]) -> None:
 
 def _secret_in(uri: str) -> str | None:
     """What of a URI is secret, in words."""
+    if re.match(r"\w+://[^/@:\[]+:(?!\d+/)[^@]*@", uri):  # A password's / or # would end the host.
+        return "a user or key before @"
     try:
         parts = urlsplit(uri)
     except ValueError:

@@ -213,6 +213,7 @@ def test_run_dir_and_resume_are_keys_of_the_config(files: Path, monkeypatch: pyt
         ("run.storage", "s3://theirs/runs", []),
         ("refine.models.big.base_url", "http://elsewhere/v1", ["model=m", "api_key_env=HOME"]),
         ("refine.models.big.base_url", "http://elsewhere/${oc.env:HOME}", ["model=m"]),
+        ("refine.models.big.base_url", "http://elsewhere/v1", ["model=${oc.env:HOME}"]),
         ("compare.overrides.x.refine.models.big.base_url", "http://elsewhere/v1", ["api_key_env=HOME"]),
     ],
 )

@@ -101,6 +101,8 @@ def test_a_resume_compares_references(tmp_path: Path, monkeypatch: pytest.Monkey
     "uri",
     [
         "s3://AKIA:hunter2@bucket/x",
+        "s3://AKIA:wJal/hunter2@bucket/x",
+        "https://user:p#hunter2@host/v1",
         "s3://hunter2@bucket/x",
         "s3://bucket/x?secret_key=hunter2",
         "s3://bucket/x?region=a&AWS_SECRET_ACCESS_KEY=hunter2",
@@ -121,6 +123,7 @@ def test_credentials_in_a_uri_are_refused_without_being_said(uri: str) -> None:
 def test_a_uri_without_credentials_passes() -> None:
     for uri in ("s3://b/x?region=eu&endpoint_override=h", "/a/b@c", "file:///x", "abfs://container@account/x", "a@b:c"):
         check_no_credentials({"run.storage": uri})
+    check_no_credentials({"base_url": "http://host:8000/v1/@cf/llama"})
 
 
 @pytest.mark.parametrize(
