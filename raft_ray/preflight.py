@@ -11,7 +11,6 @@ from contextlib import contextmanager
 from dataclasses import dataclass, field
 from functools import cache, partial
 from operator import attrgetter
-from pathlib import Path
 
 from raft_ray import models
 from raft_ray.config import Config, DomainMetric, Method, OnBadRow, Target
@@ -25,6 +24,7 @@ from raft_ray.evaluate.mmlu import LETTERS
 from raft_ray.evaluate.questions import load_questions
 from raft_ray.evaluate.validation import check_matchable, validation_rows
 from raft_ray.models.chat import Chat
+from raft_ray.models.locations import whole_path
 from raft_ray.models.prompts import EncodedRows, PromptEncoder, load_teacher_template
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.notes import blind_filters, idle_keys, known_questions, long_answers, long_warmup, unread_passages
@@ -124,9 +124,7 @@ def preflight(
             notes.append(long_warmup(each, len(train)))
     train.bad += unfit
     told = [note for note in dict.fromkeys([models.other_base(name), *notes, *idle_keys(whole)]) if note]
-    if Path(folder).is_dir():  # learners work in folders of their own
-        folder = str(Path(folder).absolute())
-    return Prepared(folder, context, train, test, told, validation, scope)
+    return Prepared(whole_path(folder), context, train, test, told, validation, scope)
 
 
 def check_lengths(config: Config, context: int, *, trains: bool = True) -> None:

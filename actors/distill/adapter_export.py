@@ -25,7 +25,7 @@ from raft_ray.evaluate.drift import weight_distance
 from raft_ray.files import writing
 from raft_ray.models import rope
 from raft_ray.models.adapters import adapter_files
-from raft_ray.models.locations import copy_own_tokenizer
+from raft_ray.models.locations import copy_own_tokenizer, whole_path
 from raft_ray.runs.trained import check_same_base, hashed, read_trained
 
 _STUDENT = "model."
@@ -95,9 +95,7 @@ def _from_checkpoint(
         model = student(config, source, settles=False)
         trained = [name for name, parameter in model.named_parameters() if parameter.requires_grad]
         dtype = next(model.parameters()).dtype
-        base = models.resolve(models.split(source)[0], config.model)
-        if Path(base).is_dir():  # The adapter is used from other folders, too.
-            base = str(Path(base).absolute())
+        base = whole_path(models.resolve(models.split(source)[0], config.model))
         return adapter_files(model, {name: tensors[_STUDENT + name].to(dtype) for name in trained}, base), state
 
 

@@ -75,8 +75,12 @@ def settled(name: str) -> str:
     base, adapter = split(name)
     if adapter is None:
         return base if builtin_folder(base) else base_folder(base)
-    both = (settled(base), adapter)
-    return adapted(*(str(home(name).absolute()) if home(name).is_dir() else name for name in both))
+    return adapted(whole_path(settled(base)), whole_path(adapter))
+
+
+def whole_path(name: str) -> str:
+    """A name that means the same from every working directory: of a folder its absolute path."""
+    return str(home(name).absolute()) if home(name).is_dir() else name
 
 
 def base_folder(name: str) -> str:
