@@ -384,4 +384,5 @@ class Flow:
         if final:
             logging.error("given up: %s", final)
             self._records.event("given up", actor.name, actor.node, str(final))
+            self._records.notice(f"given up, the others go on: {final}", actor.name)
         return not final

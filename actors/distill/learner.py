@@ -40,7 +40,7 @@ from actors.distill.storage import Storage
 from actors.distill.student_engine import bind_device, make_engine
 from actors.engine.weight_sync import Publisher, WeightVersion
 from actors.engine.weights import adapter_tensors
-from actors.runtime.cluster import here, log_to_file, on_node
+from actors.runtime.cluster import here, log_to_file, on_node, use_threads
 from actors.runtime.remote import ActorLost, DataLost, Hung, root_cause
 from raft_ray import models
 from raft_ray.announce import announce
@@ -121,8 +121,7 @@ class Rank:
         self.table: EncodedRows = ray.get(task.table[0], timeout=config.learner.timeout)
         self.rehearses = task.order.rehearsal is not None
         self.balancer = make_balancer(config.distill)
-        if config.learner.threads:
-            torch.set_num_threads(config.learner.threads)
+        use_threads(config.learner.threads)
         if (config.takes_turns or config.shares_gpus) and rank == 0:
             # Engines start once learners have their GPUs: Ray puts engines side by side on one, where no learner fits
             # then. And they start before a model comes here, or to other ranks, which wait for this one.

@@ -34,7 +34,7 @@ from actors.runtime import attach
 from actors.runtime.cluster import log_to_file
 from actors.runtime.remote import is_restarted
 from raft_ray.announce import announce
-from raft_ray.config import Config
+from raft_ray.config import Config, SyncBackend
 from raft_ray.distill.elastic import ElasticPolicy
 from raft_ray.distill.order import Phase, RowOrder, SampleId
 from raft_ray.distill.trajectory import SampleInfo
@@ -336,7 +336,7 @@ class PipelineActor:
         """Have so many rollout actors from now on: new ones start, superfluous ones leave after their rollout batch.
         Switches the `rollout.min_actors`/`max_actors` policy off. Returns how many were wanted `before`, how many there
         are `now`, and what the others wait for (`waits`; none if all fit). Those start when there is room. Raises
-        `RaftError` for less than one, for methods without rollouts, and while the pipeline actor starts again."""
+        `RaftError` for a number that the run cannot have, and while the pipeline actor starts again."""
         if self._going is None:
             raise RaftError(STARTING_AGAIN)
         if not self._config.uses_engines:
@@ -345,6 +345,8 @@ class PipelineActor:
             raise RaftError("rollout.sleep_mode=true: engines take turns with the learners, and their number stays")
         if rollouts < 1:
             raise RaftError(f"--rollouts {rollouts}: at least one rollout actor must stay")
+        if self._config.sync.backend is SyncBackend.ipc and rollouts > (most := self._config.beside_learners):
+            raise RaftError(f"--rollouts {rollouts}: with sync.backend=ipc at most {most} fit on the learners' GPUs")
         before = self._rollouts.wanted
         attach.note_scale(self._run_dir, rollouts)
         self._elastic = ElasticPolicy(rollouts, rollouts)

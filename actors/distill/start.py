@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 import ray
-from ray.train import CheckpointConfig, FailureConfig, ScalingConfig
+from ray.train import CheckpointConfig, ScalingConfig, TrainingFailedError
 from ray.train.torch import TorchTrainer
 from tenacity import retry, retry_if_exception_type, stop_after_delay, wait_fixed
 
@@ -22,13 +22,15 @@ from actors.distill.teacher_actor import TeacherActor
 from actors.runtime import attach
 from actors.runtime.cluster import actor_options, is_local, on_node, role_options
 from actors.runtime.process_group import ProcessGroupConfig
-from actors.runtime.remote import ActorLost, gist
+from actors.runtime.remote import ActorLost, gist, root_cause
 from actors.runtime.watch import SILENCE
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
 
 HEALTH_VARIABLE = "RAY_TRAIN_WORKER_HEALTH_CHECK_TIMEOUT_S"
+PLACING = 60
+"""Seconds of one try of Ray Train's to place the learners."""
 
 
 def start_pipeline(config: Config, run_dir: Path, order: RowOrder, folder: str, teacher: str) -> Any:
@@ -75,8 +77,8 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
             controllers.append(controller)
             controlled_by(controller)
 
-    # Ray's own annotations name the classes of Train v1; at run time these are v2's, which know the runtime_env.
-    make_run_config: Any = ray.train.RunConfig
+    # Ray's own annotations name the classes of Train v1; at run time these are v2's, which have more fields.
+    v2: Any = ray.train
 
     options = role_options(task.config, "learner")
     resources = {"CPU": learner.num_cpus} | ({"GPU": learner.num_gpus} if learner.num_gpus else {})
@@ -87,6 +89,8 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
         timeout_s=max(1, math.ceil(learner.timeout)),
         folder=folder.name if is_local() else None,
     )
+    # Ray Train would try without end to place learners for which there is no room any more.
+    tries = -1 if task.config.run.wait_for_nodes else math.ceil(learner.timeout / PLACING)
     trainer = Trainer(
         train_loop,
         train_loop_config={"task": task},
@@ -94,10 +98,10 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
         scaling_config=ScalingConfig(
             num_workers=learner.num_workers, use_gpu=learner.num_gpus > 0, resources_per_worker=resources
         ),
-        run_config=make_run_config(
+        run_config=v2.RunConfig(
             name=task.storage.name,
             storage_path=task.storage.path,
-            failure_config=FailureConfig(max_failures=learner.max_restarts),
+            failure_config=v2.FailureConfig(max_failures=learner.max_restarts, controller_failure_limit=tries),
             checkpoint_config=CheckpointConfig(num_to_keep=learner.keep),
             worker_runtime_env=options["runtime_env"],
         ),
@@ -111,6 +115,13 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
     except ray.exceptions.RayActorError as error:
         # What happens to learners comes as an error of Ray Train's own.
         raise ActorLost(f"Ray Train's controller died ({gist(error)}); go on with --resume") from error
+    except TrainingFailedError as error:
+        if type(root_cause(error)).__name__ != "WorkerGroupStartupTimeoutError":  # Ray exports no such class.
+            raise
+        raise ActorLost(
+            f"no room for learner.num_workers={learner.num_workers} within learner.timeout={learner.timeout:g}; add "
+            "nodes or have fewer, and go on with --resume (run.wait_for_nodes=true waits for an autoscaler)"
+        ) from error
     finally:
         folder.cleanup()
         if not given:

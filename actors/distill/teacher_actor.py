@@ -10,7 +10,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-from actors.runtime.cluster import here, log_to_file
+from actors.runtime.cluster import here, log_to_file, use_threads
 from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import Config
@@ -25,6 +25,7 @@ class TeacherActor:
         log_to_file(Path(run_dir), name)
         import torch
 
+        use_threads(config.teacher.threads)
         self.name, self._config, self._table = name, config, table
         device = "cuda" if config.teacher.num_gpus > 0 else "cpu"
         model: Any = models.load_model(folder, config.model)

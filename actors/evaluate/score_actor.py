@@ -15,7 +15,7 @@ from typing import Any
 
 import torch
 
-from actors.runtime.cluster import log_to_file
+from actors.runtime.cluster import log_to_file, use_threads
 from raft_ray import models as sources
 from raft_ray.config import Config, DomainMetric
 from raft_ray.errors import ModelError
@@ -43,6 +43,7 @@ class ScoreActor:
     def start(self) -> list[int]:
         """Returns how many questions each batch has."""
         log_to_file(Path(self.config.run.dir), "evaluate")
+        use_threads(self.config.teacher.threads)
         folder, model = self.folder, self.config.model
         # model.context bounds an engine's memory, which this is not; benchmarks are asked within the model's own limit.
         self.limit = sources.model_context(folder, model)

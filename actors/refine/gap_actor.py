@@ -23,7 +23,7 @@ import ray
 from ray.data import ActorPoolStrategy
 
 from actors.refine.stage1 import Progress, quiet_data
-from actors.runtime.cluster import log_to_file, sized_by
+from actors.runtime.cluster import log_to_file, sized_by, use_threads
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.errors import DataError, RaftError
@@ -82,6 +82,7 @@ class GapActor:
         from raft_ray.models.likelihood import mean_log_likelihoods
 
         log_to_file(Path(run_dir), f"gap-{str(ray.get_runtime_context().get_actor_id())[:8]}")
+        use_threads(config.teacher.threads)
         folder = source(config.model)
         self._encoder = PromptEncoder(
             load_chat(folder, config.model),

@@ -2,7 +2,7 @@
 
 A run joins the cluster it is told of (`run.ray_address`) or the one whose job it is (`ray job submit` sets
 `RAY_ADDRESS`), else it starts a local Ray and ends it again. A local one listens on the loopback interface alone.
-Authentication is by token in every case: whoever reaches Ray's ports can run code.
+It authenticates by token, as the clusters of `cluster/` do: whoever reaches Ray's ports can run code.
 """
 
 from __future__ import annotations
@@ -280,6 +280,13 @@ def enter_folder() -> None:
     cluster begin in the one where somebody started it."""
     with suppress(KeyError, OSError):
         os.chdir(os.environ[_FOLDER])
+
+
+def use_threads(threads: int | None) -> None:
+    """Let torch compute with so many threads; none takes all cores of this node, which need not be the driver's."""
+    import torch
+
+    torch.set_num_threads(threads or cores())
 
 
 def log_to_file(run_dir: Path, name: str) -> None:

@@ -120,3 +120,9 @@ def check_room(needs: list[list[Processes]], nodes: list[dict[str, float]] | Non
                     f"{one.section}.num_cpus={one.cpus:g} {one.section}.num_gpus={one.gpus:g}: {whose} {one.count} "
                     f"process{'es' * (one.count > 1)}; lower them or add such nodes"
                 )
+        need = sum(one.count * one.cpus for one in stage if one.gpus)
+        if (have := sum(node.get("CPU", 0) for node in nodes if node.get("GPU"))) < round(need, 4):
+            raise ConfigError(
+                f"the roles on GPUs ask for {need:g} CPUs, and the nodes with GPUs have {have:g}; lower "
+                + " or ".join(dict.fromkeys(f"{one.section}.num_cpus" for one in stage if one.gpus))
+            )

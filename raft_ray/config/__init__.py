@@ -122,6 +122,11 @@ class Config:
         return self.uses_engines and 0 < self.rollout.num_gpus < 1
 
     @property
+    def beside_learners(self) -> int:
+        """Rollout actors that have room on the learners' GPUs."""
+        return self.learner.num_workers * int(round((1 - self.learner.num_gpus) / (self.rollout.num_gpus or 1), 6))
+
+    @property
     def swaps_adapters(self) -> bool:
         """These engines hold the original weights and take up adapters alone."""
         return self.uses_engines and self.sync.adapter is SyncAdapter.hot

@@ -221,7 +221,7 @@ def _engines(config: Config) -> Mapping[str, bool]:
     least, most = rollout.min_actors or 0, rollout.max_actors or 0
     gpus = {"learner.num_gpus": config.learner.num_gpus, "rollout.num_gpus": rollout.num_gpus}
     pushes, staleness, turns = backend is not SyncBackend.object_store, config.sync.max_staleness, config.takes_turns
-    beside = config.learner.num_workers * int(round((1 - config.learner.num_gpus) / (rollout.num_gpus or 1), 6))
+    beside = config.beside_learners
     return {
         f"$rollout.tensor_parallel: needs as many GPUs an actor; set rollout.num_gpus={rollout.tensor_parallel}": (
             max(rollout.tensor_parallel, rollout.num_gpus) > 1 and rollout.tensor_parallel != rollout.num_gpus

@@ -17,11 +17,13 @@ from typing import Any
 
 import pytest
 from listener import Listener, Rule, Said, first_of, once
+from ray.train import ScalingConfig
 from run_files import lines, outcome
 
 from actors.distill import start
 from actors.runtime import watch
 from raft_ray.config import Config
+from raft_ray.errors import RaftError
 
 MakeConfig = Callable[..., Config]
 KEYS = ("learner.max_steps=4", "learner.checkpoint_every=2")
@@ -125,3 +127,12 @@ def test_a_row_that_kills_every_engine_is_quarantined_and_the_run_goes_on(
     trained = Counter((line["epoch"], line["row"]) for line in lines(folder / "trace.jsonl"))
     expected = Counter((line["epoch"], line["row"]) for line in undisturbed["trace"] if line["row"] != poisoned)
     assert trained == expected
+
+
+def test_learners_that_find_no_room_end_the_run(
+    ray_cluster: None, make_config: MakeConfig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("RAY_TRAIN_WORKER_GROUP_START_TIMEOUT_S", "1")
+    monkeypatch.setattr(start, "ScalingConfig", lambda **_: ScalingConfig(resources_per_worker={"lost node": 1}))
+    with pytest.raises(RaftError, match=r"no room for learner\.num_workers=1 within learner\.timeout=60; add nodes"):
+        train(make_config(tmp_path / "run", "distill.method=sft", "learner.timeout=60"))

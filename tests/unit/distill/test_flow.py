@@ -193,7 +193,7 @@ async def test_an_actor_that_is_given_up_is_no_longer_wanted_while_others_go_on(
     running = start(16, "rollout.actors=2", "rollout.max_restarts=0", "learner.global_batch_size=8", generate=generate)
     assert len(await running.shard(0)) == 8
     assert (running.rollouts.wanted, running.flow.growth.waits) == (1, None)
-    assert [what for what, _ in running.events] == ["lost", "given up"]
+    assert [what for what, _ in running.events] == ["lost", "given up", "notice"]
 
 
 async def test_an_actor_that_dies_again_and_again_stops_the_run_by_name_node_and_cause(start: Start) -> None:

@@ -320,9 +320,11 @@ async def test_a_step_that_has_lost_all_its_rows_ends_the_run_at_once(start: Cal
     assert "engines died" in pipeline.progress()["error"]
 
 
-async def test_scaling_by_less_than_one_is_refused(start: Callable[..., Started]) -> None:
-    pipeline = start()
+async def test_scaling_to_a_number_that_the_run_cannot_have_is_refused(start: Callable[..., Started]) -> None:
+    pipeline = start("sync.backend=ipc", "learner.num_gpus=0.5", "rollout.num_gpus=0.25")
     await pipeline.begins()
+    with pytest.raises(RaftError, match=r"sync\.backend=ipc at most 2 fit on the learners' GPUs"):
+        await pipeline.scale(3)
     with pytest.raises(RaftError, match="at least one rollout actor must stay"):
         await pipeline.scale(0)
 

@@ -96,3 +96,10 @@ def test_processes_that_find_no_node_for_each_are_refused(nodes: list[dict[str, 
     stage = [Processes("learner", 2, 2.0, 1.0), Processes("pipeline", 1, 1.0, 0.0)]
     with pytest.raises(ConfigError, match=refused) if refused else nullcontext():
         room.check_room([stage], nodes)
+
+
+def test_cpus_of_a_node_without_gpus_are_none_for_roles_on_gpus() -> None:
+    stage = [Processes("rollout", 4, 8.0, 1.0), Processes("learner", 4, 8.0, 1.0)]
+    room.check_room([stage], [{"CPU": 64, "GPU": 8}])
+    with pytest.raises(ConfigError, match=r"64 CPUs, .* have 48; lower rollout\.num_cpus or learner\.num_cpus$"):
+        room.check_room([stage], [{"CPU": 32}, {"CPU": 48, "GPU": 8}])
