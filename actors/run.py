@@ -64,8 +64,8 @@ from raft_ray.runs.lock import locked
 from raft_ray.runs.records import missing_steps, write_event
 from raft_ray.runs.trained import Trained, hashed, what_decides
 
-console = Console(soft_wrap=True)
-"""Breaks no line: in the log of a job each is found whole."""
+console = Console(soft_wrap=True, emoji=False)
+"""Breaks no line: in the log of a job each is found whole. `:100:` in a name is no picture."""
 
 
 def run(config: Config) -> Path:
@@ -119,8 +119,7 @@ def refine(config: Config) -> Path:
     prepared = prepare(config, Scope.REFINE)
     with running(config, prepared) as (bars, run_dir):
         _refine(config, prepared, bars, run_dir / "refined")
-    if config.refine.enabled:
-        console.print(f"Report: {plain(write_refine_report(run_dir))}", highlight=False)
+    console.print(f"Report: {plain(write_refine_report(run_dir))}", highlight=False)
     return run_dir / "refined"
 
 
@@ -247,9 +246,8 @@ def refined_rows(config: Config, prepared: Prepared, bars: Bars, run_dir: Path, 
 def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: str = "refine") -> None:
     """Refine all rows into the folder `out`, and measure their compatibility gap for the report."""
     refine_rows(prepared.train, config, out, bars.track(f"Stage 1: {phase}"))
-    if config.refine.enabled:
-        console.print(plain(headline(read_json(out / SUMMARY), out)), highlight=False)
-    if config.refine.enabled and config.refine.gap:
+    console.print(plain(headline(read_json(out / SUMMARY), out)), highlight=False)
+    if config.refine.gap:
         measure_gap(config, out, bars.track("Stage 1: compatibility gap"))
 
 

@@ -95,7 +95,7 @@ def doctor(
     for finding in findings:
         verdict = f"[{colours[finding.verdict]}]{finding.verdict}[/]"
         table.add_row(verdict, plain(finding.what), plain(finding.found), plain(finding.fix))
-    Console().print(table)
+    Console(emoji=False).print(table)
     if any(finding.verdict == "fail" for finding in findings):
         raise typer.Exit(1)
 

@@ -7,11 +7,7 @@ from typing import Annotated
 
 import typer
 
-from raft_ray.cli.app import (
-    command,
-    say,
-    there,
-)
+from raft_ray.cli.app import command, say, there
 
 
 @command("report")

@@ -6,12 +6,7 @@ from typing import Annotated
 
 import typer
 
-from raft_ray.cli.app import (
-    DURING,
-    Address,
-    RunFolder,
-    command,
-)
+from raft_ray.cli.app import DURING, Address, RunFolder, command
 
 
 @command("scale", DURING)

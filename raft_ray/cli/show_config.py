@@ -9,13 +9,7 @@ import typer
 from rich.console import Console
 from rich.syntax import Syntax
 
-from raft_ray.cli.app import (
-    BEFORE,
-    ConfigArgument,
-    Overrides,
-    command,
-    named_config,
-)
+from raft_ray.cli.app import BEFORE, ConfigArgument, Overrides, command, named_config
 from raft_ray.config import settings
 from raft_ray.config.keys import explained
 

@@ -6,13 +6,14 @@ from typing import TYPE_CHECKING, Annotated
 
 import typer
 from rich.console import Console
+from rich.text import Text
 
-from raft_ray.checks import check
+from raft_ray.checks import check, needs_stage1
 from raft_ray.cli.app import BEFORE, ConfigArgument, Overrides, command, named_config
 from raft_ray.config import Config
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
-from raft_ray.printable import plain
+from raft_ray.printable import plain, printable
 
 if TYPE_CHECKING:
     from raft_ray.models.chat import Chat
@@ -60,7 +61,7 @@ def print_prompts(config: Config, row: int, console: Console) -> None:
     chosen = prepared.train[row]
     encoded, _ = encode(config, prepared.folder, [chosen])
     print_row(models.load_chat(prepared.folder, config.model), encoded[row], console)
-    if not config.refine.enabled:
+    if not (config.refine.enabled and needs_stage1(config)):
         return
     name = config.refine.rewriter
     asked = asking(load_templates(config.refine)["rewrite"], chosen.messages, answer=chosen.answer)
@@ -74,33 +75,31 @@ def print_prompts(config: Config, row: int, console: Console) -> None:
         text = "\n".join(f"{each['role']}: {each['content']}" for each in asked)
     console.print()
     console.rule(title, align="left")
-    console.print(plain(text), highlight=False, soft_wrap=True)
+    console.print(Text(printable(text)), soft_wrap=True)
 
 
 def print_row(chat: Chat, row: EncodedRow, console: Console) -> None:
     """Print what student and teacher read for a row, and the ids on both sides of the joins."""
 
     def decode(ids: list[int]) -> str:
-        return str(chat.tokenizer.decode(ids))
+        return printable(str(chat.tokenizer.decode(ids)))
 
     parts = {"student": row.prompt} | ({"teacher": row.teacher_prompt} if row.teacher_prompt else {})
     for name, prompt in parts.items():
         console.rule(f"[bold]{name}[/] reads {len(prompt)} tokens, then the response", align="left")
         # The terminal wraps: a line break here would be one that the model does not read.
-        console.print(plain(decode(prompt)), highlight=False, soft_wrap=True, end="")
-        console.print(f"[green]{plain(decode(row.answer))}[/]", highlight=False, soft_wrap=True)
+        console.print(Text.assemble(decode(prompt), (decode(row.answer), "green")), soft_wrap=True)
         console.print("\n[bold]The join[/], as id:token")
         for label, ids, style in (
             ("prompt ends", prompt[-_AROUND:], "yellow"),
             ("response begins", row.answer[:_AROUND], "green"),
         ):
-            cells = "  ".join(f"{i}:{decode([i])!r}" for i in ids)
-            console.print(f"[dim]{label:>15}[/]  [{style}]{plain(cells)}[/]", highlight=False)
+            cells = "  ".join(f"{i}:{chat.tokenizer.decode([i])!r}" for i in ids)
+            console.print(Text.assemble((f"{label:>15}  ", "dim"), (printable(cells), style)))
         console.print()
-    end = repr(decode(row.answer[-1:]))
-    console.print(
-        f"The answer has {len(row.answer)} tokens and ends with id {row.answer[-1]:d} ({plain(end)}). "
-        "In training the response is what the student samples; the teacher gets the same ids.",
-        highlight=False,
-    )
+    end = repr(chat.tokenizer.decode(row.answer[-1:]))
+    told = f"The answer has {len(row.answer)} tokens and ends with id {row.answer[-1]:d} ({plain(end)})."
+    if row.teacher_prompt:
+        told += " In training the response is what the student samples; the teacher gets the same ids."
+    console.print(told, highlight=False)
     console.print(plain(chat.summary()), highlight=False)

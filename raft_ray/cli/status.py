@@ -8,12 +8,7 @@ from typing import Annotated
 import typer
 from rich.console import Console
 
-from raft_ray.cli.app import (
-    DURING,
-    Address,
-    RunFolder,
-    command,
-)
+from raft_ray.cli.app import DURING, Address, RunFolder, command
 
 
 @command("status", DURING)
@@ -38,4 +33,4 @@ def status(
         return
     from raft_ray.runs.status import status_view
 
-    Console().print(status_view(found))
+    Console(emoji=False).print(status_view(found))

@@ -19,7 +19,7 @@ def training_figures(run: Run) -> list[Figure]:
     curve = partial(_curve, run.metrics, smooth=True)
     rehearsed = partial(_curve, _steps(run, lambda row: row.get("rehearsal_rows") != 0), smooth=True)
     sft = "Cross-entropy on the answers trained on, nats per token; weighted by token with distill.loss=dft or eaft."
-    rehearsal = "Original model to student on the student's own answers to general prompts, with T²."
+    rehearsal = "Original model to student on answers to general prompts, with T²."
     replay = "Cross-entropy on the original model's answers to general prompts, nats per token."
     drift = "KL on the answers to general prompts at temperature 1, nats per token; dashed: the budget, if there is "
     drift += "one (distill.drift_budget)."

@@ -73,7 +73,7 @@ class Run:
     """The compatibility gap of the refined rows, if it was measured."""
     evaluation: dict[str, Record] = field(default_factory=dict)
     """`methods` of eval.json, in `in_order`; empty without one."""
-    finished: str | None = None
+    written: str | None = None
     """When the newest of the files was written."""
 
     def setting(self, key: str) -> Any:
@@ -122,7 +122,7 @@ def read_run(folder: Path) -> Run:
         summary=_checked(_SUMMARY, read_json(left), str(left)) if left.exists() else {},
         gap=read_gap(folder / "refined"),
         evaluation=evaluation.get("methods", {}),
-        finished=f"{datetime.fromtimestamp(max(written), UTC):%Y-%m-%d %H:%M} UTC" if written else None,
+        written=f"{datetime.fromtimestamp(max(written), UTC):%Y-%m-%d %H:%M} UTC" if written else None,
     )
 
 

@@ -92,7 +92,7 @@ def facts(run: Run) -> dict[str, Any]:
         per_step = f"{set_to('distill.rehearsal.rows')} prompts per {'step' if every == 1 else f'{every} steps'}"
         found["Rehearsal"] = f"{per_step}, w = {set_to('distill.rehearsal.weight')}"
         found["Drift budget"] = f"{set_to('distill.drift_budget')} nats per token" if balance == "budget" else None
-    return found | {"Finished": run.finished}
+    return found | {"Last written": run.written}
 
 
 def _verdict(run: Run) -> list[Part]:
@@ -157,7 +157,8 @@ def _training(run: Run) -> list[Part]:
     if not run.metrics:
         return empty_section("this run has no metrics.jsonl, so nothing was trained yet.")
     notes = []
-    if not any(row.get("kl_loss") is not None for rows in run.metrics.values() for row in rows):
+    steps = (row for rows in run.metrics.values() for row in rows)
+    if all(row.get("kl_loss") is None and row.get("rehearsal_kl") is None for row in steps):
         notes.append("No method of this run distils, so there are no curves of KL, λ and teacher.")
     for name, counts in run.aside.items():
         told = "; ".join(f"{count:,} {ASIDE[file]} ({file})" for file, count in counts.items())

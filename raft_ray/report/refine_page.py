@@ -20,7 +20,7 @@ REFUSED_SAMPLES = 8
 
 UNMEASURED = "Not measured: refine.gap=false, or stage 1 has not finished (`raft-ray refine RUN --resume` measures it)."
 SOURCES = {"fuse": "a fusion of both", "rewrite": "the rewrite", "gold": "the gold answer"}
-"""Where the answer that training uses comes from."""
+"""Where a refined answer comes from."""
 TEXTS = {"gold": ("Gold answers", "m-base"), "rewrite": ("Rewrites", "s-second"), "fused": ("Fused answers", "m-raft")}
 """What each kind of text is called, and the class that colours it."""
 JUDGE_CSS = ("s-first", "m-other0", "m-other1", "m-other2", "m-other3")
@@ -50,7 +50,7 @@ def facts(run: Run, refined: Facts) -> dict[str, Any]:
         "Fuser": run.setting("refine.fuser"),
         "Judges": run.setting("refine.judges"),
         "Seed": run.setting("run.seed"),
-        "Finished": run.finished,
+        "Last written": run.written,
     }
 
 
@@ -139,7 +139,7 @@ def _funnel(facts: Facts) -> list[Figure]:
     used = [_share(name, facts.sources[key], rows) for key, name in SOURCES.items() if facts.sources[key]]
     return [
         Figure("From rows to answers", "What became of each row's rewrite, step by step.", bars=became),
-        Figure("What training uses", "Whose text the answer ŷ is.", bars=used),
+        Figure("Refined answers", "Whose text ŷ is, on which RAFT trains.", bars=used),
     ]
 
 
@@ -301,11 +301,11 @@ def _samples(rows: list[Record]) -> list[Part]:
             tags.append((f"cosine {row['similarity']:.3f}", ""))
         refused = row["refused"] and f"✗ refused: {_spelled(row['refused'])}"
         tags.append((refused, "s-bad") if refused else ("✓ accepted", "s-good"))
-        tags.append((f"trains on {SOURCES[answer_source(row)]}", ""))
+        tags.append((f"refined: {SOURCES[answer_source(row)]}", ""))
         columns = [
             Column("Gold answer", "", [(row["answer"], [])]),
             Column("The model's rewrite", "", [(row["rewrite"], [])]),
-            Column("Fused, trained on", "m-raft", [(row["fused"], [])]),
+            Column("Refined answer", "m-raft", [(row["fused"], [])]),
         ]
         found.append(Example(row["prompt"], columns, tags=tags))
     return [("samples", found)]

@@ -30,6 +30,8 @@ from raft_ray.json_files import read_lines
 ROLES = ("rollout", "teacher", "learner")
 """In the order that data passes them."""
 
+_JITTER = 1.0
+"""Seconds by which the spans of one step may miss those of the next."""
 _WHO = re.compile(rf"({'|'.join(ROLES)})(?:-(\d+))?")
 
 
@@ -88,15 +90,19 @@ def loads(spans: Iterable[Span], since: float, until: float) -> dict[str, Load]:
     """The `Load` of each role that was there between `since` and `until` (seconds), in the order of `ROLES`. A member
     is there from its first span after its start on, and gone after its last one if its role went on to later steps
     without it: an actor that joined late or left early is no less busy for it. The time of evaluations between
-    steps counts for nobody. Holds 16 bytes of each span."""
+    steps counts for nobody, nor does that between the learners' spans, when they restart or a run is resumed. Holds 16
+    bytes of each span."""
     times: defaultdict[str, defaultdict[str, array[float]]] = defaultdict(lambda: defaultdict(lambda: array("d")))
     steps: defaultdict[str, int] = defaultdict(int)
-    paused = array("d")
+    paused, learned = array("d"), math.inf
 
     def covered(some: array[float], first: float, last: float) -> float:
         return _covered(some + paused, first, last) - _covered(paused, first, last)
 
     for span in spans:
+        if span.who == "learner":
+            paused.extend((learned, span.start) if span.start > learned + _JITTER else ())
+            learned = span.end
         if span.what == "evaluate":
             paused.extend((span.start, span.end))
         elif span.what != "start" and span.start < until:

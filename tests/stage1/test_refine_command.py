@@ -29,7 +29,7 @@ def test_one_command_refines_measures_reports_and_exports(train_file: Path, tmp_
     assert {name for name in VALUES_SCHEMA.names if name in gap["all"]} == {"gold", "rewrite", "fused", "conditioned"}
     assert gap["all"]["conditioned_minus_fused"]["n"] == 6
     html = (run / "refine_report.html").read_text(encoding="utf-8")
-    assert "What training uses" in html
+    assert "Whose text ŷ is" in html
     assert f"{gap['all']['gold']['mean']:.3f}" in html
     exported = datasets.load_from_disk(str(out))
     assert [chat[-1]["content"] for chat in exported["messages"]] == [row["fused"] for row in rows]

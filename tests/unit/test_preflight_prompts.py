@@ -27,6 +27,7 @@ from raft_ray.preflight import encode, preflight
 from raft_ray.runs.folders import check_run_dir
 
 GOOD = {"prompt": "What is iron?", "answer": "A metal."}
+REFINED = ("refine.enabled=true", "distill.target=auto")
 WITH_SYSTEM = {
     "messages": [
         {"role": "system", "content": "Be brief."},
@@ -210,7 +211,7 @@ def test_the_exported_tokenizer_thinks_by_default_as_the_run_did(model: Path, tm
 def test_show_prompts_shows_what_the_rewriter_reads_and_where_generation_stops(model: Path, tmp_path: Path) -> None:
     shaped(model, "qwen3")
     console = Console(file=io.StringIO(), width=200)
-    print_prompts(config(tmp_path, [GOOD], "refine.enabled=true"), 0, console)
+    print_prompts(config(tmp_path, [GOOD], *REFINED), 0, console)
     text = console.file.getvalue()  # type: ignore[attr-defined]
     rewriter = text[text.index("rewriter (self) reads") :]
     assert "What is iron?" in rewriter
@@ -219,12 +220,24 @@ def test_show_prompts_shows_what_the_rewriter_reads_and_where_generation_stops(m
     assert "Generation stops on <|endoftext|> (0), <|im_end|> (2). Thinking: off." in text
 
 
+def test_show_prompts_prints_a_row_as_it_is_and_no_part_that_will_not_run(model: Path, tmp_path: Path) -> None:
+    row = {"prompt": r"Solve \[ x = 1:100:5 \] [red]", "answer": "a:b:c\\"}
+    for method, parts in (("raft", 1), ("sft", 0)):
+        console = Console(file=io.StringIO(), width=200)
+        keys = [*REFINED, f"distill.method={method}", "run.baselines=[]"]
+        print_prompts(config(tmp_path, [row], *keys), 0, console)
+        text = console.file.getvalue()  # type: ignore[attr-defined]
+        assert text.count(row["prompt"]) == 1 + 2 * parts
+        assert f"{row['answer']}<|im_end|>" in text
+        assert text.count("rewriter (self)") == text.count("the student samples") == parts
+
+
 def test_show_prompts_shows_the_chat_that_an_endpoint_is_sent(
     model: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     console = Console(file=io.StringIO(), width=200)
     far = ("refine.models.far.base_url=http://localhost:1/v1", "refine.models.far.model=m", "refine.rewriter=far")
-    print_prompts(config(tmp_path, [GOOD], "refine.enabled=true", *far), 0, console)
+    print_prompts(config(tmp_path, [GOOD], *REFINED, *far), 0, console)
     text = console.file.getvalue()  # type: ignore[attr-defined]
     assert "user: " in text[text.index("rewriter (far, by its own chat template)") :]
 

@@ -59,9 +59,10 @@ def test_waiting_and_starting_are_no_work_and_overlap_counts_once() -> None:
     assert loads(spans, 3, 3) == {}
 
 
-def test_evaluations_between_steps_change_no_load() -> None:
+@pytest.mark.parametrize("between", ["evaluate", "start"])
+def test_evaluations_and_restarts_between_steps_change_no_load(between: str) -> None:
     def run(pause: float) -> dict[str, Load]:
-        spans = [Span("rollout-0", "evaluate", 1, 10, 10 + pause)]
+        spans = [Span("rollout-0", between, 1, 10, 10 + pause)]
         for step, at in enumerate((0, 10 + pause)):
             spans += [Span("rollout-0", "generate", step, at, at + 4), Span("learner", "wait", step, at, at + 4)]
             spans += [Span("learner", "forward_backward", step, at + 4, at + 10)]
