@@ -126,7 +126,7 @@ class ColumnsConfig:
     choices: str | list[str] = "choices"
     """Choices, or a list of the fields with one each. The answer is the text, letter or number (from 0 on) of one."""
     messages: str | None = None
-    """A chat, whose last assistant message is the answer; null reads `messages`, `conversations` or `conversation`."""
+    """A chat that ends with the answer, unless `answer` names one; null reads `messages` or `conversation(s)`."""
 
 
 @dataclass

@@ -39,7 +39,7 @@ _USUAL = {
 _ANY = frozenset(name for names in _USUAL.values() for name in names)
 _CHOICE = re.compile(r"[A-J]|(?i:(option|choice)[ _]?[a-j\d])")
 """What a field is called that has one of the choices."""
-_PYTHON_CHAT = re.compile(r"\[\{'(role|content|from)': .*\}\]\Z", re.DOTALL)
+_PYTHON_CHAT = re.compile(r"\[\{(?=.*'(role|from)': '(user|assistant|human|gpt)')(?=.*'(content|value)': )", re.DOTALL)
 """What pandas writes of a chat into a CSV file."""
 _RESULT = re.compile(r"\n#### *(\S.*)\Z")
 """How GSM8K ends a worked solution: a response that has the result is right."""
@@ -62,7 +62,7 @@ def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: 
     chat = _field(record, columns, "messages")
     if chat or said:
         _check_beside(record, columns, chat or "messages", messages, said)
-    if chat and columns.answer in _named(columns) and record.get(columns.answer) not in (None, ""):
+    if chat and columns.answer and not _is_nothing(record.get(columns.answer)):
         said = said if _messages(record[columns.answer]) else None
     question, (own, choices) = messages[-1]["content"], _offered(record, columns)
     labels = (own or list(ascii_uppercase))[: len(choices)] if isinstance(choices, list) else []
@@ -77,8 +77,7 @@ def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: 
         _check_gap(record, columns, field)
         if field == others and type(record.get("label")) is int:
             raise Unusable("`answers` beside a `label` may be choices; name both with data.columns.choices and .answer")
-        _check_label(record.get(field), own, choices)
-        value = record[field] = _chosen(record.get(field), labels, choices, question)
+        value = record[field] = _chosen(_unambiguous(record, field, own, choices), labels, choices, question)
         several = isinstance(value, list) and any(isinstance(each, str) for each in value)
         right = _texts(value, field) if several else [_text(record, field)]
     else:
@@ -243,14 +242,26 @@ def _offered(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str],
     return list(map(str, labels or ())), choices
 
 
-def _check_label(answer: Any, labels: list[str], choices: Any) -> None:
-    """Refuse an answer that is the label of one choice and the text of another, as `A` may be of vitamins."""
+def _unambiguous(record: dict[str, Any], field: str, labels: list[str], choices: Any) -> Any:
+    """The answer in `field`. One that is the label of a choice and the text of another, as `A` may be of vitamins, is
+    refused, but in ARC, which has labels, and in MedQA, which has them in a field of their own."""
+    answer = record.get(field)
     both = answer in labels and isinstance(choices, list) and answer in choices
-    if both and (answer, answer) not in zip(labels, choices, strict=False):
-        raise Unusable(
-            f"'{answer}' is the label of one choice and the text of another; write ({answer}) for the label, or for "
-            "the text give the choices as a list"
-        )
+    if not both or dict(zip(labels, choices, strict=False)).get(str(answer)) == answer or record.get("answer_idx"):
+        return answer
+    if field.lower() == "answerkey":
+        return f"({answer})"
+    raise Unusable(
+        f"'{answer}' is the label of one choice and the text of another; write ({answer}) for the label, or for the "
+        "text give the choices as a list"
+    )
+
+
+def _lists(question: str, label: str, text: Any) -> bool:
+    """Whether a question lists a choice behind its label: as `B.` or `(B)`, or else with its very text."""
+    label = re.escape(label)
+    marked, named = re.search(rf"(?<![^\s(]){label}[.):]", question), re.search(rf"\b{label}\b", question)
+    return bool(text is None or marked or (named and str(text).strip() in question))
 
 
 def _chosen(answer: Any, labels: list[str], choices: Any, question: str) -> Any:
@@ -262,8 +273,7 @@ def _chosen(answer: Any, labels: list[str], choices: Any, question: str) -> Any:
     if type(answer) not in (int, str) or not isinstance(choices, list) or answer in choices:
         return answer
     is_number, said = type(answer) is int, str(answer)
-    listed = all(re.search(rf"\b{re.escape(label)}\b", question) for label in labels)
-    if not is_number and listed and all(str(text or "").strip() in question for text in choices):
+    if not is_number and all(_lists(question, *choice) for choice in zip(labels, choices, strict=False)):
         return answer
     if said.isdecimal():
         named = "1" in labels or any(re.search(rf"^{said}\b|\b{said}$", str(text)) for text in choices)

@@ -30,9 +30,8 @@ KINDS = ".jsonl, .json, .csv, .tsv, .parquet or .arrow"
 SUMMARY = "_summary.json"
 """In a refined folder, once all rows are there. The underscore hides it from what reads the folder as Parquet."""
 _SPLIT = re.compile(r"(train|test|val(id(ation)?)?)(?![a-z])|(training|testing|eval|dev)\.")
-_HELD_OUT = re.compile(r"(test(ing)?|val(id(ation)?)?|eval|dev)\.")
 _HUB_NAME = re.compile(r"(?P<name>[\w.-]+(/[\w.-]+)?)(:(?P<configuration>[\w.-]+))?")
-_UNREAD = {".xlsx", ".xls", ".ods", ".zip", ".tar", ".bz2", ".xz"}
+_UNREAD = re.compile(r"\.(xls[xmb]?|ods|zip|7z|tar(\.\w+)?|tgz|bz2|xz|lz4)\Z", re.IGNORECASE)
 """Endings of files that hold rows, in a form that is not read."""
 _NO_HUB_NAMES = {".txt", ".gz", ".zst", ".xlsx", ".yaml"}
 
@@ -106,12 +105,17 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
             by_split = {}
         files = [Path(name) for name in by_split.get(getattr(config, f"{split}_split"), [])]
         if known := list(filter(has_known_ending, files)):
-            read = {file.with_suffix("") for file in known}  # A workbook may lie beside its export.
-            if lost := [file for file in files if file.suffix.lower() in _UNREAD and file.with_suffix("") not in read]:
+            read = set(map(_stem, known))  # A workbook may lie beside its export.
+            if lost := [file for file in files if _UNREAD.search(file.name) and _stem(file) not in read]:
                 raise DataError(f"{where}: {lost[0].name} would be left out; convert it to {KINDS}, or name the files")
             _check_split(path, known, split, [Path(name) for names in by_split.values() for name in names], where)
             return _files(known, where)
     return [(str(path), _data_set(str(path), None, config, split, where))]
+
+
+def _stem(file: Path) -> Path:
+    """Without its endings, and without the mark of Excel's lock file."""
+    return file.with_name(re.sub(r"\A~\$|(\.[a-z]\w*)+\Z", "", file.name, flags=re.IGNORECASE) or file.name)
 
 
 def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[Path], where: str) -> None:
@@ -120,8 +124,9 @@ def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[
     from datasets.data_files import DEFAULT_PATTERNS_ALL, resolve_pattern
 
     names, own = {each.name.lower() for each in files}, Path(os.path.relpath(files[0], folder)).parts
-    held = {name for name in names if split == "train" and _HELD_OUT.match(name)}
-    if (held and held != names) or any("train" in name and name.replace("train", "test") in names for name in names):
+    tops = {Path(os.path.relpath(each, folder)).parts[0].lower() for each in files}
+    held = {name for name in tops if split == "train" and _SPLIT.match(name) and not name.startswith("train")}
+    if (held and held != tops) or any("train" in name and name.replace("train", "test") in names for name in names):
         raise DataError(f"{where}: its test or validation file would be read with its training file; name the file")
     there = map(Path, resolve_pattern(DEFAULT_PATTERNS_ALL["train"][0], str(folder)))
     other = min((each for each in set(there) - set(of_splits) if has_known_ending(each)), default=None)

@@ -192,6 +192,13 @@ def test_a_row_that_may_say_something_else_is_refused(
         ({"question": "Vitamin?", "A": "C", "B": "A", "answer": "(A)"}, {}, "C"),
         ({"question": "How far is A from B?", "A": "6", "B": "9", "answer": "B"}, {}, "9"),
         ({"question": "How far?\nA. 6\nB. 9", "A": "6", "B": "9", "answer": "B"}, {}, "B"),
+        ({"question": "How far? (A) 6 (B) 9", "options": ["A)6", "B)9"], "answer": "B"}, {}, "B"),
+        ({"question": "u\nA. a\nC. c", "A": "a", "B": None, "C": "c", "answer": "C"}, {}, "C"),
+        ({"question": "u", "choices": {"text": [*"23"], "label": [*"12"]}, "answerKey": "2"}, {}, "3"),
+        ({"question": "u", "options": {"B": "C", "C": "D"}, "answer": "C", "answer_idx": "B"}, {}, "C"),
+        ({"prompt": "u", "answer": "[{'role': 'CEO'}]"}, {}, "[{'role': 'CEO'}]"),
+        ({"messages": [USER, REPLY], "short": " "}, {"answer": "short"}, "a"),
+        ({"messages": [USER, REPLY | {"content": "It is Paris."}], "answer": "Paris"}, {"answer": "answer"}, "Paris"),
         ({"messages": [USER, REPLY | {"content": "It is Paris."}], "short": "Paris"}, {"answer": "short"}, "Paris"),
     ],
 )

@@ -214,7 +214,7 @@ def test_a_missing_one_of_several_is_named_before_any_is_read(tmp_path: Path) ->
 def test_no_file_of_a_folder_is_left_out_for_a_readme_or_a_name(tmp_path: Path) -> None:
     (tmp_path / "README.md").write_text("# Ours\n")
     (tmp_path / "a.jsonl").write_bytes(as_lines([{"prompt": "When?", "answer": "2024-03-05"}]))
-    for name in ("b.csv", "c.csv", "b.xlsx", "notes.txt"):
+    for name in ("b.csv", "c.csv", "b.xlsx", "~$b.xlsx", "notes.txt"):
         (tmp_path / name).write_text("prompt,answer\nWhich?,None\n")
     rows, _ = read_rows(str(tmp_path), DataConfig(), split="train")
     assert [row.answer for row in rows] == ["2024-03-05", "None", "None"]
@@ -229,6 +229,7 @@ def test_no_file_of_a_folder_is_left_out_for_a_readme_or_a_name(tmp_path: Path) 
     "names",
     [
         *("Train.csv Test.csv", "Train.csv Validation.csv", "faq.csv Test.csv", "faq.csv more.xlsx"),
+        *("Train/a.csv Test/b.csv", "Train.csv Valid_set.csv", "faq.csv more.tar.gz"),
         *("training_manual.csv sales.csv", "hr/staff_training.csv sales/faq.csv"),
     ],
 )
