@@ -34,7 +34,7 @@ _SWITCHES = {
 }
 """Variables by which templates switch thinking on and off, and how one tells that a template has one."""
 _TAGS = ("<think>", "</think>")
-_THOUGHT = re.compile(r"\s*(<think>)(?:.*?(</think>))?|.*?^(</think>)", re.DOTALL | re.MULTILINE)
+_THOUGHT = re.compile(r"\s*(<think>)(?:.*?(</think>))?|(?:(?!<think>).)*?((?<=\n)</think>|</think>(?=\n))", re.DOTALL)
 """The tags of the block that an answer begins with, which its template may have opened. Any others are text."""
 _HIDDEN = 0xF0000
 """Added to the characters of a marker's text in a content, which puts them into a private-use plane: no template and no

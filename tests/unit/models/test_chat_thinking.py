@@ -23,12 +23,18 @@ def addressing(lead: str) -> Chat:
 
 
 @pytest.mark.parametrize("thought", ["", "<think>\nIs <think> a tag?\n</think>\n\n"])
-@pytest.mark.parametrize("answer", ["Qwen wraps it in <think> and </think> tags.", "Close it with </think>."])
+@pytest.mark.parametrize("answer", ["Use <think>, </think>.", "End with </think>.", "So:\n<think>\n</think>\n."])
 def test_tags_behind_the_first_block_are_text(thought: str, answer: str) -> None:
     chat = Chat(TOKENIZERS["qwen3"](), thinking=True)
     turn = chat.turn(QUESTION, thought + answer)
     assert str(chat.tokenizer.decode(turn)).endswith(f"{thought}{answer}<|im_end|>")
     assert [turn.count(tag) for tag in chat.tokenizer.convert_tokens_to_ids(["<think>", "</think>"])] == [1, 1]
+
+
+def test_a_block_that_only_ends_is_thinking() -> None:
+    chat = Chat(TOKENIZERS["qwen3"](), thinking=True)
+    turn = chat.turn(QUESTION, "Hm.</think>\n\nParis.")
+    assert chat.tokenizer.decode(turn) == "<think>\nHm.\n</think>\n\nParis.<|im_end|>"
 
 
 def test_thinking_in_other_markers_is_not_trained_on_as_text() -> None:
