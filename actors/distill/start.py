@@ -119,8 +119,8 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
         if type(root_cause(error)).__name__ != "WorkerGroupStartupTimeoutError":  # Ray exports no such class.
             raise
         raise ActorLost(
-            f"no room for learner.num_workers={learner.num_workers} within learner.timeout={learner.timeout:g}; add "
-            "nodes or have fewer, and go on with --resume (run.wait_for_nodes=true waits for an autoscaler)"
+            f"no room for learner.num_workers={learner.num_workers}, for over learner.timeout={learner.timeout:g} s "
+            "in all; add nodes or have fewer, and go on with --resume (run.wait_for_nodes=true waits for an autoscaler)"
         ) from error
     finally:
         folder.cleanup()

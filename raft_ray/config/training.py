@@ -311,7 +311,7 @@ class LearnerConfig:
     num_gpus: ResourceUnits = 0.0
     threads: PositiveInt | None = None
     timeout: PositiveFloat = 1800.0
-    """Longest wait for a step's data, and for room for the learners unless `run.wait_for_nodes` is set."""
+    """Longest wait for a step's data; without `run.wait_for_nodes` also for room for the learners, over a whole run."""
 
 
 @dataclass

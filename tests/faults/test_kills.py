@@ -134,5 +134,5 @@ def test_learners_that_find_no_room_end_the_run(
 ) -> None:
     monkeypatch.setenv("RAY_TRAIN_WORKER_GROUP_START_TIMEOUT_S", "1")
     monkeypatch.setattr(start, "ScalingConfig", lambda **_: ScalingConfig(resources_per_worker={"lost node": 1}))
-    with pytest.raises(RaftError, match=r"no room for learner\.num_workers=1 within learner\.timeout=60; add nodes"):
+    with pytest.raises(RaftError, match=r"no room for learner\.num_workers=1, for over learner\.timeout=60 s in all"):
         train(make_config(tmp_path / "run", "distill.method=sft", "learner.timeout=60"))
