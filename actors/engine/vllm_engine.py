@@ -25,7 +25,7 @@ from raft_ray.errors import RaftError, first_line
 from raft_ray.evaluate.answers import SampledTokens
 from raft_ray.models import rope
 from raft_ray.models.adapters import FIELDS
-from raft_ray.models.architectures import TIED_AS_TEXT, trained_part
+from raft_ray.models.architectures import settle_tie, trained_part
 from raft_ray.models.locations import tokenizer_folder
 
 if TYPE_CHECKING:
@@ -336,8 +336,7 @@ class Engine:
 
 def _settled(config: Any, context: int | None, trained: bool) -> Any:
     """The config by which vLLM makes a model: where learners send its weights, that of what they train."""
-    if config.model_type in TIED_AS_TEXT:  # vLLM finds that out only from weights that it reads itself.
-        config.tie_word_embeddings = config.text_config.tie_word_embeddings
+    settle_tie(config)  # vLLM finds that out only from weights that it reads itself.
     return rope.freeze(trained_part(config) if trained else config, context)
 
 

@@ -25,6 +25,7 @@ import torch
 from safetensors import safe_open
 
 from raft_ray.errors import ModelError
+from raft_ray.models.architectures import BESIDE_TEXT
 from raft_ray.models.head import Head, Pair, response_hidden
 from raft_ray.models.weight_files import matched_files
 
@@ -114,8 +115,9 @@ def drift_between(
 def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
     """`‖W - W0‖₂ / ‖W0‖₂`, where W is a layer's parameters one after the other, in float64, read tensor by tensor.
     Returns `{"total": over all parameters, "layers": {"0": ..., "embed": ..., "other": ...}}`; `other` holds the final
-    norm and an untied head. Tied embeddings count once, also where one of the folders stores the head as well. Raises
-    `ModelError` where names or shapes differ, a weight is not finite, or a folder has no readable safetensors file."""
+    norm and an untied head. Tied embeddings count once, also where one of the folders stores the head as well; what no
+    text passes, such as a vision tower, does not count. Raises `ModelError` where names or shapes differ, a weight is
+    not finite, or a folder has no readable safetensors file."""
     base, tuned = matched_files(base_folder, tuned_folder)
     moved: defaultdict[str, float] = defaultdict(float)
     size: defaultdict[str, float] = defaultdict(float)
@@ -125,7 +127,7 @@ def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
                 old, new = first.get_tensor(name), second.get_tensor(name)
             if old.shape != new.shape:
                 raise ModelError(f"{tuned_folder}: {name} is {tuple(new.shape)}, in {base_folder} {tuple(old.shape)}")
-            if not old.is_floating_point():
+            if not old.is_floating_point() or re.search(BESIDE_TEXT, name):
                 continue
             number = _LAYER.search(f".{name}")
             layer = number[1] if number else "embed" if _EMBEDDING.search(name) else "other"

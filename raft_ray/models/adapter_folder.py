@@ -8,6 +8,8 @@ the functions.
 from __future__ import annotations
 
 import json
+import re
+from collections.abc import Container
 from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -121,7 +123,7 @@ def read_tensors(path: str | Path, wanted: dict[str, Tensor], *, allow_pickle: b
         )
     try:
         state = load_peft_weights(str(folder), device="cpu")
-        named = {name.removeprefix("base_model.model."): tensor for name, tensor in state.items()}
+        named = {_known_as(name.removeprefix("base_model.model."), wanted): tensor for name, tensor in state.items()}
         finite = all(bool(tensor.isfinite().all()) for tensor in named.values())
     # Of a damaged or foreign file safetensors and torch may raise anything.
     except Exception as error:
@@ -139,6 +141,12 @@ def read_tensors(path: str | Path, wanted: dict[str, Tensor], *, allow_pickle: b
             "on as model.path",
         )
     return named
+
+
+def _known_as(name: str, wanted: Container[str]) -> str:
+    """A tensor's name here: the text part of a model that also sees lies elsewhere in other versions and classes."""
+    rest = re.sub(r"^(language_model\.model|model\.language_model|model)\.", "", name)
+    return next((each for each in (name, f"model.language_model.{rest}", f"model.{rest}") if each in wanted), name)
 
 
 def _object(folder: Path) -> dict[str, Any]:

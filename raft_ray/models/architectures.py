@@ -23,6 +23,12 @@ TIED_HEADS = r"(?:^|\.)(?:lm_head|embed_out)\.weight$"
 """Names of the parameter that is a copy of the embeddings where a config ties them."""
 TIED_AS_TEXT = ("mistral3",)
 """Values of `model_type` whose whole config ties them by default, while checkpoints follow the text config."""
+TRANSPOSED_EXPERTS = ("qwen3_vl_moe_text",)
+"""Values of a text config's `model_type` whose experts transformers transposes when it loads, and not when it saves."""
+TAKEN_WHOLE = ("llama4",)
+"""Values of `model_type` whose causal model does not pass over the vision tower of a checkpoint."""
+BESIDE_TEXT = r"(?:^|\.)(?:(?:vision|audio)_(?:tower|model)|visual|multi_modal_projector|embed_(?:vision|audio)|mtp)\."
+"""Names of parameters that no text passes: towers, and layers that guess further tokens."""
 JITTER_IN_USE = ("phimoe",)
 """Values of `model_type` whose `router_jitter_noise` is no noise alone: in use, too, it says which experts are near."""
 NOT_LINEAR = ("Llama4Router", "PhimoeTopKRouter", "DeepseekV4GroupedLinear")
@@ -50,6 +56,13 @@ def longest_sequence(text: Any) -> int | None:
     return min((int(length) for key in LENGTHS if (length := getattr(text, key, None))), default=None)
 
 
+def settle_tie(config: Any) -> Any:
+    """The config, changed to say whether the head is tied as its checkpoints have it."""
+    if config.model_type in TIED_AS_TEXT:
+        config.tie_word_embeddings = config.tie_word_embeddings and config.text_config.tie_word_embeddings
+    return config
+
+
 def auto_class(config: Any) -> Any:
     """By which of transformers' classes the model of a config is made: of some that also see, such as Mistral Small
     3.1, it knows no causal model."""
@@ -58,16 +71,15 @@ def auto_class(config: Any) -> Any:
     known, seeing = (
         type(config) in auto._model_mapping for auto in (AutoModelForCausalLM, AutoModelForImageTextToText)
     )
-    return AutoModelForImageTextToText if seeing and not known else AutoModelForCausalLM
+    whole = config.model_type in TAKEN_WHOLE or (seeing and not known)
+    return AutoModelForImageTextToText if whole else AutoModelForCausalLM
 
 
 def trained_part(config: Any) -> Any:
     """The config of what transformers trains of a model: of some that also see, such as Qwen3.5, the text part alone,
     as a model by itself; of others the whole."""
-    from transformers import AutoModelForCausalLM
-
     text = config.get_text_config()
-    trained: Any = AutoModelForCausalLM._model_mapping.get(type(config), None)
+    trained: Any = auto_class(config)._model_mapping.get(type(config), None)
     if text is config or getattr(trained, "config_class", None) is not type(text):
         return config
     text.architectures = [trained.__name__]

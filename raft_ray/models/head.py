@@ -69,8 +69,8 @@ class Head:
 def decoder_of(model: Any) -> Any:
     """The part of a causal model that gives last hidden states."""
     found = model.get_decoder()
-    # Some architectures name themselves.
-    return model.model if found is model else found
+    # Some architectures name themselves, or their causal text model.
+    return found.model if found is model or hasattr(found, "lm_head") else found
 
 
 def last_hidden(model: Any, ids_BL: Tensor, **given: Any) -> Tensor:

@@ -7,8 +7,12 @@ defaults in silence: another base of the rotary embeddings, no scaling, float32.
 from __future__ import annotations
 
 import json
+import re
 from pathlib import Path
 from typing import Any
+
+from raft_ray.models.architectures import TIED_HEADS
+from raft_ray.models.weight_files import weight_files
 
 
 def add_old_keys(folder: Path) -> None:
@@ -16,6 +20,9 @@ def add_old_keys(folder: Path) -> None:
     for name, change in (("config.json", _config), ("tokenizer_config.json", _tokenizer)):
         settings = json.loads((folder / name).read_text(encoding="utf-8"))
         change(settings)
+        if isinstance(text := settings.get("text_config"), dict) and any(folder.glob("*.safetensors")):
+            # Version 4 looks there, and would make a head up or replace the model's own.
+            text["tie_word_embeddings"] = not any(re.search(TIED_HEADS, each) for each in weight_files(folder))
         (folder / name).write_text(json.dumps(settings, indent=2, ensure_ascii=False) + "\n", encoding="utf-8")
 
 

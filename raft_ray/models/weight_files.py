@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from raft_ray.errors import ModelError
 from raft_ray.json_files import read_json
-from raft_ray.models.architectures import TIED_HEADS
+from raft_ray.models.architectures import TIED_AS_TEXT, TIED_HEADS, TRANSPOSED_EXPERTS
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -84,7 +84,15 @@ def in_checkpoints(config: Any, tensors: Iterable[tuple[str, Tensor]]) -> Iterat
     changes = [each for each in next(filter(None, known), []) if not isinstance(each, PrefixChange)]
     model: Any = SimpleNamespace(_weight_conversions=changes, config=config)
     for name, tensor in tensors:
-        yield from revert_weight_conversion(model, {name: tensor}).items() if changes else [(name, tensor)]
+        parts = revert_weight_conversion(model, {name: tensor}) if changes else {name: tensor}
+        yield from as_stored(config, parts.items())
+
+
+def as_stored(config: Any, tensors: Iterable[tuple[str, Tensor]]) -> Iterator[tuple[str, Tensor]]:
+    """Tensors that transformers would save, with what it forgets to turn back. `config`: of the text model."""
+    for name, tensor in tensors:
+        turned = config.model_type in TRANSPOSED_EXPERTS and ".experts." in name
+        yield name, tensor.transpose(1, 2).contiguous() if turned else tensor
 
 
 def let_read(folder: Path) -> None:
@@ -101,7 +109,8 @@ def matched_files(base_folder: str | Path, tuned_folder: str | Path) -> tuple[di
     base, tuned = weight_files(base_folder), weight_files(tuned_folder)
     config = Path(base_folder) / "config.json"
     settings = read_json(config, raises=ModelError) if config.is_file() else {}
-    if settings.get("tie_word_embeddings", settings.get("text_config", {}).get("tie_word_embeddings", False)):
+    as_text = settings.get("text_config", {}).get("tie_word_embeddings", False)
+    if settings.get("tie_word_embeddings", as_text) and (as_text or settings.get("model_type") not in TIED_AS_TEXT):
         for files in (base, tuned):
             for name in [name for name in files if re.search(TIED_HEADS, name)]:
                 del files[name]
