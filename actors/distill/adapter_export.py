@@ -16,14 +16,13 @@ import torch
 from torch import Tensor
 
 from actors.distill.checkpoint import TAG, TrainingState, newest_kept, weights_only
-from actors.distill.model_export import adapter_beside, write_chat
+from actors.distill.model_export import adapter_beside, settle_config, write_chat
 from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.distill.memory import student
 from raft_ray.errors import ConfigError
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.files import writing
-from raft_ray.models import rope
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.locations import copy_own_tokenizer, whole_path
 from raft_ray.runs.trained import check_same_base, hashed, read_trained
@@ -71,9 +70,7 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
                 return f"adapter of {said}"
             base, model = models.weights_folder(models.split(source)[0], config.model), Path(partial) / "model"
             models.write_merged(base, str(folder), config.model, model)
-            settings = models.load_config(base, config.model)
-            if rope.original_length(settings.get_text_config()):  # Rows of any length are computed as in training.
-                rope.freeze(settings, config.model.context).save_pretrained(model)
+            settle_config(model, base, config.model)
             write_chat(source, config.model, model)
             if any(Path(base).glob("*.safetensors")):  # Pickles are not read tensor by tensor.
                 said += f", weight distance from its base {weight_distance(base, str(model))['total']:.3g}"

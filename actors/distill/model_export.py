@@ -66,15 +66,26 @@ def export_model(
         base = models.weights_folder(models.base_folder(original), config)
         # Without its processors' configs a model that also sees would not load; code is saved in part by transformers.
         copy_files(other_files(base), partial)
-        settings = rope.freeze(models.load_config(base, config), config.context)
-        settings.dtype = config.dtype.value
-        settings.save_pretrained(partial)
+        settle_config(partial, base, config, config.dtype.value)
         write_chat(original, config, partial)
         if adapter:
             copy_own_tokenizer(original, adapter_beside(partial))
         let_read(partial)
         trained.write(partial)
         move_model(partial, target)
+
+
+def settle_config(folder: Path, base: str, config: ModelConfig, dtype: str | None = None) -> None:
+    """Let the copy of a base's config.json in `folder` say how it was trained, and the `dtype` of its weights if that
+    is another. All else stays: transformers would write keys that the maker's code and version 4 do not read."""
+    settings = models.load_config(base, config)
+    if settings.to_dict() != rope.freeze(settings, config.context).to_dict():  # Rows are computed as in training.
+        settings.save_pretrained(folder)
+    if dtype:
+        said = json.loads((folder / "config.json").read_bytes()) | {"dtype": dtype}
+        for part in (each for each in (said, *said.values()) if isinstance(each, dict)):
+            part.update(dict.fromkeys(part.keys() & {"dtype", "torch_dtype"}, dtype))
+        (folder / "config.json").write_text(json.dumps(said, indent=2) + "\n")
 
 
 def write_chat(original: str, config: ModelConfig, folder: Path) -> None:

@@ -19,12 +19,14 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import accumulate
+from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import torch
 from safetensors import safe_open
 
 from raft_ray.errors import ModelError
+from raft_ray.json_files import read_json
 from raft_ray.models.architectures import BESIDE_TEXT
 from raft_ray.models.head import Head, Pair, response_hidden
 from raft_ray.models.weight_files import matched_files
@@ -33,7 +35,7 @@ if TYPE_CHECKING:
     from transformers import PreTrainedModel
 
 _LAYER = re.compile(r"\.(?:layers|h|blocks|block)\.(\d+)\.")
-_EMBEDDING = re.compile(r"(?:embed_tokens|wte|word_embeddings|tok_embeddings|embed_in)\.weight$")
+_EMBEDDING = re.compile(r"(?:embed_tokens|wte|word_embeddings|tok_embeddings|embed_in|backbone\.embeddings)\.weight$")
 
 TRAIN_AGAIN = "train it again with a lower learner.lr, or leave it out"
 
@@ -119,6 +121,8 @@ def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
     text passes, such as a vision tower, does not count. Raises `ModelError` where names or shapes differ, a weight is
     not finite, or a folder has no readable safetensors file."""
     base, tuned = matched_files(base_folder, tuned_folder)
+    config = Path(base_folder, "config.json")
+    depth = (read_json(config, raises=ModelError) if config.is_file() else {}).get("num_hidden_layers") or math.inf
     moved: defaultdict[str, float] = defaultdict(float)
     size: defaultdict[str, float] = defaultdict(float)
     with torch.inference_mode():
@@ -131,6 +135,8 @@ def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
                 continue
             number = _LAYER.search(f".{name}")
             layer = number[1] if number else "embed" if _EMBEDDING.search(name) else "other"
+            if number and int(number[1]) >= depth:  # GLM's and DeepSeek's layer that guesses further tokens
+                continue
             old = old.float()
             moved[layer] += float((new.float() - old).double().square().sum())
             size[layer] += float(old.double().square().sum())

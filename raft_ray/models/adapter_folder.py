@@ -144,8 +144,8 @@ def read_tensors(path: str | Path, wanted: dict[str, Tensor], *, allow_pickle: b
 
 
 def _known_as(name: str, wanted: Container[str]) -> str:
-    """A tensor's name here: the text part of a model that also sees lies elsewhere in other versions and classes."""
-    rest = re.sub(r"^(language_model\.model|model\.language_model|model)\.", "", name)
+    """A tensor's name here: other versions and classes, and makers' own code, call the text part otherwise."""
+    rest = re.sub(r"^(language_model\.model|model\.language_model|model|backbone)\.", "", name)
     return next((each for each in (name, f"model.language_model.{rest}", f"model.{rest}") if each in wanted), name)
 
 

@@ -186,9 +186,12 @@ def _inject(settings: Any, model: Any, seed: int, where: str) -> None:
             raise ModelError(f"{where}: {first_line(error)}; name other layers") from error
     # By the end of its name peft finds layers of any kind.
     layers = adapted_layers(model)
-    uses = Counter(id(layer.base_layer.weight) for layer in layers.values())
+    uses = Counter(id(getattr(layer.base_layer, "weight", None)) for layer in layers.values())
     for name, layer in layers.items():
         base = layer.base_layer
+        if hasattr(layer, "parameter_name"):  # peft's layer around experts that are packed into one tensor
+            fix = "name other layers, or merge a given adapter with peft's merge_and_unload"
+            raise ModelError(f"{where}: {name} holds experts, which have no adapters here; {fix}")
         if not isinstance(base, torch.nn.Linear) or base is head or uses[id(base.weight)] > 1:
             raise ModelError(f"{where}: {name} cannot have an adapter; name other layers")
 

@@ -79,6 +79,17 @@ def check_folder(name: str, folder: str, config: ModelConfig) -> None:
         read_json(root / "generation_config.json", fix, key="model.path", raises=ModelError)
 
 
+def check_own_tokenizer(name: str, folder: Path, config: ModelConfig) -> None:
+    """Refuse a tokenizer whose rules are in code that may not run, as Moonlight's are: transformers would cut words by
+    other rules. Raises `ModelError`."""
+    said = folder / "tokenizer_config.json"
+    if config.trust_remote_code or (folder / "tokenizer.json").exists() or not said.is_file():
+        return
+    if read_json(said, key="model.path", raises=ModelError).get("auto_map"):
+        fix = "add a tokenizer.json to a copy of the folder, or set model.trust_remote_code=true if you trust it"
+        raise model_error(name, f"its tokenizer is code of its own; {fix}")
+
+
 def keeps_spaces(tokenizer: Any) -> bool:
     """Whether a tokenizer reads back what it has written."""
     text = "one two"

@@ -100,6 +100,7 @@ def load_tokenizer(folder: str, config: ModelConfig) -> PreTrainedTokenizerBase:
 
     load_config(folder, config)  # which checks what else is there
     files = _here(folder := locations.tokenizer_folder(folder))
+    load_checks.check_own_tokenizer(folder, Path(files), config)
     with _foreign(folder, "no tokenizer could be loaded", "; save the whole tokenizer there with save_pretrained"):
         # Instead of it transformers would take Mistral's own beside it, which has no template and cuts words otherwise.
         beside = {"fix_mistral_regex": True} if resolve_mistral_format(files)[0] else {}

@@ -50,7 +50,8 @@ def _config(settings: dict[str, Any]) -> None:
     scaling = dict(rope)
     if rope["rope_type"] == "longrope":
         # Phi: nothing but the factors, and `type` as the name of the kind.
-        elsewhere.append("original_max_position_embeddings")
+        settings["original_max_position_embeddings"] = rope["original_max_position_embeddings"]
+        elsewhere += ["original_max_position_embeddings"] * (settings.get("model_type") != "phimoe")
         scaling = {"type": scaling.pop("rope_type"), **scaling}
     settings |= {key: scaling.pop(key) for key in elsewhere if key in scaling}
     if settings.get("model_type") == "gpt_neox":

@@ -1,4 +1,4 @@
-"""Models that also see, in the form in which they were published: by transformers 4, with other keys and names."""
+"""Models in the form in which they were published: by transformers 4 or their makers, with other keys and names."""
 
 from __future__ import annotations
 
@@ -20,9 +20,11 @@ from actors.engine.weights import full_tensors
 from raft_ray import models
 from raft_ray.compare.derived import derive_folder, interpolate
 from raft_ray.config import Dtype, ModelConfig
+from raft_ray.errors import ModelError
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.models.weight_files import in_checkpoints
 
+from .models import write_model
 from .tokenizers import GENERATION, SIZE, TOKENIZERS
 
 FLOAT32 = ModelConfig(dtype=Dtype.float32)
@@ -116,8 +118,9 @@ def test_a_published_model_comes_out_as_it_went_in_also_of_a_second_training(
         model_export.export_model._function(FLOAT32, str(base), SimpleNamespace(packed=state), str(tuned), record, None)
 
         assert shapes(tuned) == shapes(published)
-        text = json.loads((tuned / "config.json").read_text())["text_config"]  # where transformers 4 looks
-        assert text["tie_word_embeddings"] is PUBLISHED[kind][2]
+        said, was = (json.loads((folder / "config.json").read_text()) for folder in (tuned, published))
+        assert said.keys() - was.keys() == {"dtype", "torch_dtype"}
+        assert said.get("text_config", said)["tie_word_embeddings"] is PUBLISHED[kind][2]  # where transformers 4 looks
         sent = in_checkpoints(model.config.get_text_config(), state.items())
         assert all(tensor.shape == shapes(published)[name] for name, tensor in sent if ".experts." in name)
         distance = weight_distance(str(base), str(tuned))
@@ -143,3 +146,28 @@ def test_an_adapter_with_the_names_of_the_published_model_is_its_adapter(kind: s
     assert len(layers) == 2
     for name in layers:
         torch.testing.assert_close(after[f"{name}.weight"], before[f"{name}.weight"] + 2)
+
+
+def test_an_adapter_on_experts_is_refused_with_what_helps(tmp_path: Path) -> None:
+    base = write_model("qwen3moe", tmp_path / "base")
+    settings = {"peft_type": "LORA", "r": 2, "target_modules": ["q_proj", "gate_proj", "up_proj", "down_proj"]}
+    (tmp_path / "adapter_config.json").write_text(json.dumps(settings))
+    with pytest.raises(ModelError, match=r"holds experts, .* merge_and_unload"):
+        models.adapted_model(str(base), str(tmp_path), FLOAT32)
+
+
+def test_a_tokenizer_whose_rules_are_code_is_not_guessed(tmp_path: Path) -> None:
+    write_model("plain", tmp_path)
+    (tmp_path / "tokenizer.json").rename(tmp_path / "tiktoken.model")
+    (tmp_path / "tokenizer_config.json").write_text(json.dumps({"auto_map": {"AutoTokenizer": ["own.Own", None]}}))
+    with pytest.raises(ModelError, match="its tokenizer is code of its own"):
+        models.load_tokenizer(str(tmp_path), FLOAT32)
+
+
+def test_a_layer_that_guesses_further_tokens_is_no_part_of_the_weight_distance(tmp_path: Path) -> None:
+    for name, value in (("base", 1.0), ("tuned", 1.5)):
+        (folder := tmp_path / name).mkdir()
+        (folder / "config.json").write_text('{"num_hidden_layers": 1}')
+        tensors = {"model.layers.0.weight": torch.tensor([value]), "model.layers.1.weight": torch.ones(9)}
+        save_file(tensors, folder / "model.safetensors")
+    assert weight_distance(str(tmp_path / "base"), str(tmp_path / "tuned")) == {"total": 0.5, "layers": {"0": 0.5}}

@@ -14,6 +14,7 @@ from transformers import (
     GPTNeoXConfig,
     GraniteMoeHybridConfig,
     Olmo3Config,
+    PhimoeConfig,
 )
 from transformers.models.auto.modeling_auto import MODEL_FOR_CAUSAL_LM_MAPPING_NAMES
 
@@ -105,3 +106,16 @@ def _holds(after: Any, before: Any) -> bool:
     if isinstance(before, dict):
         return all(key in after and _holds(after[key], value) for key, value in before.items() if key != "rope_scaling")
     return bool(after == before)
+
+
+def test_phi_with_experts_keeps_its_original_length_among_the_factors(tmp_path: Path, tiny_model: Path) -> None:
+    factors = {
+        f"{kind}_{what}": value
+        for kind in ("short", "long")
+        for what, value in (("factor", [1.0] * 64), ("mscale", 1.2))
+    }
+    rope = {"rope_type": "longrope", "rope_theta": 1e4, "original_max_position_embeddings": 64, **factors}
+    PhimoeConfig(rope_parameters=rope).save_pretrained(tmp_path)
+    shutil.copy(tiny_model / "tokenizer_config.json", tmp_path)
+    add_old_keys(tmp_path)
+    assert json.loads((tmp_path / "config.json").read_text())["rope_scaling"]["original_max_position_embeddings"] == 64
