@@ -25,8 +25,9 @@ from raft_ray.errors import RaftError, first_line
 from raft_ray.evaluate.answers import SampledTokens
 from raft_ray.models import rope
 from raft_ray.models.adapters import FIELDS
-from raft_ray.models.architectures import settle_tie, trained_part
+from raft_ray.models.architectures import trained_part
 from raft_ray.models.locations import tokenizer_folder
+from raft_ray.models.weight_files import settle_tie
 
 if TYPE_CHECKING:
     from vllm import RequestOutput, SamplingParams, TokensPrompt
@@ -150,7 +151,7 @@ class Engine:
                 enable_chunked_prefill=False if own_seeds and not on_gpu else None,
                 trust_remote_code=model.trust_remote_code,
                 load_format="dummy" if weight_sync else "hf" if model.allow_pickle else "safetensors",
-                hf_overrides=partial(_settled, context=model.context, trained=weight_sync is not None),
+                hf_overrides=partial(_settled, folder=folder, context=model.context, trained=weight_sync is not None),
                 # Of models that also see, neither tower nor image processor is needed.
                 language_model_only=True,
                 generation_config="vllm",
@@ -334,9 +335,9 @@ class Engine:
             )
 
 
-def _settled(config: Any, context: int | None, trained: bool) -> Any:
+def _settled(config: Any, folder: str, context: int | None, trained: bool) -> Any:
     """The config by which vLLM makes a model: where learners send its weights, that of what they train."""
-    settle_tie(config)  # vLLM finds that out only from weights that it reads itself.
+    settle_tie(config, folder)  # vLLM finds that out only from weights that it reads itself.
     return rope.freeze(trained_part(config) if trained else config, context)
 
 

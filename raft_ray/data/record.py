@@ -258,10 +258,9 @@ def _unambiguous(record: dict[str, Any], field: str, labels: list[str], choices:
 
 
 def _lists(question: str, label: str, text: Any) -> bool:
-    """Whether a question lists a choice behind its label: as `B.` or `(B)`, or else with its very text."""
-    label = re.escape(label)
-    marked, named = re.search(rf"(?<![^\s(]){label}[.):]", question), re.search(rf"\b{label}\b", question)
-    return bool(text is None or marked or (named and str(text).strip() in question))
+    """Whether a question has a choice's label and its text, which may begin with the label, too."""
+    bare = re.sub(rf"^\W*{re.escape(label)}[.):]\s*|\W+$", "", str(text))
+    return text is None or bool(re.search(rf"\b{re.escape(label)}\b", question) and bare in question)
 
 
 def _chosen(answer: Any, labels: list[str], choices: Any, question: str) -> Any:

@@ -115,7 +115,7 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
 
 def _stem(file: Path) -> Path:
     """Without its endings, and without the mark of Excel's lock file."""
-    return file.with_name(re.sub(r"\A~\$|(\.[a-z]\w*)+\Z", "", file.name, flags=re.IGNORECASE) or file.name)
+    return file.parent / file.name.removeprefix("~$").lower().removesuffix(ending(file))
 
 
 def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[Path], where: str) -> None:
@@ -124,9 +124,14 @@ def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[
     from datasets.data_files import DEFAULT_PATTERNS_ALL, resolve_pattern
 
     names, own = {each.name.lower() for each in files}, Path(os.path.relpath(files[0], folder)).parts
-    tops = {Path(os.path.relpath(each, folder)).parts[0].lower() for each in files}
-    held = {name for name in tops if split == "train" and _SPLIT.match(name) and not name.startswith("train")}
-    if (held and held != tops) or any("train" in name and name.replace("train", "test") in names for name in names):
+    paths = [Path(os.path.relpath(each, folder).lower()).parts for each in files]
+    held = {
+        parts[0] != "train" and any(_SPLIT.match(part) and not part.startswith("train") for part in parts)
+        for parts in paths
+    }
+    if (split == "train" and len(held) > 1) or any(
+        "train" in name and name.replace("train", "test") in names for name in names
+    ):
         raise DataError(f"{where}: its test or validation file would be read with its training file; name the file")
     there = map(Path, resolve_pattern(DEFAULT_PATTERNS_ALL["train"][0], str(folder)))
     other = min((each for each in set(there) - set(of_splits) if has_known_ending(each)), default=None)

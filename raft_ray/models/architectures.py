@@ -56,13 +56,6 @@ def longest_sequence(text: Any) -> int | None:
     return min((int(length) for key in LENGTHS if (length := getattr(text, key, None))), default=None)
 
 
-def settle_tie(config: Any) -> Any:
-    """The config, changed to say whether the head is tied as its checkpoints have it."""
-    if config.model_type in TIED_AS_TEXT:
-        config.tie_word_embeddings = config.tie_word_embeddings and config.text_config.tie_word_embeddings
-    return config
-
-
 def auto_class(config: Any) -> Any:
     """By which of transformers' classes the model of a config is made: of some that also see, such as Mistral Small
     3.1, it knows no causal model."""

@@ -85,7 +85,8 @@ def check_own_tokenizer(name: str, folder: Path, config: ModelConfig) -> None:
     said = folder / "tokenizer_config.json"
     if config.trust_remote_code or (folder / "tokenizer.json").exists() or not said.is_file():
         return
-    if read_json(said, key="model.path", raises=ModelError).get("auto_map"):
+    classes = read_json(said, key="model.path", raises=ModelError).get("auto_map") or {}
+    if isinstance(classes, list) or "AutoTokenizer" in classes:
         fix = "add a tokenizer.json to a copy of the folder, or set model.trust_remote_code=true if you trust it"
         raise model_error(name, f"its tokenizer is code of its own; {fix}")
 

@@ -18,12 +18,12 @@ from raft_ray.hub import fetch
 from raft_ray.json_files import read_json
 from raft_ray.models import adapters, load_checks, locations, rope
 from raft_ray.models.adapter_folder import read_settings
-from raft_ray.models.architectures import READ_ONCE, auto_class, longest_sequence, settle_tie, trained_part
+from raft_ray.models.architectures import READ_ONCE, auto_class, longest_sequence, trained_part
 from raft_ray.models.builtin import MERGED, cached
 from raft_ray.models.chat import Chat, with_thinking
 from raft_ray.models.load_checks import model_error
 from raft_ray.models.locations import FILES
-from raft_ray.models.weight_files import as_stored, let_read, passed_over, weight_files
+from raft_ray.models.weight_files import as_stored, let_read, passed_over, settle_tie, weight_files
 
 if TYPE_CHECKING:
     import torch
@@ -176,7 +176,7 @@ def empty_model(folder: str, config: ModelConfig, dtype: torch.dtype | None = No
     folder, trust = locations.base_folder(folder), config.trust_remote_code
     dtype = dtype if dtype is not None else getattr(torch, config.dtype.value)
     with _foreign(folder, "no model could be made of its config"):
-        settings = settle_tie(AutoConfig.from_pretrained(_here(folder), trust_remote_code=trust))
+        settings = settle_tie(AutoConfig.from_pretrained(files := _here(folder), trust_remote_code=trust), files)
         rope.freeze(settings, config.context)
         with torch.device("meta"):
             return auto_class(settings).from_config(settings, dtype=dtype, trust_remote_code=trust)
@@ -276,11 +276,12 @@ def checkpoint_tensors(folder: str, config: ModelConfig, state: dict[str, torch.
 
     # A checkpoint tells more of its form than its architecture.
     model = _from_checkpoint(folder := locations.base_folder(folder), config, device_map="meta")
-    others = passed_over(weights_folder(folder, config), model)
+    others = passed_over(files := weights_folder(folder, config), model)
+    stored = as_stored(files, model.config.get_text_config(), revert_weight_conversion(model, state))
     # Copies of parts: safetensors wants memory of its own for each tensor.
     return others | {
         name: tensor if tensor.untyped_storage().nbytes() == tensor.nbytes else tensor.clone()
-        for name, tensor in as_stored(model.config.get_text_config(), revert_weight_conversion(model, state).items())
+        for name, tensor in stored.items()
     }
 
 
@@ -361,7 +362,7 @@ def load_config(folder: str, config: ModelConfig) -> Any:
         settings = AutoConfig.from_pretrained(files, trust_remote_code=config.trust_remote_code)
     if getattr(settings, "is_encoder_decoder", False):
         raise model_error(folder, f"{settings.model_type} is an encoder-decoder; name a causal language model")
-    return settle_tie(settings)
+    return settle_tie(settings, files)
 
 
 @contextmanager

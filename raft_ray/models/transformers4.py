@@ -7,12 +7,10 @@ defaults in silence: another base of the rotary embeddings, no scaling, float32.
 from __future__ import annotations
 
 import json
-import re
 from pathlib import Path
 from typing import Any
 
-from raft_ray.models.architectures import TIED_HEADS
-from raft_ray.models.weight_files import weight_files
+from raft_ray.models.weight_files import stores_head
 
 
 def add_old_keys(folder: Path) -> None:
@@ -20,9 +18,9 @@ def add_old_keys(folder: Path) -> None:
     for name, change in (("config.json", _config), ("tokenizer_config.json", _tokenizer)):
         settings = json.loads((folder / name).read_text(encoding="utf-8"))
         change(settings)
-        if isinstance(text := settings.get("text_config"), dict) and any(folder.glob("*.safetensors")):
+        if isinstance(text := settings.get("text_config"), dict) and (own := stores_head(folder)) is not None:
             # Version 4 looks there, and would make a head up or replace the model's own.
-            text["tie_word_embeddings"] = not any(re.search(TIED_HEADS, each) for each in weight_files(folder))
+            text["tie_word_embeddings"] = not own
         (folder / name).write_text(json.dumps(settings, indent=2, ensure_ascii=False) + "\n", encoding="utf-8")
 
 
@@ -33,7 +31,7 @@ def _config(settings: dict[str, Any]) -> None:
     for new, old in (("dtype", "torch_dtype"), ("num_local_experts", "num_experts")):
         if new in settings:
             settings[old] = settings[new]
-    if settings.get("model_type") == "granitemoehybrid":
+    if settings.get("model_type") == "granitemoehybrid" and settings.get("layer_types"):
         old_kinds = {"linear_attention": "mamba", "full_attention": "attention"}
         settings["layer_types"] = [old_kinds.get(kind, kind) for kind in settings["layer_types"]]
     rope = settings.get("rope_parameters")
@@ -50,11 +48,11 @@ def _config(settings: dict[str, Any]) -> None:
     scaling = dict(rope)
     if rope["rope_type"] == "longrope":
         # Phi: nothing but the factors, and `type` as the name of the kind.
-        settings["original_max_position_embeddings"] = rope["original_max_position_embeddings"]
-        elsewhere += ["original_max_position_embeddings"] * (settings.get("model_type") != "phimoe")
+        if settings.get("model_type") != "phimoe":
+            elsewhere.append("original_max_position_embeddings")
         scaling = {"type": scaling.pop("rope_type"), **scaling}
     settings |= {key: scaling.pop(key) for key in elsewhere if key in scaling}
-    if settings.get("model_type") == "gpt_neox":
+    if settings.get("model_type") == "gpt_neox" and "partial_rotary_factor" in rope:
         settings |= {"rotary_emb_base": rope["rope_theta"], "rotary_pct": rope["partial_rotary_factor"]}
     settings["rope_scaling"] = None if scaling == {"rope_type": "default"} else scaling
 

@@ -84,15 +84,40 @@ def in_checkpoints(config: Any, tensors: Iterable[tuple[str, Tensor]]) -> Iterat
     changes = [each for each in next(filter(None, known), []) if not isinstance(each, PrefixChange)]
     model: Any = SimpleNamespace(_weight_conversions=changes, config=config)
     for name, tensor in tensors:
-        parts = revert_weight_conversion(model, {name: tensor}) if changes else {name: tensor}
-        yield from as_stored(config, parts.items())
+        if _is_turned(config, name):
+            tensor = tensor.mT.contiguous()
+        yield from revert_weight_conversion(model, {name: tensor}).items() if changes else [(name, tensor)]
 
 
-def as_stored(config: Any, tensors: Iterable[tuple[str, Tensor]]) -> Iterator[tuple[str, Tensor]]:
-    """Tensors that transformers would save, with what it forgets to turn back. `config`: of the text model."""
-    for name, tensor in tensors:
-        turned = config.model_type in TRANSPOSED_EXPERTS and ".experts." in name
-        yield name, tensor.transpose(1, 2).contiguous() if turned else tensor
+def as_stored(folder: str, config: Any, tensors: dict[str, Tensor]) -> dict[str, Tensor]:
+    """Tensors that transformers would save, with those turned back that it has turned when it read `folder`. `config`:
+    of the text model."""
+    from safetensors import safe_open
+
+    turned = [name for name in tensors if _is_turned(config, name)]
+    for name, file in ((name, weight_files(folder)[name]) for name in turned):
+        with safe_open(file, framework="pt") as weights:
+            if weights.get_slice(name).get_shape() != list(tensors[name].shape):
+                tensors[name] = tensors[name].mT.contiguous()
+    return tensors
+
+
+def _is_turned(config: Any, name: str) -> bool:
+    return config.model_type in TRANSPOSED_EXPERTS and ".experts." in name
+
+
+def stores_head(folder: str | Path) -> bool | None:
+    """Whether a folder's weights have an output head; none where they are not there, or pickled."""
+    with suppress(ModelError):
+        return any(re.search(TIED_HEADS, name) for name in weight_files(folder))
+    return None
+
+
+def settle_tie(config: Any, folder: str) -> Any:
+    """The config of a folder, changed to say that the head is not tied where its default says otherwise."""
+    if config.model_type in TIED_AS_TEXT and stores_head(folder) is not False:
+        config.tie_word_embeddings = config.tie_word_embeddings and config.text_config.tie_word_embeddings
+    return config
 
 
 def let_read(folder: Path) -> None:

@@ -148,6 +148,14 @@ def test_an_adapter_with_the_names_of_the_published_model_is_its_adapter(kind: s
         torch.testing.assert_close(after[f"{name}.weight"], before[f"{name}.weight"] + 2)
 
 
+def test_experts_are_exported_as_the_base_has_them_also_where_transformers_5_wrote_it(tmp_path: Path) -> None:
+    base = publish("qwen3_vl_moe", tmp_path)
+    state = dict(full_tensors(models.load_model(str(base), FLOAT32), 0))
+    save_file({name: tensor.clone() for name, tensor in state.items()}, base / "model.safetensors", {"format": "pt"})
+    stored = models.checkpoint_tensors(str(base), FLOAT32, state)
+    assert {name: tensor.shape for name, tensor in stored.items()} == shapes(base)
+
+
 def test_an_adapter_on_experts_is_refused_with_what_helps(tmp_path: Path) -> None:
     base = write_model("qwen3moe", tmp_path / "base")
     settings = {"peft_type": "LORA", "r": 2, "target_modules": ["q_proj", "gate_proj", "up_proj", "down_proj"]}

@@ -196,6 +196,7 @@ def test_a_row_that_may_say_something_else_is_refused(
         ({"question": "u\nA. a\nC. c", "A": "a", "B": None, "C": "c", "answer": "C"}, {}, "C"),
         ({"question": "u", "choices": {"text": [*"23"], "label": [*"12"]}, "answerKey": "2"}, {}, "3"),
         ({"question": "u", "options": {"B": "C", "C": "D"}, "answer": "C", "answer_idx": "B"}, {}, "C"),
+        ({"question": "A: Shall we?\nB: I am tired.", "choices": ["yes", "no"], "answer": "B"}, {}, "no"),
         ({"prompt": "u", "answer": "[{'role': 'CEO'}]"}, {}, "[{'role': 'CEO'}]"),
         ({"messages": [USER, REPLY], "short": " "}, {"answer": "short"}, "a"),
         ({"messages": [USER, REPLY | {"content": "It is Paris."}], "answer": "Paris"}, {"answer": "answer"}, "Paris"),

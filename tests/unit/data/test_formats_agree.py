@@ -230,6 +230,7 @@ def test_no_file_of_a_folder_is_left_out_for_a_readme_or_a_name(tmp_path: Path) 
     [
         *("Train.csv Test.csv", "Train.csv Validation.csv", "faq.csv Test.csv", "faq.csv more.xlsx"),
         *("Train/a.csv Test/b.csv", "Train.csv Valid_set.csv", "faq.csv more.tar.gz"),
+        *("data/Train.csv data/Validation.csv", "faq.en.csv faq.de.xlsx"),
         *("training_manual.csv sales.csv", "hr/staff_training.csv sales/faq.csv"),
     ],
 )

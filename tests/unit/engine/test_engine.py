@@ -15,6 +15,7 @@ from typing import Any, Literal
 import numpy as np
 import pytest
 import torch
+from safetensors.torch import save_file
 from seeing_model import save_seeing_model
 from transformers import AutoConfig
 
@@ -90,10 +91,10 @@ def test_of_a_model_that_also_sees_engines_are_the_text_model_that_learners_send
 
 
 @pytest.mark.parametrize("tied", [False, True])
-def test_an_engine_without_weights_ties_the_head_of_mistral_3_as_its_checkpoints_do(vllm: Any, tied: bool) -> None:
-    llm = Engine(TINY, ModelConfig(), RolloutConfig(), context=64, weight_sync=SyncBackend.object_store).llm
-    config = AutoConfig.for_model("mistral3", text_config={"model_type": "mistral", "tie_word_embeddings": tied})
-    assert llm.hf_overrides(config).tie_word_embeddings is tied
+def test_an_engine_without_weights_ties_the_head_of_mistral_3_as_its_checkpoints_do(tied: bool, tmp_path: Path) -> None:
+    save_file({"embed" if tied else "language_model.lm_head.weight": torch.ones(1)}, tmp_path / "model.safetensors")
+    config = AutoConfig.for_model("mistral3", text_config={"model_type": "mistral"})
+    assert vllm_engine._settled(config, str(tmp_path), None, trained=True).tie_word_embeddings is tied
 
 
 def test_an_engine_reads_the_files_that_transformers_reads_whatever_the_machine_says(
