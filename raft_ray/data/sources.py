@@ -118,20 +118,21 @@ def _stem(file: Path) -> Path:
     return file.parent / file.name.removeprefix("~$").lower().removesuffix(ending(file))
 
 
+def _is_held_out(path: Path) -> bool:
+    """Whether a file, by its path in a data folder, is called after another split than `train`."""
+    parts = [part.lower() for part in path.parts]
+    return parts[0] != "train" and any(_SPLIT.match(part) and not part.startswith("train") for part in parts)
+
+
 def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[Path], where: str) -> None:
     """`datasets` takes `staff_training.csv` for the split `train`, `sales.csv` beside it for none, and `Test.csv` for
     a part of `train`. Beside a file or folder that is called after its split alone, others are left out on purpose."""
     from datasets.data_files import DEFAULT_PATTERNS_ALL, resolve_pattern
 
-    names, own = {each.name.lower() for each in files}, Path(os.path.relpath(files[0], folder)).parts
-    paths = [Path(os.path.relpath(each, folder).lower()).parts for each in files]
-    held = {
-        parts[0] != "train" and any(_SPLIT.match(part) and not part.startswith("train") for part in parts)
-        for parts in paths
-    }
-    if (split == "train" and len(held) > 1) or any(
-        "train" in name and name.replace("train", "test") in names for name in names
-    ):
+    names, paths = {each.name.lower() for each in files}, [Path(os.path.relpath(each, folder)) for each in files]
+    own = paths[0].parts
+    mixed = split == "train" and any(map(_is_held_out, paths)) and not all(map(_is_held_out, paths))
+    if mixed or any("train" in name and name.replace("train", "test") in names for name in names):
         raise DataError(f"{where}: its test or validation file would be read with its training file; name the file")
     there = map(Path, resolve_pattern(DEFAULT_PATTERNS_ALL["train"][0], str(folder)))
     other = min((each for each in set(there) - set(of_splits) if has_known_ending(each)), default=None)

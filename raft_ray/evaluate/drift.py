@@ -19,17 +19,15 @@ from collections import defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass
 from itertools import accumulate
-from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import torch
 from safetensors import safe_open
 
 from raft_ray.errors import ModelError
-from raft_ray.json_files import read_json
 from raft_ray.models.architectures import BESIDE_TEXT
 from raft_ray.models.head import Head, Pair, response_hidden
-from raft_ray.models.weight_files import matched_files
+from raft_ray.models.weight_files import matched_files, stored_config
 
 if TYPE_CHECKING:
     from transformers import PreTrainedModel
@@ -121,8 +119,7 @@ def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
     text passes, such as a vision tower, does not count. Raises `ModelError` where names or shapes differ, a weight is
     not finite, or a folder has no readable safetensors file."""
     base, tuned = matched_files(base_folder, tuned_folder)
-    config = Path(base_folder, "config.json")
-    depth = (read_json(config, raises=ModelError) if config.is_file() else {}).get("num_hidden_layers") or math.inf
+    depth = stored_config(base_folder).get("num_hidden_layers") or math.inf
     moved: defaultdict[str, float] = defaultdict(float)
     size: defaultdict[str, float] = defaultdict(float)
     with torch.inference_mode():

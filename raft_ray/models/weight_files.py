@@ -95,8 +95,9 @@ def as_stored(folder: str, config: Any, tensors: dict[str, Tensor]) -> dict[str,
     from safetensors import safe_open
 
     turned = [name for name in tensors if _is_turned(config, name)]
-    for name, file in ((name, weight_files(folder)[name]) for name in turned):
-        with safe_open(file, framework="pt") as weights:
+    files = weight_files(folder) if turned else {}
+    for name in turned:
+        with safe_open(files[name], framework="pt") as weights:
             if weights.get_slice(name).get_shape() != list(tensors[name].shape):
                 tensors[name] = tensors[name].mT.contiguous()
     return tensors
@@ -104,6 +105,12 @@ def as_stored(folder: str, config: Any, tensors: dict[str, Tensor]) -> dict[str,
 
 def _is_turned(config: Any, name: str) -> bool:
     return config.model_type in TRANSPOSED_EXPERTS and ".experts." in name
+
+
+def stored_config(folder: str | Path) -> dict[str, Any]:
+    """A folder's config.json as it stands; empty without one. Raises `ModelError`."""
+    config = Path(folder, "config.json")
+    return read_json(config, raises=ModelError) if config.is_file() else {}
 
 
 def stores_head(folder: str | Path) -> bool | None:
@@ -132,8 +139,7 @@ def matched_files(base_folder: str | Path, tuned_folder: str | Path) -> tuple[di
     """The files of two models with the same parameters. A stored copy of tied embeddings is left out of both: saving
     may or may not write it, and it is no parameter of its own. Raises `ModelError` where the names differ."""
     base, tuned = weight_files(base_folder), weight_files(tuned_folder)
-    config = Path(base_folder) / "config.json"
-    settings = read_json(config, raises=ModelError) if config.is_file() else {}
+    settings = stored_config(base_folder)
     as_text = settings.get("text_config", {}).get("tie_word_embeddings", False)
     if settings.get("tie_word_embeddings", as_text) and (as_text or settings.get("model_type") not in TIED_AS_TEXT):
         for files in (base, tuned):
