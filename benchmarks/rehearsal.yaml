@@ -33,3 +33,8 @@ compare:
     spaced: {distill: {method: raft, rehearsal: {rows: 4, front_load: 0.5, every: 2}}}
     capped: {distill: {method: raft, max_lambda: 1.0, rehearsal: {rows: 4, front_load: 0.5}}}
     replay_front: {distill: {method: sft, rehearsal: {rows: 4, kind: replay_kl, front_load: 0.5}}}
+    # `front` with one setting changed.
+    heavy: {distill: {method: raft, rehearsal: {rows: 4, front_load: 0.5, weight: 6.0}}}
+    formless: {distill: {method: raft, rehearsal: {rows: 4, front_load: 0.5, forms: 0.0}}}
+    brief: {distill: {method: raft, rehearsal: {rows: 4, front_load: 0.5, max_new_tokens: 32}}}
+    cool: {distill: {method: raft, temperature: 1.0, rehearsal: {rows: 4, front_load: 0.5}}}
