@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, get_args
 from filelock import FileLock
 from pydantic import ValidationError
 
+from actors.engine.cpu_backend import heed_routing_biases, repack, unpack_experts
 from raft_ray import models
 from raft_ray.config import LoraConfig, ModelConfig, RolloutConfig, SyncBackend
 from raft_ray.errors import RaftError, first_line
@@ -115,6 +116,8 @@ class Engine:
         from vllm.config.lora import MaxLoRARanks
         from vllm.lora.request import LoRARequest
 
+        if not on_gpu:
+            heed_routing_biases()
         gc.freeze()
         gc.enable()
         tokenizer, self._stop_ids = tokenizer_folder(folder), models.load_chat(folder, model).stop_ids
@@ -350,32 +353,3 @@ def seed_worker(worker: Any, seed: int) -> None:
     del worker
     np.random.seed(seed % 2**32)
     torch.manual_seed(seed)
-
-
-def unpack_experts(worker: Any) -> None:
-    """Let a vLLM worker pack its experts for the CPU with the next weights too; elsewhere nothing happens. vLLM packs
-    them with the kernel's first weights only; later ones would be read as if they were packed."""
-    from vllm.platforms import current_platform
-
-    if current_platform.is_cpu():
-        for method in _expert_methods(worker):
-            method.moe_kernel = None
-
-
-def repack(worker: Any) -> bool:
-    """Pack a vLLM worker's output head for the CPU anew; elsewhere nothing is packed and nothing happens. vLLM's reload
-    packs the layers that it loads. A head tied to the embeddings is not loaded by itself, so it would go on computing
-    logits from the packed copy of the old weights. Returns whether all experts have been packed again."""
-    from vllm.model_executor.layers.vocab_parallel_embedding import ParallelLMHead
-
-    for module in worker.model_runner.get_model().modules():
-        if isinstance(module, ParallelLMHead):
-            module.quant_method.process_weights_after_loading(module)
-    return all(method.moe_kernel is not None for method in _expert_methods(worker))
-
-
-def _expert_methods(worker: Any) -> list[Any]:
-    from vllm.model_executor.layers.fused_moe.fused_moe_method_base import FusedMoEMethodBase
-
-    methods = (getattr(module, "quant_method", None) for module in worker.model_runner.get_model().modules())
-    return [method for method in methods if isinstance(method, FusedMoEMethodBase)]

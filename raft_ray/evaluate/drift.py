@@ -123,12 +123,12 @@ def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
     moved: defaultdict[str, float] = defaultdict(float)
     size: defaultdict[str, float] = defaultdict(float)
     with torch.inference_mode():
-        for name in sorted(base):
+        for name in sorted(name for name in base if not re.search(BESIDE_TEXT, name)):
             with safe_open(base[name], framework="pt") as first, safe_open(tuned[name], framework="pt") as second:
                 old, new = first.get_tensor(name), second.get_tensor(name)
             if old.shape != new.shape:
                 raise ModelError(f"{tuned_folder}: {name} is {tuple(new.shape)}, in {base_folder} {tuple(old.shape)}")
-            if not old.is_floating_point() or re.search(BESIDE_TEXT, name):
+            if not old.is_floating_point():
                 continue
             number = _LAYER.search(f".{name}")
             layer = number[1] if number else "embed" if _EMBEDDING.search(name) else "other"

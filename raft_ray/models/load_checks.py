@@ -9,6 +9,7 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Collection
 from contextlib import suppress
+from copy import deepcopy
 from pathlib import Path
 from typing import Any
 
@@ -62,6 +63,10 @@ def check_folder(name: str, folder: str, config: ModelConfig) -> None:
             "adapter_config.json" in names,
             "it holds an adapter (adapter_config.json), which would be left out; merge it into its base with peft's "
             "merge_and_unload, and remove adapter files beside whole weights",
+        ),
+        (
+            "config.json" not in names and "config.yaml" in names,
+            f"no config.json there; a run's trained model is in its folder {root / 'model'}",
         ),
         ("config.json" not in names, "no config.json there; it is not a Hugging Face model folder"),
         (not names & _TOKENIZERS, "no tokenizer there; save one with tokenizer.save_pretrained"),
@@ -135,6 +140,19 @@ def check_ties(folder: str, model: Any) -> None:
                         f"{name} and {source} differ, but config.json ties them (tie_word_embeddings=true); set it to "
                         "false there, or remove the one that is not meant",
                     )
+
+
+def keep_untrained(model: Any) -> None:
+    """Make buffers of the parameters that a loaded model's architecture does not train, such as the biases by which
+    ERNIE's routers choose. Loading thaws them, and as parameters they would decay and be rounded to bfloat16."""
+    import torch
+
+    with torch.device("meta"):
+        declared = type(model)(deepcopy(model.config))
+    for name in (name for name, parameter in declared.named_parameters() if not parameter.requires_grad):
+        owner, _, own = name.rpartition(".")
+        module = model.get_submodule(owner)
+        module.register_buffer(own, module._parameters.pop(own).detach())
 
 
 def remove_randomness(text: Any) -> None:

@@ -347,6 +347,7 @@ def _from_checkpoint(folder: str, config: ModelConfig, *, dropout: bool = False,
             ignore_mismatched_sizes=True,  # they are refused below, by name
             **arguments,
         )
+        load_checks.keep_untrained(model)
     load_checks.check_keys(folder, found)
     load_checks.check_ties(folder, model)
     return model

@@ -125,6 +125,21 @@ CONFIGS: dict[str, Callable[[], Any]] = {
         first_k_dense_replace=1,
         n_shared_experts=1,
     ),
+    # Its routers' biases are float32 parameters that nothing trains.
+    "ernie": lambda: hf.Ernie4_5_MoeConfig(
+        **_SHAPE, moe_num_experts=4, moe_k=2, moe_intermediate_size=48, moe_num_shared_experts=1
+    ),
+    # Its routers have biases and sigmoids, but no groups.
+    "minimax": lambda: hf.MiniMaxM2Config(
+        **_HEADS | {"intermediate_size": 48},
+        num_local_experts=4,
+        num_experts_per_tok=2,
+        scoring_func="sigmoid",
+        use_routing_bias=True,
+        rotary_dim=32,
+        bos_token_id=1,
+        eos_token_id=2,
+    ),
     # Its checkpoints, and so vLLM, have other names for layers and experts than transformers.
     "mixtral": lambda: hf.MixtralConfig(
         **_SHAPE | {"intermediate_size": 48}, num_local_experts=4, num_experts_per_tok=2, eos_token_id=2

@@ -32,7 +32,7 @@ ROUNDING = 2e-3
 """Nats."""
 PROMPT, RESPONSE = list(range(40, 80)), list(range(300, 340))
 LORA = LoraConfig(rank=4, alpha=8)
-EXPERTS = ("qwen3moe", "glm4moe", "gptoss", "mixtral")
+EXPERTS = ("qwen3moe", "glm4moe", "ernie", "minimax", "gptoss", "mixtral")
 ENGINES = [name for name in sorted(CONFIGS) if name not in ("phi", "bloom", "plain", *BEYOND)]
 
 

@@ -18,7 +18,7 @@ from raft_ray.distill.order import SampleId
 from raft_ray.distill.student import Student, answer_logprobs, make_micro_batches, sharing_error
 from raft_ray.distill.teacher import score
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
-from raft_ray.models.adapters import adapter_files, add_adapter
+from raft_ray.models.adapters import adapter_files, add_adapter, persistent_buffers
 from raft_ray.models.head import Head
 from raft_ray.models.prompts import EncodedRow
 
@@ -121,6 +121,21 @@ def test_the_kl_of_a_teacher_that_reads_what_the_student_reads_is_0_at_the_first
         for batch in make_micro_batches(found, scored, total=2, tokens=1000, share_prompt=SHARING[name]):
             assert float(student(batch)[1]) <= 1e-5
     student.eval()
+
+
+def test_what_an_architecture_does_not_train_leaves_a_training_in_bfloat16_as_it_came(
+    named: tuple[str, Any, Path],
+) -> None:
+    name, _, folder = named
+    made = make_model(name)
+    untrained = {key: each for key, each in made.named_parameters() if not each.requires_grad}
+    untrained |= dict(persistent_buffers(made))
+    assert bool(untrained) is (name in ("ernie", "minimax", "glm4moe"))
+    model = models.load_model(str(folder), FLOAT32, torch.bfloat16, dropout=False)
+    for parameter in model.parameters():  # As DeepSpeed and AdamW do.
+        parameter.data = parameter.bfloat16() * 0.5
+    sent = dict(full_tensors(model, 0, dtype=torch.bfloat16))
+    assert all(torch.equal(sent[key], each) for key, each in untrained.items())
 
 
 def test_an_exported_model_has_the_original_names_and_loads_to_equal_logits(

@@ -65,6 +65,8 @@ def test_a_head_counts_once_also_where_it_is_tied_and_stored(tmp_path: Path) -> 
     moved["lm_head.weight"] = moved["model.embed_tokens.weight"].clone()
     tied = [_folder(tmp_path / name, state, tied=True) for name, state in (("base", _state()), ("tuned", moved))]
     assert weight_distance(*tied)["total"] == pytest.approx((1.25 / 56) ** 0.5)
+    Path(tied[0], "config.json").write_text('{"model_type": "gemma2"}')  # whose class ties it
+    assert weight_distance(*tied)["total"] == pytest.approx((1.25 / 56) ** 0.5)
     untied = ({**_state(), "lm_head.weight": torch.tensor([[size]])} for size in (1.0, 2.0))
     heads = [_folder(tmp_path / str(number), state) for number, state in enumerate(untied)]
     assert weight_distance(*heads)["layers"]["other"] == pytest.approx((1 / 2) ** 0.5)
