@@ -20,18 +20,15 @@ from actors.engine.weights import gathered
 from raft_ray import models
 from raft_ray.config import Config, Dtype
 from raft_ray.distill.student import answer_hidden, answer_logprobs, sharing_error
-from raft_ray.distill.trajectory import Probe
+from raft_ray.distill.trajectory import LOGPROB_ERROR, PROBE_TOKENS, Probe
 from raft_ray.errors import ModelError
 from raft_ray.evaluate.drift import Drift, drift_between
 from raft_ray.models.head import Head, Pair
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 
-PROBE_TOKENS = 128
 # By whether the model computes in half precision: what rounding does, and no more than a tenth of what an error does.
 SHARING_ERROR = {False: 1e-3, True: 0.1}
 """Relative difference of hidden states (`raft_ray.distill.student.sharing_error`)."""
-LOGPROB_ERROR = {False: 0.02, True: 0.3}
-"""Mean absolute difference of log-probabilities between learner and rollout engine, nats per token."""
 
 
 def may_share_prompts(

@@ -15,8 +15,9 @@ from typing import Any
 from actors.runtime.cluster import log_to_file
 from raft_ray import models as sources
 from raft_ray.announce import announce
-from raft_ray.config import Config
+from raft_ray.config import Config, Dtype
 from raft_ray.config.references import shown
+from raft_ray.distill.trajectory import LOGPROB_ERROR, PROBE_TOKENS, Probe
 from raft_ray.evaluate import domain, ifeval
 from raft_ray.evaluate.answers import Answer, Calls, answer_lengths, truncated_shares
 from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
@@ -145,6 +146,18 @@ class EvalActor:
         """Prompt ids and response ids of the general prompts that were answered, as sampled."""
         pairs = [(self.prompts[place], self.answers[place].token_ids) for place in self._of("general")]
         return [(prompt, response) for prompt, response in pairs if response]
+
+    def probe(self) -> Probe | None:
+        """What the engine makes of the beginning of a long answer of its model; none where it has answered nothing."""
+        pairs = [
+            (prompt, self.answers[place].token_ids[: min(PROBE_TOKENS, max(0, self.context - len(prompt) - 1))])
+            for place, prompt in self.prompts.items()
+            # The engine makes logits of all of its tokens.
+            if place.turn == 0 and len(prompt) <= 2 * PROBE_TOKENS
+        ]
+        prompt, answer = max(pairs, key=lambda pair: (len(pair[1]), -len(pair[0])), default=([], []))
+        allowed = LOGPROB_ERROR[self.config.model.dtype is not Dtype.float32]
+        return Probe(prompt, answer, self.engine.logprobs(prompt, answer), allowed) if answer else None
 
     def answered(self) -> Answered:
         """The answers that judges read."""

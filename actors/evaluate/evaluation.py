@@ -25,7 +25,7 @@ import logging
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -44,6 +44,7 @@ from raft_ray import models as sources
 from raft_ray.config import Config, ModelConfig
 from raft_ray.config.references import shown
 from raft_ray.data import Row
+from raft_ray.distill.trajectory import Probe
 from raft_ray.errors import ConfigError, ModelError, RaftError
 from raft_ray.evaluate import domain
 from raft_ray.evaluate.answers import keep, read_kept, remove_answers
@@ -151,7 +152,7 @@ def evaluate_models(
 
     What models write is kept in the run folder, for an evaluation that was interrupted, until `write_evaluation`. Needs
     a started Ray. Raises `RaftError` naming actor and node when an actor dies or does not answer in time,
-    `ModelError` when a model does not fit its base.
+    `ModelError` when a model does not fit its base, or vLLM and transformers compute it differently.
     """
     asked = load_questions(config, test_rows)
     models = {name: models[name] for name in sorted(models, key=lambda name: name != "base")}
@@ -191,6 +192,8 @@ class Evaluation:
     measured: dict[str, dict[str, Any]]
     """Blocks of `models`, but for a base that was measured before."""
     report: StageProgress
+    probes: dict[str, Probe | None] = field(default_factory=dict)
+    """What the engine made of an answer of each model, which `score` holds against transformers."""
 
     def weigh(self) -> None:
         """Weight distances from the base."""
@@ -235,6 +238,7 @@ class Evaluation:
                         answered[name] = actor.call("answered")
                     with _timed(block, "score"):
                         block |= actor.call("measure")
+                        self.probes[name] = actor.call("probe")
         return pairs, answered
 
     def _by_engine(self) -> list[list[str]]:
@@ -263,7 +267,7 @@ class Evaluation:
             for done, name in enumerate(models if pairs is not None else self.measured):
                 block = self.measured.get(name, {"seconds": {}})
                 with _timed(block, "choices" if pairs is None else "drift"):
-                    actor.call("load", models[name])
+                    actor.call("load", models[name], self.probes.get(name))
                     if pairs is not None:
                         self.report("drift", done, len(models))
                         block["drift"] = actor.call("drift", pairs)

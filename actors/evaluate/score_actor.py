@@ -18,13 +18,14 @@ import torch
 from actors.runtime.cluster import log_to_file, use_threads
 from raft_ray import models as sources
 from raft_ray.config import Config, DomainMetric
+from raft_ray.distill.trajectory import Probe
 from raft_ray.errors import ModelError
 from raft_ray.evaluate.drift import DriftReference
 from raft_ray.evaluate.mmlu import LETTERS, Mmlu, lettered, scores
 from raft_ray.evaluate.questions import Questions
 from raft_ray.evaluate.subset import equal_parts
 from raft_ray.models.chat import Chat
-from raft_ray.models.head import Pair
+from raft_ray.models.head import Head, Pair, response_hidden
 from raft_ray.models.likelihood import Choices, Chosen, choose, encode_pair
 
 CHUNK_SIZE = 128
@@ -62,15 +63,26 @@ class ScoreActor:
         # Equal work in batches: those of few-shot prompts are longer, but of the same kind.
         self.batches = [(name, some) for name, part in self.parts.items() for some in equal_parts(part, CHUNK_SIZE)]
 
-    def load(self, folder: str) -> None:
-        """Go on as the model in `folder`."""
+    def load(self, folder: str, probe: Probe | None = None) -> None:
+        """Go on as the model in `folder`. Raises `ModelError` where the engine that made `probe` is another model."""
         # Before the next is loaded: two models need not fit at a time.
         self.model: Any = None
         model: Any = sources.load_model(folder, self.config.model).eval()
         self.model = model.to("cuda") if torch.cuda.is_available() else model
+        if probe and (error := probe.error(self._logprobs(probe.prompt, probe.answer))) > probe.allowed:
+            raise ModelError(
+                f"{folder}: vLLM and transformers compute it differently, by {error:.3g} nats per token where rounding "
+                f"makes at most {probe.allowed:g}, so its answers cannot be trusted; try other versions of the two, or "
+                "set eval.enabled=false"
+            )
         if not (chat := sources.load_chat(folder, self.config.model)).writes_as(self.chat):
             self._read(chat)
         self.chosen: dict[str, list[Chosen]] = {name: [] for name in self.parts}
+
+    @torch.no_grad()
+    def _logprobs(self, prompt: list[int], answer: list[int]) -> list[float]:
+        logits_LV = Head.of(self.model).logits(response_hidden(self.model, [(prompt, answer)]))
+        return logits_LV.log_softmax(-1)[range(len(answer)), answer].tolist()
 
     def drift(self, pairs: list[Pair]) -> dict[str, float | int]:
         """The drift of the loaded model from the first one, the base, on whose answers `pairs` it is measured."""

@@ -16,6 +16,11 @@ from raft_ray.distill.order import SampleId
 if TYPE_CHECKING:
     from raft_ray.models.prompts import EncodedRow
 
+PROBE_TOKENS = 128
+LOGPROB_ERROR = {False: 0.02, True: 0.3}
+"""Mean absolute difference of log-probabilities between transformers and an engine, in nats per token, by whether the
+model computes in half precision: what rounding does, and no more than a tenth of what an error does."""
+
 
 @dataclass(frozen=True)
 class RolloutBatch:
@@ -38,7 +43,7 @@ class RolloutBatch:
 
 @dataclass(frozen=True)
 class Probe:
-    """What the learner makes of a row with a run's first weights, for the rollout engines to be compared with."""
+    """What transformers or vLLM makes of an answer, for the other to be compared with."""
 
     prompt: list[int]
     answer: list[int]
@@ -48,7 +53,7 @@ class Probe:
     """Mean absolute difference that rounding may make, nats."""
 
     def error(self, logprobs: list[float]) -> float:
-        """The mean absolute difference of an engine's log-probabilities of the answer's tokens."""
+        """The mean absolute difference of the other's log-probabilities of the answer's tokens."""
         return float(np.abs(np.subtract(logprobs, self.logprobs)).mean())
 
 

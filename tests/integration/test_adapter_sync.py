@@ -13,9 +13,9 @@ import torch
 from changed_adapter import adapted_model, merged_model, pack_adapter, pack_base
 from changed_weights import prompt_ids
 
-from actors.distill.probes import LOGPROB_ERROR
 from actors.engine.weight_sync import WeightVersion, pack
 from raft_ray.config import Dtype, LoraConfig, ModelConfig, RolloutConfig, SyncBackend, SyncConfig
+from raft_ray.distill.trajectory import LOGPROB_ERROR
 from raft_ray.models import TINY, load_chat, resolve
 
 # Workers cannot import test modules: the engine's actor travels as code.

@@ -14,6 +14,7 @@ import torch
 from adapter_fixture import save_adapter
 from listener import Listener, once
 
+from actors.evaluate.eval_actor import EvalActor
 from actors.evaluate.evaluation import evaluate_models
 from actors.runtime import cluster
 from raft_ray import models
@@ -161,7 +162,6 @@ def test_every_model_is_measured_against_the_base(whole: Evaluated) -> None:
 
 
 def test_samples_differ_are_reproducible_and_depend_on_no_other_prompt(tmp_path: Path) -> None:
-    from actors.evaluate.eval_actor import EvalActor
     from actors.evaluate.process import process
 
     class Telling(EvalActor):
@@ -315,8 +315,20 @@ def test_a_model_of_another_shape_is_refused_before_the_engine_starts(tmp_path: 
     assert "engine" not in stages
 
 
+def test_a_model_that_its_engine_computes_otherwise_is_not_measured(
+    whole: Evaluated, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    class Stale(EvalActor):
+        def load(self, folder: str, known: Any) -> None:
+            self.loaded = folder  # It keeps the weights of the model before.
+            super().load(folder, known)
+
+    monkeypatch.setattr("actors.evaluate.evaluation.EvalActor", Stale)
+    with pytest.raises(ModelError, match=r"tuned: vLLM and transformers compute it differently, by .* at most 0\.02"):
+        evaluate_models(whole.folders, _config(tmp_path), None)
+
+
 def test_a_dead_engine_is_reported_with_actor_and_node(tmp_path: Path) -> None:
-    from actors.evaluate.eval_actor import EvalActor
     from actors.evaluate.process import process
 
     class Dying(EvalActor):
