@@ -1,7 +1,8 @@
 # The paper's ablations beside RAFT and plain fine-tuning, on the demo's data or on yours:
 #   raft-ray compare ablations
 #   raft-ray compare ablations data.train=train.jsonl data.test=test.jsonl "compare.methods=[sft,raft,refined]"
-# Stage 1 runs once; the two rows with another τ ask no model again.
+# Stage 1 runs once; the two rows with another τ generate only what it has not.
+# It extends the demo: for another model or longer answers set learner.lr, learner.epochs and the limits of tokens.
 extends: demo
 
 run:

@@ -1,5 +1,6 @@
 # RAFT beside what else is used against forgetting, each row tuned in the same way:
 #   raft-ray compare baselines data.train=train.jsonl data.test=test.jsonl model.path=MODEL
+# It extends the demo: for another model or longer answers set compare.grid, learner.epochs and the limits of tokens.
 extends: demo
 
 run:

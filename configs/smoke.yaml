@@ -20,6 +20,7 @@ refine:
   attempts: 1
   candidates: 1
   rounds: 1
+  # Too few for any answer, which a run notes.
   max_new_tokens: 8
 
 rollout:

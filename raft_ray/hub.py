@@ -34,7 +34,7 @@ def commit_of(name: str, kind: str) -> str | None:
     for one with its commit, and where it cannot be looked up, which is for its reader to tell."""
     named, revision = split_revision(name)
     hub = _NAME.fullmatch(named)
-    is_file = exists(home(named)) or (kind == "dataset" and Path(named).suffix[1:].isalpha())
+    is_file = exists(home(named)) or (kind == "dataset" and Path(named.partition(":")[0]).suffix[1:].isalpha())
     if hub is None or is_file or COMMIT.search(name):
         return None
     from huggingface_hub import constants, resolve_revision

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sized
 
 import numpy as np
 
@@ -16,13 +16,13 @@ from raft_ray.distill.order import RowOrder
 from raft_ray.refine.embed import Embed, semantic_filter
 
 _SAMPLE = 64
-"""Answers that an embedder must tell apart."""
+"""Rows that stand for all."""
 
 
 def blind_filters(methods: list[Config], rows: RowTable, embedder: Callable[[str], Embed]) -> list[str]:
     """A note on each semantic filter that would take answers to other questions for rewrites, a quarter of them or
     more: some embedders find all texts alike, others those of a language that they do not know."""
-    answers = list(dict.fromkeys(rows[index].answer for index in range(0, len(rows), -(-len(rows) // _SAMPLE))))
+    answers = list(dict.fromkeys(row.answer for row in _sample(rows)))
     filters = [(each.refine.embedder, each.refine.tau) for each in methods if each.refine.enabled and each.refine.tau]
     notes = []
     for name, tau in dict.fromkeys(filters) if len(answers) > 1 else ():
@@ -36,6 +36,32 @@ def blind_filters(methods: list[Config], rows: RowTable, embedder: Callable[[str
                 "language"
             )
     return notes
+
+
+def _short_limit(key: str, limit: int, tokens: list[int], effect: str) -> str | None:
+    """A note on a `limit` of tokens to generate that a quarter or more of answers with so many `tokens` exceed, as
+    one's own do that of a trial's preset."""
+    if not tokens or (share := np.mean(np.array(tokens) > limit)) < 0.25:
+        return None
+    return f"{key}={limit}: {share:.0%} of the answers have more tokens, up to {max(tokens):,}, and {effect}; raise it"
+
+
+def short_rewrites(config: Config, rows: RowTable, encode: Callable[[str], Sized]) -> str | None:
+    """A note on gold answers that stage 1 has no room to write again."""
+    tokens = [len(encode(row.answer)) for row in _sample(rows) if config.refine.enabled]
+    return _short_limit("refine.max_new_tokens", config.refine.max_new_tokens, tokens, "cut rewrites are refused")
+
+
+def short_responses(config: Config, test: RowTable, encode: Callable[[str], Sized]) -> str | None:
+    """A note on test answers that a response has no room for."""
+    asked = [row for row in _sample(test) if not row.choices]
+    tokens = [min(len(encode(answer)) for answer in row.answers) for row in asked]
+    limit = config.eval.domain_max_new_tokens
+    return _short_limit("eval.domain_max_new_tokens", limit, tokens, "responses are scored as they are cut")
+
+
+def _sample(rows: RowTable) -> list[Row]:
+    return [rows[index] for index in range(0, len(rows), -(-len(rows) // _SAMPLE))]
 
 
 def unread_passages(name: str, rows: RowTable) -> str | None:

@@ -27,7 +27,16 @@ from raft_ray.models.chat import Chat
 from raft_ray.models.locations import whole_path
 from raft_ray.models.prompts import EncodedRows, PromptEncoder, load_teacher_template
 from raft_ray.models.thinking import begins_with_thinking
-from raft_ray.notes import blind_filters, idle_keys, known_questions, long_answers, long_warmup, unread_passages
+from raft_ray.notes import (
+    blind_filters,
+    idle_keys,
+    known_questions,
+    long_answers,
+    long_warmup,
+    short_responses,
+    short_rewrites,
+    unread_passages,
+)
 from raft_ray.refine.embed import Embed, make_embedder
 from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
 
@@ -102,6 +111,7 @@ def preflight(
         questions = _test_rows(config, chat, context)
         test, unfit = list(questions), with_source(questions.bad, config.data.test)
         notes += [unread_passages(f"data.test={config.data.test}", questions), long_answers(config, test)]
+        notes.append(short_responses(config, questions, chat.content))
     train, validation = RowTable(), list[Row]()
     if scope.reads_rows:
         encoders = [_make_encoder(each, chat) for each in methods]
@@ -113,6 +123,7 @@ def preflight(
         asked = len(new)
         train = _training_rows(methods, encoders, rewriters, checked, new)
         notes += [unread_passages(f"data.train={config.data.train}", train), *blind_filters(methods, train, embedder)]
+        notes += [short_rewrites(each, train, chat.content) for each in methods]
         notes.append(known_questions(f"data.test={config.data.test}", asked, asked - len(new)))
     if trains:
         if config.eval.every:

@@ -190,6 +190,11 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
             if key.startswith(start) and command != reader and not key.endswith("=[]"):
                 instead = "name rows in compare.methods" if compares else "leave it out"
                 raise ConfigError(f"{key}: is for `raft-ray {reader}` alone; {instead}")
+    for key in loaded.compare.grid if compares else ():
+        if names(overrides or [], key):
+            raise ConfigError(f"{key}: compare.grid names its values; set them there, or add compare.grid={{}}")
+    if command == "run" and names(overrides or [], "run.baselines"):
+        _check_baselines(settings.as_written(config, overrides))
     if Scope.TRAIN in scope:
         check_trackers(loaded.run.trackers)
     if command == "run":  # A stage 1 that will not run needs no models and no API keys.
@@ -202,6 +207,16 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     if command != "refine" and loaded.run.resume:
         check_kind(folder, compares=compares)
     return loaded
+
+
+def _check_baselines(config: Config) -> None:
+    """Refuse a baseline that would be left out for having the name of the run's method, though it trains otherwise."""
+    method = config.distill.method.value
+    if method in config.run.baselines and settings.as_named(config.distill) != config.distill:
+        raise ConfigError(
+            f"run.baselines: {method} is distill.method as well, and a run trains it once; to have it beside this "
+            "variant, use `raft-ray compare` with compare.overrides"
+        )
 
 
 def _check_questions(file: str, config: Config, overrides: list[str]) -> None:

@@ -17,7 +17,7 @@ from raft_ray.config.resume import settle_names
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import configs_dir
 from raft_ray.errors import ConfigError
-from raft_ray.runs.folders import check_run_dir
+from raft_ray.runs.folders import check_one_training, check_run_dir
 
 PRESET = configs_dir() / "raft.yaml"
 """Whose settings a model alone is measured with; `raft` may be a run here."""
@@ -98,6 +98,8 @@ def _read(
             raise ConfigError(
                 f"--model {model}: goes with a config, and {target} is a model itself; leave one of them out"
             )
+        if names(overrides, "model.path"):
+            raise ConfigError(f"model.path: would be measured in place of {target}; name a model's base with --base")
         whole = os.path.abspath(target.replace(":", "/"))
         folder = f"runs/eval-{os.path.basename(whole) or 'model'}"
         if Path(whole) in (Path.cwd(), *Path.cwd().parents):  # Not into the model's own folder.
@@ -107,12 +109,13 @@ def _read(
     if base is not None:
         raise ConfigError(f"--base {base}: goes with a model, and {target} is a config; set model.path={base}")
     config = named_config(target, overrides, run_dir=run_dir)
-    if run_dir is None:
+    if run_dir is None and not names(overrides, "run.dir"):
         # Beside the run folder: a run's own eval.json compares all of its methods, and must not be overwritten.
         run = Path(config.run.dir)
         # `.` and `..` have no name of their own.
         config.run.dir = f"{run if run.name.strip('.') else os.path.abspath(run)}-eval"
     trained = str(path / "model") if path.is_dir() else None
     if trained and model is None and not Path(trained).is_dir():
+        check_one_training(path)
         raise ConfigError(f"{target}: has no trained model; finish that run with --resume, or name one with --model")
     return config, model or trained, True

@@ -9,6 +9,7 @@ import typer
 
 from raft_ray.cli.app import Overrides, command, named_config, say, there
 from raft_ray.errors import ConfigError
+from raft_ray.runs.folders import check_one_training
 
 
 @command("export")
@@ -41,6 +42,7 @@ def export_run(
     if form in ("adapter", "merged"):
         if not (run / "config.yaml").is_file():
             raise ConfigError(f"{run}: no config.yaml there; name the folder of a run that trained")
+        check_one_training(run)
         from actors.distill.adapter_export import export_adapter
 
         say(export_adapter(named_config(str(run), overrides), out, merged=form == "merged", step=step), out)
@@ -49,8 +51,9 @@ def export_run(
         extra = " ".join(overrides or [f"--step {step}"])
         raise ConfigError(f"{extra}: refined rows have no steps or keys; leave it out, or add --format adapter")
     from raft_ray.refine.export import export as export_rows
+    from raft_ray.refine.schema import part_files
 
     # A folder may be called `qwen3-0.6b` or `rows.v2`.
     ending = out.suffix[1:] if out.suffix[1:].isalpha() else "hf"
-    count = export_rows(run / "refined", form or ending, out)
+    count = export_rows(run if part_files(run) else run / "refined", form or ending, out)
     say(f"exported {count:,} rows", out)

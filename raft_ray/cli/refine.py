@@ -30,7 +30,7 @@ def refine(
       raft-ray refine raft data.train=train.jsonl --run-dir runs/refined
       raft-ray train raft data.train=runs/refined/refined
       raft-ray refine demo data.limit=50 refine.tau=0.9 --run-dir runs/tau9
-      raft-ray refine demo --export jsonl refined.jsonl
+      raft-ray refine demo --export jsonl refined.jsonl --run-dir runs/rows
     """
     checked = ready("refine", config, overrides, resume, run_dir)
     if not checked.refine.enabled:

@@ -24,7 +24,7 @@ from omegaconf.errors import OmegaConfBaseException
 from pydantic import TypeAdapter, ValidationError
 
 import raft_ray
-from raft_ray.config import Balance, Config, Dtype, Loss, Method, ModelConfig, Target
+from raft_ray.config import Balance, Config, DistillConfig, Dtype, Loss, Method, ModelConfig, Target
 from raft_ray.config.keys import is_section, key_at, keys, nearest, number_for_boolean, refusal, type_at, without_null
 from raft_ray.config.references import at_revision, check_no_credentials, keep_references, leaves, shown
 from raft_ray.errors import ConfigError, first_line
@@ -116,19 +116,23 @@ def flatten(config: Config) -> dict[str, Any]:
 
 def for_method(config: Config, method: str, overrides: dict[str, Any] | None = None) -> Config:
     """`config` as it is for training `method` beside others: with `overrides`, or else its `run.overrides`. Another
-    method than the config's own is what its name says: its target, loss, rehearsal, drift budget and `off_policy` are
-    those of its overrides alone. One that trains on gold answers has no stage 1. Raises `ConfigError` if those
-    overrides have unknown keys or wrong values."""
+    method than the config's own is `as_named` but for its overrides. One that trains on gold answers has no stage 1.
+    Raises `ConfigError` if those overrides have unknown keys or wrong values."""
     distill = replace(config.distill, method=Method(method))
     if distill.method is not config.distill.method:
-        balance = Balance.ema if distill.balance is Balance.budget else distill.balance
-        distill = replace(distill, balance=balance, rehearsal=replace(distill.rehearsal, rows=0))
-        distill = replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False)
+        distill = as_named(distill)
     baseline = replace(config, run=replace(config.run, baselines=[], overrides={}), distill=distill)
     own = (f"run.overrides.{method}: ", shown(config.run.overrides.get(method) or {}))
     made = make(baseline, [own if overrides is None else ("", shown(overrides))])
     made.refine.enabled &= made.target is not Target.gold
     return made
+
+
+def as_named(distill: DistillConfig) -> DistillConfig:
+    """A method as its name says: without a target, loss, rehearsal, drift budget or `off_policy` of its own."""
+    balance = Balance.ema if distill.balance is Balance.budget else distill.balance
+    distill = replace(distill, balance=balance, rehearsal=replace(distill.rehearsal, rows=0))
+    return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False)
 
 
 def make(below: Config, layers: list[_Layer]) -> Config:

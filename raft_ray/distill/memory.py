@@ -197,7 +197,8 @@ def check_memory(config: Config, folder: str, teacher: str, machine: Machine) ->
             f"GiB of {place.name} ({parts}), and there are {_gib(place.capacity)}; {_fix(config, largest, place)}, or "
             "take a smaller model or a larger machine"
         )
-    generates = config.eval.enabled or (config.refine.enabled and config.refine.rewriter == "self")
+    refines = config.refine.enabled and "self" in (config.refine.rewriter, config.refine.fuser)
+    generates = config.eval.enabled or config.keeps_answers or refines
     if generates and not config.uses_engines and config.rollout.num_gpus and machine.gpus:
         _check_cache(
             config, _rollout(config, models.empty_model(folder, config.model), machine), "GPU 0", machine.gpus[0]

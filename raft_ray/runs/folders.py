@@ -17,6 +17,7 @@ from raft_ray.runs.lock import LOCK
 _OF_JOBS = "working_dir_files"
 """The folder in which Ray keeps the files that came with a submitted job, among which that works, until it has no room
 for them or is ended."""
+_TRAININGS = "methods/*/**/seed*/config.yaml"
 
 
 @contextmanager
@@ -74,7 +75,16 @@ def check_run_dir(config: Config) -> None:
 
 def is_comparison(folder: Path) -> bool:
     """Whether `raft-ray compare` has written there: each of its trainings has a seed in the name of its folder."""
-    return any(folder.glob("methods/*/**/seed*/config.yaml")) or (folder / "compare.json").exists()
+    return any(folder.glob(_TRAININGS)) or (folder / "compare.json").exists()
+
+
+def check_one_training(folder: Path) -> None:
+    """Refuse a comparison where the folder of one training is meant. Raises `ConfigError`."""
+    if is_comparison(folder):
+        trainings = (each.parent for each in sorted(folder.glob(_TRAININGS)))
+        raise ConfigError(
+            f"{folder}: is a comparison; name one of its trainings, such as {next(trainings, folder / 'methods')}"
+        )
 
 
 def copied_from(run_dir: Path, writer: object, file: str, mark: str) -> Path | None:

@@ -197,10 +197,10 @@ def test_a_run_notes_the_commit_of_each_name_that_the_hub_is_asked_for_and_goes_
 
 
 def test_names_in_lists_are_noted_with_their_commits_and_files_are_none(workspace: Path, commits: list[str]) -> None:
-    config = settings.load("smoke", ["data.train=[acme/a:main,b.jsonl]", "compare.models={theirs: [acme/c, d]}"])
+    config = settings.load("smoke", ["data.train=[acme/a:2023.en,b.jsonl]", "compare.models={theirs: [acme/c, d]}"])
     (workspace / "d").mkdir()
     settle_names(config, [])
-    assert config.data.train == [f"acme/a:main@{commits[0]}", "b.jsonl"]
+    assert config.data.train == [f"acme/a:2023.en@{commits[0]}", "b.jsonl"]
     assert config.compare.models == {"theirs": [f"acme/c@{commits[0]}", "d"]}
 
 

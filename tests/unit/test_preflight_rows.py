@@ -117,7 +117,8 @@ def test_an_embedder_that_cannot_tell_answers_of_the_rows_language_apart_is_name
 
     def notes(answers: list[str], *overrides: str) -> list[str]:
         rows = [{"prompt": "What?", "answer": answer} for answer in answers]
-        return preflight(on_rows(tmp_path, rows, "refine.enabled=true", "refine.tau=0.8", *overrides)).notes
+        told = preflight(on_rows(tmp_path, rows, "refine.enabled=true", "refine.tau=0.8", *overrides)).notes
+        return [note for note in told if note.startswith("refine.embedder")]
 
     (note,) = notes(hindi)
     assert re.match(r"refine\.embedder=wordllama: finds \d+% of the answers to .* refine\.tau=0\.8 alike", note)
@@ -129,11 +130,25 @@ def test_long_answers_that_no_response_repeats_are_told_where_words_count(tmp_pa
     long = {"prompt": "Why?", "answer": "because " * 21}
 
     def notes(*questions: dict[str, object]) -> list[str]:
-        return preflight(_tested(tmp_path, [*questions])).notes
+        return preflight(_tested(tmp_path, [*questions], "eval.domain_max_new_tokens=200")).notes
 
     (note,) = notes(long, PLAIN)
     assert re.match(r"data\.test=\S+: 1 of 2 answers have more than 20 words; .* eval\.domain_metric=judged", note)
     assert notes(long, PLAIN, PLAIN) == notes({**long, "answers": ["that"]}) == []
+
+
+@pytest.mark.parametrize("key", ["refine.max_new_tokens", "eval.domain_max_new_tokens"])
+def test_a_limit_of_tokens_that_many_answers_exceed_is_told(tmp_path: Path, key: str) -> None:
+    rows: list[dict[str, object]] = [{"prompt": "Why?", "answer": "because " * 15}, PLAIN, OTHER]
+
+    def notes(limit: int) -> list[str]:
+        config = on_rows(tmp_path, rows, "refine.enabled=true", f"{key}={limit}")
+        config.data.test, config.eval.enabled = config.data.sources[0], True
+        return [note for note in preflight(config).notes if note.startswith(key)]
+
+    (note,) = notes(10)
+    assert note.startswith(f"{key}=10: 33% of the answers have more tokens, up to ")
+    assert notes(100) == []
 
 
 @pytest.mark.parametrize("key", ["eval.keep=best", "eval.patience=2"])

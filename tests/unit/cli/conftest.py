@@ -50,6 +50,9 @@ def make_files(tiny_model: Path) -> None:
     Path("used").mkdir()
     Path("used/notes.txt").write_text("mine")
     Path("empty_folder").mkdir()
+    Path("compared/methods/sft/seed0").mkdir(parents=True)
+    for run in ("compared", "compared/methods/sft/seed0"):
+        Path(run, "config.yaml").write_text("extends: smoke\n")
     for name, broken in {
         "no_template": without_template,
         "pickled": pickled,

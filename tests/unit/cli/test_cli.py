@@ -266,19 +266,21 @@ def test_eval_measures_the_model_of_the_run_folder_it_is_given_and_writes_beside
     shutil.copytree(tiny_model, "run/model")
     settings.save(settings.load("smoke", ["run.dir=elsewhere"]), "run/config.yaml")
 
-    for arguments in (["run"], ["smoke"], ["smoke", "--model", "./run/model", "--run-dir", "mine"]):
+    named = (["smoke", "--model", "./run/model", "--run-dir", "mine"], ["run", "run.dir=ours"])
+    for arguments in (["run"], ["smoke"], *named):
         assert raft_ray("eval", *arguments).exit_code == 0
 
     assert [(config.run.dir, model, base) for config, model, base in measured] == [
         ("run-eval", "run/model", "random:tiny"),
         ("runs/smoke-eval", "random:tiny", "random:tiny"),
         ("mine", "./run/model", "random:tiny"),
+        ("ours", "run/model", "random:tiny"),
     ]
     shutil.rmtree("run/model")
     unfinished = raft_ray("eval", "run")
     assert unfinished.exit_code == 2
     assert "run: has no trained model; finish that run with --resume" in unfinished.stderr
-    assert len(measured) == 3, "the original was measured in its place"
+    assert len(measured) == 4, "the original was measured in its place"
 
 
 def test_eval_within_a_folder_writes_to_one_with_its_name(

@@ -211,6 +211,11 @@ doctor smoke rollout.kv_cache_gib=100000 | the rollout engine does not fit
     | lower rollout.kv_cache_gib=100000 or rollout.actors
 eval smoke --base random:tiny | --base random:tiny: goes with a model, and smoke is a config
 eval random:tiny --model ./tuned | --model ./tuned: goes with a config, and random:tiny is a model
+eval random:tiny model.path=./base | model.path: would be measured in place of random:tiny | --base
+eval compared | compared: is a comparison | such as compared/methods/sft/seed0
+export compared out --format adapter | compared: is a comparison | such as compared/methods/sft/seed0
+compare baselines learner.lr=1e-3 | learner.lr: compare.grid names its values | compare.grid={}
+run smoke distill.method=sft distill.rehearsal.rows=2 run.baselines=[sft] | run.baselines: sft is distill.method as well
 eval random:small | model.path=random:small: unknown built-in model
 eval smoke eval.mmlu=folder eval.mmlu_shots=[] | eval.mmlu_shots=[]: must be different numbers from 0 on
 eval smoke eval.mmlu=folder eval.mmlu_shots=[5,5] | eval.mmlu_shots=[5, 5]: must be different
@@ -254,6 +259,7 @@ train smoke data.train=good.jsonl teacher.path=./other_vocabulary | ./other_voca
 eval smoke eval.judges=[self] eval.open=broken.jsonl eval.open_max_new_tokens=9 | line 2 | not JSON
 eval judged_here.yaml | refine.models.near.path=./none | no such folder
 eval ./empty_folder | ./empty_folder | holds no model (config.json), adapter (adapter_config.json) or run
+run smoke model.path=./compared | no config.json there; a run's trained model is in its folder compared/model
 eval smoke --model ./none | ./none | no such folder
 eval smoke --model ./torn | torn/model.safetensors | not a readable safetensors file
 eval smoke --model ./pickled | ./pickled | model.allow_pickle=true

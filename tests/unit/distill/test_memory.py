@@ -381,8 +381,13 @@ def test_the_most_tokens_that_fit_do_fit_and_more_do_not(few: str) -> None:
     assert make_plan(run, few, few, machine).places[0].sum() == pytest.approx(40 * GIB, rel=0.01)
 
 
-def test_an_engine_for_the_evaluation_alone_is_refused_before_the_training(big: str) -> None:
+@pytest.mark.parametrize(
+    "generates",
+    ["eval.enabled=true", "refine.enabled=true refine.rewriter=other", "distill.rehearsal.rows=2"],
+)
+def test_an_engine_that_no_training_needs_is_refused_before_the_training(big: str, generates: str) -> None:
     keys = ["distill.method=sft", "learner.lora.rank=8", "learner.num_gpus=1", "rollout.num_gpus=1", f"{SHARE}=0.05"]
-    check_memory(config(*keys, "eval.enabled=false", "refine.enabled=false"), big, big, Machine(64 * GIB, [80 * GIB]))
+    keys += ["eval.enabled=false", "refine.enabled=false", "distill.rehearsal.kind=replay"]
+    check_memory(config(*keys), big, big, Machine(64 * GIB, [80 * GIB]))
     with pytest.raises(ConfigError, match=rf"^{SHARE}=0\.05: .* no KV cache is left"):
-        check_memory(config(*keys), big, big, Machine(64 * GIB, [80 * GIB]))
+        check_memory(config(*keys, *generates.split()), big, big, Machine(64 * GIB, [80 * GIB]))
