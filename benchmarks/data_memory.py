@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import argparse
 import json
+import multiprocessing
 import sys
 import tempfile
 from collections.abc import Iterator
@@ -38,7 +39,9 @@ def main() -> int:
         with tempfile.TemporaryDirectory() as folder:
             path = Path(folder) / f"rows.{form}"
             write(path, arguments.rows)
-            before, most = measure(path)
+            # In a new process: memory that writing, or the format before, has freed would hide growth.
+            with multiprocessing.get_context("spawn").Pool(1) as pool:
+                before, most = pool.apply(measure, (path,))
         print(f"| {form} | {arguments.rows:,} | {before:.0f} | {most:.0f} | {most / before - 1:.1%} |", flush=True)
         grown.append(most / before)
     return int(max(grown) >= _LIMIT)

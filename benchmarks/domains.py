@@ -2,10 +2,11 @@
 
     python benchmarks/domains.py RUN [RUN ...] [--chart OUT.png]
 
-A RUN is the folder of a `raft-ray compare`, or its `compare.json`. Methods stand at the point chosen for them on
-validation questions. Ratios to SFT and to the base are taken in each domain and then averaged, so that no domain counts
-for more because its questions are easier; differences have the interval that the domains' own make together. Only
-methods that every domain has are averaged.
+A RUN is the folder of a `raft-ray compare`, or its `compare.json`; `A,B` joins the methods of two on one domain.
+Methods stand at the point chosen for them on validation questions. Ratios to SFT and to the base are those of the
+means: a mean of ratios is ruled by a domain in which SFT has next to nothing right. Differences have the interval that
+the domains' own make together, which is too narrow where two RUNs are seeds of one domain. Only methods that every
+domain has are averaged; the others are named.
 """
 
 from __future__ import annotations
@@ -110,10 +111,8 @@ def _mean(values: list[float], form: str) -> str:
 
 
 def _ratio(values: list[float], others: list[float]) -> str:
-    """The mean of the ratios; none where a rival has 0, as the base's drift."""
-    if not (values and others and all(others)):
-        return ""
-    return f"{mean(value / other for value, other in zip(values, others, strict=True)):.0%}"
+    """The ratio of the means; none where the rival has 0, as the base's drift."""
+    return f"{mean(values) / mean(others):.0%}" if values and any(others) else ""
 
 
 def _difference(found: list[dict[str, Any]], name: str, score: str, rival: str) -> str:
@@ -190,20 +189,33 @@ def _mark(number: int) -> str:
     return f"C{number % 10}{'os^'[number // 10]}"
 
 
+def _read(runs: list[Path]) -> Comparison:
+    """The first comparison, with the methods of the others that it lacks."""
+    files = (run / "compare.json" if run.is_dir() else run for run in runs)
+    first, *others = (json.loads(file.read_text(encoding="utf-8")) for file in files)
+    for other in others:
+        first["methods"] |= {name: one for name, one in other["methods"].items() if name not in first["methods"]}
+    return dict(first)
+
+
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("runs", type=Path, nargs="+", metavar="RUN")
+    parser.add_argument("runs", nargs="+", metavar="RUN")
     parser.add_argument("--chart", type=Path)
     arguments = parser.parse_args()
     domains = {}
-    for run in arguments.runs:
+    for joined in arguments.runs:
+        run, *others = map(Path, joined.split(","))
         name = run.resolve().parent.name if run.name == "compare.json" else run.resolve().name.removesuffix(".json")
         if name in domains:
             parser.error(f"{run}: two comparisons are called {name}; rename one")
-        domains[name] = json.loads((run / "compare.json" if run.is_dir() else run).read_text(encoding="utf-8"))
+        domains[name] = _read([run, *others])
     for row in [list(COLUMNS), ["---"] + ["---:"] * (len(COLUMNS) - 1), *averages(domains)]:
         print(f"| {' | '.join(row)} |")
     print()
+    methods = [set(comparison["methods"]) for comparison in domains.values()]
+    if left_out := set.union(*methods) - set.intersection(*methods):
+        print(f"- not averaged, since a domain lacks them: {', '.join(sorted(left_out))}")
     print("\n".join(f"- {line}" for line in aims(domains)))
     if arguments.chart:
         chart(domains, arguments.chart)

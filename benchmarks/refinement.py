@@ -102,7 +102,11 @@ def _stages(summary: dict[str, Any], gap: dict[str, Any]) -> str:
     """Seconds and rows per second of each stage on record, and of the measurement of the gap."""
     stages = dict(summary.get("stages") or {})
     stages["gap"] = {"seconds": gap["seconds"], "rows_per_second": gap["rows"] / max(gap["seconds"], 1e-9)}
-    return ", ".join(f"{name} {s['seconds']:.0f} s ({s['rows_per_second']:.2g})" for name, s in stages.items())
+    return ", ".join(
+        f"{name} {s['seconds']:.0f} s ({s['rows_per_second']:.2g})"
+        for name, s in stages.items()
+        if s["rows_per_second"]
+    )
 
 
 if __name__ == "__main__":
