@@ -85,7 +85,26 @@ def test_comparisons_are_joined_by_the_names_of_their_folders_whatever_rows_they
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
     assert "| SFT | 83.1% |" in done.stdout  # Of 86.25% and 80%.
     assert "baselines lacks RAFT or SFT" in done.stdout
+    assert "- not averaged, since a domain lacks them: asft, " in done.stdout
     assert (tmp_path / "front.png").stat().st_size > 10_000
+
+
+def test_the_table_of_the_readme_is_that_of_the_published_comparisons() -> None:
+    domains = ("chemistry", "web", "trivia", "bank")
+    runs = [f"plain-{name}.json,{'spaced' if name == 'bank' else 'front-load'}-{name}.json" for name in domains]
+    command = [
+        sys.executable,
+        ROOT / "benchmarks/domains.py",
+        *runs,
+        *(f"front-load-{name}-seed1.json" for name in domains),
+    ]
+    done = subprocess.run(command, cwd=ROOT / "docs", capture_output=True, text=True, timeout=120, check=True)
+    rows = {cells[0]: cells for cells in (line.strip("| ").split(" | ") for line in done.stdout.splitlines())}
+    for name, label in (("SFT", "SFT"), ("RAFT", "RAFT"), ("front", "RAFT with rehearsal")):
+        _, right, _, _, drift, _, _, ifeval, _, words = rows[name]
+        assert (
+            f"| {label} | {float(right[:-1]):.0f}% | {drift} | {ifeval} | {words} |" in (ROOT / "README.md").read_text()
+        )
 
 
 @pytest.mark.parametrize("lacks", ["domain", "ifeval"])
