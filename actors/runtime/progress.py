@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
@@ -30,6 +31,8 @@ T = TypeVar("T")
 
 LINE_SECONDS, LINE_SHARE = 10.0, 0.05
 """Off a terminal a phase has a line at most so often, and only when so much more of it is done, or less."""
+QUIET_SECONDS = 120.0
+"""And the phase at work has one after so long in any case: a silent log looks like a hang, and some CI ends it."""
 
 
 class _Phase(ProgressColumn):
@@ -75,7 +78,7 @@ class _Bars(Progress):
 
 class Bars:
     """The progress of a run; a context manager. `console`: where to draw. Off a terminal (a job's log) each phase
-    prints a line when it starts and ends, and in between when time has passed and work was done. `clock`: seconds."""
+    prints a line when it starts and ends, and in between now and then, sooner if work was done. `clock`: seconds."""
 
     def __init__(self, console: Console, clock: Callable[[], float] = time.monotonic) -> None:
         self.console = console
@@ -84,13 +87,18 @@ class Bars:
         self._tasks: dict[str, TaskID] = {}
         self._said: dict[str, tuple[float, int]] = {}
         """Of each phase's last line: when it was printed, and what was done then."""
+        self._last: tuple[str, int, int, str] | None = None
+        self._ended = threading.Event()
 
     def __enter__(self) -> Bars:
         if self.console.is_terminal:
             self._progress.start()
+        else:
+            threading.Thread(target=self._remind, daemon=True).start()
         return self
 
     def __exit__(self, *_: object) -> None:
+        self._ended.set()
         self._progress.stop()
 
     def update(self, phase: str, done: int, total: int, note: str = "") -> None:
@@ -105,16 +113,23 @@ class Bars:
         self._progress.update(self._tasks[phase], completed=done, total=max(total, 1), note=note)
         if not self.console.is_terminal:
             self._say(phase, done, total, note)
+            self._last = phase, done, total, note
+
+    def _remind(self) -> None:
+        while not self._ended.wait(QUIET_SECONDS / 10):
+            if self._last:
+                self._say(*self._last)
 
     def _say(self, phase: str, done: int, total: int, note: str) -> None:
         now = self._clock()
         elapsed = self._progress.tasks[self._tasks[phase]].elapsed or 0.0
         since, before = self._said.get(phase, (now, -1))
+        moved = abs(done - before) >= LINE_SHARE * total
         if before < 0:
             line, done = "started", 0
         elif done >= total and before < max(total, 1):
             line, done = f"{done}/{total} in {elapsed:.0f} s {note}", max(done, 1)
-        elif done < total and now - since >= LINE_SECONDS and abs(done - before) >= LINE_SHARE * total:
+        elif done < total and now - since >= (LINE_SECONDS if moved else QUIET_SECONDS):
             line = f"{done}/{total} ({done / total:.0%}) after {elapsed:.0f} s {note}"
         else:
             return

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import re
+import time
 
 import pytest
 from rich.console import Console
@@ -99,6 +100,21 @@ def test_off_a_terminal_lines_come_when_time_has_passed_and_work_was_done() -> N
     train = [line for line in lines if line.startswith("train")]
     assert train[:2] == ["train: started", "train: 2/40 (5%) after 10 s sft 0.5"]
     assert len(train) == 1 + 19 + 1
+
+
+def test_off_a_terminal_a_phase_that_does_not_move_still_has_lines(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("actors.runtime.progress.QUIET_SECONDS", 0.05)
+    out, now = io.StringIO(), 0.0
+    with Bars(Console(file=out, width=80), lambda: now) as bars:
+        bars.update("refine", 0, 64)
+        now = 300.0
+        while "after" not in out.getvalue():
+            time.sleep(0.01)
+        bars.update("refine", 64, 64)
+        now = 900.0
+        time.sleep(0.05)
+    lines = ["refine: started", "refine: 0/64 (0%) after 300 s", "refine: 64/64 in 300 s"]
+    assert out.getvalue().strip().splitlines() == lines
 
 
 def test_off_a_terminal_lines_go_on_when_work_is_done_again() -> None:
