@@ -37,4 +37,5 @@ def plain(text: object) -> str:
     """`text` printable and, in rich's markup, only text: square brackets style nothing."""
     from rich.markup import escape
 
-    return escape(printable(str(text)))
+    # rich also takes a backslash from a bracket that opens no tag, such as LaTeX's, and `escape` adds none there.
+    return re.sub(r"\\\[(?![a-z#/@][^[]*?])", r"\\\\[", escape(printable(str(text))))

@@ -7,9 +7,10 @@ import io
 from pathlib import Path
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from rich.console import Console
+from rich.markup import render
 from typer.testing import CliRunner
 
 from raft_ray.cli import app
@@ -45,6 +46,12 @@ def test_square_brackets_are_text() -> None:
     console.print(f"[bold]{plain(HARMFUL)}[/]", highlight=False)
     assert "[/bold] [red]" in console.file.getvalue()  # type: ignore[attr-defined]
     assert "\\x1b[31mred" in console.file.getvalue()  # type: ignore[attr-defined]
+
+
+@given(st.text("\\[]/b 1"))
+@example(r"\[ x^2 \]")
+def test_backslashes_and_brackets_in_any_order_are_printed_as_they_are(text: str) -> None:
+    assert render(f"[bold]{plain(f'<{text}>')}[/]").plain == f"<{text}>"
 
 
 def test_tables_print_names_from_files_as_text() -> None:
