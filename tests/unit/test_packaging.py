@@ -108,6 +108,13 @@ def test_what_only_brings_files_is_the_same_in_both_locks() -> None:
     assert {f"{name}=={LOCK[name]}" for name in files} <= set(LOCKS["gpu"])
 
 
+def test_a_version_that_a_message_advises_is_the_one_of_the_lock() -> None:
+    code = "".join(file.read_text() for package in ("raft_ray", "actors") for file in (ROOT / package).rglob("*.py"))
+    advised = set(re.findall(r"[\w-]+==\d[\d.]*\d", code))
+    assert advised
+    assert advised <= set(LOCKS["cpu"])
+
+
 def test_the_lock_leaves_out_what_breaks_a_cpu_installation() -> None:
     trapped = [
         name for name in LOCK if name.startswith("nvidia") or name in ("torchvision", "torchaudio", "torchcodec")
