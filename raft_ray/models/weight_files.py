@@ -135,13 +135,16 @@ def let_read(folder: Path) -> None:
             file.chmod(folder.stat().st_mode & 0o666)
 
 
-def _ties(settings: dict[str, Any], otherwise: bool = False) -> bool:
+def _ties(settings: dict[str, Any]) -> bool:
     """Whether a stored config ties its head. transformers 4 left the key out where it had its class's default."""
-    if "tie_word_embeddings" in settings or not (kind := settings.get("model_type")):
-        return bool(settings.get("tie_word_embeddings", otherwise))
+    if "tie_word_embeddings" in settings:
+        return bool(settings["tie_word_embeddings"])
+    if "text_config" in settings:
+        return _ties(settings["text_config"])
     from transformers import CONFIG_MAPPING
 
-    return otherwise or (kind in CONFIG_MAPPING and getattr(CONFIG_MAPPING[kind], "tie_word_embeddings", False))
+    kind = settings.get("model_type")
+    return kind in CONFIG_MAPPING and getattr(CONFIG_MAPPING[kind], "tie_word_embeddings", False)
 
 
 def matched_files(base_folder: str | Path, tuned_folder: str | Path) -> tuple[dict[str, str], dict[str, str]]:
@@ -149,8 +152,7 @@ def matched_files(base_folder: str | Path, tuned_folder: str | Path) -> tuple[di
     may or may not write it, and it is no parameter of its own. Raises `ModelError` where the names differ."""
     base, tuned = weight_files(base_folder), weight_files(tuned_folder)
     settings = stored_config(base_folder)
-    as_text = _ties(settings.get("text_config", {}))
-    if _ties(settings, as_text) and (as_text or settings.get("model_type") not in TIED_AS_TEXT):
+    if _ties(settings) and (settings.get("model_type") not in TIED_AS_TEXT or _ties(settings.get("text_config", {}))):
         for files in (base, tuned):
             for name in [name for name in files if re.search(TIED_HEADS, name)]:
                 del files[name]

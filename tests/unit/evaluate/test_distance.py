@@ -70,6 +70,9 @@ def test_a_head_counts_once_also_where_it_is_tied_and_stored(tmp_path: Path) -> 
     untied = ({**_state(), "lm_head.weight": torch.tensor([[size]])} for size in (1.0, 2.0))
     heads = [_folder(tmp_path / str(number), state) for number, state in enumerate(untied)]
     assert weight_distance(*heads)["layers"]["other"] == pytest.approx((1 / 2) ** 0.5)
+    # Its class ties it, but not its language model.
+    Path(heads[0], "config.json").write_text('{"model_type": "internvl", "text_config": {"model_type": "qwen2"}}')
+    assert weight_distance(*heads)["layers"]["other"] == pytest.approx((1 / 2) ** 0.5)
 
 
 def test_other_names_or_shapes_and_weights_that_are_not_finite_are_an_error(tmp_path: Path) -> None:
