@@ -146,8 +146,9 @@ def keep_untrained(model: Any) -> None:
     """Make buffers of the parameters that a loaded model's architecture does not train, such as the biases by which
     ERNIE's routers choose. Loading thaws them, and as parameters they would decay and be rounded to bfloat16."""
     import torch
+    from transformers.initialization import meta_device_safe_creation_ops
 
-    with torch.device("meta"):
+    with torch.device("meta"), meta_device_safe_creation_ops():
         declared = type(model)(deepcopy(model.config))
     for name in (name for name, parameter in declared.named_parameters() if not parameter.requires_grad):
         owner, _, own = name.rpartition(".")

@@ -172,13 +172,14 @@ def empty_model(folder: str, config: ModelConfig, dtype: torch.dtype | None = No
     shapes without values. No weights are read, nor need there be any. Raises `ModelError`."""
     import torch
     from transformers import AutoConfig
+    from transformers.initialization import meta_device_safe_creation_ops
 
     folder, trust = locations.base_folder(folder), config.trust_remote_code
     dtype = dtype if dtype is not None else getattr(torch, config.dtype.value)
     with _foreign(folder, "no model could be made of its config"):
         settings = settle_tie(AutoConfig.from_pretrained(files := _here(folder), trust_remote_code=trust), files)
         rope.freeze(settings, config.context)
-        with torch.device("meta"):
+        with torch.device("meta"), meta_device_safe_creation_ops():
             return auto_class(settings).from_config(settings, dtype=dtype, trust_remote_code=trust)
 
 

@@ -31,7 +31,7 @@ from raft_ray.cli import app
 from raft_ray.config import Config, Dtype, LearnerConfig, LoraConfig, ModelConfig, settings
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.drift import weight_distance
-from raft_ray.models import load_model
+from raft_ray.models import empty_model, load_model
 from raft_ray.models.adapters import adapter_files, add_adapter
 from raft_ray.models.weight_files import passed_over
 from raft_ray.runs.trained import Trained, read_trained, what_decides
@@ -174,8 +174,10 @@ def test_a_model_with_code_of_its_own_loads_by_itself(
         "from transformers import LlamaConfig\n\n\nclass OwnConfig(LlamaConfig):\n    model_type = 'own'\n"
     )
     (original / "modeling_own.py").write_text(
-        "from transformers import LlamaForCausalLM\n\nfrom .configuration_own import OwnConfig\n\n\n"
-        "class OwnForCausalLM(LlamaForCausalLM):\n    config_class = OwnConfig\n"
+        "import torch\nfrom transformers import LlamaForCausalLM\n\nfrom .configuration_own import OwnConfig\n\n\n"
+        "class OwnForCausalLM(LlamaForCausalLM):\n    config_class = OwnConfig\n\n"
+        "    def __init__(self, config):\n        super().__init__(config)\n"
+        "        self.rate = torch.linspace(0, 1, 3)[1].item()  # As code for transformers 4 does.\n"
     )
     config = json.loads((original / "config.json").read_text())
     auto_map = {"AutoConfig": "configuration_own.OwnConfig", "AutoModelForCausalLM": "modeling_own.OwnForCausalLM"}
@@ -185,6 +187,7 @@ def test_a_model_with_code_of_its_own_loads_by_itself(
     folder = exported(original, tmp_path / "model", monkeypatch)
     shutil.rmtree(original)
     assert type(load_model(str(folder), MODEL)).__name__ == "OwnForCausalLM"
+    assert empty_model(str(folder), MODEL).rate == 0.5
 
 
 @pytest.mark.parametrize(("only", "size"), [("", 300_000), ("norm", 15_000), ("norm", 600)])
