@@ -230,7 +230,7 @@ class Evaluation:
                         for new in actor.work("answer", sizes, partial(self.report, f"answers of {name}")):
                             keep(run_dir, name, new)
                     if unused := actor.call("unused"):
-                        why = "of other weights, questions or settings, and were generated anew"
+                        why = "of other weights, questions, settings or vLLM, and were generated anew"
                         _log.warning("%d answers in answers/%s.jsonl are %s", unused, name, why)
                     if name == "base":
                         pairs = actor.call("general_pairs") or None

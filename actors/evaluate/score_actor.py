@@ -73,7 +73,7 @@ class ScoreActor:
             raise ModelError(
                 f"{folder}: vLLM and transformers compute it differently, by {error:.3g} nats per token where rounding "
                 f"makes at most {probe.allowed:g}, so its answers cannot be trusted; try other versions of the two, or "
-                "set eval.enabled=false"
+                "train without an evaluation (`raft-ray train`)"
             )
         if not (chat := sources.load_chat(folder, self.config.model)).writes_as(self.chat):
             self._read(chat)

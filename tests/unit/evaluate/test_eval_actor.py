@@ -238,6 +238,12 @@ def test_no_answer_of_other_weights_is_taken(config: Config, tmp_path: Path, tin
     assert _evaluated(config, str(tmp_path / "same"))[1:] == (3, 180)
 
 
+def test_no_answer_of_another_vllm_is_taken(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
+    _evaluated(config)
+    monkeypatch.setattr("actors.evaluate.eval_actor._VLLM", [])
+    assert _evaluated(config)[1:] == (3, 180)
+
+
 FIRST, SECOND = [SampledTokens([5, 6], False), SampledTokens([], True)], [SampledTokens([7], True)]
 
 
