@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
+from dataclasses import replace
 from errno import EACCES, EDQUOT, EFBIG, EIO, ENAMETOOLONG, ENOSPC, EPERM, EROFS, ESTALE
 from io import TextIOWrapper
 from operator import attrgetter
@@ -211,8 +212,9 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
 
 def _check_baselines(config: Config) -> None:
     """Refuse a baseline that would be left out for having the name of the run's method, though it trains otherwise."""
-    method = config.distill.method.value
-    if method in config.run.baselines and settings.as_named(config.distill) != config.distill:
+    method, named = config.distill.method.value, replace(config, distill=settings.as_named(config.distill))
+    own, usual = (replace(each.distill, target=each.target) for each in (config, named))
+    if method in config.run.baselines and own != usual:
         raise ConfigError(
             f"run.baselines: {method} is distill.method as well, and a run trains it once; to have it beside this "
             "variant, use `raft-ray compare` with compare.overrides"

@@ -446,6 +446,11 @@ def test_given_models_are_compared_without_training_data(workspace: Path, monkey
     assert "data.train is missing" in raft_ray(*given).stderr
 
 
+def test_a_method_with_its_usual_target_is_no_variant_of_its_baseline(files: Path) -> None:
+    keys = ["distill.method=sft", "distill.target=gold", "run.baselines=[sft,raft]"]
+    assert ready("run", "smoke", keys, False, None).run.baselines == ["raft"]
+
+
 def test_a_run_asks_for_the_api_keys_of_stage_1_only_where_it_has_one(files: Path) -> None:
     keys = ["eval.judges=[]", "refine.fuser=big", "distill.method=sft"]
     assert not ready("run", "judged.yaml", [*keys, "run.baselines=[]"], False, None).refine.enabled
