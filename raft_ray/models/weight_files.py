@@ -143,7 +143,7 @@ def _ties(settings: dict[str, Any]) -> bool:
         return _ties(settings["text_config"])
     from transformers import CONFIG_MAPPING
 
-    kind = settings.get("model_type")
+    kind = settings.get("model_type", "")
     return kind in CONFIG_MAPPING and getattr(CONFIG_MAPPING[kind], "tie_word_embeddings", False)
 
 
