@@ -326,6 +326,7 @@ class Engine:
 
     def weights_change(self) -> None:
         """Call before every way of replacing the weights."""
+        self.llm.collective_rpc(name_loaders)
         self.llm.collective_rpc(unpack_experts)
 
     def weights_changed(self) -> None:
@@ -342,6 +343,13 @@ def _settled(config: Any, folder: str, context: int | None, trained: bool) -> An
     """The config by which vLLM makes a model: where learners send its weights, that of what they train."""
     settle_tie(config, folder)  # vLLM finds that out only from weights that it reads itself.
     return rope.freeze(trained_part(config) if trained else config, context)
+
+
+def name_loaders(worker: Any) -> None:
+    """Give the weight loaders of a vLLM worker's model the name that a reload asks for: MiniMax's norms have none."""
+    for parameter in worker.model_runner.get_model().parameters():
+        if (loader := getattr(parameter, "weight_loader", None)) and not hasattr(loader, "__name__"):
+            loader.__name__ = "weight_loader"
 
 
 def seed_worker(worker: Any, seed: int) -> None:

@@ -8,7 +8,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Callable, Collection
-from contextlib import suppress
+from contextlib import AbstractContextManager, suppress
 from copy import deepcopy
 from pathlib import Path
 from typing import Any
@@ -140,6 +140,19 @@ def check_ties(folder: str, model: Any) -> None:
                         f"{name} and {source} differ, but config.json ties them (tie_word_embeddings=true); set it to "
                         "false there, or remove the one that is not meant",
                     )
+
+
+def exact_routing_biases() -> AbstractContextManager[object]:
+    """Within it, transformers loads the biases by which routers choose in float32, as vLLM does. For some
+    architectures, such as MiniMax's, it would round them to the model's dtype, and other experts would be chosen."""
+    from unittest.mock import patch
+
+    import torch
+    from transformers import PreTrainedModel
+
+    plan = PreTrainedModel._get_dtype_plan
+    exact = dict.fromkeys(("e_score_correction_bias", "expert_bias"), torch.float32)
+    return patch.object(PreTrainedModel, "_get_dtype_plan", lambda model, dtype: plan(model, dtype) | exact)
 
 
 def keep_untrained(model: Any) -> None:

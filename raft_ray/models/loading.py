@@ -338,7 +338,7 @@ def _from_checkpoint(folder: str, config: ModelConfig, *, dropout: bool = False,
             weight_files(folder)
         except ModelError as error:
             raise ModelError(f"model.path={error}") from error
-    with _foreign(folder, "the model could not be loaded"):
+    with _foreign(folder, "the model could not be loaded"), load_checks.exact_routing_biases():
         model, found = auto_class(settings).from_pretrained(
             folder,
             config=settings,

@@ -39,9 +39,9 @@ np.savez(sys.argv[1], **found)
 
 @pytest.fixture(scope="module")
 def folders(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
-    """Every architecture in the form in which an export is written."""
+    """Every architecture in the form in which an export is written; transformers 4 does not have MiniMax-M2."""
     root = tmp_path_factory.mktemp("exports")
-    found = {name: write_model(name, root / name) for name in CONFIGS if name not in BEYOND}
+    found = {name: write_model(name, root / name) for name in CONFIGS if name not in (*BEYOND, "minimax")}
     for folder in found.values():
         add_old_keys(folder)
     return found
