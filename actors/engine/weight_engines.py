@@ -22,6 +22,7 @@ from vllm.lora.request import LoRARequest
 
 from actors.engine.vllm_engine import ADAPTER
 from actors.engine.weights import Checksum, PackedWeights
+from raft_ray.errors import RaftError
 from raft_ray.models.architectures import TIED_HEADS
 from raft_ray.models.weight_files import in_checkpoints
 
@@ -38,12 +39,16 @@ class Recording:
     def start_weight_update(self) -> None:
         super().start_weight_update()  # type: ignore[misc]
         self.checksum = Checksum()
-        self.missing = {name.replace(".base_layer.", ".") for name, _ in self.model.named_parameters()}
-        """Parameters that no part of the update has covered so far."""
+        # A module may have several names, such as a router that its experts hold, too; a loader reports one of them.
+        named = dict(self.model.named_parameters(remove_duplicate=False))
+        self._adapted = any(".base_layer." in name for name in named)
+        self._ids = {name.replace(".base_layer.", "."): id(parameter) for name, parameter in named.items()}
+        self.missing = {key: name for name, key in reversed(self._ids.items())}
+        """Names of the parameters that no part of the update has covered so far, by their `id`."""
         configs = self.model_config.hf_text_config, self.model_config.hf_config  # Qwen2-VL says it of the whole alone.
         if next((each.tie_word_embeddings for each in configs if hasattr(each, "tie_word_embeddings")), False):
             # One tensor under two names; during a reload the tie is open.
-            self.missing = {name for name in self.missing if not re.search(TIED_HEADS, name)}
+            self.missing = {key: name for key, name in self.missing.items() if not re.search(TIED_HEADS, name)}
 
     def update_weights(self, update_info: dict[str, Any]) -> None:
         # vLLM's engines call `load_weights` of what they take for the model.
@@ -66,7 +71,16 @@ class Recording:
     def load_weights(self, weights: Iterable[tuple[str, torch.Tensor]]) -> None:
         """Pass a part of an update on to the model, in the form of a checkpoint, which every model of vLLM reads."""
         given = in_checkpoints(self.model_config.hf_text_config, self.checksum.over(weights))
-        self.missing -= set(self._loading.load_weights(given))
+        try:
+            for name in self._loading.load_weights(given):
+                self.missing.pop(self._ids.get(name, 0), None)
+        except KeyError as error:
+            if not self._adapted:
+                raise
+            # Some models, such as MiniCPM, look their parameters up by names that an adapter changes.
+            raise RaftError(
+                f"sync.adapter=hot: beside an adapter vLLM's model finds no {error}; set sync.adapter=merged"
+            ) from error
 
 
 class NcclEngine(Recording, NCCLWeightTransferEngine):
@@ -88,7 +102,7 @@ class WorkerExtension:
     def weight_report(self) -> tuple[int, list[str]]:
         """Of the last update: the checksum of what the model was given, and the parameters that were not covered."""
         engine = self.weight_transfer_engine
-        return engine.checksum.value(), sorted(engine.missing)
+        return engine.checksum.value(), sorted(engine.missing.values())
 
     def swap_adapter(self, packed: PackedWeights, settings: dict[str, Any]) -> tuple[int, list[str]]:
         """Put a packed adapter, under peft's names, in the place of the one before. vLLM reads it as files, from a
@@ -99,8 +113,13 @@ class WorkerExtension:
         with tempfile.TemporaryDirectory(prefix="raft-adapter-") as folder:
             save_file(tensors, Path(folder) / "adapter_model.safetensors")
             (Path(folder) / "adapter_config.json").write_text(json.dumps(settings))
-            self.add_lora(LoRARequest(*ADAPTER, folder, load_inplace=True))
-        # vLLM passes over what no layer asks for.
+            try:
+                self.add_lora(LoRARequest(*ADAPTER, folder, load_inplace=True))
+            except ValueError as error:
+                if not (unknown := re.search(r"expected target modules .* but received \[(.*?)\]", str(error))):
+                    raise
+                return checksum.value(), sorted(set(re.findall(r"[\w.]+", unknown[1])))
+        # vLLM passes over layers of a known kind that its model lacks.
         manager = self.model_runner.lora_manager._adapter_manager
         return checksum.value(), sorted(manager.get_adapter(ADAPTER[1]).loras.keys() - manager.modules.keys())
 

@@ -190,6 +190,13 @@ CONFIGS: dict[str, Callable[[], Any]] = {
 }
 """Name -> config; those of `TOKENIZERS` have the tokenizer of that name, the others the plain one."""
 
+SYNCED: dict[str, Callable[[], Any]] = {
+    "mellum": lambda: hf.MellumConfig(**_HEADS, num_local_experts=4, num_experts_per_tok=2, moe_intermediate_size=48),
+    "glm4": lambda: hf.Glm4Config(**_HEADS, pad_token_id=0, eos_token_id=2),
+    "minicpm3": lambda: hf.MiniCPM3Config(**_SHAPE | {"num_key_value_heads": 2}, kv_lora_rank=32, q_lora_rank=32),
+}
+"""Those that weight sync alone is tested with."""
+
 BEYOND = ("granitehybrid", "qwen3next", "llama4", "gemma3vision", "mistral3")
 """Those that learners alone are tested with."""
 _UNSHARED = {"gemma2", "gemma3", "mistral", "gptoss", "bloom", *BEYOND} - {"mistral3"}
@@ -200,7 +207,7 @@ SHARING = {name: name not in _UNSHARED for name in CONFIGS}
 def make_model(name: str, seed: int = 0) -> Any:
     """A float32 model of `CONFIGS[name]` in evaluation mode, which attends by its own code."""
     torch.manual_seed(seed + sum(map(ord, name)))
-    config = CONFIGS[name]()
+    config = (CONFIGS | SYNCED)[name]()
     config.dtype = "float32"
     model = auto_class(config).from_config(config, attn_implementation="eager")
     return change(model.float().eval(), 0.1)

@@ -161,6 +161,26 @@ def test_an_architecture_whose_adapters_vllm_does_not_serve_is_refused_when_its_
         make_engine(folder, weight_sync=SyncBackend.object_store, adapter=LORA)
 
 
+def test_a_router_of_two_names_has_its_weights_by_one(make_engine: Callable[..., Engine], tmp_path: Path) -> None:
+    model = models.load_model(str(write_model("mellum", tmp_path)), FLOAT32).eval()
+    weights, own = pack(0, full_tensors(model, 0)), logprobs(model)
+    engine = make_engine(tmp_path, weight_sync=SyncBackend.object_store)
+    WeightReceiver("engine", engine, SyncConfig()).load_weights(weights)
+    assert error(engine, own) < ROUNDING
+
+
+@pytest.mark.parametrize(("name", "layer"), [("glm4", "gate_up_proj"), ("minicpm3", "q_a_proj")])
+def test_an_adapter_that_vllm_cannot_place_is_refused_with_its_layer(
+    make_engine: Callable[..., Engine], tmp_path: Path, name: str, layer: str
+) -> None:
+    model = models.load_model(str(write_model(name, tmp_path)), FLOAT32)
+    add_adapter(model, LORA, seed=0)
+    weights = pack_adapter(0, model, pack_base(model))
+    engine = make_engine(tmp_path, weight_sync=SyncBackend.object_store, adapter=LORA)
+    with pytest.raises(RaftError, match=rf"sync\.adapter=hot: .*{layer}.*; set sync\.adapter=merged"):
+        WeightReceiver("engine", engine, SyncConfig()).load_weights(weights)
+
+
 def test_a_model_that_also_sees_is_refused_where_vllm_lacks_a_package_for_that(tmp_path: Path) -> None:
     with pytest.raises(ModelError, match=r"Mistral3\w+ needs the package torchvision, .* install torchvision torch==2"):
         check_packages(str(write_model("mistral3", tmp_path)), FLOAT32)

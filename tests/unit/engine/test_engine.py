@@ -126,9 +126,9 @@ def test_a_tied_head_need_not_be_sent_wherever_the_model_has_it(vllm: Any, monke
     for prefix, text in (("", tied), ("language_model.", tied), ("language_model.", SimpleNamespace())):
         engine.model_config = SimpleNamespace(hf_config=tied, hf_text_config=text)
         names = [f"{prefix}lm_head.weight", f"{prefix}model.embed_tokens.weight"]
-        engine.model = SimpleNamespace(named_parameters=lambda names=names: [(name, None) for name in names])
+        engine.model = SimpleNamespace(named_parameters=lambda names=names, **_: [(name, object()) for name in names])
         engine.start_weight_update()
-        assert engine.missing == {names[1]}
+        assert list(engine.missing.values()) == [names[1]]
 
 
 def test_engines_start_on_one_gpu_one_after_the_other(vllm: Any) -> None:
