@@ -87,6 +87,7 @@ class PipelineActor:
         self._looked = 0.0
         """When the number of rollout actors was last changed, or the run began."""
         self._has_begun = is_restarted()
+        self._lost = "a process was lost"
 
     async def prepare(self, table: list[ray.ObjectRef], step: int) -> None:
         """Let the actors start, once, unless nothing is left for them to do from `step` on; returns when engines have
@@ -126,6 +127,10 @@ class PipelineActor:
         """Why the run ends, once a learner has called `stop`."""
         return self._stopped
 
+    def learners_failed(self, cause: str) -> None:
+        """Why, for the notice of their next start."""
+        self._lost = cause
+
     async def begin(self, weights: WeightVersion, table: list[ray.ObjectRef]) -> None:
         """(Re)start at step `weights.version` with the learner's weights; what was on the way is dropped. `weights`:
         packed, for methods that have rollout actors. `table`: as for `prepare`; a restarted pipeline actor has it from
@@ -137,8 +142,8 @@ class PipelineActor:
         self._records.rewind(step)
         if self._has_begun:
             start = f"the checkpoint of step {step}" if step else "step 0 (see learner.checkpoint_minutes)"
-            self.notice(f"a process was lost; the learners start again from {start}")
-        self._has_begun = True
+            self.notice(f"{self._lost}; the learners start again from {start}")
+        self._has_begun, self._lost = True, "a process was lost"
         self._validation.begin()
         self._metrics.seconds.clear()
         self._looked = self._metrics.now()

@@ -13,6 +13,7 @@ from typing import Any
 import ray
 from ray.train import CheckpointConfig, ScalingConfig, TrainingFailedError
 from ray.train.torch import TorchTrainer
+from ray.train.v2.api.callback import UserCallback
 from tenacity import retry, retry_if_exception_type, stop_after_delay, wait_fixed
 
 from actors.distill.learner import LearnerTask, train_loop
@@ -22,7 +23,7 @@ from actors.distill.teacher_actor import TeacherActor
 from actors.runtime import attach
 from actors.runtime.cluster import actor_options, is_local, on_node, role_options
 from actors.runtime.process_group import ProcessGroupConfig
-from actors.runtime.remote import ActorLost, gist, root_cause
+from actors.runtime.remote import ActorLost, first_failure, gist, root_cause
 from actors.runtime.watch import SILENCE
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder
@@ -64,6 +65,17 @@ def start_pipeline(config: Config, run_dir: Path, order: RowOrder, folder: str, 
         raise RaftError(f"run.dir={run_dir}: another run trains there; end it, or choose another --run-dir") from error
 
 
+class TellFailure(UserCallback):
+    """Runs in Ray Train's controller, which alone learns why learners fail; what is not told there happens again."""
+
+    def __init__(self, pipeline: Any) -> None:
+        self._pipeline = pipeline
+
+    def after_exception(self, run_context: Any, worker_exceptions: dict[int, Exception]) -> None:
+        """Tell the pipeline actor, which may be starting again itself."""
+        self._pipeline.learners_failed.options(max_task_retries=-1).remote(first_failure(worker_exceptions))
+
+
 def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> None:
     """Run the worker group to the end of training. Raises `TrainingFailedError` when restarts are used up, and
     `ActorLost` when Ray Train's controller dies. `controlled_by`: called with Ray Train's controller when it has
@@ -102,6 +114,7 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
             name=task.storage.name,
             storage_path=task.storage.path,
             failure_config=v2.FailureConfig(max_failures=learner.max_restarts, controller_failure_limit=tries),
+            callbacks=[TellFailure(task.pipeline)],
             checkpoint_config=CheckpointConfig(num_to_keep=learner.keep),
             worker_runtime_env=options["runtime_env"],
         ),

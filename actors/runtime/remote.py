@@ -171,6 +171,20 @@ def understood(error: BaseException) -> RaftError | None:
     return None
 
 
+def first_failure(failures: dict[int, Exception]) -> str:
+    """One line about the errors that Ray Train has of learners, by rank. A death counts before what others raised,
+    who mostly miss the dead one."""
+    dead = {rank: error for rank, error in failures.items() if type(error).__name__.startswith("WorkerHealthCheck")}
+    rank, error = next(iter((dead or failures).items()))
+    if killed := _killed_for_memory(str(error)):
+        return killed
+    if dead:
+        return f"learner-{rank} {'died' if hasattr(error, 'health_check_failure') else 'did not answer'}"
+    if isinstance(cause := root_cause(error), ray.exceptions.RayActorError):
+        return f"an actor that learner-{rank} called was lost"
+    return f"learner-{rank} failed ({errors.first_line(cause)})"
+
+
 def last_line(error: BaseException) -> str:
     """Of a message that may be a traceback, which ends with what went wrong."""
     lines = str(error).strip().splitlines()

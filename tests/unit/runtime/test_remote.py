@@ -19,6 +19,7 @@ from ray.exceptions import (
     RayTaskError,
 )
 from ray.train.v2._internal.callbacks.backend_setup import BackendSetupCallback
+from ray.train.v2._internal.exceptions import WorkerHealthCheckFailedError, WorkerHealthCheckTimeoutError
 from ray.train.v2.api.exceptions import ControllerError, WorkerGroupError
 
 from actors.refine.shared_cache import RemoteStore
@@ -191,6 +192,21 @@ def test_what_ray_tells_in_a_page_is_one_line(error: Exception, line: str) -> No
     found = str(understood(error))
     assert found.startswith(line)
     assert "\n" not in found
+
+
+@pytest.mark.parametrize(
+    ("error", "line"),
+    [
+        (WorkerHealthCheckFailedError("poll", OutOfMemoryError(FULL_MEMORY)), MEMORY_LINE),
+        (WorkerHealthCheckFailedError("poll", ActorDiedError()), "learner-1 died"),
+        (WorkerHealthCheckTimeoutError("poll"), "learner-1 did not answer"),
+    ],
+)
+def test_a_learners_death_is_told_before_what_it_makes_others_raise(error: Exception, line: str) -> None:
+    closed = RuntimeError("Connection closed by peer\nframe 0")
+    assert remote.first_failure({0: closed, 1: error}).startswith(line)
+    assert remote.first_failure({0: closed}) == "learner-0 failed (Connection closed by peer)"
+    assert remote.first_failure({0: ActorDiedError()}) == "an actor that learner-0 called was lost"
 
 
 def test_a_group_of_learners_is_left_also_where_one_was_killed_for_memory(monkeypatch: pytest.MonkeyPatch) -> None:
