@@ -87,7 +87,7 @@ class PipelineActor:
         self._looked = 0.0
         """When the number of rollout actors was last changed, or the run began."""
         self._has_begun = is_restarted()
-        self._lost = "a process was lost"
+        self._cause: str | None = None
 
     async def prepare(self, table: list[ray.ObjectRef], step: int) -> None:
         """Let the actors start, once, unless nothing is left for them to do from `step` on; returns when engines have
@@ -129,7 +129,7 @@ class PipelineActor:
 
     def learners_failed(self, cause: str) -> None:
         """Why, for the notice of their next start."""
-        self._lost = cause
+        self._cause = cause
 
     async def begin(self, weights: WeightVersion, table: list[ray.ObjectRef]) -> None:
         """(Re)start at step `weights.version` with the learner's weights; what was on the way is dropped. `weights`:
@@ -142,8 +142,8 @@ class PipelineActor:
         self._records.rewind(step)
         if self._has_begun:
             start = f"the checkpoint of step {step}" if step else "step 0 (see learner.checkpoint_minutes)"
-            self.notice(f"{self._lost}; the learners start again from {start}")
-        self._has_begun, self._lost = True, "a process was lost"
+            self.notice(f"{self._cause or 'a process was lost'}; the learners start again from {start}")
+        self._has_begun, self._cause = True, None
         self._validation.begin()
         self._metrics.seconds.clear()
         self._looked = self._metrics.now()
