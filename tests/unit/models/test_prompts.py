@@ -5,6 +5,7 @@ from __future__ import annotations
 import io
 import pickle
 import sys
+import sys
 from dataclasses import replace
 
 import pytest
@@ -59,7 +60,7 @@ def test_without_a_template_the_teacher_reads_what_the_student_reads(encoder: Pr
 @given(TEXT, TEXT)
 def test_the_join_is_exact_for_any_text(encoder: PromptEncoder, question: str, answer: str) -> None:
     messages = [{"role": "user", "content": question}]
-    row = encoder.row(0, messages, answer)
+    row = replace(encoder, context=sys.maxsize).row(0, messages, answer)
     joined = encoder.chat.tokenizer.decode(row.prompt + row.answer)
     rendered = encoder.chat.tokenizer.apply_chat_template(
         [*messages, {"role": "assistant", "content": answer}], tokenize=False
