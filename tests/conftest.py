@@ -37,6 +37,8 @@ os.environ.setdefault("RAY_TRAIN_HEALTH_CHECK_INTERVAL_S", "0.2")
 
 # For its dashboard, at which no test looks, Ray measures every process again and again.
 os.environ.setdefault("REPORTER_UPDATE_INTERVAL_MS", "600000")
+# And reads a file of events for each worker that there ever was.
+os.environ.setdefault("SCAN_EVENT_DIR_INTERVAL_SECONDS", "3600")
 
 # Time is never asserted, and machines are busy.
 hypothesis.settings.register_profile("timeless", deadline=None)

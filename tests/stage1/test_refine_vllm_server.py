@@ -52,6 +52,9 @@ def base_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
         # More would spin while another process has a core.
         "OMP_NUM_THREADS": "1",
         "VLLM_NO_USAGE_STATS": "1",
+        # The model stays in the engine's process, which would else spin while a worker computes.
+        "VLLM_ENABLE_V1_MULTIPROCESSING": "0",
+        "TORCH_COMPILE_DISABLE": "1",
     }
     with log.open("wb") as out:
         server = subprocess.Popen(
