@@ -8,6 +8,7 @@
 from __future__ import annotations
 
 import glob
+import logging
 import os
 import re
 from collections.abc import Iterable
@@ -34,6 +35,7 @@ _HUB_NAME = re.compile(r"(?P<name>[\w.-]+(/[\w.-]+)?)(:(?P<configuration>[\w.-]+
 _UNREAD = re.compile(r"\.(xls[xmb]?|ods|zip|7z|tar(\.\w+)?|tgz|bz2|xz|lz4)\Z", re.IGNORECASE)
 """Endings of files that hold rows, in a form that is not read."""
 _NO_HUB_NAMES = {".txt", ".gz", ".zst", ".xlsx", ".yaml"}
+_log = logging.getLogger(__name__)
 
 
 def records(source: Source, config: DataConfig, split: Split) -> Records:
@@ -109,6 +111,9 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
             if lost := [file for file in files if _UNREAD.search(file.name) and _stem(file) not in read]:
                 raise DataError(f"{where}: {lost[0].name} would be left out; convert it to {KINDS}, or name the files")
             _check_split(path, known, split, [Path(name) for names in by_split.values() for name in names], where)
+            if others := [file.name for file in files if _stem(file) not in read]:
+                more = f" and {len(others) - 1} more" * (len(others) > 1)
+                _log.warning("%s: left out for the file type: %s%s; %s are read", where, others[0], more, KINDS)
             return _files(known, where)
     return [(str(path), _data_set(str(path), None, config, split, where))]
 

@@ -211,13 +211,17 @@ def test_a_missing_one_of_several_is_named_before_any_is_read(tmp_path: Path) ->
         read_rows(f"{tmp_path}/set/*", DataConfig(), split="train")
 
 
-def test_no_file_of_a_folder_is_left_out_for_a_readme_or_a_name(tmp_path: Path) -> None:
+def test_no_file_of_a_folder_is_left_out_for_a_readme_or_a_name(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
     (tmp_path / "README.md").write_text("# Ours\n")
     (tmp_path / "a.jsonl").write_bytes(as_lines([{"prompt": "When?", "answer": "2024-03-05"}]))
     for name in ("b.csv", "c.csv", "b.xlsx", "~$b.xlsx", "notes.txt"):
         (tmp_path / name).write_text("prompt,answer\nWhich?,None\n")
     rows, _ = read_rows(str(tmp_path), DataConfig(), split="train")
     assert [row.answer for row in rows] == ["2024-03-05", "None", "None"]
+    (said,) = caplog.messages
+    assert said.startswith(f"data.train={tmp_path}: left out for the file type: notes.txt; .jsonl")
     (tmp_path / "c.csv").rename(tmp_path / "staff_training.csv")
     with pytest.raises(DataError, match=r"staff_training\.csv is a split, and a\.jsonl would be left out; name"):
         read_rows(str(tmp_path), DataConfig(), split="train")
