@@ -125,6 +125,10 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL) -> Placemen
         if address:
             check_address(address, key)
             ray.init(address=address, **common)
+            # A job has the variable from its cluster; anybody else was let in without a token.
+            if os.environ.get("RAY_AUTH_MODE", "").lower() != "token":
+                fix = "start it with RAY_AUTH_MODE=token"
+                print(f"{key}={address}: asks for no token, so whoever reaches it can run code; {fix}", file=sys.stderr)
         else:
             # Each training would have a process that waits for nodes to be taken away; this one ends with us.
             os.environ.setdefault("RAY_TRAIN_ENABLE_PREEMPTION_WATCHER", "0")
