@@ -197,7 +197,8 @@ def check_memory(config: Config, folder: str, teacher: str, machine: Machine) ->
             f"GiB of {place.name} ({parts}), and there are {_gib(place.capacity)}; {_fix(config, largest, place)}, or "
             "take a smaller model or a larger machine"
         )
-    refines = config.refine.enabled and "self" in (config.refine.rewriter, config.refine.fuser)
+    refine = config.refine
+    refines = refine.enabled and "self" in (refine.rewriter, refine.fuser, *refine.judges * (refine.fuser != "none"))
     generates = config.eval.enabled or config.keeps_answers or refines
     if generates and not config.uses_engines and config.rollout.num_gpus and machine.gpus:
         _check_cache(

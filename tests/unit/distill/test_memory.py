@@ -383,7 +383,10 @@ def test_the_most_tokens_that_fit_do_fit_and_more_do_not(few: str) -> None:
 
 @pytest.mark.parametrize(
     "generates",
-    ["eval.enabled=true", "refine.enabled=true refine.rewriter=other", "distill.rehearsal.rows=2"],
+    [
+        *("eval.enabled=true", "refine.enabled=true refine.rewriter=other", "distill.rehearsal.rows=2"),
+        "refine.enabled=true refine.rewriter=other refine.fuser=other refine.judges=[self]",
+    ],
 )
 def test_an_engine_that_no_training_needs_is_refused_before_the_training(big: str, generates: str) -> None:
     keys = ["distill.method=sft", "learner.lora.rank=8", "learner.num_gpus=1", "rollout.num_gpus=1", f"{SHARE}=0.05"]
