@@ -26,7 +26,7 @@ from actors.distill.storage import locate
 from actors.distill.trackers import track_evaluations
 from actors.evaluate.evaluation import check_inputs, measure, measured_before, recorded, write_evaluation
 from actors.run import console, prepare, refined_rows, running, tell, trained
-from actors.runtime.cluster import actor_options
+from actors.runtime.cluster import actor_options, use_threads
 from actors.runtime.progress import Bars
 from actors.runtime.remote import get
 from raft_ray.compare.comparison import summarise_methods
@@ -46,7 +46,7 @@ from raft_ray.compare.plan import (
     plan,
 )
 from raft_ray.compare.points import ONLY, Block, Grid, choose_points, reported, split_questions
-from raft_ray.config import Config, ModelConfig
+from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.config.resume import check_same_run
 from raft_ray.config.scope import Scope
@@ -201,12 +201,12 @@ class _Work:
             return str(out)
         self.bars.update(f"{training.name}: {does}", 0, 1)
         training.folder.mkdir(parents=True, exist_ok=True)
-        options = actor_options(num_cpus=config.teacher.num_cpus, num_gpus=0, threads=None)
+        options = actor_options(num_cpus=config.teacher.num_cpus, num_gpus=0, threads=config.teacher.threads)
         task = ray.remote(_derive).options(**options)
         rule: Any = partial(prune, sparsity=config.compare.sparsity)
         if training.alpha is not None:
             rule = partial(interpolate, alpha=training.alpha)
-        ref = task.remote(self.prepared.folder, config.model, str(source.model), str(out), rule)
+        ref = task.remote(self.prepared.folder, config, str(source.model), str(out), rule)
         get(ref, config.teacher.timeout, f"{training.name} (a Ray task)")
         self.bars.update(f"{training.name}: {does}", 1, 1)
         return str(out)
@@ -264,8 +264,9 @@ def _first_trainings(main: str, trainings: list[Training], grid: Grid, chosen: d
     return Run(run_dir, main, None, {name: metrics[name] for name in in_order(metrics)}, evaluation=blocks)
 
 
-def _derive(base: str, config: ModelConfig, tuned: str, out: str, rule: Any) -> None:
-    derive_folder(weights_folder(base, config), tuned, out, rule)
+def _derive(base: str, config: Config, tuned: str, out: str, rule: Any) -> None:
+    use_threads(config.teacher.threads)
+    derive_folder(weights_folder(base, config.model), tuned, out, rule)
 
 
 def _facts(config: Config, asked: int, validation: int) -> dict[str, str]:

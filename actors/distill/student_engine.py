@@ -10,7 +10,7 @@ import torch
 
 from actors.distill.optimizer import make_optimizer
 from actors.engine.support import check_adapters_served
-from actors.runtime.cluster import role_options
+from actors.runtime.cluster import role_options, use_threads
 from raft_ray import models
 from raft_ray.config import Config, Offload
 from raft_ray.distill.learner_memory import BUCKET
@@ -41,6 +41,7 @@ def try_model(config: Config, folder: str) -> None:
 @ray.remote(max_calls=1)
 def _try(config: Config, folder: str) -> None:
     """In a process that ends with it, and gives the memory back."""
+    use_threads(config.learner.threads)
     model = load_student(config, folder)
     if config.swaps_adapters:
         check_adapters_served(type(model).__name__)

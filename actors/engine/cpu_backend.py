@@ -1,4 +1,4 @@
-"""What vLLM's back end for the CPU needs to compute what a learner does."""
+"""What vLLM's back end for the CPU needs to compute what a learner does, and to start soon."""
 
 from __future__ import annotations
 
@@ -21,6 +21,14 @@ def heed_routing_biases() -> None:
             router.use_grouped_topk, router.num_expert_group, router.topk_group = True, 1, 1
 
     setattr(CPURouter, "__init__", grouped)  # noqa: B010
+
+
+def inspect_models_here() -> None:
+    """Let vLLM look at a model's class in this process. To keep CUDA from starting too early it would import itself
+    anew in another one, at a node's first engine of each architecture, and in a container at every run."""
+    from vllm.model_executor.models import registry
+
+    setattr(registry, "_run_in_subprocess", lambda inspect: inspect())  # noqa: B010
 
 
 def unpack_experts(worker: Any) -> None:

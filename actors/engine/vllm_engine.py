@@ -19,7 +19,8 @@ from typing import TYPE_CHECKING, Any, get_args
 from filelock import FileLock
 from pydantic import ValidationError
 
-from actors.engine.cpu_backend import heed_routing_biases, repack, unpack_experts
+from actors.engine.cpu_backend import heed_routing_biases, inspect_models_here, repack, unpack_experts
+from actors.runtime.cluster import use_threads
 from raft_ray import models
 from raft_ray.config import LoraConfig, ModelConfig, RolloutConfig, SyncBackend
 from raft_ray.errors import RaftError, first_line
@@ -104,6 +105,7 @@ class Engine:
 
         on_gpu = torch.cuda.is_available()
         if not on_gpu:
+            use_threads(resources.threads)
             # vLLM's sampler has functions of microseconds that would first be compiled, for seconds. torch reads the
             # variable once, and transformers has often made it do so before.
             os.environ.setdefault("TORCH_COMPILE_DISABLE", "1")
@@ -118,6 +120,7 @@ class Engine:
 
         if not on_gpu:
             heed_routing_biases()
+            inspect_models_here()
         gc.freeze()
         gc.enable()
         tokenizer, self._stop_ids = tokenizer_folder(folder), models.load_chat(folder, model).stop_ids

@@ -37,7 +37,7 @@ from actors.evaluate.process import process
 from actors.evaluate.score_actor import ScoreActor
 from actors.refine.engines import identity, single_model
 from actors.refine.shared_cache import cache_actor
-from actors.runtime.cluster import actor_options, enter_folder, sized_by
+from actors.runtime.cluster import actor_options, enter_folder, sized_by, use_threads
 from actors.runtime.progress import Bars
 from actors.runtime.remote import Limits, get, last_line, root_cause, understood
 from raft_ray import models as sources
@@ -204,7 +204,7 @@ class Evaluation:
         task = ray.remote(_distance).options(**options)
         for done, (name, block) in enumerate(self.measured.items()):
             self.report("weight distance", done, len(self.measured))
-            ref = task.remote(self.models["base"], self.models[name], self.config.model)
+            ref = task.remote(self.models["base"], self.models[name], self.config.model, teacher.threads)
             block["weight_distance"] = get(ref, teacher.timeout, f"weight distance of {name} (a Ray task)")
         self.report("weight distance", len(self.measured), len(self.measured))
 
@@ -358,10 +358,11 @@ def check_inputs(config: Config, test_rows: list[Row] | None) -> None:
         )
 
 
-def _distance(base: str, tuned: str, config: ModelConfig) -> dict[str, Any] | None:
+def _distance(base: str, tuned: str, config: ModelConfig, threads: int | None) -> dict[str, Any] | None:
     """The weight distance; none for pickled weights, which are allowed but cannot be read tensor by tensor. Raises
     `ModelError` also for another vocabulary: of the base's token ids, which drift reads, it would make other words."""
     enter_folder()
+    use_threads(threads)
     if differs := sources.vocabulary_difference(tuned, base, config):
         raise ModelError(f"{tuned}: {differs}; measure it without that base")
     folders = [sources.weights_folder(name, config) for name in (base, tuned)]

@@ -180,7 +180,7 @@ class RolloutConfig:
     num_gpus: ResourceUnits = 0.0
     """GPUs of each actor, as in the other sections. Below 1 it shares a GPU; shares on one add up to 1 at most."""
     threads: PositiveInt | None = None
-    """Torch threads of an engine on the CPU; null takes all cores."""
+    """Torch threads of an engine on the CPU; null takes all cores of its node."""
     tensor_parallel: PositiveInt = 1
     """GPUs of one node over which an engine's model is split; as many as `rollout.num_gpus`."""
     kv_cache_gib: PositiveFloat = 1.0

@@ -186,6 +186,18 @@ def test_a_model_that_also_sees_is_refused_where_vllm_lacks_a_package_for_that(t
         check_packages(str(write_model("mistral3", tmp_path)), FLOAT32)
 
 
+def test_the_first_engine_of_an_architecture_starts_no_second_vllm_to_look_at_it(
+    make_engine: Callable[..., Engine], tiny_model: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    from vllm.model_executor.models import registry
+
+    monkeypatch.setenv("VLLM_CACHE_ROOT", str(tmp_path))
+    monkeypatch.setattr(registry, "_SUBPROCESS_COMMAND", ["false"])
+    registry._try_inspect_model_cls.cache_clear()
+    make_engine(tiny_model)
+    assert list(tmp_path.glob("modelinfos/*Llama*"))
+
+
 def test_an_engine_on_the_cpu_compiles_nothing_though_torch_was_set_up_before(
     make_engine: Callable[..., Engine], tiny_model: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:

@@ -122,14 +122,21 @@ def test_roles_may_be_played_by_models_of_their_own(tmp_path: Path) -> None:
     assert set(found["roles"]) == {"rewriter self", "fuser other"}
 
 
-def test_an_engine_follows_a_schema(tmp_path: Path) -> None:
+def test_an_engine_takes_the_cores_of_its_own_node_and_follows_a_schema(tmp_path: Path) -> None:
     """Guided decoding: even a random model answers in JSON."""
     import ray
+    import torch
 
     from actors.refine.engines import RefineEngine, plan_pool
+    from actors.runtime.cluster import actor_options
+    from raft_ray.machine import cores
 
     config = make_config(tmp_path / "run", [])
-    engine = ray.remote(RefineEngine).options(num_cpus=1).remote(plan_pool(config, "self"), "e", config.run.dir)
+    config.rollout.threads = None
+    # What a driver on a larger machine gives it.
+    options = actor_options(num_cpus=1, num_gpus=0, threads=cores() + 3)
+    engine = ray.remote(RefineEngine).options(**options).remote(plan_pool(config, "self"), "e", config.run.dir)
+    assert ray.get(engine.__ray_call__.remote(lambda _: torch.get_num_threads())) == cores()
     schema = {
         "type": "object",
         "properties": {"good": {"type": "boolean"}, "score": {"enum": [0, 0.5, 1]}},

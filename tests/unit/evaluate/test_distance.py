@@ -99,4 +99,4 @@ def test_a_model_that_reads_token_ids_as_other_words_is_not_measured_beside_a_ba
     words[first], words[second] = words[second], words[first]
     (other / "tokenizer.json").write_text(json.dumps(tokenizer))
     with pytest.raises(ModelError, match=r"other: its vocabulary \(.*\) is not that of model\.path"):
-        _distance(str(tiny_model), str(other), ModelConfig())
+        _distance(str(tiny_model), str(other), ModelConfig(), None)
