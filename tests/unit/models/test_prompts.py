@@ -5,7 +5,6 @@ from __future__ import annotations
 import io
 import pickle
 import sys
-import sys
 from dataclasses import replace
 
 import pytest
