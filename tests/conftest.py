@@ -6,6 +6,7 @@ one config that they vary. Tests that need a cluster of their own end the shared
 
 from __future__ import annotations
 
+import gc
 import os
 import shutil
 import signal
@@ -39,6 +40,9 @@ os.environ.setdefault("RAY_TRAIN_HEALTH_CHECK_INTERVAL_S", "0.2")
 os.environ.setdefault("REPORTER_UPDATE_INTERVAL_MS", "600000")
 # And reads a file of events for each worker that there ever was.
 os.environ.setdefault("SCAN_EVENT_DIR_INTERVAL_SECONDS", "3600")
+
+# By default Python searches the millions of objects of torch and vLLM for garbage again and again.
+gc.set_threshold(50_000, 20)
 
 # Time is never asserted, and machines are busy.
 hypothesis.settings.register_profile("timeless", deadline=None)
