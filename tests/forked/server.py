@@ -6,11 +6,11 @@ processes are as real as others, do the same, are killed and started again; what
 ```
 raylet ──starts──► setup_worker.py ──► worker.py ──socket──► template ──forks──► the worker
                    stays, and ends as the worker ends           ▲
-                                                   server ──forks, one per setting of Ray
+                                                   server ──forks, one for each job
 ```
 
 The server (one for a test process) has imported all but Ray, whose core reads its environment when it is imported; a
-template has imported Ray, too, with the variables that workers ask for, and serves every raylet and job with those.
+template has imported Ray, too, with the variables of one raylet's workers for one job, and ends with that raylet.
 `forked_workers(socket)` starts the server; every Ray that this process starts takes its workers there. They share its
 seed of hashes: that a run does not depend on it is seen where whole runs are compared that start as users start them
 (`tests/faults/test_interrupts.py`).
@@ -140,8 +140,12 @@ def quicken_exports() -> None:
     FunctionActorManager.compute_collision_identifier = lambda *_: b""  # type: ignore[method-assign]
 
 
-def serve(path: Path) -> None:
-    """Fork a worker per request, or a template, as long as the process lives that started this one."""
+def serve(path: Path, raylet: Path = Path("/proc/self")) -> None:
+    """Fork a worker per request, or a template, as long as the process lives that started this one.
+
+    Args:
+        raylet: a folder that is there as long as the raylet lives whose workers are forked.
+    """
     # Otherwise each collection in a fork (an engine's start asks for five) would touch, and so copy, all there is.
     gc.collect()
     gc.freeze()
@@ -153,7 +157,7 @@ def serve(path: Path) -> None:
     parent = os.getppid()
     waiting: dict[int, socket.socket] = {}
     templates: set[str] = set()
-    while os.getppid() == parent:
+    while os.getppid() == parent and (waiting or raylet.exists()):
         while waiting or templates:
             try:
                 pid, status = os.waitpid(-1, os.WNOHANG)
@@ -186,7 +190,7 @@ def serve(path: Path) -> None:
                 os.environ.clear()
                 os.environ.update(request["environment"] | ENVIRONMENT)
                 import_ray()
-                serve(Path(template))
+                serve(Path(template), Path("/proc", request["environment"]["RAY_RAYLET_PID"]))
                 os._exit(0)
             _become(request, files)
         for file in files:
@@ -226,9 +230,7 @@ def _become(request: dict[str, Any], files: list[int]) -> None:
         os.environ.update(request["environment"])
         import numpy as np
         import torch
-        from ray._raylet import Config
 
-        Config.initialize("")  # Of this raylet and job.
         np.random.seed()
         torch.set_num_threads(int(os.environ.get("OMP_NUM_THREADS", "1")))
         script, *_ = sys.argv = request["command"]

@@ -8,9 +8,6 @@ import sys
 import time
 import zlib
 
-LATER = ("RAY_JOB_ID", "RAY_RAYLET_PID", "RAY_ACCEL_ENV_VAR_OVERRIDE_ON_ZERO")
-"""Variables that no import of Ray's depends on: a fork reads them anew."""
-
 
 def main(arguments: list[str]) -> None:
     command = [os.environ["RAFT_RAY_TEST_RAYS_WORKERS"] + "/default_worker.py", *arguments]
@@ -34,7 +31,7 @@ def main(arguments: list[str]) -> None:
 def _template() -> str:
     """The socket of the template that has imported Ray with the variables of this process."""
     server = os.environ["RAFT_RAY_TEST_FORKS"]
-    read = sorted((name, value) for name, value in os.environ.items() if name.startswith("RAY_") and name not in LATER)
+    read = sorted((name, value) for name, value in os.environ.items() if name.startswith("RAY_"))
     path = f"{server}.{zlib.crc32(repr(read).encode()):08x}"
     if not os.path.exists(path):
         with socket.socket(socket.AF_UNIX) as asked:
