@@ -92,7 +92,7 @@ def test_a_model_that_reads_token_ids_as_other_words_is_not_measured_beside_a_ba
     tiny_model: Path, tmp_path: Path
 ) -> None:
     other = Path(shutil.copytree(tiny_model, tmp_path / "other"))
-    assert _distance(str(tiny_model), str(other), ModelConfig()) == weight_distance(str(tiny_model), str(other))
+    assert _distance(str(tiny_model), str(other), ModelConfig(), None) == weight_distance(str(tiny_model), str(other))
     tokenizer = json.loads((other / "tokenizer.json").read_text())
     words = tokenizer["model"]["vocab"]
     first, second = list(words)[-2:]
