@@ -34,6 +34,12 @@ FACTOR = 10.0
 FLOOR = 60.0
 """Seconds that every call may take: a busy machine, a page fault, a pause of the garbage collector."""
 
+_FIELD = re.compile(r"^\t(class_name|actor_id|pid|name|namespace|ip): (.*)$", re.MULTILINE)
+"""What Ray lists of a dead actor before it says why it died."""
+_SUDDEN = re.compile(r"\.? (?:Owner Id|Worker exit type): .*(?:exits with a connection error|has crashed).*")
+"""Ray's five sentences of guesses about a process that ended without a word."""
+_ID = re.compile(r"(?: \w+ Id:)? [0-9a-f]{32,}\b")
+
 
 class ActorLost(RaftError):
     """The actor cannot go on; another may do its work."""
@@ -164,6 +170,10 @@ def understood(error: BaseException) -> RaftError | None:
         return cause
     rank = next(iter(getattr(error, "worker_failures", None) or ()), None)
     who = "" if rank is None else f"learner-{rank}: "
+    dead = dict(_FIELD.findall(str(cause)))
+    if "class_name" in dead and not _killed_for_memory(str(cause)):
+        where = f" on {dead['ip']} (pid {dead['pid']})" if {"ip", "pid"} <= dead.keys() else ""
+        who += f"{dead['class_name']}{where} died: "
     if isinstance(cause, ray.exceptions.GetTimeoutError):
         return RaftError(f"{who}a call was not answered in time: {gist(cause)}")
     if type(cause).__module__.partition(".")[0] == "ray":
@@ -193,10 +203,14 @@ def last_line(error: BaseException) -> str:
 
 def gist(error: BaseException) -> str:
     """What is worth reading of a message of Ray's own, which tells of a death in several lines."""
-    if killed := _killed_for_memory(str(error)):
+    text = str(error)
+    if killed := _killed_for_memory(text):
         return killed
-    lines = [line.strip() for line in str(error).splitlines() if line.strip()]
-    return " ".join(lines[-3:]) if lines else type(error).__name__
+    if isinstance(error, ray.exceptions.ObjectLostError):  # The reason, between a hint for Ray's users and ids.
+        text = text.partition("\n\n")[2].partition(". ")[0].replace(error.object_ref_hex, "it")
+    text = _SUDDEN.sub(" (killed or crashed; dmesg on its node shows a kill for memory)", _FIELD.split(text)[-1])
+    lines = [line.strip() for line in _ID.sub("", text).splitlines() if line.strip()]
+    return " ".join(lines[-3:]).replace("The actor is dead because ", "").rstrip(".") or type(error).__name__
 
 
 def _killed_for_memory(text: str) -> str | None:

@@ -161,6 +161,7 @@ def test_a_failure_of_ray_data_is_the_workers_own_error_or_one_line(
         raise error
 
 
+NODE_DIED = f"The actor is dead because its node has died. Node Id: {'1f' * 28}\nThe node missed heartbeats."
 FULL_MEMORY = """The actor died unexpectedly before finishing this task.
 \tclass_name: TeacherActor
 3 worker(s) were killed due to the node running low on memory. Memory on the node (IP: 10.0.0.7, ID: 1f) was 22.9GB \
@@ -184,6 +185,8 @@ Refer to the documentation on how to address the out of memory issue."""
         (ActorDiedError(died(FULL_MEMORY)), MEMORY_LINE),
         (WorkerGroupError("page", {1: OutOfMemoryError(FULL_MEMORY)}), f"learner-1: {MEMORY_LINE}"),
         (GetTimeoutError("Get timed out: some object(s) not ready."), "a call was not answered in time: Get timed out"),
+        (ActorDiedError(died(NODE_DIED)), "TeacherActor died: its node has died. The node missed heartbeats"),
+        (lost(), "All copies of it have been lost due to node failure"),
         (ControllerError(ActorDiedError()), "The actor died unexpectedly"),
         (WorkerGroupError("page", {0: ActorDiedError()}), "learner-0: The actor died unexpectedly"),
     ],

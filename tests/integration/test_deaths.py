@@ -1,0 +1,91 @@
+"""Each way in which a process of a real Ray can end is told in one short line, whoever waited for it."""
+
+from __future__ import annotations
+
+import os
+import re
+import signal
+import sys
+import time
+from collections.abc import Callable
+from typing import Any
+
+import pytest
+import ray
+
+from actors.runtime.remote import failure, understood
+
+pytestmark = pytest.mark.usefixtures("ray_cluster")
+ray.cloudpickle.register_pickle_by_value(sys.modules[__name__])
+
+SUDDEN = r"\(killed or crashed; dmesg on its node shows a kill for memory\)"
+
+
+class Mortal:
+    def pid(self) -> int:
+        return os.getpid()
+
+    def child(self) -> Any:
+        self._child = start()
+        return self._child
+
+    def stored(self) -> list[ray.ObjectRef]:
+        return [ray.put(bytes(10**6))]
+
+    def wait(self) -> None:
+        signal.pause()
+
+
+def start() -> Any:
+    actor = ray.remote(Mortal).options(num_cpus=0).remote()
+    ray.get(actor.pid.remote(), timeout=300)
+    return actor
+
+
+def killed(actor: Any) -> Any:
+    os.kill(ray.get(actor.pid.remote(), timeout=300), signal.SIGKILL)
+    return actor.wait.remote()
+
+
+def ended(actor: Any) -> Any:
+    ray.kill(actor)
+    return actor.wait.remote()
+
+
+def orphaned(actor: Any) -> Any:
+    child = ray.get(actor.child.remote(), timeout=300)
+    killed(actor)
+    return child.wait.remote()
+
+
+@pytest.mark.parametrize(
+    ("death", "reason"),
+    [
+        (killed, f"its worker process has died {SUDDEN}"),
+        (ended, r"it was killed by `ray\.kill`"),
+        (orphaned, f"its owner has died {SUDDEN}"),
+    ],
+)
+def test_a_dead_actor_is_named_with_the_reason_alone(death: Callable[[Any], Any], reason: str) -> None:
+    actor = start()
+    with pytest.raises(ray.exceptions.ActorDiedError) as caught:
+        ray.get(death(actor), timeout=300)
+    assert re.fullmatch(rf"Mortal on \S+ \(pid \d+\) died: {reason}", str(understood(caught.value)))
+    assert re.fullmatch(f"a died while generating: {reason}", str(failure(caught.value, "a", "generating")))
+
+
+def fetch_until_lost(ref: ray.ObjectRef) -> None:
+    """The node serves its copy until it has heard of the owner's death."""
+    for _ in range(3000):
+        ray.get(ref, timeout=300)
+        time.sleep(0.1)
+
+
+def test_an_object_that_went_with_its_owner_is_told_without_ids() -> None:
+    actor = start()
+    (ref,) = ray.get(actor.stored.remote(), timeout=300)
+    killed(actor)
+    with pytest.raises(ray.exceptions.OwnerDiedError) as caught:
+        fetch_until_lost(ref)
+    found = failure(caught.value, "rollout-0", "loading")
+    assert str(found) == "rollout-0: an object was lost while loading: The object's owner has exited"
