@@ -108,10 +108,11 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
         files = [Path(name) for name in by_split.get(getattr(config, f"{split}_split"), [])]
         if known := list(filter(has_known_ending, files)):
             read = set(map(_stem, known))  # A workbook may lie beside its export.
-            if lost := [file for file in files if _UNREAD.search(file.name) and _stem(file) not in read]:
-                raise DataError(f"{where}: {lost[0].name} would be left out; convert it to {KINDS}, or name the files")
+            others = [file.name for file in files if _stem(file) not in read]
+            if lost := next(filter(_UNREAD.search, others), None):
+                raise DataError(f"{where}: {lost} would be left out; convert it to {KINDS}, or name the files")
             _check_split(path, known, split, [Path(name) for names in by_split.values() for name in names], where)
-            if others := [file.name for file in files if _stem(file) not in read]:
+            if others:
                 more = f" and {len(others) - 1} more" * (len(others) > 1)
                 _log.warning("%s: left out for the file type: %s%s; %s are read", where, others[0], more, KINDS)
             return _files(known, where)
