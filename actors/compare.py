@@ -35,7 +35,6 @@ from raft_ray.compare.findings import verdict
 from raft_ray.compare.output import write_comparison
 from raft_ray.compare.plan import (
     DERIVED,
-    SOURCE,
     Training,
     at_points,
     by_seeds,
@@ -196,7 +195,7 @@ class _Work:
         assert source is not None
         does = DERIVED[training.row]
         if source.name not in self.folders:
-            raise RaftError(f"{training.row} {does} the model of {SOURCE}, which failed")
+            raise RaftError(f"{training.row} {does} the model of {source.row}, which failed")
         if out.exists():
             return str(out)
         self.bars.update(f"{training.name}: {does}", 0, 1)
@@ -237,9 +236,9 @@ def _measured_before(trainings: list[Training], base: str, run_dir: Path) -> dic
     for training in trainings:
         if training.name not in there:
             blocks.pop(training.name, None)
-        if training.row == SOURCE and training.name not in blocks:
+        if training.config and training.name not in blocks:
             # What was derived from it goes too, also where its row is left out today.
-            derived = [row + training.name.removeprefix(SOURCE) for row in DERIVED]
+            derived = [training.derived(row).name for row in DERIVED]
             blocks = {name: one for name, one in blocks.items() if re.sub("[,/]alpha=[^/]*", "", name) not in derived}
         if training.source and not {training.name, training.source.name} <= blocks.keys():
             shutil.rmtree(training.folder, ignore_errors=True)

@@ -29,8 +29,6 @@ from raft_ray.report.verdict import BASE
 FAPM, WISE = "fapm", "wise"
 DERIVED = {FAPM: "prunes", WISE: "interpolates"}
 """Rows that are made of another row's model, without training, and what they do with it."""
-SOURCE = Method.sft.value
-"""The row whose model they take."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _POINT = re.compile(r"[\w .,+=()\[\]-]*")
@@ -77,6 +75,13 @@ class Training:
         """For messages, for `eval.json`, and of its folder."""
         return "/".join(filter(None, [self.row, self.point, f"seed{self.seed}"]))
 
+    def derived(self, row: str, alpha: float | None = None) -> Training:
+        """What a row of `DERIVED` makes of this one's model: `wise/lr=0.0001,of=raft,alpha=0.5/seed0`. Both methods are
+        published for plain fine-tuning, so any other source is named."""
+        of = "" if self.row == Method.sft.value else f"of={self.row}"
+        point = ",".join(filter(None, [self.point, of, "" if alpha is None else f"alpha={_shown(alpha)}"]))
+        return Training(self.root, row, point, self.seed, source=self, alpha=alpha)
+
 
 def plan(config: Config, run_dir: Path) -> list[Training]:
     """Every training, seed by seed, so that an interrupted comparison has whole seeds; after them those made of their
@@ -91,9 +96,6 @@ def plan(config: Config, run_dir: Path) -> list[Training]:
         if needed and not values:
             raise ConfigError(f"{key} is empty; name at least one{instead}")
         _check_once(key, values)
-    for row, does in DERIVED.items():
-        if row in rows and SOURCE not in rows:
-            raise ConfigError(f"compare.methods={rows}: {row} {does} the model of {SOURCE}; name {SOURCE} as well")
     if not config.eval.enabled:
         raise ConfigError("eval.enabled=false: there is nothing to compare without an evaluation; leave it on")
     for name, folders in wanted.models.items():
@@ -101,6 +103,7 @@ def plan(config: Config, run_dir: Path) -> list[Training]:
             raise ConfigError(f"compare.models.{name}: is the name of a row that trains; choose another")
         if not folders:
             raise ConfigError(f"compare.models.{name}: is empty; name a folder per seed")
+    _check_source(wanted)
     for key in ("methods", "models", "overrides"):
         for name in getattr(wanted, key):
             if not _NAME.fullmatch(str(name)) or name == BASE:
@@ -128,12 +131,9 @@ def plan(config: Config, run_dir: Path) -> list[Training]:
                 own = replace(made, run=replace(made.run, seed=seed, dir=str(one.folder)))
                 trained.append(replace(one, config=own))
         trainings += trained
-        for source in (one for one in trained if one.row == SOURCE):
+        for source in (one for one in trained if one.row == wanted.source):
             for row in (row for row in rows if row in DERIVED):
-                for alpha in wanted.alphas if row == WISE else [None]:
-                    share = [] if alpha is None else [f"alpha={_shown(alpha)}"]
-                    point = ",".join(filter(None, [source.point, *share]))
-                    trainings.append(Training(run_dir, row, point, seed, source=source, alpha=alpha))
+                trainings += [source.derived(row, alpha) for alpha in (wanted.alphas if row == WISE else [None])]
     return trainings
 
 
@@ -212,6 +212,20 @@ def grid_points(grid: dict[str, Any]) -> dict[str, dict[str, Any]]:
     return {
         ",".join(f"{key.partition('.')[2]}={_shown(value)}" for key, value in one.items()): one for one in combinations
     }
+
+
+def _check_source(wanted: CompareConfig) -> None:
+    rows, source = wanted.methods, wanted.source
+    derived = [row for row in rows if row in DERIVED]
+    if not derived and source != CompareConfig.source:
+        raise ConfigError(f"compare.source={source}: is for {FAPM} and {WISE}; name one of them in compare.methods")
+    if derived and source in (*DERIVED, *wanted.models):
+        raise ConfigError(f"compare.source={source}: is no row that trains; name one of compare.methods that does")
+    if derived and source not in rows:
+        raise ConfigError(
+            f"compare.methods={rows}: {derived[0]} {DERIVED[derived[0]]} the model of {source}; name {source} as well, "
+            "or another row in compare.source"
+        )
 
 
 def _check_once(key: str, values: Sequence[Any]) -> None:

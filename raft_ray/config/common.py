@@ -254,8 +254,8 @@ class CompareConfig:
     """`raft-ray compare`: what is trained on the same data, and evaluated on the same questions."""
 
     methods: list[str] = field(default_factory=lambda: ["sft", "sdft", "opd", "fapm", "raft"])
-    """Rows of the comparison: methods, `fapm` (which prunes `sft`), `wise` (which interpolates it with the original),
-    and names that `compare.overrides` describes."""
+    """Rows of the comparison: methods, `fapm` (which prunes `compare.source`), `wise` (which interpolates it with the
+    original), and names that `compare.overrides` describes."""
     models: dict[str, list[str]] = field(default_factory=dict)
     """Rows that were trained elsewhere and are measured beside the others, a folder or hub name per seed:
     `{trl: [models/trl-0, models/trl-1]}`. Only models with the parameters and the vocabulary of `model.path`, and peft
@@ -272,8 +272,11 @@ class CompareConfig:
     """How many of the seeds train the whole grid; the others train each row's chosen point alone. Null: all."""
     validation: OpenFraction = 0.5
     """Share of the test questions on which the grid's values are chosen; scores are of the others."""
+    source: str = "sft"
+    """The row of `compare.methods` whose model `fapm` and `wise` take. Another than `sft` is named in their points:
+    `of=raft`."""
     sparsity: Fraction = 0.9
     """Share of the fine-tuned weights that FAPM puts back to the original's."""
     alphas: list[Fraction] = field(default_factory=lambda: [0.25, 0.5, 0.75])
-    """α of `wise` (WiSE-FT, arXiv 2109.01903), `θ = (1-α) θ_original + α θ_sft`: each is a point, and one is chosen as
-    those of `compare.grid` are."""
+    """α of `wise` (WiSE-FT, arXiv 2109.01903), `θ = (1-α) θ_original + α θ_tuned`: each is a point, and one is chosen
+    as those of `compare.grid` are."""

@@ -114,6 +114,20 @@ def test_a_resumed_comparison_evaluates_what_is_missing(asked: list[list[str]], 
     assert len(asked) == 2
 
 
+@pytest.mark.parametrize(("gone", "kept"), [("sft", "raft"), ("raft", "sft")])
+def test_what_was_derived_goes_with_its_source_whichever_is_named_today(gone: str, kept: str, tmp_path: Path) -> None:
+    keys = ["compare.methods=[sft,raft,fapm,wise]", "compare.grid={learner.lr: [1e-4]}"]
+    of = {row: plan(settings.load("smoke", [*keys, f"compare.source={row}"]), tmp_path) for row in (gone, kept)}
+    folders = {one.name: one.model for one in (*of[gone], *of[kept])}
+    for folder in folders.values():
+        folder.mkdir(parents=True)
+    blocks = {name: {"identity": model_identity(str(at))} for name, at in (folders | {"base": "random:tiny"}).items()}
+    (tmp_path / "eval.json").write_text(json.dumps({"main": "raft", "methods": blocks}))
+    shutil.rmtree(tmp_path / "methods" / gone)
+    left = module._measured_before(of[kept], "random:tiny", tmp_path)
+    assert set(left) == {"base", *(one.name for one in of[kept] if one.row != gone)}
+
+
 def test_a_model_that_is_gone_or_another_is_evaluated_anew_and_what_was_derived_of_it_too(tmp_path: Path) -> None:
     keys = ["compare.methods=[sft,fapm,wise,raft]", f"compare.models={{given: ['{tmp_path}/given']}}"]
     config = settings.load("smoke", [*keys, f"run.dir={tmp_path}"])

@@ -116,6 +116,12 @@ def test_what_belongs_to_a_method_that_is_no_row_is_told() -> None:
     assert told.startswith("distill.rehearsal.rows=4: of distill.method=raft alone")
 
 
+def test_another_source_than_sft_is_named_in_the_points_made_of_it() -> None:
+    keys = ["compare.methods=[sft,raft,fapm,wise]", "compare.source=raft", "compare.alphas=[0.5]"]
+    derived = {one.name: one.source.name for one in plan(_config(*keys), RUN) if one.source}
+    assert derived == {"fapm/of=raft/seed0": "raft/seed0", "wise/of=raft,alpha=0.5/seed0": "raft/seed0"}
+
+
 def test_wise_makes_a_point_of_every_alpha() -> None:
     trainings = plan(_config("compare.methods=[wise,sft]", "compare.alphas=[0,0.5]"), RUN)
     assert [one.name for one in trainings] == ["sft/seed0", "wise/alpha=0/seed0", "wise/alpha=0.5/seed0"]
@@ -226,6 +232,9 @@ compare.overrides={own: {distill: {method: raft, top_kk: 3}}} | compare.override
 compare.overrides={fapm: {learner: {lr: 1}}} | fapm trains nothing; set compare.sparsity
 compare.methods=[sft,wise] compare.overrides={wise: {learner: {lr: 1}}} | wise trains nothing; set compare.alphas
 compare.methods=[wise,raft] | wise interpolates the model of sft; name sft as well
+compare.methods=[sft,wise] compare.source=raft | wise interpolates the model of raft; name raft as well
+compare.methods=[sft,fapm,wise] compare.source=fapm | compare.source=fapm: is no row that trains
+compare.methods=[sft,raft] compare.source=raft | compare.source=raft: is for fapm and wise; name one
 compare.methods=[sft,wise] compare.alphas=[] | compare.alphas is empty; name at least one
 compare.alphas=[0.5,0.5] | compare.alphas=[0.5, 0.5]: names one twice
 compare.overrides={sft: 3} | compare.overrides.sft: must hold sections
