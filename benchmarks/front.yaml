@@ -40,6 +40,12 @@ compare:
     budget_20: {distill: {method: raft, balance: budget, drift_budget: 0.2, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
     # To compare these, name them in methods.
     sft_rehearsal: {distill: {method: sft, rehearsal: {rows: 4}}, learner: {lr: 2.0e-4}}
+    replay: {distill: {method: sft, rehearsal: {rows: 4, kind: replay, weight: 1.0}}, learner: {lr: 2.0e-4}}
+    dft: {distill: {method: sft, loss: dft}, learner: {lr: 2.0e-4}}
+    eaft: {distill: {method: sft, loss: eaft}, learner: {lr: 2.0e-4}}
+    asft:
+      distill: {method: opd, off_policy: true, target: gold, loss: dft, balance: fixed, fixed_lambda: 0.1, temperature: 1.0}
+      learner: {lr: 2.0e-4}
     fixed: {distill: {method: raft, balance: fixed, fixed_lambda: 0.3}}
     front: {distill: {method: raft, rehearsal: {rows: 4, front_load: 0.5}}, learner: {lr: 3.0e-4, schedule: linear}}
     shown: {distill: {method: raft}, learner: {lr: 2.0e-4, epochs: 6}}
