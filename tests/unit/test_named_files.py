@@ -60,7 +60,7 @@ NAMES = {
     ),
     *(f"data.columns.{name}" for name in ("prompt", "input", "answer", "answers", "choices", "messages")),
     *("refine.rewriter", "refine.fuser", "refine.models.big.base_url", "refine.models.big.model"),
-    *("refine.models.big.api_key_env", "learner.lora.target_modules"),
+    *("refine.models.big.api_key_env", "learner.lora.target_modules", "compare.source"),
 }
 """Keys with texts that name no file to read."""
 
