@@ -5,7 +5,6 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterable, Iterator
-from functools import partial
 
 import ray
 
@@ -40,21 +39,22 @@ def fetch_weights(wanted: Iterable[tuple[str, ModelConfig]], bars: Bars) -> None
     """Returns when every node with CPUs, and this one, where trained models are written, has the weights of those that
     are names of a hub. Raises `ModelError`."""
     named = {models.base_folder(name): model for name, model in wanted}
+    unit = "MiB" if is_local() else "nodes"
     for name, model in named.items():
         if not os.path.isdir(name):
-            _fetch(name, model, partial(bars.update, f"Weights of {split_revision(name)[0]}"))
+            _fetch(name, model, bars.track(f"Weights of {split_revision(name)[0]} ({unit})"))
 
 
-def _fetch(name: str, model: ModelConfig, told: Callable[[int, int, str], None]) -> None:
+def _fetch(name: str, model: ModelConfig, told: Callable[[int, int], None]) -> None:
     if is_local():
-        models.weights_folder(name, model, lambda done, total: told(done >> 20, total >> 20, "MiB"))
+        models.weights_folder(name, model, lambda done, total: told(done >> 20, total >> 20))
         return
     nodes = {node["NodeID"] for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU")}
     nodes.add(ray.get_runtime_context().get_node_id())
     task = ray.remote(num_cpus=0)(models.weights_folder)
     left = [task.options(**on_node(node)).remote(name, model) for node in nodes]
     while left:
-        told(len(nodes) - len(left), len(nodes), "nodes")
+        told(len(nodes) - len(left), len(nodes))
         ready, left = ray.wait(left, timeout=LONGEST)
         ray.get(ready or left, timeout=1)
-    told(len(nodes), len(nodes), "nodes")
+    told(len(nodes), len(nodes))

@@ -27,6 +27,7 @@ def test_nodes_that_compute_and_the_drivers_get_the_weights(monkeypatch: pytest.
     monkeypatch.setattr(downloads, "is_local", lambda: False)
     monkeypatch.setattr(downloads, "on_node", lambda node: {"node": node})
     told: list[Any] = []
-    downloads.fetch_weights([("acme/tiny", ModelConfig())], SimpleNamespace(update=lambda *each: told.append(each)))
+    bars: Any = SimpleNamespace(track=lambda phase: lambda *each: told.append((phase, *each)))
+    downloads.fetch_weights([("acme/tiny", ModelConfig())], bars)
     assert sorted(asked) == ["driver", "gpus"]
-    assert told[-1] == ("Weights of acme/tiny", 2, 2, "nodes")
+    assert told[-1] == ("Weights of acme/tiny (nodes)", 2, 2)
