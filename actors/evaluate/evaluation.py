@@ -254,8 +254,11 @@ class Evaluation:
         return [names for _, names in groups]
 
     def score(self, pairs: list[Pair] | None) -> None:
-        """What every model's probabilities tell: drift on the base's answers `pairs`, and its choices."""
-        if pairs is None and not self.asked.choices and self.asked.mmlu is None:
+        """What every model's probabilities tell: whether its engine computed it right, drift on the base's answers
+        `pairs`, and its choices."""
+        only_checks = pairs is None and not self.asked.choices and self.asked.mmlu is None
+        if only_checks and self.config.rollout.tensor_parallel > 1:
+            _log.warning("rollout.tensor_parallel: vLLM is not compared with transformers, which has one GPU only")
             return
         teacher, models = self.config.teacher, self.models
         arguments = (next(iter(models.values())), self.config, self.asked)

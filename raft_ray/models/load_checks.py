@@ -35,8 +35,8 @@ def check_unquantised(folder: str, settings: dict[str, Any]) -> None:
         if quantised := part.get("quantization_config") or part.get("compression_config"):
             raise model_error(
                 folder,
-                f"its weights are quantised ({quantised.get('quant_method', 'unknown')}), and cannot be trained; name "
-                "the model with bfloat16 or float32 weights",
+                f"its weights are quantised ({quantised.get('quant_method', 'unknown')}), and cannot be trained or "
+                "measured; name the model with bfloat16 or float32 weights",
             )
 
 

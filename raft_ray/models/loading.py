@@ -152,8 +152,6 @@ def load_model(
     from raft_ray.models.head import check_head
 
     dtype = dtype if dtype is not None else getattr(torch, config.dtype.value)
-    if dropout is not None:
-        check_trainable(folder, config)
     arguments = {"dtype": dtype, **quantised.loading_arguments(base, dtype)}
     model = _from_checkpoint(resolve(folder, config), config, dropout=bool(dropout), **arguments)
     quantised.settle_layers(model, dtype)
@@ -185,8 +183,10 @@ def empty_model(folder: str, config: ModelConfig, dtype: torch.dtype | None = No
 
 def check_weights(name: str, config: ModelConfig) -> None:
     """Refuse a model in a local folder whose tensors are not those of its architecture, and adapters that do not fit
-    it; reads names and shapes, not the tensors. Hub names pass: loading tells. Raises `ModelError`."""
+    it; reads names and shapes, not the tensors. Of a hub name only the config is read, which tells quantised weights.
+    Raises `ModelError`."""
     if not os.path.isdir(folder := locations.base_folder(name)):
+        load_checks.check_unquantised(folder, load_config(folder, config).to_dict())
         return
     model = _from_checkpoint(folder, config, device_map="meta")
     base, adapter = locations.split(name)
@@ -327,8 +327,7 @@ def _from_checkpoint(folder: str, config: ModelConfig, *, dropout: bool = False,
     disable_progress_bar()  # drawn by every process of a run, over the run's own bars
     set_verbosity_error()  # what it says of keys is a table; `load_checks` has a line for them
     settings = rope.freeze(load_config(folder, config), config.context)
-    if os.path.isdir(folder):
-        load_checks.check_unquantised(folder, settings.to_dict())
+    load_checks.check_unquantised(folder, settings.to_dict())
     if not dropout:
         load_checks.remove_randomness(settings.get_text_config())
     # By a hub's name transformers would go on to the base of an adapter there, and to other files than vLLM.

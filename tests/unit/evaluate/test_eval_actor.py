@@ -153,6 +153,15 @@ def test_a_model_that_computes_otherwise_with_the_same_weights_has_an_engine_of_
     assert loaded == [[base, base, tuned], [longer, longer]]
 
 
+def test_a_model_alone_that_may_not_fit_one_gpu_is_said_to_be_unchecked(
+    config: Config, caplog: pytest.LogCaptureFixture, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.delattr(evaluation, "process")
+    config.rollout.tensor_parallel = 2
+    evaluation.Evaluation({"model": "large"}, config, Questions([], [], ["Hi"]), {}, lambda *_: None).score(None)
+    assert "vLLM is not compared with transformers" in caplog.text
+
+
 @pytest.mark.parametrize(("metric", "correct"), [("choice", [True, False]), ("exact", [False, False])])
 def test_an_answer_is_marked_by_what_its_text_says(config: Config, metric: str, correct: list[bool]) -> None:
     """Also where accuracy is that of the likeliest choices."""
