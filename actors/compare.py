@@ -1,7 +1,7 @@
 """The comparison: every method on the same data and seeds, evaluated on the same questions. Runs in the driver.
 
 ```
-stage 1, once ──> for each seed, for each point of the grid: sft, sdft, opd, raft, ..., then fapm, wise (of sft's model)
+stage 1, once ──> for each seed, for each point of the grid: sft, sdft, opd, raft, ..., then fapm, wise (of another row)
                   ──> evaluation: the base and every model ──> each row's point ──> compare.json, .csv, .md, .html
           seeds beyond `compare.grid_seeds`, at these points alone <──┘
 ```
@@ -35,6 +35,8 @@ from raft_ray.compare.findings import verdict
 from raft_ray.compare.output import write_comparison
 from raft_ray.compare.plan import (
     DERIVED,
+    FAPM,
+    WISE,
     Training,
     at_points,
     by_seeds,
@@ -58,7 +60,7 @@ from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights, unscored
 from raft_ray.report.inputs import Run, at, read_metrics
 from raft_ray.report.verdict import BASE
-from raft_ray.report.words import in_order
+from raft_ray.report.words import in_order, method_label
 from raft_ray.runs.records import steps_done
 
 TOGETHER = 8
@@ -278,6 +280,13 @@ def _facts(config: Config, asked: int, validation: int) -> dict[str, str]:
         return facts
     facts["data"] = ", ".join(shown(config.data.sources))
     facts["seeds"] = ", ".join(map(str, config.compare.seeds))
+    of = f"of {method_label(config.compare.source)}"
+    for row, how in (
+        (FAPM, f"{of}, sparsity {config.compare.sparsity:g}"),
+        (WISE, f"{of}, α {', '.join(f'{alpha:g}' for alpha in config.compare.alphas)}"),
+    ):
+        if row in config.compare.methods:
+            facts[method_label(row)] = how
     if config.compare.grid:
         if (whole := config.compare.grid_seeds) and whole < len(config.compare.seeds):
             facts["seeds"] += f" ({', '.join(map(str, config.compare.seeds[:whole]))} for the whole grid)"

@@ -248,6 +248,13 @@ def test_a_comparison_on_several_data_sets_names_each(tmp_path: Path) -> None:
     assert "\n- data: a.jsonl, b.csv\n" in (tmp_path / "compare.md").read_text()
 
 
+def test_a_comparison_says_what_its_derived_rows_are_made_of() -> None:
+    keys = ["compare.methods=[sft,raft,wise,fapm]", "compare.source=raft", "compare.alphas=[0.5,0.75]"]
+    facts = module._facts(settings.load("smoke", keys), 4, 0)
+    assert (facts["WiSE-FT"], facts["FAPM"]) == ("of RAFT, α 0.5, 0.75", "of RAFT, sparsity 0.9")
+    assert not {"WiSE-FT", "FAPM"} & module._facts(settings.load("smoke", ["compare.methods=[sft]"]), 4, 0).keys()
+
+
 @pytest.mark.parametrize("start", [run, module.compare])
 def test_rows_that_are_refined_already_are_not_refined_again(start: Any, tmp_path: Path) -> None:
     keys = ["refine.enabled=true", "distill.target=auto", f"run.dir={tmp_path}/run"]
