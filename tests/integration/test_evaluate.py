@@ -315,8 +315,9 @@ def test_a_model_of_another_shape_is_refused_before_the_engine_starts(tmp_path: 
     assert "engine" not in stages
 
 
+@pytest.mark.parametrize("first", ["base", "other"])
 def test_a_model_that_its_engine_computes_otherwise_is_not_measured(
-    whole: Evaluated, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+    first: str, whole: Evaluated, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     """Also without a base, where nothing else asks for transformers."""
 
@@ -327,7 +328,7 @@ def test_a_model_that_its_engine_computes_otherwise_is_not_measured(
 
     monkeypatch.setattr("actors.evaluate.evaluation.EvalActor", Stale)
     with pytest.raises(ModelError, match=r"tuned: vLLM and transformers compute it differently, by .* at most 0\.02"):
-        evaluate_models({"first": whole.folders["base"], "tuned": whole.folders["tuned"]}, _config(tmp_path), None)
+        evaluate_models({first: whole.folders["base"], "tuned": whole.folders["tuned"]}, _config(tmp_path), None)
 
 
 def test_a_dead_engine_is_reported_with_actor_and_node(tmp_path: Path) -> None:

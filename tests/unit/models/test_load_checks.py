@@ -7,6 +7,7 @@ import logging
 import shutil
 from collections.abc import Callable
 from dataclasses import replace
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -157,7 +158,8 @@ def test_quantised_weights_are_for_models_that_only_write_and_those_of_the_hub_a
     for name in ("some/model-4bit", str(folder)):
         assert models.model_context(name, FLOAT32) == 512
         assert models.load_chat(name, FLOAT32)
-    for refuse in (models.check_weights, models.check_trainable, models.load_model):
+    to_train = partial(models.load_model, dropout=False)
+    for refuse in (models.check_weights, models.check_trainable, models.load_model, to_train):
         with pytest.raises(ModelError, match=r"model\.path=some/model-4bit: .* quantised \(bitsandbytes\)"):
             refuse("some/model-4bit", FLOAT32)
 
