@@ -281,12 +281,10 @@ def _facts(config: Config, asked: int, validation: int) -> dict[str, str]:
     facts["data"] = ", ".join(shown(config.data.sources))
     facts["seeds"] = ", ".join(map(str, config.compare.seeds))
     of = f"of {method_label(config.compare.source)}"
-    for row, how in (
-        (FAPM, f"{of}, sparsity {config.compare.sparsity:g}"),
-        (WISE, f"{of}, α {', '.join(f'{alpha:g}' for alpha in config.compare.alphas)}"),
-    ):
-        if row in config.compare.methods:
-            facts[method_label(row)] = how
+    if FAPM in config.compare.methods:
+        facts[method_label(FAPM)] = f"{of}, sparsity {config.compare.sparsity:g}"
+    if WISE in config.compare.methods:
+        facts[method_label(WISE)] = f"{of}, α {', '.join(f'{alpha:g}' for alpha in config.compare.alphas)}"
     if config.compare.grid:
         if (whole := config.compare.grid_seeds) and whole < len(config.compare.seeds):
             facts["seeds"] += f" ({', '.join(map(str, config.compare.seeds[:whole]))} for the whole grid)"

@@ -4,7 +4,7 @@ start of an engine or learner has a time limit."""
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 import ray
 
@@ -39,14 +39,15 @@ def fetch_weights(wanted: Iterable[tuple[str, ModelConfig]], bars: Bars) -> None
     """Returns when every node with CPUs, and this one, where trained models are written, has the weights of those that
     are names of a hub. Raises `ModelError`."""
     named = {models.base_folder(name): model for name, model in wanted}
-    unit = "MiB" if is_local() else "nodes"
     for name, model in named.items():
         if not os.path.isdir(name):
-            _fetch(name, model, bars.track(f"Weights of {split_revision(name)[0]} ({unit})"))
+            _fetch(name, model, bars)
 
 
-def _fetch(name: str, model: ModelConfig, told: Callable[[int, int], None]) -> None:
-    if is_local():
+def _fetch(name: str, model: ModelConfig, bars: Bars) -> None:
+    local = is_local()
+    told = bars.track(f"Weights of {split_revision(name)[0]} ({'MiB' if local else 'nodes'})")
+    if local:
         models.weights_folder(name, model, lambda done, total: told(done >> 20, total >> 20))
         return
     nodes = {node["NodeID"] for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU")}
