@@ -125,8 +125,7 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL) -> Placemen
         if address:
             check_address(address, key)
             ray.init(address=address, **common)
-            # A job has the variable from its cluster; anybody else was let in without a token.
-            if os.environ.get("RAY_AUTH_MODE", "").lower() != "token":
+            if is_open(ray.get_runtime_context().gcs_address):
                 fix = "start it with RAY_AUTH_MODE=token"
                 print(f"{key}={address}: asks for no token, so whoever reaches it can run code; {fix}", file=sys.stderr)
         else:
@@ -198,6 +197,17 @@ def is_local() -> bool:
     """Whether the Ray that this process has joined is one that listens on the loopback interface alone."""
     address: str = ray.get_runtime_context().gcs_address  # which no other machine could join
     return address.startswith("127.0.0.1:")
+
+
+def is_open(address: str) -> bool:
+    """Whether the cluster at HOST:PORT answers a call without a token. Ray's client does not tell: one that has a token
+    is let in either way."""
+    import grpc
+
+    with grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel, suppress(grpc.RpcError):
+        channel.unary_unary("/ray.rpc.NodeInfoGcsService/GetClusterId")(b"", timeout=CONNECT)
+        return True
+    return False
 
 
 def private_token() -> None:

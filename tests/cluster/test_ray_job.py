@@ -62,6 +62,7 @@ def test_a_submitted_job_runs_the_smoke_preset_to_its_report(
     result = jobs["good"]
     assert result.returncode == 0, result.stdout + result.stderr
     assert "succeeded" in result.stdout
+    assert "asks for no token" not in result.stdout
     assert "Weights of acme/tiny (nodes): 1/1" in result.stdout
     assert (run_dir / "report.html").stat().st_size > 10_000
     assert (run_dir / "model" / "model.safetensors").exists()

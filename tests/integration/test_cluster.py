@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import os
+import subprocess
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -24,6 +27,27 @@ def test_a_local_rays_dashboard_answers_nobody_without_the_token() -> None:
     assert address
     for path in ("/api/jobs/", "/api/v0/actors", "/api/cluster_status"):
         assert status_of(f"http://{address}{path}", None) == 401
+    assert not cluster.is_open(ray.get_runtime_context().gcs_address)
+
+
+JOINS_AN_OPEN_CLUSTER = """
+import os, subprocess, sys
+from ray.cluster_utils import Cluster
+
+head = Cluster(initialize_head=True, head_node_args={"num_cpus": 8, "include_dashboard": False})
+joins = "from actors.runtime import cluster; cluster.start(cluster.Config())"
+client = os.environ | {"RAY_ADDRESS": head.address, "RAY_AUTH_MODE": "token"}
+subprocess.run([sys.executable, "-c", joins], env=client, check=True, timeout=200)
+"""
+
+
+def test_a_cluster_that_lets_anybody_in_is_named_though_the_client_has_a_token() -> None:
+    environment = os.environ | {"RAY_AUTH_MODE": "disabled", "RAY_enable_worker_prestart": "0"}
+    environment["RAY_prestart_worker_first_driver"] = "0"
+    command = [sys.executable, "-c", JOINS_AN_OPEN_CLUSTER]
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300)
+    assert done.returncode == 0, done.stderr
+    assert "asks for no token, so whoever reaches it can run code" in done.stderr
 
 
 @pytest.mark.usefixtures("ray_cluster")

@@ -161,19 +161,6 @@ def test_a_cluster_that_cannot_be_joined_is_named_as_the_user_did(
         cluster.start(settings.load("smoke", [f"run.ray_address={named}"]))
 
 
-@pytest.mark.parametrize(("mode", "told"), [("token", False), ("disabled", True), ("", True)])
-def test_a_cluster_that_lets_anybody_in_is_named(
-    mode: str, told: bool, monkeypatch: pytest.MonkeyPatch, capfd: pytest.CaptureFixture[str]
-) -> None:
-    monkeypatch.setattr(ray, "is_initialized", lambda: False)
-    monkeypatch.setattr(ray, "init", lambda **_: None)
-    monkeypatch.setattr(cluster, "take_room", lambda *_, **__: None)
-    monkeypatch.setenv("RAY_ADDRESS", "auto")
-    monkeypatch.setenv("RAY_AUTH_MODE", mode)
-    cluster.start(settings.load("smoke", []))
-    assert capfd.readouterr().err.startswith("RAY_ADDRESS=auto: asks for no token") == told
-
-
 def test_actors_of_a_cluster_that_was_started_elsewhere_find_the_files_of_the_config(
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
