@@ -157,12 +157,10 @@ def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]
 
 def _stage1(config: Config) -> list[Processes]:
     """The engines of all local models."""
-    from raft_ray.refine.roles import SELF, models_used
-
-    used = models_used(config.refine)  # Names of nobody are refused elsewhere.
+    used = config.refine.roles  # Names of nobody are refused elsewhere.
     models = {name: model for name, model in config.refine.models.items() if name in used and model.path is not None}
     found = [_processes(f"refine.models.{name}", model, model.actors) for name, model in models.items()]
-    return [*found, *([_processes("rollout", config.rollout, config.refine.actors)] if SELF in used else [])]
+    return [*found, *([_processes("rollout", config.rollout, config.refine.actors)] if "self" in used else [])]
 
 
 def stage2(config: Config) -> list[Processes]:

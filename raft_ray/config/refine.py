@@ -154,3 +154,9 @@ class RefineConfig:
     """Most workers of a stage: Ray Data adds some where batches wait. Null keeps `refine.workers`."""
     batch: PositiveInt = 64
     """Rows per call of an engine. Each batch has a seed of its own, so another size gives other texts."""
+
+    @property
+    def roles(self) -> list[str]:
+        """Who rewrites, fuses or judges, each name once; without stage 1 nobody."""
+        names = [self.rewriter] if self.fuser == "none" else [self.rewriter, self.fuser, *self.judges]
+        return list(dict.fromkeys(names)) if self.enabled else []

@@ -197,9 +197,7 @@ def check_memory(config: Config, folder: str, teacher: str, machine: Machine) ->
             f"GiB of {place.name} ({parts}), and there are {_gib(place.capacity)}; {_fix(config, largest, place)}, or "
             "take a smaller model or a larger machine"
         )
-    refine = config.refine
-    refines = refine.enabled and "self" in (refine.rewriter, refine.fuser, *refine.judges * (refine.fuser != "none"))
-    generates = config.eval.enabled or config.keeps_answers or refines
+    generates = config.eval.enabled or config.keeps_answers or "self" in config.refine.roles
     if generates and not config.uses_engines and config.rollout.num_gpus and machine.gpus:
         _check_cache(
             config, _rollout(config, models.empty_model(folder, config.model), machine), "GPU 0", machine.gpus[0]

@@ -80,10 +80,7 @@ def check_model_judges(key: str, judges: Sequence[str], refine: RefineConfig) ->
 
 def models_used(refine: RefineConfig) -> list[str]:
     """Names of the models that have a role, each once; without stage 1 there is none."""
-    if not refine.enabled:
-        return []
-    roles = [refine.rewriter] if refine.fuser == NONE else [refine.rewriter, refine.fuser, *refine.judges]
-    return list(dict.fromkeys(name for name in roles if name not in JUDGES))
+    return [name for name in refine.roles if name not in JUDGES]
 
 
 def local_models(refine: RefineConfig) -> list[str]:
