@@ -23,8 +23,8 @@ from actors.distill.evaluations import check_continues
 from actors.distill.learner import LearnerTask
 from actors.distill.start import start_pipeline, train_workers
 from actors.distill.storage import check_storage, locate, make_key, read_key
-from actors.distill.student_engine import try_model
 from actors.distill.trackers import check_node, track_evaluations
+from actors.distill.trial import try_model
 from actors.engine.support import check_packages
 from actors.evaluate.evaluation import check_inputs, described, measure, measured_before, recorded, write_evaluation
 from actors.refine.gap_actor import measure_gap
@@ -238,7 +238,10 @@ def refined_rows(config: Config, prepared: Prepared, bars: Bars, run_dir: Path, 
     """The training rows with their rewrites and fused answers, which are left in `run_dir/name`."""
     if not config.refine.enabled:
         return prepared.train
-    try_model(config, prepared.folder)
+    if not (run_dir / name / SUMMARY).exists():
+        bars.update("Trial of the model", 0, 1)
+        try_model(config, prepared.folder, run_dir)
+        bars.update("Trial of the model", 1, 1)
     _refine(config, prepared, bars, run_dir / name, name.replace("refined", "refine"))
     return data.read_table(str(run_dir / name), replace(config.data, on_bad_row=OnBadRow.skip), split="train")
 

@@ -20,10 +20,10 @@ from actors.engine.weights import gathered
 from raft_ray import models
 from raft_ray.config import Config, Dtype
 from raft_ray.distill.student import answer_hidden, answer_logprobs, sharing_error
-from raft_ray.distill.trajectory import LOGPROB_ERROR, PROBE_TOKENS, Probe
 from raft_ray.errors import ModelError
 from raft_ray.evaluate.drift import Drift, drift_between
 from raft_ray.models.head import Head, Pair
+from raft_ray.models.probe import PROBE_TOKENS, Probe
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 
 # By whether the model computes in half precision: what rounding does, and no more than a tenth of what an error does.
@@ -69,7 +69,7 @@ def make_probe(engine: Any, config: Config, folder: str, table: EncodedRows) -> 
     row = EncodedRow(row.row, row.prompt, row.answer[: min(PROBE_TOKENS, room)], [])
     with evaluating(engine):
         logprobs = answer_logprobs(engine, row, engine.device)
-    return Probe(row.prompt, row.answer, logprobs, LOGPROB_ERROR[config.model.dtype is not Dtype.float32])
+    return Probe(row.prompt, row.answer, logprobs, config.model.dtype)
 
 
 @contextmanager

@@ -5,12 +5,9 @@ from __future__ import annotations
 from functools import partial
 from typing import Any
 
-import ray
 import torch
 
 from actors.distill.optimizer import make_optimizer
-from actors.engine.support import check_adapters_served
-from actors.runtime.cluster import role_options, use_threads
 from raft_ray import models
 from raft_ray.config import Config, Offload
 from raft_ray.distill.learner_memory import BUCKET
@@ -29,22 +26,6 @@ def load_student(config: Config, folder: str) -> Any:
         # Last: its kernels do not run on the CPU, where the model still is.
         use_liger(model)
     return model
-
-
-def try_model(config: Config, folder: str) -> None:
-    """Load the student's model where a learner could be and let it go, before hours go into stage 1. Raises
-    `ModelError` as a learner or an engine would, or `ray.exceptions.RayError` where it cannot be loaded in
-    `learner.timeout`."""
-    ray.get(_try.options(**role_options(config, "learner")).remote(config, folder), timeout=config.learner.timeout)
-
-
-@ray.remote(max_calls=1)
-def _try(config: Config, folder: str) -> None:
-    """In a process that ends with it, and gives the memory back."""
-    use_threads(config.learner.threads)
-    model = load_student(config, folder)
-    if config.swaps_adapters:
-        check_adapters_served(type(model).__name__)
 
 
 def bind_device() -> None:

@@ -27,13 +27,3 @@ def check_packages(name: str, model: ModelConfig) -> None:
             f"model.path={name}: vLLM's {architecture} needs the package {missing[1]}, which is not installed; pip "
             f"install {missing[1]} torch=={version('torch')} --extra-index-url https://download.pytorch.org/whl/cpu"
         )
-
-
-def check_adapters_served(architecture: str) -> None:
-    """Refuse a transformers class whose adapters vLLM does not serve apart from the base, as an engine would when it
-    starts. Raises `ModelError`."""
-    from vllm.model_executor.models import ModelRegistry, supports_lora
-
-    known = ModelRegistry.models.get(architecture)
-    if known is not None and not supports_lora(known.load_model_cls()):
-        raise ModelError(f"sync.adapter=hot: vLLM's {architecture} does not support LoRA; set sync.adapter=merged")

@@ -27,8 +27,8 @@ from actors.runtime.cluster import here
 from actors.runtime.remote import ActorLost
 from raft_ray.announce import announce
 from raft_ray.config import Config, SyncBackend, SyncConfig
-from raft_ray.distill.trajectory import Probe
 from raft_ray.errors import RaftError
+from raft_ray.models.probe import Probe
 
 if TYPE_CHECKING:
     import torch
@@ -251,12 +251,10 @@ class WeightReceiver:
 
     def _compare(self, probe: Probe, *, or_adapter: bool) -> None:
         """The engine finds likely what the learner does: weights can arrive whole and be left out by a kernel."""
-        error = probe.error(self._engine.logprobs(probe.prompt, probe.answer))
-        if not error <= probe.allowed:
+        if by := probe.difference(self._engine.logprobs(probe.prompt, probe.answer)):
             raise RaftError(
-                f"{self._where}: with the learner's weights its engine gives other log-probabilities than "
-                f"the learner, by {error:.3g} nats per token where rounding makes at most {probe.allowed:g}; vLLM and "
-                "transformers compute this architecture differently, so it cannot be trained on-policy"
+                f"{self._where}: with the learner's weights its engine gives other log-probabilities than the learner, "
+                f"{by}; vLLM and transformers compute this architecture differently, so it cannot be trained on-policy"
                 + (", or its adapter apart from it (sync.adapter=merged)" if or_adapter else "")
             )
 

@@ -16,15 +16,15 @@ from typing import Any
 from actors.runtime.cluster import log_to_file
 from raft_ray import models as sources
 from raft_ray.announce import announce
-from raft_ray.config import Config, Dtype
+from raft_ray.config import Config
 from raft_ray.config.references import shown
-from raft_ray.distill.trajectory import LOGPROB_ERROR, PROBE_TOKENS, Probe
 from raft_ray.evaluate import domain, ifeval
 from raft_ray.evaluate.answers import Answer, Calls, answer_lengths, truncated_shares
 from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
 from raft_ray.evaluate.questions import KINDS, AnswerId, Questions, sampled
 from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.models.chat import Chat
+from raft_ray.models.probe import PROBE_TOKENS, Probe, shortened
 
 _TEMPLATE = 128
 """Tokens that other models' chat templates may write beyond the first one's."""
@@ -155,12 +155,11 @@ class EvalActor:
         pairs = [
             (prompt, self.answers[place].token_ids[: min(PROBE_TOKENS, max(0, self.context - len(prompt) - 1))])
             for place, prompt in self.prompts.items()
-            # The engine makes logits of all of its tokens.
-            if place.turn == 0 and len(prompt) <= 2 * PROBE_TOKENS
+            if place.turn == 0
         ]
         prompt, answer = max(pairs, key=lambda pair: (len(pair[1]), -len(pair[0])), default=([], []))
-        allowed = LOGPROB_ERROR[self.config.model.dtype is not Dtype.float32]
-        return Probe(prompt, answer, self.engine.logprobs(prompt, answer), allowed) if answer else None
+        prompt = shortened(prompt)
+        return Probe(prompt, answer, self.engine.logprobs(prompt, answer), self.config.model.dtype) if answer else None
 
     def answered(self) -> Answered:
         """The answers that judges read."""

@@ -44,7 +44,6 @@ from raft_ray import models as sources
 from raft_ray.config import Config, ModelConfig
 from raft_ray.config.references import shown
 from raft_ray.data import Row
-from raft_ray.distill.trajectory import Probe
 from raft_ray.errors import ConfigError, ModelError, RaftError
 from raft_ray.evaluate import domain
 from raft_ray.evaluate.answers import keep, read_kept, remove_answers
@@ -58,6 +57,7 @@ from raft_ray.interrupts import interrupts
 from raft_ray.json_files import read_json
 from raft_ray.models.architectures import computes_alike
 from raft_ray.models.head import Pair
+from raft_ray.models.probe import Probe
 from raft_ray.printable import plain, printable
 from raft_ray.refine.cache import CachedGenerate, Store
 from raft_ray.report.inputs import Blocks, read_evaluation

@@ -18,15 +18,15 @@ import torch
 from actors.runtime.cluster import log_to_file, use_threads
 from raft_ray import models as sources
 from raft_ray.config import Config, DomainMetric
-from raft_ray.distill.trajectory import Probe
 from raft_ray.errors import ModelError
 from raft_ray.evaluate.drift import DriftReference
 from raft_ray.evaluate.mmlu import LETTERS, Mmlu, lettered, scores
 from raft_ray.evaluate.questions import Questions
 from raft_ray.evaluate.subset import equal_parts
 from raft_ray.models.chat import Chat
-from raft_ray.models.head import Head, Pair, response_hidden
+from raft_ray.models.head import Pair
 from raft_ray.models.likelihood import Choices, Chosen, choose, encode_pair
+from raft_ray.models.probe import Probe, model_logprobs
 
 CHUNK_SIZE = 128
 """Multiple-choice questions per call: few enough to show progress and to stay within `teacher.timeout`."""
@@ -69,20 +69,14 @@ class ScoreActor:
         self.model: Any = None
         model: Any = sources.load_model(folder, self.config.model).eval()
         self.model = model.to("cuda") if torch.cuda.is_available() else model
-        if probe and (error := probe.error(self._logprobs(probe.prompt, probe.answer))) > probe.allowed:
+        if probe and (by := probe.difference(model_logprobs(self.model, probe.prompt, probe.answer))):
             raise ModelError(
-                f"{folder}: vLLM and transformers compute it differently, by {error:.3g} nats per token where rounding "
-                f"makes at most {probe.allowed:g}, so its answers cannot be trusted; try other versions of the two, or "
-                "train without an evaluation (`raft-ray train`)"
+                f"{folder}: vLLM and transformers compute it differently, {by}, so its answers cannot be trusted; try "
+                "other versions of the two, or train without an evaluation (`raft-ray train`)"
             )
         if not (chat := sources.load_chat(folder, self.config.model)).writes_as(self.chat):
             self._read(chat)
         self.chosen: dict[str, list[Chosen]] = {name: [] for name in self.parts}
-
-    @torch.no_grad()
-    def _logprobs(self, prompt: list[int], answer: list[int]) -> list[float]:
-        logits_LV = Head.of(self.model).logits(response_hidden(self.model, [(prompt, answer)]))
-        return logits_LV.log_softmax(-1)[range(len(answer)), answer].tolist()
 
     def drift(self, pairs: list[Pair]) -> dict[str, float | int]:
         """The drift of the loaded model from the first one, the base, on whose answers `pairs` it is measured."""

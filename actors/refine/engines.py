@@ -4,7 +4,8 @@
     worker ── requests ──>  (a queue)  └> RefineEngine refine-NAME-1     texts depend on its requests and its seed alone
 
 Engines start with the first call, since none is needed where the cache knows everything, or with `start`. One that dies
-is started again by Ray, and its call repeated.
+is started again by Ray, and its call repeated. The original model's first engine is held against transformers before
+any of them writes; other models are taken as vLLM serves them, as endpoints are.
 """
 
 from __future__ import annotations
@@ -20,13 +21,14 @@ from typing import Any, Unpack
 
 import ray
 
-from actors.runtime.cluster import actor_options, here, log_to_file, on_node, sized_by
+from actors.runtime.cluster import actor_options, here, log_to_file, on_node, sized_by, use_threads
 from actors.runtime.remote import Hung, Limits, patiently, within
 from raft_ray.announce import announce
 from raft_ray.config import Config, ModelConfig, RolloutConfig
 from raft_ray.distill.rehearsal import FIRST_TOP_K, first_tokens
-from raft_ray.errors import RaftError
+from raft_ray.errors import ModelError, RaftError
 from raft_ray.models import load_chat, model_context, model_identity, source
+from raft_ray.models.probe import reference_probe
 from raft_ray.refine.generation import Completion, Generate, Request, Sampling, request_seed
 from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
 
@@ -46,6 +48,11 @@ class PoolPlan:
     engines: int
     resources: RolloutConfig
     """Section `rollout`, with what this model's engines ask for."""
+
+    @property
+    def checked(self) -> bool:
+        """The first engine is held against transformers on the CPU, for which a model that spans GPUs is too much."""
+        return self.name == SELF and self.resources.tensor_parallel == 1
 
 
 def plan_pool(config: Config, name: str) -> PoolPlan:
@@ -82,9 +89,10 @@ def engine_pools(plans: Sequence[PoolPlan], run_dir: str) -> Iterator[dict[str, 
 
 
 class RefineEngine:
-    """An actor: one engine, with the tokenizer and chat template of its model."""
+    """An actor: one engine, with the tokenizer and chat template of its model. `checked`: its start raises `ModelError`
+    where transformers computes the model otherwise."""
 
-    def __init__(self, plan: PoolPlan, name: str, run_dir: str) -> None:
+    def __init__(self, plan: PoolPlan, name: str, run_dir: str, checked: bool = False) -> None:
         log_to_file(Path(run_dir), name)
         self._name = name
         from actors.engine.vllm_engine import Engine
@@ -92,7 +100,15 @@ class RefineEngine:
         folder = source(plan.model)
         self._context = model_context(folder, plan.model)
         self._chat = load_chat(folder, plan.model)
+        use_threads(plan.resources.threads)
+        # First: the two models need not fit together, and vLLM changes some of transformers' classes.
+        probe = reference_probe(folder, plan.model) if checked else None
         self._engine = Engine(folder, plan.model, plan.resources, context=self._context, own_seeds=True)
+        if probe and (by := probe.difference(self._engine.logprobs(probe.prompt, probe.answer))):
+            raise ModelError(
+                f"model.path={plan.model.path}: vLLM and transformers compute it differently, {by}, so {name} on "
+                f"{here()} would not write as the model does; try other versions of the two"
+            )
 
     def ready(self) -> str:
         """Its host."""
@@ -162,7 +178,7 @@ class EnginePool:
         self._run_dir = run_dir
         self._free: asyncio.Queue[_Engine | RaftError] = asyncio.Queue()
         """In place of an engine that never started is the reason."""
-        self._starting: list[asyncio.Task[None]] = []
+        self._starting: list[asyncio.Task[RaftError | None]] = []
         self._limits = Limits()
 
     async def start(self) -> None:
@@ -202,19 +218,20 @@ class EnginePool:
                     raise RaftError(
                         f"{hung}; it was killed and started again {attempt} times; if it is slow, raise rollout.timeout"
                     ) from None
-                limit = most  # now it starts anew first
+                limit = most + own.timeout * self._plan.checked  # now it starts anew first
         self._limits.took(kind, time.monotonic() - begun, len(requests))
         return completions
 
     async def ping(self) -> None:
         """Says that this process lives, while engines work or wait."""
 
-    async def _start(self, number: int) -> None:
-        own = self._plan.resources
+    async def _start(self, number: int) -> RaftError | None:
+        """Free an engine once it has started, or put the reason in its place and return that."""
+        own, checked = self._plan.resources, self._plan.checked
         name = f"refine-{self._plan.name}-{number}"
         options = {"max_restarts": own.max_restarts, "max_task_retries": own.max_failures, **self._options}
         actor: Any = ray.remote(RefineEngine)
-        arguments = (self._plan, name, self._run_dir)
+        arguments = (self._plan, name, self._run_dir, checked and number == 0)
         try:
             handle = actor.options(name=name, **options).remote(*arguments)
         except ValueError:
@@ -222,10 +239,15 @@ class EnginePool:
             handle = actor.options(**options).remote(*arguments)
         who = f"RefineEngine {name} on "
         try:
-            node: str = await within(handle.ready.remote(), own.timeout, f"{who}a node unknown", "starting")
-            self._free.put_nowait(_Engine(who + node, handle))
+            limit = own.timeout * (1 + checked)  # The model is loaded twice.
+            node: str = await within(handle.ready.remote(), limit, f"{who}a node unknown", "starting")
+            if checked and number and (refused := await self._starting[0]):
+                raise refused
         except RaftError as error:
             self._free.put_nowait(error)
+            return error
+        self._free.put_nowait(_Engine(who + node, handle))
+        return None
 
 
 def model_of(config: Config, name: str, pools: dict[str, Any]) -> Generate:

@@ -192,7 +192,8 @@ class RolloutConfig:
     """Engines and learners take turns on the GPUs that they share: while one role works, the other's memory is free,
     and what it needs later lies in host memory. On a CPU they take turns as well, which saves nothing."""
     timeout: PositiveFloat = 600.0
-    """Longest wait for one rollout batch, and for an engine's start; those on one GPU start one after the other."""
+    """Longest wait for one rollout batch, and for an engine's start; those on one GPU start one after the other. In
+    stage 1 a start has twice as long where transformers loads the original model first, to check the engine."""
     max_restarts: NonNegativeInt = 10
     """Restarts of each actor. One that has used them up is given up; the run ends with the last actor."""
     max_failures: PositiveInt = 2

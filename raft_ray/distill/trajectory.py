@@ -16,11 +16,6 @@ from raft_ray.distill.order import SampleId
 if TYPE_CHECKING:
     from raft_ray.models.prompts import EncodedRow
 
-PROBE_TOKENS = 128
-LOGPROB_ERROR = {False: 0.02, True: 0.3}
-"""Mean absolute difference of log-probabilities between transformers and an engine, in nats per token, by whether the
-model computes in half precision: what rounding does, and no more than a tenth of what an error does."""
-
 
 @dataclass(frozen=True)
 class RolloutBatch:
@@ -39,22 +34,6 @@ class RolloutBatch:
     def seed(self, run_seed: int) -> int:
         """Seed of the rollout batch's sampling: the same wherever and whenever it is generated."""
         return int(np.random.SeedSequence([run_seed, self.step, self.index]).generate_state(1)[0])
-
-
-@dataclass(frozen=True)
-class Probe:
-    """What transformers or vLLM makes of an answer, for the other to be compared with."""
-
-    prompt: list[int]
-    answer: list[int]
-    logprobs: list[float]
-    """Of the answer's tokens, nats."""
-    allowed: float
-    """Mean absolute difference that rounding may make, nats."""
-
-    def error(self, logprobs: list[float]) -> float:
-        """The mean absolute difference of the other's log-probabilities of the answer's tokens."""
-        return float(np.abs(np.subtract(logprobs, self.logprobs)).mean())
 
 
 @dataclass(frozen=True)

@@ -192,6 +192,7 @@ CONFIGS: dict[str, Callable[[], Any]] = {
 
 SYNCED: dict[str, Callable[[], Any]] = {
     "mellum": lambda: hf.MellumConfig(**_HEADS, num_local_experts=4, num_experts_per_tok=2, moe_intermediate_size=48),
+    "cohere2": lambda: hf.Cohere2Config(**_SHAPE, sliding_window=4, logit_scale=1.0, eos_token_id=2),
     "glm4": lambda: hf.Glm4Config(**_HEADS, pad_token_id=0, eos_token_id=2),
     "minicpm3": lambda: hf.MiniCPM3Config(**_SHAPE | {"num_key_value_heads": 2}, kv_lora_rank=32, q_lora_rank=32),
 }

@@ -15,8 +15,8 @@ from changed_weights import prompt_ids
 
 from actors.engine.weight_sync import WeightVersion, pack
 from raft_ray.config import Dtype, LoraConfig, ModelConfig, RolloutConfig, SyncBackend, SyncConfig
-from raft_ray.distill.trajectory import LOGPROB_ERROR
 from raft_ray.models import TINY, load_chat, resolve
+from raft_ray.models.probe import LOGPROB_ERROR
 
 # Workers cannot import test modules: the engine's actor travels as code.
 ray.cloudpickle.register_pickle_by_value(sys.modules[__name__])
@@ -89,7 +89,7 @@ def check_computes(served: Any, model: Any) -> None:
         ties += clear.count(False)
         found = torch.tensor(ray.get(served.logprobs.remote(prompt, answer), timeout=LIMIT))
         right = logits.log_softmax(-1)[torch.arange(len(answer)), answer]
-        assert (found - right).abs().max() < 1e-3 < LOGPROB_ERROR[False]
+        assert (found - right).abs().max() < 1e-3 < LOGPROB_ERROR[Dtype.float32]
     assert ties < 5, "the model would decide too little"
 
 

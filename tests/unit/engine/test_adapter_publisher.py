@@ -9,12 +9,10 @@ import torch
 from step_fixture import tiny_model
 
 from actors.engine import weight_sync
-from actors.engine.support import check_adapters_served
 from actors.engine.weight_sync import Publisher
 from actors.engine.weights import adapter_tensors
 from raft_ray.config import Config, LoraConfig, SyncAdapter, conflicts
 from raft_ray.config.training import RehearsalConfig
-from raft_ray.errors import ModelError
 from raft_ray.models.adapters import add_adapter
 
 
@@ -62,14 +60,10 @@ def test_the_base_is_published_once_as_it_was_and_each_version_holds_the_adapter
     assert not all(torch.equal(tensor, base[name]) for name, tensor in whole.packed)
 
 
-def test_the_largest_rank_is_vllms_and_an_architecture_whose_adapters_it_does_not_serve_is_refused() -> None:
+def test_the_largest_rank_is_vllms() -> None:
     from vllm.config.lora import MaxLoRARanks
 
     assert max(get_args(MaxLoRARanks)) == conflicts.LARGEST_ADAPTER
-    check_adapters_served("LlamaForCausalLM")
-    check_adapters_served("NobodysForCausalLM")  # vLLM may have it by transformers' code; its engine tells.
-    with pytest.raises(ModelError, match=r"^sync\.adapter=hot: vLLM's BloomForCausalLM .*; set sync\.adapter=merged$"):
-        check_adapters_served("BloomForCausalLM")
 
 
 def test_methods_without_engines_publish_whole_weights() -> None:

@@ -96,6 +96,14 @@ def test_second_turns_follow_the_own_first_answer_without_its_thinking_and_one_w
     assert read.index("Say hi.") < read.index("Hello.") < read.index("Again.")
 
 
+def test_an_engine_is_probed_also_where_every_prompt_is_long(config: Config) -> None:
+    actor = _answered(config, Questions([], [], ["7" * 300]))
+    actor.engine.logprobs = lambda prompt, answer: [-1.0] * len(answer)
+    ((prompt, answer),), probe = actor.general_pairs(), actor.probe()
+    assert len(prompt) > 256
+    assert (probe.prompt, probe.answer) == (prompt[:128] + prompt[-128:], answer)
+
+
 @pytest.mark.parametrize("kind", KINDS)
 def test_answers_that_a_limit_cuts_off_are_told_with_its_key(
     config: Config, monkeypatch: pytest.MonkeyPatch, kind: str

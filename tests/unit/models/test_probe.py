@@ -1,0 +1,31 @@
+"""What engines are held against."""
+
+from __future__ import annotations
+
+import math
+from pathlib import Path
+
+import pytest
+import torch
+
+from raft_ray.config import Dtype, ModelConfig
+from raft_ray.models import load_model
+from raft_ray.models.probe import Probe, reference_probe
+
+
+@pytest.mark.parametrize("dtype", [dtype for dtype in Dtype if dtype is not Dtype.auto])
+@pytest.mark.parametrize("wrong", [-3.0, math.nan, -math.inf])
+def test_only_rounding_passes_on_either_side(dtype: Dtype, wrong: float) -> None:
+    assert Probe([1], [2, 3], [-1.0, -2.0], dtype).difference([-1.01, -1.99]) is None
+    assert Probe([1], [2, 3], [-1.0, -2.0], dtype).difference([-1.0, wrong])
+    assert Probe([1], [2, 3], [-1.0, wrong], dtype).difference([-1.0, -2.0])
+
+
+@pytest.mark.parametrize("context", [16, 512])
+def test_the_reference_is_the_models_own_forward_and_leaves_room_for_a_token(tiny_model: Path, context: int) -> None:
+    config = ModelConfig(dtype=Dtype.float32, context=context)
+    probe = reference_probe(str(tiny_model), config)
+    ids, labels = [*probe.prompt, *probe.answer], [-100] * len(probe.prompt) + probe.answer
+    loss = load_model(str(tiny_model), config)(input_ids=torch.tensor([ids]), labels=torch.tensor([labels])).loss
+    assert len(ids) < context
+    assert -sum(probe.logprobs) / len(probe.answer) == pytest.approx(loss.item(), abs=1e-5)
