@@ -34,6 +34,8 @@ if TYPE_CHECKING:
 
 _LAYER = re.compile(r"\.(?:layers|h|blocks|block)\.(\d+)\.")
 _EMBEDDING = re.compile(r"(?:embed_tokens|wte|word_embeddings|tok_embeddings|embed_in|backbone\.embeddings)\.weight$")
+_PART = 2**18
+"""Weights that are in float64 at one time: a large model's embeddings would take tens of gigabytes."""
 
 TRAIN_AGAIN = "train it again with a lower learner.lr, or leave it out"
 
@@ -134,9 +136,10 @@ def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
             layer = number[1] if number else "embed" if _EMBEDDING.search(name) else "other"
             if number and int(number[1]) >= depth:  # GLM's and DeepSeek's layer that guesses further tokens
                 continue
-            old = old.float()
-            moved[layer] += float((new.float() - old).double().square().sum())
-            size[layer] += float(old.double().square().sum())
+            for before, after in zip(old.flatten().split(_PART), new.flatten().split(_PART), strict=True):
+                change, weight = after.double() - before, before.double()
+                moved[layer] += float(change @ change)
+                size[layer] += float(weight @ weight)
     if not math.isfinite(sum(moved.values())):
         raise ModelError(f"{tuned_folder}: its weights are not finite numbers; {TRAIN_AGAIN}")
     order = sorted(size, key=lambda layer: (not layer.isdigit(), int(layer) if layer.isdigit() else 0, layer))

@@ -100,3 +100,11 @@ def test_a_model_that_reads_token_ids_as_other_words_is_not_measured_beside_a_ba
     (other / "tokenizer.json").write_text(json.dumps(tokenizer))
     with pytest.raises(ModelError, match=r"other: its vocabulary \(.*\) is not that of model\.path"):
         _distance(str(tiny_model), str(other), ModelConfig(), None)
+
+
+@pytest.mark.parametrize("shape", [(), (1000, 700)])
+def test_a_scalar_and_a_tensor_of_several_parts_count_whole(tmp_path: Path, shape: tuple[int, ...]) -> None:
+    old, new = torch.randn(2, *shape, generator=torch.Generator().manual_seed(0))
+    folders = [_folder(tmp_path / name, {"w": each.clone()}) for name, each in (("base", old), ("tuned", new))]
+    expected = (new.double() - old).norm() / old.double().norm()
+    assert weight_distance(*folders)["total"] == pytest.approx(float(expected), rel=1e-12)
