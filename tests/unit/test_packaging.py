@@ -162,8 +162,9 @@ def test_continuous_integration_leaves_no_test_out() -> None:
     command = (ROOT / ".ci" / "run").read_text().splitlines()[-1].split()
     assert command[0] == "make"
     plan = subprocess.run(
+        ["make", "--no-print-directory", "-n", *command[1:]],
         # A make that runs this test hands its own variables on.
-        ["make", "--no-print-directory", "-n", *command[1:], "ARGS="],
+        env={"PATH": os.environ["PATH"]},
         cwd=ROOT,
         capture_output=True,
         text=True,
