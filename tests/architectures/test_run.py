@@ -43,13 +43,20 @@ def test_a_teacher_that_reads_what_the_student_reads_has_kl_0_at_step_0(
             train(make_config(tmp_path / "shared", *overrides, "learner.share_prompt=true", "learner.max_restarts=0"))
 
 
-@pytest.mark.parametrize(("name", "why"), [("bloom", "does not support LoRA"), ("glm4", "gate_up_proj")])
+@pytest.mark.parametrize(
+    ("name", "why"),
+    [
+        ("bloom", r"^sync\.adapter=hot: BloomForCausalLM does not support LoRA.*; set sync\.adapter=merged$"),
+        ("glm4", r"^trial on \S+: sync\.adapter=hot: .*gate_up_proj.*; set sync\.adapter=merged, or .*target_modules$"),
+    ],
+    ids=["bloom", "glm4"],
+)
 def test_an_adapter_that_engines_cannot_swap_is_refused_before_stage_1(
     name: str, why: str, ray_cluster: None, make_config: Callable[..., Config], tmp_path: Path
 ) -> None:
     model = (f"model.path={write_model(name, tmp_path / 'model')}", "model.context=256")
     config = make_config(tmp_path / "run", *model, *HOT, "refine.enabled=true", "distill.target=fused")
-    with pytest.raises(RaftError, match=rf"^.*sync\.adapter=hot: .*{why}.*; set sync\.adapter=merged.*$"):
+    with pytest.raises(RaftError, match=why):
         run(config)
     assert not (tmp_path / "run" / "refined").exists()
 
