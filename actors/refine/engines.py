@@ -102,7 +102,7 @@ class RefineEngine:
         self._chat = load_chat(folder, plan.model)
         use_threads(plan.resources.threads)
         # First: the two models need not fit together, and vLLM changes some of transformers' classes.
-        probe = reference_probe(folder, plan.model) if checked else None
+        probe = reference_probe(folder, plan.model, self._chat, self._context) if checked else None
         self._engine = Engine(folder, plan.model, plan.resources, context=self._context, own_seeds=True)
         if probe and (by := probe.difference(self._engine.logprobs(probe.prompt, probe.answer))):
             raise ModelError(

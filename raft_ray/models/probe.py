@@ -1,7 +1,7 @@
 """Holds a vLLM engine against transformers: both must give an answer's tokens the same log-probabilities.
 
 Example:
-    probe = reference_probe(folder, config.model)
+    probe = reference_probe(folder, config.model, chat, context)
     if by := probe.difference(engine.logprobs(probe.prompt, probe.answer)):
         raise ModelError(f"vLLM and transformers differ {by}")
 """
@@ -13,7 +13,8 @@ from statistics import fmean
 from typing import Any
 
 from raft_ray.config import Dtype, ModelConfig
-from raft_ray.models.loading import load_chat, load_model, model_context
+from raft_ray.models.chat import Chat
+from raft_ray.models.loading import load_model
 
 PROBE_TOKENS = 128
 LOGPROB_ERROR = {Dtype.float32: 0.02, Dtype.bfloat16: 0.3, Dtype.float16: 0.3}
@@ -54,9 +55,8 @@ def model_logprobs(model: Any, prompt: list[int], answer: list[int]) -> list[flo
     return logits_LV.log_softmax(-1)[range(len(answer)), answer].tolist()
 
 
-def reference_probe(folder: str, config: ModelConfig) -> Probe:
+def reference_probe(folder: str, config: ModelConfig, chat: Chat, context: int) -> Probe:
     """What transformers makes of a fixed chat. Loads the model on the CPU and lets it go. Raises `ModelError`."""
-    chat = load_chat(folder, config)
-    half = (model_context(folder, config) - 1) // 2  # An engine needs room for a token after it.
+    half = (context - 1) // 2  # An engine needs room for a token after it.
     prompt, answer = shortened(chat.prompt(_QUESTION))[:half], chat.turn(_QUESTION, _ANSWER)[:half]
     return Probe(prompt, answer, model_logprobs(load_model(folder, config).eval(), prompt, answer), config.dtype)

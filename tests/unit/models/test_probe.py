@@ -9,7 +9,7 @@ import pytest
 import torch
 
 from raft_ray.config import Dtype, ModelConfig
-from raft_ray.models import load_model
+from raft_ray.models import load_chat, load_model
 from raft_ray.models.probe import Probe, reference_probe
 
 
@@ -24,7 +24,7 @@ def test_only_rounding_passes_on_either_side(dtype: Dtype, wrong: float) -> None
 @pytest.mark.parametrize("context", [16, 512])
 def test_the_reference_is_the_models_own_forward_and_leaves_room_for_a_token(tiny_model: Path, context: int) -> None:
     config = ModelConfig(dtype=Dtype.float32, context=context)
-    probe = reference_probe(str(tiny_model), config)
+    probe = reference_probe(str(tiny_model), config, load_chat(str(tiny_model), config), context)
     ids, labels = [*probe.prompt, *probe.answer], [-100] * len(probe.prompt) + probe.answer
     loss = load_model(str(tiny_model), config)(input_ids=torch.tensor([ids]), labels=torch.tensor([labels])).loss
     assert len(ids) < context
