@@ -42,6 +42,8 @@ from functools import cached_property, lru_cache
 
 import regex
 
+from raft_ray.data.number_words import MEASURES, NTH, SAME, SCALES, UNITS, in_digits
+
 ARTICLES = frozenset({"a", "an", "the"})
 
 _UNSEEN = r"\p{Cf}\p{Default_Ignorable_Code_Point}"
@@ -73,42 +75,6 @@ UNSPACED = r"(?:[\p{Han}\p{Hiragana}\p{Katakana}\p{Thai}\p{Lao}\p{Khmer}\p{Myanm
 _DENIALS = frozenset("不没沒非未无無")
 _SHORT = regex.compile(rf"(?!{UNSPACED}|(?i:ja)$|\P{{Latin}}[^\P{{Ll}}\p{{Latin}}]$)\p{{L}}{{1,2}}")
 _IN_WORD = rf"(?:(?!{UNSPACED})[\p{{L}}\p{{M}}\p{{N}}])"
-_NUMBER_WORDS = (
-    *("zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve"),
-    *("thirteen", "fourteen", "fifteen", "sixteen", "seventeen", "eighteen", "nineteen"),
-    *("twenty", "thirty", "forty", "fifty", "sixty", "seventy", "eighty", "ninety"),
-)
-_VALUES = {word: str(value if value < 20 else 10 * value - 180) for value, word in enumerate(_NUMBER_WORDS)}
-_NTH = {f"{word.removesuffix('t')}th".replace("yth", "ieth"): f"{value}th" for word, value in _VALUES.items()}
-_NTH |= {"first": "1th", "second": "2th", "third": "3th", "fifth": "5th", "ninth": "9th", "twelfth": "12th"}
-_MEASURES = {"percent": "%", "usd": "$", "dollar": "$", "eur": "€", "euro": "€", "gbp": "£", "jpy": "¥", "degree": "°"}
-_MEASURES |= {"hour": "h", "minute": "min", "foot": "ft", "feet": "ft", "inches": "inch", "pound": "lb", "mile": "mi"}
-_MEASURES |= {unit: unit for unit in ("day", "week", "month", "year", "inch", "lb", "atm", "bar", "mol", "ppm", "ppb")}
-for _long, _short in {"": "", "kilo": "k", "centi": "c", "milli": "m", "micro": "μ", "nano": "n"}.items():
-    _MEASURES |= {_long + name: _short + name[0] for name in ("gram", "meter", "metre", "liter", "litre", "second")}
-UNITS = frozenset(_MEASURES.values())
-"""Keys of what belongs to the number before it."""
-_SAME = _VALUES | _MEASURES | {f"{word}s": sign for word, sign in _MEASURES.items()}
-_SAME |= {"half": "0.5", "second": "second"}  # which is an ordinal where it stands alone
-"""Words, with the number or sign that says the same."""
-_WORDS = "|".join(_VALUES)
-_COUNTED = _VALUES | _NTH
-_DIGITS = "|".join(word for word, value in _COUNTED.items() if len(value.removesuffix("th")) == 1)
-_TENS = rf"(?:{'|'.join(_NUMBER_WORDS[20:])})[ -](?:{_DIGITS})"
-# `two hundred and six`; `forty-five`; the `three` of `three million`, `three days` and `minus three`.
-_SPELLED = regex.compile(
-    rf"""(?i)\b(?:(?<!-)(?:{_WORDS}|a)\ hundred\b(?:\ (?:and\ )?(?:{_TENS}|{_WORDS})\b)?|{_TENS}
-      |(?<!\bpoint\ )(?:{_WORDS})(?=\ (?:thousand|million|billion|trillion)\b
-        |(?<!\bone)[ -](?:{"|".join(_MEASURES)})s?\b)
-      |(?<=\b(?:minus|negative)\ )(?:{_WORDS})(?!-\p{{L}}|\ point\b))\b""",
-    regex.VERBOSE,
-)
-# `two thirds`, `one quarter`, `a third of`; `two and a half`.
-_PARTS = {"quarter": "4"} | {name: nth[:-2] for name, nth in _NTH.items() if 2 < int(nth[:-2]) < 13}
-_PART = "|".join(_PARTS)
-_PARTED = regex.compile(
-    rf"(?i)\b(?:({_WORDS}|\d\d?)(?:[ -]({_PART})s| and a half)|(?:one[ -]|a (?=\w+ of\b))({_PART}))\b(?!-)"
-)
 _PERCENT = regex.compile(r"(?i)\b(?:p(?:er|our|or) c(?:ent|ento|iento)|pro[zc]ent|процент(?:а|ов)?)\b")
 _SQUARED = regex.compile(r"(?i)\b(square|cubic) ((?:kilo|centi|milli)?met(?:er|re))s?\b")
 _UNIT = "|".join(map(regex.escape, sorted(UNITS | {"c", "f"})))
@@ -151,7 +117,6 @@ _TOKEN = regex.compile(
 )
 
 _SIGNS = {"->": "→", "=>": "⇒", "<=": "≤", ">=": "≥", "!=": "≠", "==": "=", " - ": "-", "&": "and"}
-_SCALES = {"": 0, "thousand": 3, "million": 6, "billion": 9, "trillion": 12}
 _EXACT = Context(prec=99, traps=[Inexact])
 """For quotients of numbers with nine digits: fractions without a last place are refused."""
 _ALL_DIGITS = Context(prec=10**6)
@@ -161,7 +126,7 @@ _NO_NUMBER = regex.compile(
 
 _MONTHS = regex.findall(r"\w+", "january february march april may june july august september october november december")
 _MONTH = "|".join(month[:3] for month in _MONTHS)
-_OTHERWISE = {month: month[:3] for month in _MONTHS} | _NTH
+_OTHERWISE = {month: month[:3] for month in _MONTHS} | NTH
 # Of keys side by side: `3rd`; `2024-03-05`; `March 5th` and `5th of March`; `2:30 p.m.` and `2 in the afternoon`.
 _NTH_KEY = regex.compile(r"\0(\d+)\0(?:st|nd|rd|th)(?=\0)")
 _ISO_DATE = regex.compile(r"\0(\d{4})\0-\0([1-9]|1[0-2])\0-\0(\d\d?)(?=\0)")
@@ -216,26 +181,12 @@ def fold(text: str) -> str:
     text = unicodedata.normalize("NFKC", text).translate(_SPELLINGS)
     text = unicodedata.normalize("NFC", _MARKS.sub("", unicodedata.normalize("NFD", text)))
     text = regex.sub(r"(?![0-9])\p{Nd}", lambda digit: str(unicodedata.digit(digit[0], " ")), text)
-    text = _PARTED.sub(_fraction_in_digits, _SPELLED.sub(_in_digits, text))
+    text = in_digits(text)
     text = regex.sub(r"(?i)(?<=\d[ -]|\bper )second\b", "seconds", regex.sub(r"(?<=\d ?[mcμ]?)L\b", "l", text))
-    text = _SQUARED.sub(lambda unit: f"{_MEASURES[unit[2].lower()]}{2 + (unit[1].lower() == 'cubic')}", text)
+    text = _SQUARED.sub(lambda unit: f"{MEASURES[unit[2].lower()]}{2 + (unit[1].lower() == 'cubic')}", text)
     text = _PERCENT.sub("percent", _FORMULA.sub(r"\1", text))
     text = regex.sub(r"(?<=\p{L})\^(?=\d)|\bUS(?=\$)", "", text)
     return _DATE.sub(lambda date: "-".join(part for part in date.group(1, 3, 4, 5, 7, 8) if part), text)
-
-
-def _in_digits(spelled: regex.Match[str]) -> str:
-    total, value = 0, ""
-    for word in regex.split("[ -]", spelled[0].lower()):
-        value = _COUNTED.get(word, "0")
-        total = (total or 1) * 100 if word == "hundred" else total + int(value.removesuffix("th"))
-    return f"{total}{'th' * value.endswith('th')}"
-
-
-def _fraction_in_digits(spelled: regex.Match[str]) -> str:
-    over, part, one = spelled.groups()
-    over = _VALUES.get((over or "one").lower(), over)
-    return f"{over}/{_PARTS[(part or one).lower()]}" if part or one else f"{over} 1/2"
 
 
 @lru_cache(maxsize=4096)
@@ -254,7 +205,7 @@ def tokens(text: str) -> tuple[Token, ...]:
                 joined.parts = two.groups()
             found.append(Token(value, value, start, end, is_number=True))
             if currency := match.group("currency"):
-                found.append(Token(currency, _SAME.get(currency.lower(), currency), end, end, is_symbol=True))
+                found.append(Token(currency, SAME.get(currency.lower(), currency), end, end, is_symbol=True))
         elif kind in ("range", "times", "symbol"):
             key = {"range": "-", "times": "×"}.get(kind) or _SIGNS.get(written, written)
             found.append(Token(written.strip(), key, start, end, is_symbol=True))
@@ -265,7 +216,7 @@ def tokens(text: str) -> tuple[Token, ...]:
                 written = regex.sub(r"[. ]", "", written)
             denied = kind == "char" and folded[start - 1 : start] in _DENIALS
             key = "不" * denied + regex.sub(r"'s$", "", written.casefold())
-            found.append(Token(written, key if start in no_numbers else _SAME.get(key, key), start, end))
+            found.append(Token(written, key if start in no_numbers else SAME.get(key, key), start, end))
     return tuple(found)
 
 
@@ -361,7 +312,7 @@ def _value(match: regex.Match[str]) -> str:
         return _plain("", Decimal(1), int(power)) if base == "10" else f"{base}^{int(power)}"
     # The last of the signs that were captured, since `$-5` has its own after the currency.
     sign = {"+": "", "±": "±"}.get((match.group("sign") or "+").strip(), "-")
-    scale = _SCALES[(match.group("scale") or "").lower()] + int(match.group("exponent") or 0)
+    scale = SCALES[(match.group("scale") or "").lower()] + int(match.group("exponent") or 0)
     if version := match.group("version"):
         return sign + version
     if over := match.group("over"):

@@ -9,9 +9,9 @@ response side by side, numbers with their sign and unit. Three things need more 
 - An answer of one or two letters with a capital is a symbol (`Au`, `He`, `R`) and is compared with its case; where the
   symbol is an English word too (`In`, `As`, `I`), its use as that word at the start of a sentence does not count.
 - `yes` and `no` (`true` and `false`, and `yes` and `no` in some other languages) exclude each other: the first of them
-  in the response decides.
-- The word after `not`, `isn't` or `non-` is denied, also in bold or in quotes (`not **spam**`), and the numbers of
-  steps (`1.`, `Step 2`) are no results.
+  in the response decides, unless it repeats the question (`true or false`) or is an idiom (`no doubt`).
+- The word or number after `not`, `isn't` or `non-` is denied, also in bold or in quotes (`not **spam**`), and the
+  numbers of steps (`1.`, `Step 2`) are no results.
 
 Knows nothing about models, prompts or files: texts only.
 """
@@ -26,6 +26,7 @@ from typing import Any
 
 from raft_ray.config import DomainMetric
 from raft_ray.data.normalise import Passage, has_symbol, is_short, token_keys, tokens, visible
+from raft_ray.data.number_words import in_digits
 from raft_ray.errors import DataError
 
 _OPPOSITES = (
@@ -37,7 +38,11 @@ _SI = re.compile(r"(?i)\bs[íì]\b")
 """Yes in Spanish and Italian, whose no is that of English; without its accent it is silicon."""
 _ISNT = re.compile(r"(?i)\b(is|are|was|were)n['’]t\b")
 _DENIED = re.compile(
-    r"""(?i)(?<!why )(?<!or )(?<!-)\b(?:not\**[ _]\**(?:an? |the )?[*"'`“‘]*|non[-_\u2010-\u2013])[^\W\d]\w*"""
+    r"""(?i)(?<!why )(?<!or )(?<!-)\b(?:not\**[ _]\**(?:an? |the )?[*"'`“‘]*|non[-_\u2010-\u2013])"""
+    r"(?:[^\W\d]\w*|[-−+$€£.]{0,2}\d+(?:(?:[.,/:-]|[e^][-+]?| ?[x×] ?| (?=\d+/|\d{3}\b))\d+)*)"
+)
+_UNDECIDED = re.compile(
+    r"(?i)\b(?:no (?:doubt|wonder|matter (?:how|wh\w+|if))|(?:yes|true)(?:\W{1,3}or\W{1,3}| ?/ ?)(?:no|false))\b"
 )
 _STEP = re.compile(r"(?im)^[ \t*#]*(?:step (\d\d?)\b|(\d\d?)[.)](?=\**[ \t]+\S))")
 
@@ -79,13 +84,14 @@ def _contains(response: str, answer: str) -> bool:
     if not wanted:  # punctuation, which must stand by itself or in quotes
         return answer.strip() in (response.strip(), *re.split(r"[\s\"'`“”‘’«»()]+", response))
     if all(token.key not in ("not", "non") for token in wanted):
-        response = _DENIED.sub("not", response)
+        response = _DENIED.sub("not", in_digits(response))
     if len(wanted) == 1 and len(_STEP.findall(response)) > 1:
         numbers = count(1)  # Steps count from 1 on; a larger number is a result.
         response = _STEP.sub(lambda step: "" if int(step[1] or step[2]) <= next(numbers) else step[0], response)
     for pair in _OPPOSITES:
         if len(wanted) == 1 and wanted[0].key in pair:
-            return next((key for key in token_keys(response) if key in pair), None) == wanted[0].key
+            keys = token_keys(_UNDECIDED.sub("", response))
+            return next((key for key in keys if key in pair), None) == wanted[0].key
     if is_short(wanted):
         return has_symbol(response, wanted[0].text)
     return Passage(token_keys(response)).has(token_keys(answer, answer=True))

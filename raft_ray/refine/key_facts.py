@@ -16,7 +16,6 @@ import regex
 
 from raft_ray.data.normalise import (
     ARTICLES,
-    UNITS,
     UNSPACED,
     Passage,
     Token,
@@ -28,6 +27,7 @@ from raft_ray.data.normalise import (
     tokens,
     words,
 )
+from raft_ray.data.number_words import UNITS
 
 LETTER = regex.compile(UNSPACED)
 """Of a script without spaces."""

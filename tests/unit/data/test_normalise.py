@@ -143,3 +143,39 @@ def test_no_text_breaks_the_normaliser(text: str, pieces: str) -> None:
         assert all(token.key for token in tokens(each))
         if visible(each):
             assert exact(each, [each]) in (True, False)
+
+
+def spelled(number: int, british: bool) -> str:
+    small = "zero one two three four five six seven eight nine ten eleven twelve thirteen fourteen fifteen sixteen"
+    names = f"{small} seventeen eighteen nineteen twenty thirty forty fifty sixty seventy eighty ninety".split()
+    for power, name in {12: "trillion", 9: "billion", 6: "million", 3: "thousand", 2: "hundred"}.items():
+        if number >= 10**power:
+            count, rest = divmod(number, 10**power)
+            joint = (" and " if rest < 100 else ", ") if british else " "
+            return f"{spelled(count, british)} {name}" + (joint + spelled(rest, british) if rest else "")
+    return names[number] if number < 20 else names[18 + number // 10] + f"-{names[number % 10]}" * bool(number % 10)
+
+
+@settings(deadline=None)
+@given(groups=st.lists(st.just(0) | st.integers(0, 999), max_size=5), british=st.booleans())
+def test_every_whole_number_in_words_is_its_value_and_no_other(groups: list[int], british: bool) -> None:
+    number = sum(group * 1000**place for place, group in enumerate(groups))
+    assert token_keys(f"It is {spelled(number, british)}.") == ["it", "is", str(number)]
+
+
+@pytest.mark.parametrize(
+    ("text", "keys"),
+    [
+        ("between two thousand and three thousand", "between 2000 and 3000"),
+        ("five hundred thousand and two million", "500000 and 2000000"),
+        ("two thousand, six of them new", "2000 6 of them new"),
+        ("two thousand five-star hotels", "2000 5 star hotels"),
+        ("five million two years ago", "5000000 2 year ago"),
+        ("two million and three percent", "2000000 and 3 %"),
+        ("two million and two thirds", "2000000 and 2/3"),
+        ("twenty-five hundred", "2500"),
+        ("A Thousand and One Nights", "1001 nights"),
+    ],
+)
+def test_numbers_in_words_beside_each_other_stay_apart(text: str, keys: str) -> None:
+    assert token_keys(text) == keys.split()

@@ -1,0 +1,85 @@
+"""English words for numbers and units, for `raft_ray.data.normalise`, which compares them by value."""
+
+from __future__ import annotations
+
+from itertools import pairwise, zip_longest
+
+import regex
+
+_NUMBER_WORDS = (
+    *("zero", "one", "two", "three", "four", "five", "six", "seven", "eight", "nine", "ten", "eleven", "twelve"),
+    *("thirteen", "fourteen", "fifteen", "sixteen", "seventeen", "eighteen", "nineteen"),
+    *("twenty", "thirty", "forty", "fifty", "sixty", "seventy", "eighty", "ninety"),
+)
+_VALUES = {word: str(value if value < 20 else 10 * value - 180) for value, word in enumerate(_NUMBER_WORDS)}
+NTH = {f"{word.removesuffix('t')}th".replace("yth", "ieth"): f"{value}th" for word, value in _VALUES.items()}
+NTH |= {"first": "1th", "second": "2th", "third": "3th", "fifth": "5th", "ninth": "9th", "twelfth": "12th"}
+MEASURES = {"percent": "%", "usd": "$", "dollar": "$", "eur": "€", "euro": "€", "gbp": "£", "jpy": "¥", "degree": "°"}
+MEASURES |= {"hour": "h", "minute": "min", "foot": "ft", "feet": "ft", "inches": "inch", "pound": "lb", "mile": "mi"}
+MEASURES |= {unit: unit for unit in ("day", "week", "month", "year", "inch", "lb", "atm", "bar", "mol", "ppm", "ppb")}
+for _long, _short in {"": "", "kilo": "k", "centi": "c", "milli": "m", "micro": "μ", "nano": "n"}.items():
+    MEASURES |= {_long + name: _short + name[0] for name in ("gram", "meter", "metre", "liter", "litre", "second")}
+UNITS = frozenset(MEASURES.values())
+"""Keys of what belongs to the number before it."""
+SAME = _VALUES | MEASURES | {f"{word}s": sign for word, sign in MEASURES.items()}
+SAME |= {"half": "0.5", "second": "second"}  # which is an ordinal where it stands alone
+"""Words, with the number or sign that says the same."""
+_WORDS = "|".join(_VALUES)
+_COUNTED = _VALUES | NTH
+_DIGITS = "|".join(word for word, value in _COUNTED.items() if len(value.removesuffix("th")) == 1)
+_TENS = rf"(?:{'|'.join(_NUMBER_WORDS[20:])})[ -](?:{_DIGITS})"
+_PARTS = {"quarter": "4"} | {name: nth[:-2] for name, nth in NTH.items() if 2 < int(nth[:-2]) < 13}
+_PART = "|".join(_PARTS)
+_HUNDREDS = rf"(?<!-)(?:{_TENS}|{_WORDS}|a)\ hundred\b(?:\ (?:and\ )?(?:{_TENS}|{_WORDS})\b)?"
+SCALES = {"": 0, "thousand": 3, "million": 6, "billion": 9, "trillion": 12}
+"""Powers of ten."""
+_SCALE = "|".join(filter(None, SCALES))
+_GROUP = rf"(?>(?<group>{_HUNDREDS}|{_TENS}|{_WORDS}|a(?=\ (?:{_SCALE})\b))\b)"
+# `two thousand five hundred`; `one million, two hundred thousand and six`; not `two thousand, six of them new`.
+_GROUPS = regex.compile(
+    rf"""(?i)\b(?<!\bpoint\ ){_GROUP}\ (?<scale>{_SCALE})\b(?:,?\ (?:and\ )?{_GROUP}\ (?<scale>{_SCALE})\b)*
+      (?:(?:,(?=\ \w+\ hundred)|\ and)?\ {_GROUP}(?!-\p{{L}}|\ (?:(?:{_PART})s?|percent|years?\ (?:ago|later))\b))?""",
+    regex.VERBOSE,
+)
+# `two hundred and six`; `forty-five`; the `three` of `three million`, `three days` and `minus three`.
+_SPELLED = regex.compile(
+    rf"""(?i)\b(?:{_HUNDREDS}|{_TENS}
+      |(?<!\bpoint\ )(?:{_WORDS})(?=\ (?:{_SCALE})\b
+        |(?<!\bone)[ -](?:{"|".join(MEASURES)})s?\b)
+      |(?<=\b(?:minus|negative)\ )(?:{_WORDS})(?!-\p{{L}}|\ point\b))\b""",
+    regex.VERBOSE,
+)
+# `two thirds`, `one quarter`, `a third of`; `two and a half`.
+_PARTED = regex.compile(
+    rf"(?i)\b(?:({_WORDS}|\d\d?)(?:[ -]({_PART})s| and a half)|(?:one[ -]|a (?=\w+ of\b))({_PART}))\b(?!-)"
+)
+
+
+def in_digits(text: str) -> str:
+    """`text` with digits for numbers of several words: `two thousand and six` is `2006`, `two thirds` is `2/3`."""
+    text = _SPELLED.sub(lambda found: _group_in_digits(found[0]), _GROUPS.sub(_groups_in_digits, text))
+    return _PARTED.sub(_fraction_in_digits, text)
+
+
+def _groups_in_digits(spelled: regex.Match[str]) -> str:
+    groups = ["1" if group.lower() == "a" else _group_in_digits(group) for group in spelled.captures("group")]
+    powers = [SCALES[scale.lower()] for scale in spelled.captures("scale")]
+    if len(groups) == 1 or any(first <= second for first, second in pairwise(powers)):
+        return spelled[0]  # `between two thousand and three thousand`
+    values = [int(group.removesuffix("th")) for group in groups]
+    total = sum(value * 10**power for value, power in zip_longest(values, powers, fillvalue=0))
+    return f"{total}{'th' * groups[-1].endswith('th')}"
+
+
+def _group_in_digits(spelled: str) -> str:
+    total, value = 0, ""
+    for word in regex.split("[ -]", spelled.lower()):
+        value = _COUNTED.get(word, "0")
+        total = (total or 1) * 100 if word == "hundred" else total + int(value.removesuffix("th"))
+    return f"{total}{'th' * value.endswith('th')}"
+
+
+def _fraction_in_digits(spelled: regex.Match[str]) -> str:
+    over, part, one = spelled.groups()
+    over = _VALUES.get((over or "one").lower(), over)
+    return f"{over}/{_PARTS[(part or one).lower()]}" if part or one else f"{over} 1/2"
