@@ -27,7 +27,7 @@ from safetensors import safe_open
 from raft_ray.errors import ModelError
 from raft_ray.models.architectures import BESIDE_TEXT
 from raft_ray.models.head import Head, Pair, response_hidden
-from raft_ray.models.weight_files import matched_files, stored_config
+from raft_ray.models.weight_files import matched_files, stored_config, ties_head, weight_files
 
 if TYPE_CHECKING:
     from transformers import PreTrainedModel
@@ -121,13 +121,17 @@ def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
     text passes, such as a vision tower, does not count. Raises `ModelError` where names or shapes differ, a weight is
     not finite, or a folder has no readable safetensors file."""
     base, tuned = matched_files(base_folder, tuned_folder)
+    origins = {name: name for name in sorted(base) if not re.search(BESIDE_TEXT, name)}
+    if not ties_head(tuned_folder):  # A head that the training has untied began as the embeddings.
+        tuned = weight_files(tuned_folder)
+        origins |= zip(tuned.keys() - base.keys(), filter(_EMBEDDING.search, list(origins)), strict=False)
     depth = stored_config(base_folder).get("num_hidden_layers") or math.inf
     moved: defaultdict[str, float] = defaultdict(float)
     size: defaultdict[str, float] = defaultdict(float)
     with torch.inference_mode():
-        for name in sorted(name for name in base if not re.search(BESIDE_TEXT, name)):
-            with safe_open(base[name], framework="pt") as first, safe_open(tuned[name], framework="pt") as second:
-                old, new = first.get_tensor(name), second.get_tensor(name)
+        for name, origin in origins.items():
+            with safe_open(base[origin], framework="pt") as first, safe_open(tuned[name], framework="pt") as second:
+                old, new = first.get_tensor(origin), second.get_tensor(name)
             if old.shape != new.shape:
                 raise ModelError(f"{tuned_folder}: {name} is {tuple(new.shape)}, in {base_folder} {tuple(old.shape)}")
             if not old.is_floating_point():

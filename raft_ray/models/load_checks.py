@@ -18,7 +18,7 @@ from raft_ray.errors import ModelError
 from raft_ray.hub import split_revision
 from raft_ray.json_files import read_json
 from raft_ray.models.architectures import EXPRESSED_BY_MASK, JITTER_IN_USE, OUTPUT_SWITCHES
-from raft_ray.models.weight_files import weight_files
+from raft_ray.models.weight_files import stored_tensor
 
 _SHOWN = 3
 _TOKENIZERS = {"tokenizer.json", "tokenizer.model", "tiktoken.model", "vocab.json", "spiece.model"}
@@ -124,22 +124,18 @@ def check_keys(folder: str, found: dict[str, Any]) -> None:
 
 
 def check_ties(folder: str, model: Any) -> None:
-    """Refuse a local checkpoint that holds two different tensors where its config makes them one: transformers unties
-    what differs, and vLLM does not. Raises `ModelError`."""
-    import torch
-    from safetensors import safe_open
-
-    # Of pickled weights transformers itself holds one tensor for both.
-    files = weight_files(folder) if any(Path(folder).glob("*.safetensors")) else {}
+    """Refuse a checkpoint that holds two different tensors where its config makes them one: transformers unties what
+    differs, and vLLM does not. Raises `ModelError`."""
     for name, source in model.get_expanded_tied_weights_keys(all_submodels=True).items():
-        if name in files and source in files:
-            with safe_open(files[name], "pt") as one, safe_open(files[source], "pt") as other:
-                if not torch.equal(one.get_tensor(name), other.get_tensor(source)):
-                    raise model_error(
-                        folder,
-                        f"{name} and {source} differ, but config.json ties them (tie_word_embeddings=true); set it to "
-                        "false there, or remove the one that is not meant",
-                    )
+        one, other = map(model.get_parameter_or_buffer, (name, source))
+        if one is not other and one.is_meta:
+            one, other = (stored_tensor(folder, model, each) for each in (name, source))
+        if one is not other and not (one.is_meta or other.is_meta or one.equal(other)):
+            raise model_error(
+                folder,
+                f"{name} and {source} differ, but config.json ties them (tie_word_embeddings=true); set it to false "
+                "there, or remove the one that is not meant",
+            )
 
 
 def exact_routing_biases() -> AbstractContextManager[object]:

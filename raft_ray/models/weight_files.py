@@ -72,6 +72,21 @@ def passed_over(folder: str, model: Any) -> dict[str, Tensor]:
     return found
 
 
+def stored_tensor(folder: str, model: Any, name: str) -> Tensor:
+    """The values of a tensor of a `model` that was loaded from `folder` without them, whatever its file calls it. Of
+    pickled weights, which cannot be read one by one, the model's own tensor."""
+    from safetensors import safe_open
+    from transformers.core_model_loading import revert_weight_conversion
+
+    own: Tensor = model.get_parameter_or_buffer(name)
+    files = weight_files(folder) if any(Path(folder).glob("*.safetensors")) else {}
+    for stored in (name, *revert_weight_conversion(model, {name: own})):
+        if stored in files:
+            with safe_open(files[stored], framework="pt") as weights:
+                return weights.get_tensor(stored)
+    return own
+
+
 def in_checkpoints(config: Any, tensors: Iterable[tuple[str, Tensor]]) -> Iterator[tuple[str, Tensor]]:
     """A model's named tensors, one after the other, as checkpoints of its architecture name and cut them: Mixtral's
     `mlp` is `block_sparse_moe` there, and each expert has tensors of its own. `config`: of the text model, whose
@@ -147,12 +162,18 @@ def _ties(settings: dict[str, Any]) -> bool:
     return kind in CONFIG_MAPPING and getattr(CONFIG_MAPPING[kind], "tie_word_embeddings", False)
 
 
+def ties_head(folder: str | Path) -> bool:
+    """Whether a folder's output head is its embeddings, whether or not it stores a copy."""
+    settings = stored_config(folder)
+    as_text = settings.get("model_type") in TIED_AS_TEXT and stores_head(folder)
+    return _ties(settings) and (not as_text or _ties(settings.get("text_config", {})))
+
+
 def matched_files(base_folder: str | Path, tuned_folder: str | Path) -> tuple[dict[str, str], dict[str, str]]:
-    """The files of two models with the same parameters. A stored copy of tied embeddings is left out of both: saving
+    """The files of two models with the same parameters. Where the base ties its head, that is left out of both: saving
     may or may not write it, and it is no parameter of its own. Raises `ModelError` where the names differ."""
     base, tuned = weight_files(base_folder), weight_files(tuned_folder)
-    settings = stored_config(base_folder)
-    if _ties(settings) and (settings.get("model_type") not in TIED_AS_TEXT or _ties(settings.get("text_config", {}))):
+    if ties_head(base_folder):
         for files in (base, tuned):
             for name in [name for name in files if re.search(TIED_HEADS, name)]:
                 del files[name]

@@ -148,6 +148,28 @@ def test_an_adapter_with_the_names_of_the_published_model_is_its_adapter(kind: s
         torch.testing.assert_close(after[f"{name}.weight"], before[f"{name}.weight"] + 2)
 
 
+@pytest.mark.parametrize("pickled", [False, True])
+@pytest.mark.parametrize("kind", [kind for kind, (*_, tied) in PUBLISHED.items() if tied])
+def test_a_stored_head_is_refused_unless_it_is_the_embeddings_that_it_is_tied_to(
+    kind: str, pickled: bool, tmp_path: Path
+) -> None:
+    file = publish(kind, tmp_path) / "model.safetensors"
+    tensors = {name: tensor.clone() for name, tensor in load_file(file).items()}
+    (embeddings,) = (tensor for name, tensor in tensors.items() if name.endswith("embed_tokens.weight"))
+    file.unlink()
+
+    def load(head: torch.Tensor, *checks: Callable[[str, ModelConfig], object]) -> None:
+        state = tensors | {PUBLISHED[kind][1]("lm_head.weight"): head}
+        torch.save(state, tmp_path / "pytorch_model.bin") if pickled else save_file(state, file, {"format": "pt"})
+        for check in checks:
+            check(str(tmp_path), ModelConfig(dtype=Dtype.float32, allow_pickle=pickled))
+
+    load(embeddings.clone(), models.check_weights, models.load_model)
+    for check in [models.load_model] + [models.check_weights] * (not pickled):
+        with pytest.raises(ModelError, match=r"lm_head\.weight and \S+ differ, but config\.json ties them"):
+            load(embeddings + 1, check)
+
+
 def test_experts_are_exported_as_the_base_has_them_also_where_transformers_5_wrote_it(tmp_path: Path) -> None:
     base = publish("qwen3_vl_moe", tmp_path)
     state = dict(full_tensors(models.load_model(str(base), FLOAT32), 0))

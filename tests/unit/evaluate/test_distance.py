@@ -75,6 +75,12 @@ def test_a_head_counts_once_also_where_it_is_tied_and_stored(tmp_path: Path) -> 
     assert weight_distance(*heads)["layers"]["other"] == pytest.approx((1 / 2) ** 0.5)
 
 
+def test_a_head_that_the_training_has_untied_is_measured_from_the_embeddings(tmp_path: Path) -> None:
+    base = _folder(tmp_path / "base", _state(), tied=True)
+    tuned = _folder(tmp_path / "tuned", _state() | {"lm_head.weight": torch.tensor([[3.0, 7.0]])})
+    assert weight_distance(base, tuned)["total"] == pytest.approx((9 / (56 + 25)) ** 0.5)
+
+
 def test_other_names_or_shapes_and_weights_that_are_not_finite_are_an_error(tmp_path: Path) -> None:
     base = _folder(tmp_path / "base", _state())
     fewer = {name: tensor for name, tensor in _state().items() if "norm" not in name}
