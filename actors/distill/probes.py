@@ -19,12 +19,12 @@ import torch
 from actors.engine.weights import gathered
 from raft_ray import models
 from raft_ray.config import Config, Dtype
-from raft_ray.distill.student import answer_hidden, answer_logprobs, sharing_error
+from raft_ray.distill.student import sharing_error
 from raft_ray.errors import ModelError
 from raft_ray.evaluate.drift import Drift, drift_between
-from raft_ray.models.head import Head, Pair
-from raft_ray.models.probe import PROBE_TOKENS, Probe
-from raft_ray.models.prompts import EncodedRow, EncodedRows
+from raft_ray.models.head import Head, Pair, response_hidden
+from raft_ray.models.probe import PROBE_TOKENS, Probe, model_logprobs, shortened
+from raft_ray.models.prompts import EncodedRows
 
 # By whether the model computes in half precision: what rounding does, and no more than a tenth of what an error does.
 SHARING_ERROR = {False: 1e-3, True: 0.1}
@@ -66,17 +66,19 @@ def make_probe(engine: Any, config: Config, folder: str, table: EncodedRows) -> 
     row = table.nearest(PROBE_TOKENS)
     # The engine must have room for a token after it.
     room = models.model_context(folder, config.model) - len(row.prompt) - 1
-    row = EncodedRow(row.row, row.prompt, row.answer[: min(PROBE_TOKENS, room)], [])
+    prompt, answer = shortened(row.prompt), row.answer[: min(PROBE_TOKENS, room)]
     with evaluating(engine):
-        logprobs = answer_logprobs(engine, row, engine.device)
-    return Probe(row.prompt, row.answer, logprobs, config.model.dtype)
+        logprobs = engine(lambda student: model_logprobs(student.model, prompt, answer))
+    engine.empty_partition_cache()  # As after `DriftMeter`'s passes: the weights are gathered next.
+    return Probe(prompt, answer, logprobs, config.model.dtype)
 
 
 @contextmanager
 def evaluating(engine: Any) -> Iterator[None]:
-    """During the block the engine does not train: no dropout."""
+    """During the block the engine does not train: no dropout, no gradients."""
     engine.eval()
-    yield
+    with torch.no_grad():
+        yield
     engine.train()
 
 
@@ -93,23 +95,22 @@ class DriftMeter:
     """
 
     def __init__(self, engine: Any, config: Config, pairs: Sequence[Pair]) -> None:
-        self._engine, self._learner = engine, config.learner
-        self._rows = [EncodedRow(number, prompt, response, []) for number, (prompt, response) in enumerate(pairs)]
+        self._engine, self._learner, self._pairs = engine, config.learner, pairs
         self._hidden_nD = self._hidden().to("cpu")
         with self._head() as head:
             # In float32 `in_float32` is the parameter itself, which training changes.
             self._base = _on(head, "cpu", copy=True)
 
     def measure(self) -> Drift:
-        tuned_nD, lengths = self._hidden(), [len(row.answer) for row in self._rows]
+        tuned_nD, lengths = self._hidden(), [len(response) for _, response in self._pairs]
         base, base_nD = _on(self._base, tuned_nD.device), self._hidden_nD.to(tuned_nD.device)
         with self._head() as head:
             return drift_between(base, base_nD, head, tuned_nD, lengths)
 
     def _hidden(self) -> torch.Tensor:
-        device = self._engine.device
+        tokens = self._learner.max_tokens_per_microbatch
         with evaluating(self._engine):
-            hidden = answer_hidden(self._engine, self._rows, device, tokens=self._learner.max_tokens_per_microbatch)
+            hidden = self._engine(lambda student: response_hidden(student.model, self._pairs, tokens=tokens)).float()
         # ZeRO-3 has sent for parameters that a backward pass would need: until they are back, none can be gathered.
         self._engine.empty_partition_cache()
         return hidden

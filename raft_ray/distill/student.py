@@ -207,33 +207,6 @@ def sharing_error(forward: Callable[..., Any], row: EncodedRow, response: Sequen
 
 
 @torch.no_grad()
-def answer_logprobs(forward: Callable[..., Any], row: EncodedRow, device: torch.device) -> list[float]:
-    """The log-probability of each token of a row's answer, in nats; `forward` as for `sharing_error`, called once."""
-    batch = _pack([row], None, 1).to(device)
-
-    def read(student: Student) -> Tensor:
-        (hidden,) = student.hidden(batch)
-        return Head.of(student.model).logits(hidden).log_softmax(-1).gather(-1, batch.labels[:, None])
-
-    return forward(read).flatten().tolist()
-
-
-@torch.no_grad()
-def answer_hidden(
-    forward: Callable[..., Any], rows: Sequence[EncodedRow], device: torch.device, *, tokens: int
-) -> Tensor:
-    """[n, D] float32, the hidden states that predict each token of the rows' answers, in the rows' order. `forward`: as
-    for `sharing_error`; called as often for the same rows, so that ranks may call it together. `tokens`: padded tokens
-    per forward pass."""
-    found: dict[int, Tensor] = {}
-    for group in micro_batches([len(row.prompt) + len(row.answer) for row in rows], tokens):
-        batch = _pack([rows[i] for i in group], None, 1).to(device)
-        (hidden,) = forward(partial(Student.hidden, batch=batch))
-        found |= zip(group, hidden.float().split([len(rows[i].answer) for i in group]), strict=True)
-    return torch.cat([found[i] for i in range(len(rows))])
-
-
-@torch.no_grad()
 def base_targets(forward: Callable[..., Any], pairs: Sequence[Pair], top_k: int) -> list[TopK]:
     """As `targets`, by the frozen base under a student's adapter; `forward` as for `sharing_error`, called once."""
 

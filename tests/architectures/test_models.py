@@ -15,11 +15,12 @@ from actors.engine.weights import adapter_tensors, full_tensors
 from raft_ray import models
 from raft_ray.config import Dtype, LoraConfig, ModelConfig
 from raft_ray.distill.order import SampleId
-from raft_ray.distill.student import Student, answer_logprobs, make_micro_batches, sharing_error
+from raft_ray.distill.student import Student, make_micro_batches, sharing_error
 from raft_ray.distill.teacher import score
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.models.adapters import adapter_files, add_adapter, persistent_buffers
 from raft_ray.models.head import Head
+from raft_ray.models.probe import model_logprobs
 from raft_ray.models.prompts import EncodedRow
 
 from .models import CONFIGS, SHARING, make_model, write_model
@@ -165,7 +166,7 @@ def test_an_answers_log_probabilities_are_the_models_own(named: tuple[str, Any, 
     (row, _), _ = rows()
     with torch.no_grad():
         want = plain_logits(model, row.prompt, row.answer).log_softmax(-1)
-    found = torch.tensor(answer_logprobs(Student(model, T).eval(), row, CPU))
+    found = torch.tensor(model_logprobs(model.eval(), row.prompt, row.answer))
     assert torch.allclose(found, want.gather(1, torch.tensor(row.answer)[:, None])[:, 0], atol=1e-4)
     assert Head.of(model).rows == want.shape[1]
 

@@ -60,6 +60,8 @@ def trained(config: Config, folder: str, checkpoint: Path) -> list[torch.Tensor]
     assert len(batches) > 1
     for resumes in (False, True):
         engine = make_engine(config, folder)
+        # Rounded rotary frequencies would turn every later position by another angle than the engines do.
+        assert engine.module.model.model.rotary_emb.inv_freq.dtype is torch.float32
         found += [] if resumes else [weights(engine)]
         for step in range(3):
             if resumes and step == 2:

@@ -15,7 +15,7 @@ from step_fixture import tiny_model
 from actors.distill import learner_turns
 from actors.distill.evaluations import ValidationBatch, ValidationRound
 from actors.distill.learner_turns import LearnerTurns
-from actors.distill.probes import DriftMeter
+from actors.distill.probes import DriftMeter, make_probe
 from actors.runtime.remote import ActorLost
 from raft_ray.config import Config, DomainMetric, settings
 from raft_ray.distill.live_memory import LiveTensors
@@ -23,6 +23,8 @@ from raft_ray.distill.order import Phase
 from raft_ray.distill.student import Student
 from raft_ray.distill.trajectory import RolloutBatch
 from raft_ray.evaluate.validation import Question, ValidationSet
+from raft_ray.models import TINY, resolve
+from raft_ray.models.prompts import EncodedRow, EncodedRows
 
 
 def config(*keys: str) -> Config:
@@ -61,6 +63,12 @@ def test_the_best_weights_can_be_gathered_once_their_drift_is_measured() -> None
     engine = Engine("cpu")
     assert DriftMeter(engine, config(), [([1, 2], [3, 4])]).measure().kl == 0
     assert not engine.in_flight
+
+
+def test_engines_need_not_make_the_logits_of_a_long_prompt_to_be_checked() -> None:
+    table = EncodedRows([EncodedRow(0, [1] * 128 + [2] * 100 + [3] * 128, [4, 5], [])])
+    probe = make_probe(Engine("cpu"), config("model.context=512"), resolve(TINY), table)
+    assert (probe.prompt, probe.answer, len(probe.logprobs)) == ([1] * 128 + [3] * 128, [4, 5], 2)
 
 
 class Shared:
