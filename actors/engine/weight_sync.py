@@ -186,15 +186,11 @@ class WeightReceiver:
 
     def _swap_adapter(self, weights: WeightVersion, packed: PackedWeights) -> None:
         self.version = None
-        for arrived, unused in self._engine.swap_adapter(packed):
-            if self._sync.checksum:
-                self._check(weights.version, arrived, weights.checksum)
-            if unused:
-                raise RaftError(
-                    f"{self._where}: sync.adapter=hot: vLLM's model has no layer {', '.join(unused[:5])} for the "
-                    "adapter; set sync.adapter=merged, or name others as learner.lora.target_modules"
-                )
-        self.version = weights.version
+        lacks = (
+            "sync.adapter=hot: vLLM's model has no layer {} for the adapter; set sync.adapter=merged, or name others "
+            "as learner.lora.target_modules"
+        )
+        self._verify(weights.version, weights.checksum, self._engine.swap_adapter(packed), lacks)
 
     # What the learner calls while the pipeline keeps this actor at a batch's boundary (`nccl` and `ipc`).
 
@@ -236,18 +232,18 @@ class WeightReceiver:
         self._open = False
         self._engine.llm.finish_weight_update()
         self._engine.weights_changed()
-        for arrived, missing in self._engine.llm.collective_rpc("weight_report") if self._sync.checksum else ():
-            self._check(version, arrived, checksum)
-            if missing:
-                raise RaftError(f"{self._where}: version {version} lacks weights for {', '.join(missing[:5])}")
-        self.version = version
+        reports = self._engine.llm.collective_rpc("weight_report")
+        self._verify(version, checksum, reports, f"version {version} lacks weights for {{}}")
 
-    def _check(self, version: int, arrived: int, sent: int) -> None:
-        if arrived != sent:
-            raise RaftError(
-                f"{self._where}: weights of version {version} (checksum {arrived:08x}) arrived, "
-                f"checksum {sent:08x} was sent"
-            )
+    def _verify(self, version: int, sent: int, reports: Iterable[tuple[int, list[str]]], lacks: str) -> None:
+        """Hold `version` if each worker reports the checksum `sent` and no names, which the message `lacks` takes."""
+        for arrived, names in reports:
+            if self._sync.checksum and arrived != sent:
+                sums = f"(checksum {arrived:08x}) arrived, checksum {sent:08x} was sent"
+                raise RaftError(f"{self._where}: weights of version {version} {sums}")
+            if names:
+                raise RaftError(f"{self._where}: {lacks.format(', '.join(names[:5]))}")
+        self.version = version
 
     def _compare(self, probe: Probe, *, or_adapter: bool) -> None:
         """The engine finds likely what the learner does: weights can arrive whole and be left out by a kernel."""

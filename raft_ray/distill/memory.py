@@ -130,7 +130,7 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
     # With evaluations the original's head stays in host memory.
     head = 4 * Head.of(model).weight.numel() if config.eval.every else 0
     heads = head * ((config.learner.num_gpus > 0) + half)
-    buffers = max(held.reduction, heads, _pushed(config, total))
+    buffers = max(held.reduction, heads, _pushed(config, model))
     held = replace(held, host_weights=held.host_weights + head, reduction=buffers)
     tokens = {"learner": microbatch_tokens(config, length), "teacher": max(config.teacher.tokens, length)}
     lines: dict[str, LinearFit | None] = {}
@@ -244,12 +244,13 @@ def _keeps_graphs(config: Config) -> bool:
     return balanced and config.learner.graphs is Graphs.keep_graph
 
 
-def _pushed(config: Config, total: int) -> int:
+def _pushed(config: Config, model: Any) -> int:
     """Bytes that are on their way from a learner to engines at once: of two parts by NCCL, of one by IPC."""
     if not config.uses_rollouts:  # What evaluates comes by the object store.
         return 0
     parts = {SyncBackend.nccl: 2, SyncBackend.ipc: 1}.get(config.sync.backend, 0)
-    return min(parts * PACKED_BYTES, total * training_dtype(config).itemsize)
+    sizes = [parameter.numel() * training_dtype(config).itemsize for parameter in model.parameters()]
+    return min(parts * max(PACKED_BYTES, *sizes), sum(sizes))  # No tensor is cut.
 
 
 def _settle(model: Any) -> None:

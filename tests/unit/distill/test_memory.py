@@ -241,6 +241,7 @@ def test_learners_have_room_for_the_weights_that_they_push_and_for_the_heads_tha
     head = 4 * QWEN_3B["vocab_size"] * QWEN_3B["hidden_size"]
     assert plain.buffers < GIB // 4
     assert (pushes.buffers, measures.buffers, beside.weights - host.weights) == (2 * GIB, 2 * head, head)
+    assert learner("sync.backend=nccl", "model.dtype=float32")[0].buffers == 2 * head > 2 * GIB
 
 
 def test_a_run_that_cannot_fit_is_refused_by_role_and_key(big: str, tiny_model: Path) -> None:

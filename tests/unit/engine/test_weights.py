@@ -132,7 +132,7 @@ def test_an_engine_takes_up_the_base_once_and_every_adapter(engine: FakeEngine) 
     assert engine.calls == ["pause", *whole, "swap_adapter", "resume"]
 
 
-def test_without_checksums_nothing_is_compared_but_the_probe(engine: FakeEngine) -> None:
+def test_without_checksums_the_probe_and_parameters_that_are_left_random_are_still_checked(engine: FakeEngine) -> None:
     made = receiver(engine, checksum=False)
     engine.checksum = 0
     made.load_weights(WEIGHTS)
@@ -140,6 +140,9 @@ def test_without_checksums_nothing_is_compared_but_the_probe(engine: FakeEngine)
     engine.found = [0.0, 0.0]
     with pytest.raises(RaftError, match="log-probabilities"):
         made.load_weights(replace(WEIGHTS, probe=PROBE))
+    engine.missing = ["a.weight"]
+    with pytest.raises(RaftError, match=r"lacks weights for a\.weight"):
+        made.load_weights(WEIGHTS)
 
 
 def test_a_push_that_broke_off_leaves_no_version_and_one_that_was_left_open_is_ended_before_the_next(
