@@ -25,7 +25,6 @@ from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.parquet as pq
 import ray
 from ray.data import ActorPoolStrategy, DataContext
 from ray.data.exceptions import UserCodeException
@@ -50,6 +49,7 @@ from raft_ray.refine.schema import (
     SUMMARY,
     fingerprint,
     part_files,
+    read_refined,
     refined_table,
     sort_out,
     summarise,
@@ -101,7 +101,7 @@ def refine_rows(rows: RowTable, config: Config, out: Path, progress: Progress = 
                 done += count
                 progress(done, len(rows))
         counts: Counts = store.counts()
-    result = summarise(row for file in part_files(out) for row in pq.read_table(file).to_pylist())
+    result = summarise(read_refined(part_files(out)))
     if result["rows"] != len(rows):
         raise RaftError(f"{out}: has {result['rows']} refined rows for {len(rows)}; remove the folder and run again")
     result |= {

@@ -18,11 +18,10 @@ from pathlib import Path
 from typing import Any
 
 import pyarrow as pa
-import pyarrow.parquet as pq
 
 from raft_ray.data.sources import check_refined
 from raft_ray.errors import ConfigError, DataError
-from raft_ray.refine.schema import REFINED_SCHEMA, part_files
+from raft_ray.refine.schema import REFINED_SCHEMA, part_files, read_refined
 
 _COLUMNS = {"messages": "messages", "question": "prompt"} | {
     name: name for name in ("answer", "answers", "rewrite", "fused", "accepted")
@@ -90,13 +89,6 @@ def export(refined: Path, form: str, out: Path) -> int:
 
 def exported_rows(files: list[Path]) -> Iterator[dict[str, Any]]:
     """The rows of refined part files as they are exported, in order. Raises `DataError` naming a broken file."""
-    columns = list(_COLUMNS.values())
-    for file in files:
-        try:
-            # Reading leaves out columns that are not there, selecting refuses them.
-            rows = pq.ParquetFile(file).read(columns).select(columns).to_pylist()
-        except (pa.ArrowException, OSError, KeyError) as error:
-            raise DataError(f"{file}: not a file of refined rows ({type(error).__name__}: {error})") from error
-        for row in rows:
-            chat = [*row["messages"], {"role": "assistant", "content": row["fused"]}]
-            yield {name: row[column] for name, column in _COLUMNS.items()} | {"messages": chat}
+    for row in read_refined(files, list(_COLUMNS.values())):
+        chat = [*row["messages"], {"role": "assistant", "content": row["fused"]}]
+        yield {name: row[column] for name, column in _COLUMNS.items()} | {"messages": chat}

@@ -12,7 +12,7 @@ import hashlib
 import json
 import os
 from collections import Counter
-from collections.abc import Iterable, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict
 from pathlib import Path
 from typing import Any, TypedDict
@@ -23,7 +23,7 @@ import pyarrow.parquet as pq
 from raft_ray.config import Config
 from raft_ray.data import Slice
 from raft_ray.data.sources import SUMMARY
-from raft_ray.errors import DataError
+from raft_ray.errors import DataError, first_line
 from raft_ray.files import write_whole, writing
 from raft_ray.models.locations import model_identity
 from raft_ray.refine.generation import Message
@@ -162,6 +162,19 @@ def sort_out(folder: Path, slices: Iterable[Slice], settings: str, *, used: bool
             (folder / SUMMARY).unlink(missing_ok=True)
             file.unlink()
     return list(pending.values())
+
+
+def read_refined(files: Iterable[Path], columns: list[str] | None = None) -> Iterator[Any]:
+    """The rows of a refined folder's files in order, with these or all columns. Raises `DataError` naming the file."""
+    for file in files:
+        try:
+            with pq.ParquetFile(file) as parquet:
+                if missing := [name for name in columns or () if name not in parquet.schema_arrow.names]:
+                    raise DataError(f"{file}: column `{missing[0]}` is missing; it is not a refined data set")
+                for batch in parquet.iter_batches(batch_size=512, columns=columns):
+                    yield from batch.to_pylist()
+        except (pa.ArrowException, OSError) as error:
+            raise DataError(f"{file}: not a readable Parquet file ({first_line(error)})") from error
 
 
 def write_summary(folder: Path, summary: dict[str, Any]) -> None:

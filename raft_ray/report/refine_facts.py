@@ -7,16 +7,15 @@ import math
 import random
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Sequence
 from pathlib import Path
 from statistics import median_low
 from typing import Any, Generic, TypeVar
 
 from raft_ray.data.normalise import words as words_of
-from raft_ray.errors import RaftError
 from raft_ray.refine.agreement import SAMPLE, Agreement, agreement
 from raft_ray.refine.gap import KINDS, VALUES
-from raft_ray.refine.schema import OFF, answer_source, part_files
+from raft_ray.refine.schema import OFF, answer_source, part_files, read_refined
 
 T = TypeVar("T")
 Record = dict[str, Any]
@@ -204,31 +203,15 @@ class Facts:
 
 
 def read_facts(folder: Path, tau: float | None) -> Facts | None:
-    """The facts of `RUN/refined`, none where there are no part files. Raises `RaftError` naming a broken file."""
+    """The facts of `RUN/refined`, none where there are no part files. Raises `DataError` naming a broken file."""
     parts = part_files(folder)
     if not parts:
         return None
     facts = Facts(tau)
-    for part in parts:
-        for row in _rows(part, COLUMNS):
-            facts.add(row)
+    for row in read_refined(parts, COLUMNS):
+        facts.add(row)
     if (folder / VALUES).exists():
-        for row in _rows(folder / VALUES, list(KINDS)):
+        for row in read_refined([folder / VALUES], list(KINDS)):
             for kind in KINDS:
                 facts.likelihood[kind].add(row[kind])
     return facts
-
-
-def _rows(path: Path, columns: list[str]) -> Iterator[Record]:
-    import pyarrow as pa
-    import pyarrow.parquet as pq
-
-    try:
-        with pq.ParquetFile(path) as parquet:
-            missing = [name for name in columns if name not in parquet.schema_arrow.names]
-            if missing:
-                raise RaftError(f"{path}: column `{missing[0]}` is missing; it is not a refined data set")
-            for batch in parquet.iter_batches(batch_size=512, columns=columns):
-                yield from batch.to_pylist()
-    except (pa.ArrowException, OSError) as error:
-        raise RaftError(f"{path}: not a readable Parquet file ({str(error).splitlines()[0]})") from error

@@ -128,7 +128,7 @@ def test_files_are_read_one_after_the_other(tmp_path: Path) -> None:
     pq.write_table(refined_table([refined_row(i) for i in range(3)]), tmp_path / "part-00000000.parquet")
     rows = exported_rows([tmp_path / "part-00000000.parquet", tmp_path / "part-00000003.parquet"])
     assert [next(rows)["fused"] for _ in range(3)] == [refined_row(i)["fused"] for i in range(3)]
-    with pytest.raises(DataError, match=r"part-00000003\.parquet: not a file of refined rows"):
+    with pytest.raises(DataError, match=r"part-00000003\.parquet: not a readable Parquet file"):
         next(rows)
 
 
@@ -143,7 +143,7 @@ def test_what_cannot_be_exported_is_said_at_once(refined: Path, tmp_path: Path) 
     with pytest.raises(DataError, match="no refined rows there"):
         export(tmp_path, "hf", tmp_path / "x")
     (tmp_path / "part-00000000.parquet").write_bytes(b"PAR1")
-    with pytest.raises(DataError, match=r"part-00000000\.parquet: not a file of refined rows"):
+    with pytest.raises(DataError, match=r"part-00000000\.parquet: not a readable Parquet file"):
         export(tmp_path, "jsonl", tmp_path / "x.jsonl")
     assert not (tmp_path / "x.jsonl").exists()
 
