@@ -28,7 +28,7 @@ from actors.evaluate.evaluation import check_inputs, measure, measured_before, r
 from actors.run import console, prepare, refined_rows, running, tell, trained
 from actors.runtime.cluster import actor_options, use_threads
 from actors.runtime.progress import Bars
-from actors.runtime.remote import get
+from actors.runtime.remote import get_task, timeout_of
 from raft_ray.compare.comparison import summarise_methods
 from raft_ray.compare.derived import derive_folder, interpolate, prune
 from raft_ray.compare.findings import verdict
@@ -208,7 +208,7 @@ class _Work:
         if training.alpha is not None:
             rule = partial(interpolate, alpha=training.alpha)
         ref = task.remote(self.prepared.folder, config, str(source.model), str(out), rule)
-        get(ref, config.teacher.timeout, f"{training.name} (a Ray task)")
+        get_task(ref, timeout_of(config, "teacher"), f"{training.name} (a Ray task)")
         self.bars.update(f"{training.name}: {does}", 1, 1)
         return str(out)
 

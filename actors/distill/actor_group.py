@@ -27,7 +27,7 @@ from typing import Any
 import ray
 
 from actors.distill.evaluations import ValidationBatch
-from actors.runtime.remote import ActorLost, StartFailed, within
+from actors.runtime.remote import ActorLost, StartFailed, timeout_of, within
 from raft_ray.config import Config
 from raft_ray.distill.trajectory import RolloutBatch
 from raft_ray.errors import RaftError
@@ -106,9 +106,8 @@ class ActorGroup:
     makes the actor of a name and returns its handle at once."""
 
     def __init__(self, role: str, config: Config, make: Callable[[str], Any]) -> None:
-        section = getattr(config, role)
-        self.role, self._make, self._max_restarts = role, make, section.max_restarts
-        self.timeout: float = section.timeout
+        self.role, self._make, self._max_restarts = role, make, getattr(config, role).max_restarts
+        self.timeout = timeout_of(config, role)
         """Seconds in which one that starts, or has nothing to do, must answer."""
         self.wanted = 0
         """Actors, with those for which there is no slot yet."""

@@ -33,7 +33,7 @@ from actors.distill.metrics import Metrics
 from actors.distill.slots import Growth
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.loops import Loops
-from actors.runtime.remote import ActorLost, DataLost, StartFailed, within
+from actors.runtime.remote import ActorLost, DataLost, StartFailed, timeout_of, within
 from raft_ray.config import Config
 from raft_ray.distill.ledger import Ledger
 from raft_ray.distill.order import Phase, RowOrder, SampleId
@@ -282,7 +282,7 @@ class Flow:
             weights, handle, begun = self.published, actor.handle, self._metrics.now()
             if actor.version == weights.version:
                 return
-            limit = self._limits.of("load", self._config.sync.timeout)
+            limit = self._limits.of("load", timeout_of(self._config, "sync"))
             doing = f"loading weights of version {weights.version}"
             try:
                 await within(handle.load_weights.remote(weights), limit, actor.who, doing)

@@ -41,7 +41,7 @@ from actors.distill.student_engine import bind_device, make_engine
 from actors.engine.weight_sync import Publisher, WeightVersion
 from actors.engine.weights import adapter_tensors
 from actors.runtime.cluster import here, log_to_file, on_node, use_threads
-from actors.runtime.remote import ActorLost, DataLost, Hung, root_cause
+from actors.runtime.remote import ActorLost, DataLost, Hung, root_cause, timeout_of, waited
 from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import Config, Graphs, Keep
@@ -368,7 +368,7 @@ class Rank:
             task = export_model.options(num_cpus=0, **on_node(self.task.node))
             written = task.remote(self.config.model, self.task.folder, weights, target, self.trained, adapter)
             # Not longer than the other ranks wait.
-            self._call(written, "the export of the model", self.config.learner.timeout)
+            self._call(written, "the export of the model", patience=1)
         torch.distributed.barrier()
 
     def _may_share(self) -> bool:
@@ -379,13 +379,13 @@ class Rank:
             self._call(self.task.pipeline.notice.remote(notice))
         return may
 
-    def _call(self, ref: Any, what: str = "the pipeline actor", limit: float | None = None) -> Any:
+    def _call(self, ref: Any, what: str = "the pipeline actor", patience: float = PATIENCE) -> Any:
         """The value of a remote call. The pipeline's own limit is `learner.timeout`, and its message says more."""
-        limit = limit or PATIENCE * self.config.learner.timeout
+        limit = timeout_of(self.config, "learner") * patience
         try:
             return ray.get(ref, timeout=limit)
         except ray.exceptions.GetTimeoutError as error:
-            raise Hung(f"{self.name} on {here()}: {what} has not answered for {limit:g} s") from error
+            raise Hung(f"{self.name} on {here()}: {what} has not answered for {waited(limit)}") from error
 
     def most(self, count: int) -> int:
         found = torch.tensor(count, device=self.device)

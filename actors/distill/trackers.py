@@ -12,7 +12,7 @@ from typing import Any
 import ray
 
 from actors.runtime.cluster import actor_options, here, log_to_file, on_node
-from actors.runtime.remote import get, last_line, root_cause
+from actors.runtime.remote import get_task, last_line, root_cause
 from raft_ray.config import Config, Tracker
 from raft_ray.runs.records import track_evaluation, write_event
 from raft_ray.runs.trackers import check_trackers
@@ -26,7 +26,8 @@ def check_node(configs: Iterable[Config]) -> None:
     trackers = {tracker for config in configs for tracker in config.run.trackers} - {Tracker.tensorboard}
     if trackers:
         where = f" (of Ray's processes on {here()}: start Ray there with it)"
-        get(_task(check_trackers).remote(sorted(trackers), where), LIMIT, f"the check of run.trackers on {here()}")
+        ref = _task(check_trackers).remote(sorted(trackers), where)
+        get_task(ref, LIMIT, f"the check of run.trackers on {here()}")
 
 
 def track_evaluations(
@@ -44,10 +45,9 @@ def track_evaluations(
         return []
     ref = _task(_track).remote(run_dir, tracked)
     try:
-        return get(ref, LIMIT * (1 + len(tracked)), "the task that tracks evaluations")
+        return get_task(ref, LIMIT * (1 + len(tracked)), "the task that tracks evaluations")
     # The models are trained and evaluated, and stay so.
     except Exception as error:
-        ray.cancel(ref, force=True)
         return [f"evaluations are not in the trackers: {last_line(root_cause(error))}"]
 
 

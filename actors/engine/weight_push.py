@@ -35,7 +35,7 @@ from vllm.distributed.weight_transfer.nccl_engine import NCCLTrainerInitInfo
 from vllm.utils.network_utils import get_open_port
 
 from actors.engine.weights import Checksum, full_tensors
-from actors.runtime.remote import Hung, failure
+from actors.runtime.remote import Hung, failure, timeout_of, waited
 from raft_ray.config import Config, SyncBackend
 from raft_ray.distill.learner_memory import PACKED_BYTES
 
@@ -190,12 +190,12 @@ class WeightPush(WeightSource):
 
         threading.Thread(target=enter, name="weight-sync-group", daemon=True).start()
         # All actors answer within `sync.timeout`, or the client fails; what is left is the trainer's own part.
-        timeout = 2 * self._config.sync.timeout
+        timeout = timeout_of(self._config, "sync") * 2
         wait([self.failed, entered], timeout=timeout, return_when=FIRST_COMPLETED)
         for outcome in (self.failed, entered):
             if outcome.done():
                 return outcome.result(timeout=0)
-        raise Hung(f"learner-0: still building the weight-sync group after {timeout:g} s")
+        raise Hung(f"learner-0: still building the weight-sync group after {waited(timeout)}")
 
     def _close(self) -> None:
         """Leave the group; the actors leave it when they join the next."""

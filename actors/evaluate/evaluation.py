@@ -39,7 +39,7 @@ from actors.refine.engines import identity, single_model
 from actors.refine.shared_cache import cache_actor
 from actors.runtime.cluster import actor_options, enter_folder, sized_by, use_threads
 from actors.runtime.progress import Bars
-from actors.runtime.remote import Limits, get, last_line, root_cause, understood
+from actors.runtime.remote import Limits, get_task, last_line, root_cause, timeout_of, understood
 from raft_ray import models as sources
 from raft_ray.config import Config, ModelConfig
 from raft_ray.config.references import shown
@@ -199,13 +199,13 @@ class Evaluation:
         """Weight distances from the base."""
         if "base" not in self.models:
             return
-        teacher = self.config.teacher
+        teacher, timeout = self.config.teacher, timeout_of(self.config, "teacher")
         options = actor_options(num_cpus=teacher.num_cpus, num_gpus=0, threads=teacher.threads)
         task = ray.remote(_distance).options(**options)
         for done, (name, block) in enumerate(self.measured.items()):
             self.report("weight distance", done, len(self.measured))
             ref = task.remote(self.models["base"], self.models[name], self.config.model, teacher.threads)
-            block["weight_distance"] = get(ref, teacher.timeout, f"weight distance of {name} (a Ray task)")
+            block["weight_distance"] = get_task(ref, timeout, f"weight distance of {name} (a Ray task)")
         self.report("weight distance", len(self.measured), len(self.measured))
 
     def answer(self) -> tuple[list[Pair] | None, dict[str, Answered]]:
@@ -217,7 +217,7 @@ class Evaluation:
         pairs, answered = None, {}
         for names in self._by_engine():
             arguments = (self.models[names[0]], self.config, self.asked)
-            with process("EvalActor", EvalActor, arguments, options, rollout.timeout) as actor:
+            with process("EvalActor", EvalActor, arguments, options, timeout_of(self.config, "rollout")) as actor:
                 self.report("engine", 0, 1)
                 sizes = actor.call("start")
                 actor.timeout *= max(1.0, longest / rollout.max_new_tokens)
@@ -260,9 +260,9 @@ class Evaluation:
         if only_checks and self.config.rollout.tensor_parallel > 1:
             _log.warning("rollout.tensor_parallel: vLLM is not compared with transformers, which has one GPU only")
             return
-        teacher, models = self.config.teacher, self.models
+        options, models = sized_by(self.config.teacher), self.models
         arguments = (next(iter(models.values())), self.config, self.asked)
-        with process("ScoreActor", ScoreActor, arguments, sized_by(teacher), teacher.timeout) as actor:
+        with process("ScoreActor", ScoreActor, arguments, options, timeout_of(self.config, "teacher")) as actor:
             sizes, limits = actor.call("start"), Limits()
             # Drift is one call, however many general prompts there are.
             actor.timeout *= max(1.0, len(pairs or ()) / self.config.eval.batch)

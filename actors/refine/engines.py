@@ -22,7 +22,7 @@ from typing import Any, Unpack
 import ray
 
 from actors.runtime.cluster import actor_options, here, log_to_file, on_node, sized_by, use_threads
-from actors.runtime.remote import Hung, Limits, patiently, within
+from actors.runtime.remote import Hung, Limits, Timeout, patiently, within
 from raft_ray.announce import announce
 from raft_ray.config import Config, ModelConfig, RolloutConfig
 from raft_ray.distill.rehearsal import FIRST_TOP_K, first_tokens
@@ -239,7 +239,7 @@ class EnginePool:
             handle = actor.options(**options).remote(*arguments)
         who = f"RefineEngine {name} on "
         try:
-            limit = own.timeout * (1 + checked)  # The model is loaded twice.
+            limit = Timeout(own.timeout, "rollout.timeout") * (1 + checked)  # The model is loaded twice.
             node: str = await within(handle.ready.remote(), limit, f"{who}a node unknown", "starting")
             if checked and number and (refused := await self._starting[0]):
                 raise refused

@@ -26,6 +26,7 @@ from typing import Any
 import ray
 
 from raft_ray import errors
+from raft_ray.config import Config
 from raft_ray.errors import RaftError
 
 FETCH = 600.0
@@ -55,6 +56,30 @@ class StartFailed(ActorLost):
 
 class DataLost(RaftError):
     """An object is gone; whoever makes it may make it again."""
+
+
+class Timeout(float):
+    """Seconds that follow from a key of the config, which the message of a late call names. Multiples keep the key."""
+
+    key: str
+
+    def __new__(cls, seconds: float, key: str = "") -> Timeout:
+        timeout = super().__new__(cls, seconds)
+        timeout.key = key
+        return timeout
+
+    def __mul__(self, factor: float) -> Timeout:
+        return Timeout(float(self) * factor, self.key)
+
+
+def timeout_of(config: Config, section: str) -> Timeout:
+    """The key `timeout` of a section, such as `rollout`."""
+    return Timeout(getattr(config, section).timeout, f"{section}.timeout")
+
+
+def waited(timeout: float) -> str:
+    """A time limit for the message of `Hung`, with the key that raises it, if one does."""
+    return f"{timeout:g} s" + (f"; if it is slow, raise {timeout.key}" if isinstance(timeout, Timeout) else "")
 
 
 class Limits:
@@ -87,7 +112,7 @@ async def within(ref: Any, timeout: float, who: str, doing: str) -> Any:
     call.add_done_callback(lambda done: done.cancelled() or done.exception())
     finished, _ = await asyncio.wait((call,), timeout=timeout)
     if not finished:
-        raise Hung(f"{who}: still {doing} after {timeout:g} s")
+        raise Hung(f"{who}: still {doing} after {waited(timeout)}")
     try:
         return call.result()
     except ray.exceptions.RayError as error:
@@ -102,11 +127,20 @@ def get(ref: Any, timeout: float, who: str) -> Any:
     try:
         return ray.get(ref, timeout=timeout)
     except ray.exceptions.GetTimeoutError as error:
-        raise Hung(f"{who}: no answer within {timeout:g} s") from error
+        raise Hung(f"{who}: no answer within {waited(timeout)}") from error
     except ray.exceptions.RayTaskError as error:
         raise root_cause(error) from error
     except ray.exceptions.RayError as error:
         raise RaftError(f"{who}: the process died ({gist(error)})") from error
+
+
+def get_task(ref: Any, timeout: float, who: str) -> Any:
+    """As `get`, of a Ray task. One that is late is ended: the caller may go on, and need its place and its files."""
+    try:
+        return get(ref, timeout, who)
+    except Hung:
+        ray.cancel(ref, force=True)
+        raise
 
 
 def paced(limits: Limits, kind: str, ref: Any, most: float, who: str) -> Any:

@@ -221,7 +221,8 @@ class TeacherConfig:
     num_gpus: ResourceUnits = 0.0
     threads: PositiveInt | None = None
     timeout: PositiveFloat = 600.0
-    """Longest wait for the scoring of one rollout batch, and for the model's start."""
+    """Longest wait for the scoring of one rollout batch, and for the model's start; in an evaluation also for a
+    model's drift and weight distance, and for the making of a derived one."""
     max_restarts: NonNegativeInt = 10
     """Restarts of each actor."""
 

@@ -5,11 +5,13 @@ from __future__ import annotations
 import json
 import os
 import shutil
+import time
 from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
 import pytest
+import ray
 import torch
 from adapter_fixture import save_adapter
 from listener import Listener, once
@@ -354,8 +356,20 @@ def test_an_actor_that_finds_no_place_is_reported_with_what_it_needs(tmp_path: P
     config = _config(tmp_path)
     config.rollout.num_cpus = 1000.0
     config.rollout.timeout = 3.0
-    with pytest.raises(RaftError, match=r"EvalActor .*1000 CPUs.*no answer within 3 s"):
+    with pytest.raises(RaftError, match=r"EvalActor .*1000 CPUs.*no answer within 3 s; .* rollout\.timeout$"):
         evaluate_models({"tuned": models.resolve(models.TINY)}, config, None)
+
+
+def test_a_task_that_hangs_is_named_and_leaves_its_place_to_the_next(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    config = _config(tmp_path)
+    config.teacher.num_cpus, config.teacher.timeout = ray.cluster_resources()["CPU"] // 2 + 1, 3.0
+    monkeypatch.setattr("actors.evaluate.evaluation._distance", lambda *_: time.sleep(600))
+    with pytest.raises(RaftError, match=r"^weight distance of base .* 3 s; if it is slow, raise teacher\.timeout$"):
+        evaluate_models({"base": models.resolve(models.TINY)}, config, None)
+    options = cluster.sized_by(config.teacher)
+    assert ray.get(ray.remote(lambda: "placed").options(**options).remote(), timeout=120) == "placed"
 
 
 def test_an_adapter_on_its_base_is_measured_as_the_merged_model(with_choices: Evaluated) -> None:

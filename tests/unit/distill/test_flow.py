@@ -160,7 +160,9 @@ async def test_an_actor_that_does_not_answer_in_time_is_named(start: Start) -> N
         return "late"
 
     running = start(8, "rollout.timeout=0.01", ready=ready)
-    with pytest.raises(RaftError, match=r"rollout-0: still starting after 0\.01 s"):
+    with pytest.raises(
+        RaftError, match=r"rollout-0: still starting after 0\.01 s; if it is slow, raise rollout\.timeout"
+    ):
         await running.shard(0)
 
 

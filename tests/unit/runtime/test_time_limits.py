@@ -8,7 +8,8 @@ from pathlib import Path
 import pytest
 
 from actors.runtime import remote
-from actors.runtime.remote import FACTOR, FLOOR, Limits
+from actors.runtime.remote import FACTOR, FLOOR, Limits, timeout_of, waited
+from raft_ray.config import Config
 
 ROOT = Path(__file__).parents[3]
 SOURCES = sorted(path for folder in ("actors", "raft_ray") for path in (ROOT / folder).rglob("*.py"))
@@ -89,3 +90,12 @@ def test_calls_that_come_back_set_the_limit_of_those_that_follow(monkeypatch: py
     limits = Limits()
     assert [remote.paced(limits, "answer", ref, 600, "EvalActor") for ref in (1, 2)] == [1, 2]
     assert asked == [600, FLOOR]
+
+
+def test_a_limit_names_its_key_only_where_raising_that_would_help() -> None:
+    limits, most = Limits(), timeout_of(Config(), "rollout") * 2
+    assert waited(limits.of("generate", most)) == "1200 s; if it is slow, raise rollout.timeout"
+    limits.took("generate", 10)
+    assert waited(limits.of("generate", most)) == "100 s"
+    limits.took("generate", 500)
+    assert waited(limits.of("generate", most)) == "1200 s; if it is slow, raise rollout.timeout"
