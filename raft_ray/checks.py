@@ -7,7 +7,6 @@ then reads the model and the rows themselves.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import date
@@ -16,7 +15,6 @@ from importlib.util import find_spec
 from itertools import chain
 from operator import attrgetter
 from typing import Any
-from urllib.parse import urlsplit
 
 from raft_ray.config import Config, LearnerConfig, LoraBase, Method, Optimizer, Target
 from raft_ray.config.conflicts import conflicts
@@ -24,6 +22,7 @@ from raft_ray.config.keys import assigned, nearest
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING, for_method, make
 from raft_ray.errors import ConfigError
+from raft_ray.files import split_uri
 from raft_ray.machine import lacks_libnuma, take_gpus
 
 SHARED = ("run", "model", "data", "refine", "eval")
@@ -191,8 +190,10 @@ def _of_the_run(config: Config, scope: Scope) -> Iterator[str]:
             "data.train is missing: set data.train=FILE (.jsonl, .csv, .parquet ..), a Hugging Face dataset name, "
             "domain:chemistry, or a list of them"
         )
-    # Brackets would be taken for those of an IP address.
-    uri, where = urlsplit(re.sub(r"[][]", "", config.run.storage or "")), f"run.storage={config.run.storage}"
+    uri, where = split_uri(config.run.storage or ""), f"run.storage={config.run.storage}"
+    if uri is None:
+        yield f"{where}: its bucket, host or port cannot be read; write it as in s3://my-bucket/runs"
+        return
     if uri.scheme and uri.scheme not in _SCHEMES:
         hint = nearest(uri.scheme, _SCHEMES)
         yield f"{where}: there is no file system {uri.scheme}{hint} (known: {', '.join(_SCHEMES)})"

@@ -6,6 +6,7 @@ import os
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
+from urllib.parse import SplitResult, urlsplit
 
 from raft_ray.errors import RaftError, first_line
 
@@ -27,6 +28,16 @@ def home(path: str) -> Path:
     if found.startswith("~/"):
         raise RaftError(f"{path}: this user has no home folder; set HOME to a folder that you may write to")
     return Path(found)
+
+
+def split_uri(text: str) -> SplitResult | None:
+    """The parts of a URI or path; none where its host or port is none, as in `http://[HOST]:PORT`."""
+    try:
+        uri = urlsplit(text)
+        _ = uri.port
+    except ValueError:
+        return None
+    return uri
 
 
 @contextmanager

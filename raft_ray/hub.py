@@ -29,12 +29,17 @@ def split_revision(name: str) -> tuple[str, str | None]:
     return named, revisions[-1] if revisions else None
 
 
+def has_ending(name: str) -> bool:
+    """Whether a source of rows is called like a file: `a.csv`, but not `org/qa-v1.1` or `org/wiki:2023.en`."""
+    return Path(split_revision(name)[0].partition(":")[0]).suffix[1:].isalpha()
+
+
 def commit_of(name: str, kind: str) -> str | None:
     """The commit at which a model or data set of the hub (`kind`: `model` or `dataset`) is now. None for other names,
     for one with its commit, and where it cannot be looked up, which is for its reader to tell."""
     named, revision = split_revision(name)
     hub = _NAME.fullmatch(named)
-    is_file = exists(home(named)) or (kind == "dataset" and Path(named.partition(":")[0]).suffix[1:].isalpha())
+    is_file = exists(home(named)) or (kind == "dataset" and has_ending(name))
     if hub is None or is_file or COMMIT.search(name):
         return None
     from huggingface_hub import constants, resolve_revision

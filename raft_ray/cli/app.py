@@ -162,7 +162,7 @@ def _check_asked(run: str, config: Config, overrides: list[str]) -> None:
 def _check_files(run: Path, config: Config, overrides: list[str]) -> None:
     """Refuse models and rows that a run's config names from the folder where it was started, and that are others in
     this one, unless `overrides` name them."""
-    below = Path(str(settings.read(run / "config.yaml").get("run", {}).get("dir")))
+    below = Path(str((settings.read(run / "config.yaml").get("run") or {}).get("dir")))
     if below.is_absolute() or run.parts[-len(below.parts) :] != below.parts:
         return  # Where it was started is not known.
     started = run.parents[len(below.parts) - 1]

@@ -9,7 +9,6 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Mapping
 from operator import attrgetter
-from pathlib import Path
 
 from raft_ray.config import (
     Balance,
@@ -24,6 +23,7 @@ from raft_ray.config import (
     SyncBackend,
 )
 from raft_ray.config.keys import assigned
+from raft_ray.hub import has_ending
 
 LARGEST_ADAPTER = 512
 """vLLM's largest `max_lora_rank`."""
@@ -48,7 +48,7 @@ def _data(config: Config) -> Mapping[str, bool]:
     """Files, Ray, stage 1 and the evaluation's questions."""
     run, data, refine = config.run, config.data, config.refine
     validation, shots = config.eval.validation, config.eval.mmlu_shots
-    trained = [source for source in data.sources if Path(source).suffix]
+    trained = list(filter(has_ending, data.sources))  # Other sources have splits.
     distinct = bool(shots) and min(shots) >= 0 and len(set(shots)) == len(shots)
     return {
         "run.dir is empty; name a folder for the run": not run.dir,

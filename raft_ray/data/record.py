@@ -77,7 +77,8 @@ def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: 
         _check_gap(record, columns, field)
         if field == others and type(record.get("label")) is int:
             raise Unusable("`answers` beside a `label` may be choices; name both with data.columns.choices and .answer")
-        value = record[field] = _chosen(_unambiguous(record, field, own, choices), labels, choices, question)
+        if (value := _chosen(_unambiguous(record, field, own, choices), labels, choices, question)) is not None:
+            record[field] = value
         several = isinstance(value, list) and any(isinstance(each, str) for each in value)
         right = _texts(value, field) if several else [_text(record, field)]
     else:
@@ -232,6 +233,8 @@ def _offered(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str],
         labels = value.get("label") if isinstance(value, dict) else None
         if isinstance(choices, dict):
             labels, choices = choices, list(choices.values())
+        elif isinstance(labels, int | float):
+            raise Unusable(f"the label of '{field}' is not a list with one for each choice")
     else:
         usual = [name for name in record if _CHOICE.fullmatch(name) and name not in _named(columns)]
         kinds = {name[:-1] for name in usual if record[name] is not None}
@@ -347,7 +350,7 @@ def _check_gap(record: dict[str, Any], columns: ColumnsConfig, answer: str) -> N
 def _text(record: dict[str, Any], field: str) -> str:
     if record.get(field) is None:
         there = ", ".join(name for name, value in record.items() if value is not None) or "none"
-        raise Unusable(f"field '{field}' is missing (fields there: {there})")
+        raise Unusable(f"field '{field}' is {'empty' if field in record else 'missing'} (fields there: {there})")
     if isinstance(record[field], str) and _PYTHON_CHAT.match(record[field]):
         raise Unusable(f"field '{field}' is a chat as Python prints it; write it in JSON (json.dumps)")
     return checked(record[field], field)

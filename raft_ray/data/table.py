@@ -13,7 +13,7 @@ import os
 import tempfile
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
-from dataclasses import dataclass, replace
+from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
 from typing import Any
@@ -120,8 +120,7 @@ class RowTable:
         """A table of the other rows, numbered anew without a gap, and the rows at `indices`."""
         rest = RowTable()
         rest.bad = self.bad
-        others = (row for row in self if row.index not in indices)
-        rest.write(replace(row, index=index) for index, row in enumerate(others))
+        rest.write(row for row in self if row.index not in indices)
         return rest, [self[index] for index in sorted(indices)]
 
     def write(self, found: Iterable[Row | BadRow]) -> None:

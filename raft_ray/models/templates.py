@@ -9,6 +9,7 @@ from __future__ import annotations
 import hashlib
 import re
 from collections.abc import Sequence
+from os.path import isfile
 
 from raft_ray.config.settings import configs_dir
 from raft_ray.data.messages import Messages
@@ -26,7 +27,9 @@ def load_prompt(name_or_path: str, fields: tuple[str, ...], key: str) -> str:
         path = folder / f"{name_or_path}.txt"
         there = ", ".join(sorted(file.stem for file in folder.glob("*.txt"))) or "none"
         elsewhere = f" in {folder}; there: {there}; or give a path"
-    if not path.is_file():
+    if not isfile(path):
+        if "\n" in name_or_path or any(f"{{{name}}}" in name_or_path for name in fields):
+            raise ConfigError(f"{key}: takes a file, not the prompt itself; write it into one, and name that")
         raise ConfigError(f"{key}={name_or_path}: no such prompt file{elsewhere}")
     try:
         text = path.read_text(encoding="utf-8-sig").rstrip("\n")

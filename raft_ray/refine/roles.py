@@ -13,11 +13,11 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
-from urllib.parse import urlsplit
 
 from raft_ray.config import Config, ModelConfig, RefineConfig, RefineModelConfig
 from raft_ray.config.keys import nearest
 from raft_ray.errors import ConfigError
+from raft_ray.files import split_uri
 from raft_ray.models.templates import load_prompt
 from raft_ray.refine.judges import JUDGE_FIELDS, JUDGES
 
@@ -46,7 +46,7 @@ def check_models(refine: RefineConfig, used: Sequence[str]) -> None:
         here, remote = model.path is not None, model.base_url is not None
         both = "both are set" if here else "neither is set"
         extra = "model" if model.model is not None else "api_key_env"
-        parallel, address = model.tensor_parallel, urlsplit(model.base_url or "")
+        parallel, address = model.tensor_parallel, split_uri(model.base_url or "")
         wrong = {
             f": the name {name} is taken; choose another": name in (SELF, NONE, *JUDGES),
             f": needs path (engines of this run) or base_url (an endpoint), and {both}": here == remote,
@@ -60,9 +60,9 @@ def check_models(refine: RefineConfig, used: Sequence[str]) -> None:
                 max(parallel, model.num_gpus) > 1 and model.num_gpus != parallel
             ),
             ".base_url: must be an address such as http://localhost:8000/v1": (
-                remote and (address.scheme not in ("http", "https") or not address.hostname)
+                remote and not (address and address.scheme in ("http", "https") and address.hostname)
             ),
-            f".base_url: must hold no query; name the key with {key}.api_key_env": bool(address.query),
+            f".base_url: must hold no query; name the key with {key}.api_key_env": bool(address and address.query),
             ".model: not set; it is the model's name at the endpoint": remote and not model.model,
         }
         for message, earned in wrong.items():

@@ -6,6 +6,7 @@ import json
 import re
 import shutil
 from collections.abc import Callable
+from contextlib import suppress
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -21,6 +22,7 @@ from raft_ray.config.resume import settle_names
 from raft_ray.errors import RaftError
 from raft_ray.files import home
 from raft_ray.preflight import preflight
+from raft_ray.runs.folders import check_run_dir
 
 ROW = {"prompt": "What?", "answer": "This."}
 
@@ -104,6 +106,25 @@ def test_a_file_that_cannot_be_read_is_named_with_its_key(key: str, fault: str, 
     FAULTS[fault](workspace / name)
     said = _refusal(workspace, *others, f"{key}={name}")
     assert f"{key}={name}" in said
+
+
+@pytest.mark.parametrize("key", [key for key, (name, _) in FILES.items() if name == "prompt.txt"])
+def test_a_prompt_in_the_place_of_its_file_is_told_from_a_missing_file(key: str, workspace: Path) -> None:
+    said = _refusal(workspace, *FILES[key][1], f"{key}={'Think well. ' * 30}Here is {{prompt}}, and {{answer}}")
+    assert said == f"{key}: takes a file, not the prompt itself; write it into one, and name that"
+
+
+@pytest.mark.parametrize("text", ["http://localhost:PORT/v1", "s3://[bucket]/x", "<path/to/it>"])
+@pytest.mark.parametrize("key", sorted(FILES.keys() | NAMES))
+def test_no_placeholder_that_was_left_in_any_key_ends_in_a_traceback(key: str, text: str, workspace: Path) -> None:
+    others = FILES[key][1] if key in FILES else ("refine.enabled=true",) * key.startswith("refine.")
+    with suppress(RaftError):
+        check_run_dir(_looked_at(workspace, *others, f"{key}={text}"))
+
+
+@pytest.mark.parametrize("name", ["acme/qa-v1.1", "acme/wiki:2023.en", "acme/qa@v1.x"])
+def test_a_data_set_with_a_dot_in_its_name_gives_training_rows_and_test_questions(name: str) -> None:
+    check(settings.load("smoke", [f"data.train={name}", f"data.test={name}"]))
 
 
 @pytest.mark.parametrize("key", ["data.train", "data.test"])

@@ -39,7 +39,8 @@ class TrackedRun:
     def of(cls, config: Config, folder: Path, run_id: str) -> TrackedRun:
         """The training with this config in a run folder, or in `methods/` of one."""
         parts = folder.absolute().parts
-        at = len(parts) - 1 - parts[::-1].index("methods") if "methods" in parts else len(parts)
+        below = (at for at, part in enumerate(parts) if part == "methods" and Path(*parts[:at], "config.yaml").exists())
+        at = max(below, default=len(parts))
         seed = f"seed{config.run.seed}"
         place = [part for part in parts[at + 1 :] if part != seed] or [config.distill.method.value]
         return cls(folder, run_id, "-".join([parts[at - 1], *place, seed]), parts[at - 1], settings.flatten(config))

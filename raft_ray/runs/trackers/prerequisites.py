@@ -9,7 +9,6 @@ from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from importlib.util import find_spec
 from os import environ
-from urllib.parse import urlsplit
 
 from raft_ray.config import Tracker
 from raft_ray.errors import ConfigError, RaftError
@@ -50,7 +49,7 @@ def _wrong(tracker: Tracker) -> Iterator[str]:
             yield "SWANLAB_MODE=local needs swanboard; pip install 'swanlab[dashboard]', or set SWANLAB_MODE=offline"
     if tracker is Tracker.mlflow:
         yield from _missing("MLFLOW_TRACKING_URI", " to a server, or to sqlite:////FOLDER/mlflow.db")
-        scheme = urlsplit(environ["MLFLOW_TRACKING_URI"]).scheme.partition("+")[0]
+        scheme = environ["MLFLOW_TRACKING_URI"].partition(":")[0].partition("+")[0]
         if scheme in _SQL and find_spec("sqlalchemy") is None:
             yield "MLFLOW_TRACKING_URI names a database; pip install 'raft-ray[mlflow]'"
     if tracker is Tracker.trackio:

@@ -244,6 +244,8 @@ def test_the_files_of_a_run_that_was_started_elsewhere_are_not_taken_from_this_f
     Path("runs/a").mkdir(parents=True)
     settings.save(settings.load("smoke", ["run.dir=runs/a", "data.test=test.jsonl"]), "runs/a/config.yaml")
     named_config("runs/a", None)
+    Path("runs/config.yaml").write_text("extends: smoke\nrun:\n  # dir: elsewhere\n")
+    named_config("runs", None)
     monkeypatch.chdir("../two")
     with pytest.raises(ConfigError, match=r"data\.test=test\.jsonl is another file here than in .*/one, where"):
         named_config("../one/runs/a", None)

@@ -159,6 +159,7 @@ run smoke --run-dir none --resume data.train=good.jsonl | data.test=domain:chemi
 run smoke run.storage='' | run.storage is empty | run.storage=null
 run smoke run.storage=abs://c@account/raft | no file system abs | did you mean abfs?
 run smoke run.storage=file://raft | run.storage=file://raft | file:///FOLDER
+run smoke run.storage=s3://[bucket]/raft | run.storage=s3://[bucket]/raft | s3://my-bucket/runs
 run smoke run.storage=s3:///raft | run.storage=s3:///raft | s3://BUCKET/FOLDER
 run smoke run.storage=good.jsonl/raft | run.storage=good.jsonl/raft | cannot write there
 run smoke run.storage=file:///proc/raft | run.storage=file:///proc/raft | cannot write there

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import json
+from contextlib import suppress
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -16,8 +18,10 @@ from rows_fixture import read_rows, write_jsonl
 
 from raft_ray.config import ColumnsConfig, DataConfig
 from raft_ray.data import BadRow, length_check, write_bad_rows
+from raft_ray.data.record import _ANY, row_fields, unread_fields
 from raft_ray.data.rows import check_rows
 from raft_ray.errors import DataError
+from raft_ray.json_files import Unusable
 
 GOOD = {"prompt": "What is 2 + 2?", "answer": "4"}
 CHAT = [
@@ -50,6 +54,19 @@ def test_whatever_bytes_a_jsonl_file_holds_its_good_rows_are_read(
     assert [row.line for row in rows] == [1, len(lines) + 2]
     marked = [line.removeprefix(b"\xef\xbb\xbf") for line in lines]
     assert [row.line for row in bad] == [number for number, line in enumerate(marked, start=2) if line.strip()]
+
+
+@pytest.mark.parametrize("record", [GOOD, {"messages": CHAT}, {"instruction": "q", "choices": ["a", "b"], "answer": 1}])
+def test_whatever_a_known_field_holds_the_record_is_a_row_or_a_bad_row(record: dict[str, Any]) -> None:
+    plain: list[Any] = [None, True, 1, 0.5, "", "A", "²", "9" * 5000, [], {}, [1], [None, "a"], [[]], [{}], {"a": 1}]
+    objects = ({"text": ["a", "b"], "label": ["A", "B"]}, CHAT[1], {"from": "human", "value": "q"})
+    nested = [each | {key: value} for each in objects for key in each for value in plain]
+    nested += [CHAT[1] | {"content": [{"type": "text", key: value}]} for key in ("type", "text") for value in plain]
+    values = [*plain, *nested, *([each, CHAT[2]] for each in nested)]
+    for name, value in product([*_ANY, "A", "label", "fused", "rewrite", "accepted", "images"], values):
+        with suppress(Unusable):
+            changed = record | {name: value}
+            unread_fields(changed, row_fields(changed, ColumnsConfig(), with_choices=True))
 
 
 def test_field_names_come_from_the_config_and_a_fused_field_made_elsewhere_is_kept(tmp_path: Path) -> None:
@@ -120,7 +137,7 @@ def test_a_parquet_file_is_read_with_its_lists_and_nulls(tmp_path: Path) -> None
     pq.write_table(table, tmp_path / "a.parquet")
     rows, bad = read_rows(str(tmp_path / "a.parquet"), DataConfig(), split="test")
     assert [(row.line, row.answers) for row in rows] == [(1, ["4", "four"]), (3, ["4"])]
-    assert reasons(bad) == {2: "field 'answer' is missing (fields there: prompt)"}
+    assert reasons(bad) == {2: "field 'answer' is empty (fields there: prompt)"}
 
 
 def test_what_python_cannot_hold_of_a_parquet_file_is_a_bad_row(tmp_path: Path) -> None:

@@ -186,7 +186,7 @@ def test_several_files_are_read_one_after_the_other_and_bad_rows_name_theirs(tmp
     for told in (
         f"line 3 of {names[0]}: not JSON: Expecting value at column 1",
         f"line 5 of {names[1]}: has 1 fields, and the header has 2",
-        f"row 2 of {names[2]}: field 'answer' is missing (fields there: prompt)",
+        f"row 2 of {names[2]}: field 'answer' is empty (fields there: prompt)",
     ):
         assert told in str(caught.value)
     write_bad_rows(bad, tmp_path / "bad.jsonl")
@@ -326,8 +326,8 @@ def test_a_hub_name_is_asked_for_by_split_and_streamed(monkeypatch: pytest.Monke
         (b"prompt,answer\nq,a\nq,a,b\nq,a\n", "line 3: has 3 fields, and the header has 2"),
         (b"prompt,answer\nq,a\nGr\xf6\xdfe,a\nq,a\n", "line 3: not UTF-8"),
         (b'prompt,answer\nq,a\nq,"a"b\nq,a\n', "line 3: not CSV: ',' expected after '\"'"),
-        (b'prompt,answer\n"q\n1",a\nq,\nq,a\n', "line 4: field 'answer' is missing (fields there: prompt)"),
-        (b"prompt,answer\n\nq,a\n,a\nq,a\n", "line 4: field 'prompt' is missing (fields there: answer)"),
+        (b'prompt,answer\n"q\n1",a\nq,\nq,a\n', "line 4: field 'answer' is empty (fields there: prompt)"),
+        (b"prompt,answer\n\nq,a\n,a\nq,a\n", "line 4: field 'prompt' is empty (fields there: answer)"),
     ],
 )
 def test_a_bad_record_of_a_table_is_named_by_its_first_line(tmp_path: Path, content: bytes, bad: str) -> None:

@@ -302,6 +302,7 @@ def test_settings_that_cannot_work_are_named_before_anything_starts(changes: dic
         ("big", {"path": "p", "base_url": "http://x", "model": "m"}, ": .*both are set"),
         ("big", {"base_url": "http://x"}, r"\.model: not set"),
         ("big", {"base_url": "me:secret@host", "model": "m"}, r"\.base_url: must be an address such as http"),
+        ("big", {"base_url": "http://x:PORT/v1", "model": "m"}, r"\.base_url: must be an address such as http"),
         ("big", {"base_url": "http://x?a=b", "model": "m"}, r"\.base_url: must hold no query"),
         ("big", {"path": "p", "api_key_env": "K"}, r"\.api_key_env: is for endpoints"),
         ("big", {"base_url": "http://x", "model": "m", "thinking": True}, r"\.thinking: is for models that run here"),

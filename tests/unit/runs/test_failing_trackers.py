@@ -226,6 +226,7 @@ def test_metrics_are_flattened_by_one_rule() -> None:
     ("folder", "name"),
     [
         ("study", "study-raft-seed5"),
+        ("methods/runs/study", "study-raft-seed5"),
         ("study/methods/sft", "study-sft-seed5"),
         ("study/methods/opd/beta/seed5", "study-opd-beta-seed5"),
     ],
@@ -235,6 +236,8 @@ def test_every_training_of_a_run_folder_has_a_name_of_its_own_in_one_group(
 ) -> None:
     config = Config()
     config.run.seed = 5
+    (tmp_path / "study").mkdir()
+    (tmp_path / "study" / "config.yaml").touch()
     run = TrackedRun.of(config, tmp_path / folder, "id")
     assert (run.name, run.group) == (name, "study")
 
