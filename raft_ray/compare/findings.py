@@ -28,12 +28,13 @@ from raft_ray.report.verdict import (
 from raft_ray.report.words import format_number, format_percent, method_label
 
 OPD = "opd"
+DRIFT_ALONE = "No general score was taken (eval.ifeval_rows, eval.mmlu); a model can lose one at little drift."
 ONE_SEED = "With one seed, intervals and p are of these very models; another training may differ (compare.seeds)."
 
 
 def verdict(comparison: dict[str, Any], failed: dict[str, str] | None = None) -> list[str]:
     """Sentences, the first of which is the headline: the summary, where there is what it compares, the grid's points, a
-    line per method, what one seed leaves open, what failed (`{training: reason}`)."""
+    line per method, what is left open, what failed (`{training: reason}`)."""
     methods, main, failed = comparison["methods"], comparison["main"], failed or {}
     compared = dict.fromkeys((main, comparison["reference"]))
     lines = [summary(comparison)] if compared.keys() <= methods.keys() else []
@@ -44,7 +45,9 @@ def verdict(comparison: dict[str, Any], failed: dict[str, str] | None = None) ->
         lines = [f"{method_label(main)}, which this comparison is about, could not be compared."]
     lines += frontier(comparison)
     lines += [_line(name, comparison) for name in methods if name != BASE]
-    if all(result["seeds"] == 1 for result in methods.values()):
+    if all(result["scores"].keys() <= {"domain"} for result in methods.values()):
+        lines.append(DRIFT_ALONE)
+    if all(methods[name]["seeds"] == 1 for name in compared.keys() & methods.keys() or methods):
         lines.append(ONE_SEED)
     return lines + [f"{method_label(name)} failed: {reason}" for name, reason in failed.items()]
 

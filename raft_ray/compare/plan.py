@@ -18,7 +18,7 @@ from raft_ray import models
 from raft_ray.checks import SHARED, check
 from raft_ray.compare.comparison import REFERENCE
 from raft_ray.compare.points import ONLY
-from raft_ray.config import CompareConfig, Config, Method, settings
+from raft_ray.config import Balance, CompareConfig, Config, Method, settings
 from raft_ray.config.keys import assigned
 from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError, ModelError
@@ -34,6 +34,9 @@ _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _POINT = re.compile(r"[\w .,+=()\[\]-]*")
 
 _METHODS = [method.value for method in Method]
+
+_VARIANTS = ("distill.target", "distill.loss", "distill.off_policy", "distill.rehearsal.rows")
+"""Keys that make another method of one."""
 
 _SHARED = tuple(section for section in SHARED if section != "refine")
 """Sections in which rows cannot differ. Stage 1 may: a row that changes it gets refined rows of its own."""
@@ -158,10 +161,12 @@ def check_given(config: Config, base: str) -> None:
 
 
 def main_row(config: Config) -> str:
-    """The row that the comparison is about: the config's method. Where that is not compared, the first row other than
-    the one that all are tested against, if there is any."""
-    method, rows = config.distill.method.value, [*config.compare.methods, *config.compare.models]
-    return method if method in config.compare.methods else next((row for row in rows if row != REFERENCE), REFERENCE)
+    """The row that the comparison is about: the config's method, or else the first variant of it. Where neither is
+    compared, the first row other than the one that all are tested against, if there is any."""
+    method, wanted = config.distill.method.value, config.compare
+    variants = [row for row in wanted.methods if at(wanted.overrides.get(row), "distill.method") == method]
+    rows = [*variants, *wanted.methods, *wanted.models]
+    return method if method in wanted.methods else next((row for row in rows if row != REFERENCE), REFERENCE)
 
 
 def by_seeds(trainings: list[Training], compare: CompareConfig) -> tuple[list[Training], list[Training]]:
@@ -242,6 +247,8 @@ def _row_configs(config: Config) -> dict[tuple[str, str], Config | None]:
     configs: dict[tuple[str, str], Config | None] = {}
     idle = set(config.compare.grid)
     for values, row in product(grid_points(config.compare.grid).values(), config.compare.methods):
+        if row in _METHODS and row != main_row(config):  # It stays what its name says, as in `settings.as_named`.
+            values = {key: value for key, value in values.items() if key not in _VARIANTS and value != Balance.budget}
         made = _row_config(config, row, values)
         others = unused(made) if made else values
         used = {key: [value] for key, value in values.items() if key not in others}

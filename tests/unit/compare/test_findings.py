@@ -8,7 +8,7 @@ from typing import Any
 import pytest
 from plain_comparison import compare, evaluation
 
-from raft_ray.compare.findings import ONE_SEED, summary, verdict
+from raft_ray.compare.findings import DRIFT_ALONE, ONE_SEED, summary, verdict
 from raft_ray.report.verdict import verdict as report_verdict
 
 QUESTIONS = 200
@@ -251,3 +251,10 @@ def test_a_comparison_without_raft_is_about_its_own_main_method() -> None:
 def test_a_comparison_about_the_reference_itself_says_so() -> None:
     lines = verdict(compare(_methods(opd=[_block(110, 0.1)]), main="sft"))
     assert lines[0] == "SFT is what this comparison is about, and what its other methods are tested against."
+
+
+def test_what_the_headline_does_not_rest_on_is_said() -> None:
+    lines = verdict(compare(_methods(raft=[_block(150, 0.1)], given=[_block(90, 0.2)] * 2)))
+    assert (ONE_SEED in lines, DRIFT_ALONE in lines) == (True, False)
+    without = _block(150, 0.1) | {"ifeval": None, "mmlu": None}
+    assert DRIFT_ALONE in verdict(compare({name: [without] for name in ("base", "sft", "raft")}))

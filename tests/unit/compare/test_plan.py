@@ -356,3 +356,24 @@ def test_an_adapter_is_given_on_the_model_of_the_comparison(tiny_model: Path, tm
     (adapter / "adapter_model.safetensors").unlink()
     with pytest.raises(ModelError, match=r"^compare\.models\.theirs: .*adapter: there is no adapter_model"):
         _check(adapter, tiny_model)
+
+
+def test_a_variant_of_the_configs_method_is_the_main_row_before_another_method() -> None:
+    own = "compare.overrides={mine: {distill: {method: raft, top_k: 8}}}"
+    assert main_row(_config("compare.methods=[sft,opd,mine]", own)) == "mine"
+
+
+@pytest.mark.parametrize(
+    "grid",
+    [
+        "distill.rehearsal.rows: [2, 4]",
+        "distill.loss: [ce, dft]",
+        "distill.target: [gold, fused]",
+        "distill.rehearsal.rows: [2, 4], distill.balance: [budget]",
+    ],
+)
+def test_a_grid_of_variants_leaves_the_other_methods_what_their_names_say(grid: str) -> None:
+    trainings = plan(_config("compare.methods=[sft,opd,raft]", f"compare.grid={{{grid}}}"), RUN)
+    assert [one.row for one in trainings] == ["sft", "opd", "raft", "raft"]
+    for one in trainings[:2]:
+        assert one.config.distill == settings.as_named(one.config.distill)
