@@ -54,14 +54,16 @@ def main() -> None:
 
     import torch
     from datasets import Dataset
-    from transformers import AutoModelForCausalLM, AutoTokenizer
+    from transformers import AutoModelForCausalLM
     from trl.experimental.sdft import SDFTConfig, SDFTTrainer
 
     from raft_ray import models
-    from raft_ray.config import Dtype
+    from raft_ray.config import Dtype, ModelConfig
     from raft_ray.config.settings import of_cpu
 
     folder = models.resolve(arguments.model)
+    tokenizer = models.load_tokenizer(folder, ModelConfig())  # It does not think, as in the other rows.
+    tokenizer.padding_side = "left"
     template = {}
     if arguments.template:
         text = arguments.template.read_text(encoding="utf-8").replace("{answer}", "{privileged_context}")
@@ -91,13 +93,13 @@ def main() -> None:
         model=AutoModelForCausalLM.from_pretrained(folder, dtype=torch.float32),
         args=config,
         train_dataset=Dataset.from_list(read_rows(arguments.rows)),
-        processing_class=AutoTokenizer.from_pretrained(folder, padding_side="left"),
+        processing_class=tokenizer,
     )
     begun = time.perf_counter()
     trainer.train()
     seconds = time.perf_counter() - begun
-    trainer.model.to(torch.bfloat16).save_pretrained(arguments.out)
-    AutoTokenizer.from_pretrained(folder).save_pretrained(arguments.out)
+    trainer.model.save_pretrained(arguments.out)
+    tokenizer.save_pretrained(arguments.out)
     print(f"{arguments.steps} steps in {seconds:.0f} s; the model lies in {arguments.out}")
 
 

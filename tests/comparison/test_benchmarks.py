@@ -12,7 +12,7 @@ import pytest
 from interrupting import SERVER
 from safetensors.torch import load_file
 
-from benchmarks.domains import aims, averages, chart
+from benchmarks.domains import _read, aims, averages, chart
 from raft_ray import models
 from raft_ray.compare.plan import check_given
 from raft_ray.config import settings
@@ -73,7 +73,7 @@ def test_trls_own_trainer_trains_on_the_same_rows(tmp_path: Path) -> None:
     config.compare.models = {"trl": [str(out)]}
     check_given(config, models.resolve("random:tiny"))
     before, after = (load_file(Path(folder) / "model.safetensors") for folder in (models.resolve("random:tiny"), out))
-    assert any((before[name].bfloat16() != after[name]).any() for name in before)
+    assert any((before[name] != after[name]).any() for name in before)
 
 
 def test_comparisons_are_joined_by_the_names_of_their_folders_whatever_rows_they_have(tmp_path: Path) -> None:
@@ -87,6 +87,14 @@ def test_comparisons_are_joined_by_the_names_of_their_folders_whatever_rows_they
     assert "baselines lacks RAFT or SFT" in done.stdout
     assert "- not averaged, since a domain lacks them: asft, " in done.stdout
     assert (tmp_path / "front.png").stat().st_size > 10_000
+
+
+@pytest.mark.parametrize(
+    "runs", ["plain-web.json,plain-bank.json", "front.json,baselines.json", "tuned.json,tuned.json"]
+)
+def test_comparisons_of_other_questions_or_models_or_with_a_grid_are_not_joined(runs: str) -> None:
+    with pytest.raises(SystemExit, match="cannot be joined"):
+        _read([ROOT / "docs" / name for name in runs.split(",")])
 
 
 def test_the_table_of_the_readme_is_that_of_the_published_comparisons() -> None:
