@@ -95,30 +95,48 @@ def long_answers(config: Config, test: list[Row]) -> str | None:
 
 
 def idle_keys(methods: list[Config]) -> Iterator[str]:
-    """A note on the keys that are set for each part which none of the `methods` has turned on. They are not refused,
-    since rows of a comparison share them. Values that a preset has are not told: `demo distill.method=sft` inherits
-    them."""
-    idle = [unread(each) for each in methods]
-    default = flatten(Config())
-    given = [(key, value) for each in methods for key, value in flatten(each).items() if value != default[key]]
-    given = [(key, value) for key, value in given if all(key in keys for keys in idle)]
+    """A note on the values for each part that none of the `methods` which have them has turned on. They are not
+    refused, since rows of a comparison share them. Values that a preset has are not told: `demo distill.method=sft`
+    inherits them."""
+    default, each = flatten(Config()), [(flatten(method), unread(method)) for method in methods]
+    given = [
+        (key, values[key], needs)
+        for values, idle in each
+        for key, needs in idle.items()
+        if values.get(key) != default.get(key) and all(key in off for own, off in each if own[key] == values[key])
+    ]
     inherited = [flatten(as_written(name)) for name in presets()] if given else []
     by_part: dict[str, dict[str, None]] = {}
-    for key, value in given:
+    for key, value, needs in given:
         if all(value != preset[key] for preset in inherited):
-            by_part.setdefault(idle[0][key], {})[assigned(key, value)] = None
+            by_part.setdefault(needs, {})[assigned(key, value)] = None
     for needs, keys in by_part.items():
         yield f"{', '.join(keys)}: without effect; needs {needs}"
 
 
-def long_warmup(config: Config, rows: int) -> str | None:
-    """A note on a warm-up that the training does not outlast: with `learner.max_steps` it is refused, and few rows make
-    few steps as well."""
+def few_steps(config: Config, rows: int) -> Iterator[str]:
+    """Notes on steps that few rows or epochs keep a training from reaching: the warm-up's end, and `learner.max_steps`,
+    which in transformers' trainers takes the place of the epochs."""
     learner = config.learner
     steps = RowOrder(rows, learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
-    if learner.warmup_steps < steps:
+    if learner.warmup_steps >= steps:
+        yield (
+            f"learner.warmup_steps={learner.warmup_steps}: the training ends before the warm-up, after {steps} steps, "
+            f"and never reaches learner.lr={learner.lr:g}; lower it, or raise learner.epochs"
+        )
+    elif steps < (learner.max_steps or 0):
+        yield (
+            f"learner.max_steps={learner.max_steps}: learner.epochs={learner.epochs} ends the training before, after "
+            f"{steps} steps; to train longer, raise that"
+        )
+
+
+def unlike_measures(config: Config, test: list[Row]) -> str | None:
+    """A note where evaluations during a training take accuracy in another way than the one after it."""
+    by_choice = config.eval.domain_metric is DomainMetric.auto and test and all(row.choices for row in test)
+    if not by_choice:
         return None
     return (
-        f"learner.warmup_steps={learner.warmup_steps}: the training ends before the warm-up, after {steps} steps, and "
-        f"never reaches learner.lr={learner.lr:g}; lower it, or raise learner.epochs"
+        f"eval.every={config.eval.every}: scores what the model writes, and the final evaluation its likeliest choice; "
+        "set eval.domain_metric=contains for one measure in both"
     )

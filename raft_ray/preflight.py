@@ -29,12 +29,13 @@ from raft_ray.models.prompts import EncodedRows, PromptEncoder, load_teacher_tem
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.notes import (
     blind_filters,
+    few_steps,
     idle_keys,
     known_questions,
     long_answers,
-    long_warmup,
     short_responses,
     short_rewrites,
+    unlike_measures,
     unread_passages,
 )
 from raft_ray.refine.embed import Embed, make_embedder
@@ -129,10 +130,11 @@ def preflight(
         if config.eval.every:
             train, validation = validation_rows(config, train, partial(_count, chat), test or ())
             notes += [check_matchable(each.eval, validation) for each in methods]
+            notes.append(unlike_measures(config, test or []))
         for each in methods:
             if not each.refine.enabled:
                 check_targets(each, train)
-            notes.append(long_warmup(each, len(train)))
+            notes += few_steps(each, len(train))
     train.bad += unfit
     told = [note for note in dict.fromkeys([models.other_base(name), *notes, *idle_keys(whole)]) if note]
     return Prepared(whole_path(folder), context, train, test, told, validation, scope)

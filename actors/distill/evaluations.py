@@ -146,6 +146,8 @@ class Validation:
             return Decision(keeps, ends, chosen["step"], reason(chosen, self._asked.max_drift))
         if ends and chosen is not None:
             since = f"no better evaluation since step {chosen['step']} (eval.patience={self._asked.patience})"
+            if (most := self._asked.max_drift) and self.lines[version]["drift"] > most:
+                since += f"; these weights are beyond eval.max_drift={most:g}, which eval.keep=best would heed"
             return Decision(None, True, version, f"training stopped: {since}")
         return Decision(None, ends, None, None)
 

@@ -202,9 +202,9 @@ class Rank:
                 self.checkpoints.save(self.engine, step + 1, self.balancer.state_dict())
                 saved = monotonic()
                 clock.lap("checkpoint")
+        if self.rank == 0 and isinstance(self.balancer, BudgetBalancer) and (text := self.balancer.overrun()):
+            self._call(self.task.pipeline.notice.remote(text))
         if self.config.eval.keep is not Keep.best:
-            if self.rank == 0 and isinstance(self.balancer, BudgetBalancer) and (text := self.balancer.overrun()):
-                self._call(self.task.pipeline.notice.remote(text))
             self._export(done, str(Path(self.task.run_dir) / "model"))
         elif self.rank == 0:
             self._call(self.task.pipeline.adopt.remote(self.trained))

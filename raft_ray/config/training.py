@@ -355,8 +355,9 @@ class DistillConfig:
     balance: Balance = Balance.ema
     drift_budget: PositiveFloat = 0.05
     """With `distill.balance=budget` and rehearsal: how far the student may go from the original model, as their KL on
-    rehearsal rows at temperature 1, in nats per token. While a moving average is above it, λ grows and the learning
-    rate falls. It is an aim, not a limit: a training that ends more than a fifth above it says so."""
+    rehearsal rows at temperature 1 within the original's `top_k` tokens, in nats per token. While a moving average is
+    above it, λ grows and the learning rate falls. It is an aim, not a limit: a training that ends more than a fifth
+    above it says so."""
     ema_beta: DecayRate = 0.9
     """β of the moving averages, of the losses or of the drift."""
     fixed_lambda: NonNegativeFloat = 1.0

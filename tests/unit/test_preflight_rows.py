@@ -203,6 +203,21 @@ def test_a_warm_up_that_few_rows_do_not_outlast_is_told(tmp_path: Path) -> None:
     assert note.startswith("learner.warmup_steps=5: the training ends before the warm-up, after 5 steps, and never")
 
 
+def test_steps_that_the_epochs_do_not_give_are_told(tmp_path: Path) -> None:
+    rows = [{"prompt": f"What is {number}?", "answer": "A number."} for number in range(10)]
+    assert not preflight(on_rows(tmp_path, rows, "learner.epochs=2", "learner.max_steps=5")).notes
+    (note,) = preflight(on_rows(tmp_path, rows, "learner.epochs=2", "learner.max_steps=6")).notes
+    assert note.startswith("learner.max_steps=6: learner.epochs=2 ends the training before, after 5 steps")
+
+
+@pytest.mark.parametrize("metric", ["auto", "contains"])
+def test_validation_by_another_measure_than_the_tests_is_told(metric: str, tmp_path: Path) -> None:
+    (test := tmp_path / "test.jsonl").write_text('{"prompt": "Which?", "choices": ["this", "that"], "answer": "that"}')
+    keys = (f"data.test={test}", f"eval.domain_metric={metric}", "eval.every=1", "eval.validation_rows=1")
+    notes = preflight(on_rows(tmp_path, [PLAIN, OTHER], *keys)).notes
+    assert any("final evaluation its likeliest choice" in note for note in notes) is (metric == "auto")
+
+
 def test_a_key_without_effect_is_told_unless_another_command_reads_it(tmp_path: Path) -> None:
     config = on_rows(tmp_path, [PLAIN, OTHER], "distill.drift_budget=0.02")
     (note,) = preflight(config).notes

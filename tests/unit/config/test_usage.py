@@ -85,3 +85,10 @@ def test_the_advice_is_not_what_is_set_already(off: str, key: str, advice: str) 
 def test_nothing_is_told_of_what_a_preset_brings_nor_of_what_an_evaluation_takes() -> None:
     for preset in settings.presets():
         assert not list(idle_keys([settings.load(preset, [SFT, "rollout.threads=1", "teacher.tokens=77"])])), preset
+
+
+def test_a_value_of_one_row_that_it_does_not_read_is_told_though_another_row_reads_its_own() -> None:
+    raft = settings.load("raft", ["distill.rehearsal.rows=4"])
+    replay = settings.for_method(raft, "sft", {"distill": {"rehearsal": {"kind": "replay"}}})
+    (note,) = idle_keys([raft, replay])
+    assert note.startswith("distill.rehearsal.kind=replay: without effect; needs rehearsal")

@@ -61,6 +61,7 @@ class Run:
             for name in ("begin", "next_batch", "publish", "regenerated", "scored", "notice")
         }
         pipeline["lost"] = pipeline.pop("regenerated")
+        pipeline["adopt"] = SimpleNamespace(remote=lambda _: None)
         pipeline["checkpoint_key"] = SimpleNamespace(remote=lambda: bytes(32))
         checkpoints = SimpleNamespace(
             universal=False,
@@ -277,14 +278,15 @@ def test_a_drift_budget_lowers_the_learning_rate_where_lambda_is_above_1(
     assert [metrics["lr"] for metrics in run.published] == [1e-3 * factor] * 3
 
 
+@pytest.mark.parametrize("keep", ["last", "best"])
 @pytest.mark.parametrize(("drift", "told"), [(0.055, False), (0.07, True)])
 def test_a_training_that_ends_well_above_its_drift_budget_says_so(
-    drift: float, told: bool, monkeypatch: pytest.MonkeyPatch
+    drift: float, told: bool, keep: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     balancer = BudgetBalancer(0.05, max_lambda=2.0)
     balancer.update(drift)
     monkeypatch.setattr(learner, "make_balancer", lambda _: balancer)
-    notices = [text for what, text in Run(monkeypatch, "sft", 0).said if what == "notice"]
+    notices = [text for what, text in Run(monkeypatch, "sft", 0, f"eval.keep={keep}").said if what == "notice"]
     assert len(notices) == told
     for text in notices:
         assert text.startswith("the drift ends at 0.07 nats per token, above distill.drift_budget=0.05, with λ = 2;")

@@ -99,6 +99,8 @@ def test_patience_ends_training_and_says_why(tmp_path: Path) -> None:
     assert made.verdict(30).weights_of == 30
     assert made.verdict(30).why == "training stopped: no better evaluation since step 10 (eval.patience=2)"
     assert made.verdict(10).weights_of is None
+    limited = validation(config("eval.patience=2", "eval.max_drift=0.25"), tmp_path)
+    assert "these weights are beyond eval.max_drift=0.25" in limited.verdict(30).why
 
 
 def test_a_resumed_run_must_find_the_originals_answers_the_same_questions_and_its_best_model(tmp_path: Path) -> None:
