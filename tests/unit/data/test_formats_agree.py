@@ -186,7 +186,7 @@ def test_several_files_are_read_one_after_the_other_and_bad_rows_name_theirs(tmp
     for told in (
         f"line 3 of {names[0]}: not JSON: Expecting value at column 1",
         f"line 5 of {names[1]}: has 1 fields, and the header has 2",
-        f"row 2 of {names[2]}: field 'answer' is empty (fields there: prompt)",
+        f"row 2 of {names[2]}: field 'answer' is missing (fields there: prompt)",
     ):
         assert told in str(caught.value)
     write_bad_rows(bad, tmp_path / "bad.jsonl")

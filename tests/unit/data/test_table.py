@@ -95,7 +95,7 @@ def test_refined_parts_are_numbered_through(tmp_path: Path) -> None:
     table = table_of(tmp_path)
     assert [row.line for row in table] == [line for line in range(1, 23) if line % 5 != 4]
     assert table.bad == [
-        BadRow(line, reason="field 'answer' is missing (fields there: prompt)") for line in (4, 9, 14, 19)
+        BadRow(line, reason="field 'answer' is empty (fields there: prompt)") for line in (4, 9, 14, 19)
     ]
 
 
