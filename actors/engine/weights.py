@@ -31,10 +31,12 @@ class Checksum:
             header = f"{name} {tensor.dtype} {list(tensor.shape)}"
             # Kept as a tensor: reading it here would make the host wait for the device at every parameter.
             self._rows.append((header, torch.hash_tensor(bits, dim=-1) if bits.numel() else bits))
+            # That hash is an XOR, to which a norm's ones are as zeros, and columns the same in any order.
+            self._rows.append(("first row", bits[(slice(1),) * (bits.ndim - 1)].clone()))
             yield name, tensor
 
     def value(self) -> int:
-        """CRC-32 over names, dtypes, shapes and the hashes of all rows: 8 bytes per row come from the device."""
+        """CRC-32 over names, dtypes, shapes, each tensor's first row, and 8 bytes of hash per row."""
         crc = 0
         for header, rows in self._rows:
             crc = zlib.crc32(header.encode(), crc)

@@ -222,6 +222,11 @@ def test_copies_of_the_same_weights_have_the_same_checksum(dtype: torch.dtype) -
     assert checksum(weights(dtype)) == checksum([(name, tensor.clone()) for name, tensor in weights(dtype)])
 
 
+@pytest.mark.parametrize("shape", [(), (4,), (2, 4), (2, 2, 4)])
+def test_ones_are_told_from_a_buffer_that_nothing_was_written_to(shape: tuple[int, ...]) -> None:
+    assert checksum([("norm", torch.ones(shape))]) != checksum([("norm", torch.zeros(shape))])
+
+
 def test_a_transposed_view_counts_as_what_it_shows() -> None:
     tensor = torch.randn(3, 5)
     assert checksum([("a", tensor.t())]) == checksum([("a", tensor.t().contiguous())])
@@ -232,6 +237,8 @@ def test_a_transposed_view_counts_as_what_it_shows() -> None:
     {
         "one bit": lambda tensors: tensors[0][1].view(torch.int32)[5, 3].bitwise_xor_(1),
         "two rows swapped": lambda tensors: tensors[0][1].copy_(tensors[0][1][[1, 0, 2, 3, 4, 5]]),
+        "columns reversed": lambda tensors: tensors[0][1].copy_(tensors[0][1].flip(-1)),
+        "a vector reversed": lambda tensors: tensors[1][1].copy_(tensors[1][1].flip(-1)),
         "another order": lambda tensors: tensors.reverse(),
         "another name": lambda tensors: tensors.insert(1, ("norm2", tensors.pop(1)[1])),
         "another shape": lambda tensors: tensors.insert(0, ("embed", tensors.pop(0)[1].reshape(3, 2, 4))),
