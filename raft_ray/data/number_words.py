@@ -30,7 +30,7 @@ _DIGITS = "|".join(word for word, value in _COUNTED.items() if len(value.removes
 _TENS = rf"(?:{'|'.join(_NUMBER_WORDS[20:])})[ -](?:{_DIGITS})"
 _PARTS = {"quarter": "4"} | {name: nth[:-2] for name, nth in NTH.items() if 2 < int(nth[:-2]) < 13}
 _PART = "|".join(_PARTS)
-_HUNDREDS = rf"(?<!-)(?:{_TENS}|{_WORDS}|a)\ hundred\b(?:\ (?:and\ )?(?:{_TENS}|{_WORDS})\b)?"
+_HUNDREDS = rf"(?<!-)(?:{_TENS}|{_WORDS}|a)\ hundred\b(?:\ (?:and\ )?(?>(?:{_TENS}|{_WORDS})\b)(?!\ hundred\b))?"
 SCALES = {"": 0, "thousand": 3, "million": 6, "billion": 9, "trillion": 12}
 """Powers of ten."""
 _SCALE = "|".join(filter(None, SCALES))
@@ -49,6 +49,9 @@ _SPELLED = regex.compile(
       |(?<=\b(?:minus|negative)\ )(?:{_WORDS})(?!-\p{{L}}|\ point\b))\b""",
     regex.VERBOSE,
 )
+_ANY = rf"(?:{_WORDS}|hundred|{_SCALE}|a(?= (?:hundred|{_SCALE})))\b"
+# The only `and` of a range is no part of a number: `between five hundred and two thousand`.
+_RANGE = regex.compile(rf"(?i)\bbetween(?:[ -]{_ANY})+\K( and)(?=(?:[ -]{_ANY})++(?! and (?:{_ANY}|\d)))")
 # `two thirds`, `one quarter`, `a third of`; `two and a half`.
 _PARTED = regex.compile(
     rf"(?i)\b(?:({_WORDS}|\d\d?)(?:[ -]({_PART})s| and a half)|(?:one[ -]|a (?=\w+ of\b))({_PART}))\b(?!-)"
@@ -57,6 +60,10 @@ _PARTED = regex.compile(
 
 def in_digits(text: str) -> str:
     """`text` with digits for numbers of several words: `two thousand and six` is `2006`, `two thirds` is `2/3`."""
+    return "".join(map(_part_in_digits, _RANGE.split(text)))
+
+
+def _part_in_digits(text: str) -> str:
     text = _SPELLED.sub(lambda found: _group_in_digits(found[0]), _GROUPS.sub(_groups_in_digits, text))
     return _PARTED.sub(_fraction_in_digits, text)
 
@@ -65,7 +72,7 @@ def _groups_in_digits(spelled: regex.Match[str]) -> str:
     groups = ["1" if group.lower() == "a" else _group_in_digits(group) for group in spelled.captures("group")]
     powers = [SCALES[scale.lower()] for scale in spelled.captures("scale")]
     if len(groups) == 1 or any(first <= second for first, second in pairwise(powers)):
-        return spelled[0]  # `between two thousand and three thousand`
+        return spelled[0]  # `two thousand and three thousand`
     values = [int(group.removesuffix("th")) for group in groups]
     total = sum(value * 10**power for value, power in zip_longest(values, powers, fillvalue=0))
     return f"{total}{'th' * groups[-1].endswith('th')}"

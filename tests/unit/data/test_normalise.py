@@ -167,6 +167,12 @@ def test_every_whole_number_in_words_is_its_value_and_no_other(groups: list[int]
     ("text", "keys"),
     [
         ("between two thousand and three thousand", "between 2000 and 3000"),
+        ("between five hundred and two thousand", "between 500 and 2000"),
+        ("between a hundred and two hundred", "between 100 and 200"),
+        ("between one hundred and six and two hundred", "between 106 and 200"),
+        ("between two thousand and six and 2010", "between 2006 and 2010"),
+        ("between one hundred and two hundred and fifty", "between 100 and 250"),
+        ("both one hundred and twenty-five hundred", "both 100 and 2500"),
         ("five hundred thousand and two million", "500000 and 2000000"),
         ("two thousand, six of them new", "2000 6 of them new"),
         ("two thousand five-star hotels", "2000 5 star hotels"),
