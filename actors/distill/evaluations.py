@@ -144,12 +144,13 @@ class Validation:
         if self._asked.keep is Keep.best and chosen is not None:
             keeps = _folder(self._run_dir, version) if chosen["step"] == version else None
             return Decision(keeps, ends, chosen["step"], reason(chosen, self._asked.max_drift))
+        why, most = [], self._asked.max_drift
         if ends and chosen is not None:
             since = f"no better evaluation since step {chosen['step']} (eval.patience={self._asked.patience})"
-            if (most := self._asked.max_drift) and self.lines[version]["drift"] > most:
-                since += f"; these weights are beyond eval.max_drift={most:g}, which eval.keep=best would heed"
-            return Decision(None, True, version, f"training stopped: {since}")
-        return Decision(None, ends, None, None)
+            why.append(f"training stopped: {since}")
+        if (ends or version == self._steps) and most and self.lines[version]["drift"] > most:
+            why.append(f"these weights are beyond eval.max_drift={most:g}, which eval.keep=best would heed")
+        return Decision(None, ends, version if why else None, "; ".join(why) or None)
 
     def status(self) -> dict[str, Any]:
         """What `raft-ray status` and the progress bar show of evaluations."""

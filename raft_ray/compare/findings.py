@@ -7,6 +7,7 @@ it out, a loss as soon as the trained models show it.
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 from raft_ray.compare.points import ONLY, ParetoPoint, gain_at_loss, points_by_method
@@ -30,6 +31,8 @@ from raft_ray.report.words import format_number, format_percent, method_label
 OPD = "opd"
 DRIFT_ALONE = "No general score was taken (eval.ifeval_rows, eval.mmlu); a model can lose one at little drift."
 ONE_SEED = "With one seed, intervals and p are of these very models; another training may differ (compare.seeds)."
+_NUMBER = re.compile(r"([\w.]+)=(\d+(?:\.\d+)?(?:e[-+]\d+)?)(?:,|$)")
+"""A key and its number in the name of a point."""
 
 
 def verdict(comparison: dict[str, Any], failed: dict[str, str] | None = None) -> list[str]:
@@ -45,6 +48,8 @@ def verdict(comparison: dict[str, Any], failed: dict[str, str] | None = None) ->
         lines = [f"{method_label(main)}, which this comparison is about, could not be compared."]
     lines += frontier(comparison)
     lines += [_line(name, comparison) for name in methods if name != BASE]
+    if edges := _at_edges(comparison):
+        lines.append(f"Chosen at an end of the grid, beyond which a method may do better: {', '.join(edges)}.")
     if all(result["scores"].keys() <= {"domain"} for result in methods.values()):
         lines.append(DRIFT_ALONE)
     if all(methods[name]["seeds"] == 1 for name in compared.keys() & methods.keys() or methods):
@@ -80,6 +85,21 @@ def summary(comparison: dict[str, Any]) -> str:
         said += f"; {' and '.join(better)} did at least as well in both"
     kept = "kept part of" if learned < 0 or lost else "may have kept" if behind or doubt else "kept"
     return f"{name} {'did not keep' if moved >= 0 else kept} its promise on this data: it {said}.{lost}{doubt}"
+
+
+def _at_edges(comparison: dict[str, Any]) -> list[str]:
+    """`SFT at lr=0.0002` for each chosen number that is the least or greatest of three or more; of two either is."""
+    found = []
+    for name, chosen in comparison["chosen"].items():
+        pairs = [
+            pair for one in comparison["points"] if one["method"] == name for pair in _NUMBER.findall(one["point"])
+        ]
+        for key, value in _NUMBER.findall(chosen):
+            tried = {float(number) for other, number in pairs if other == key}
+            is_limit = float(value) == 0 or (key, value) == ("alpha", "1")
+            if len(tried) > 2 and float(value) in (min(tried), max(tried)) and not is_limit:
+                found.append(f"{method_label(name)} at {key}={value}")
+    return found
 
 
 def _cautious_sign(test: dict[str, Any]) -> int:

@@ -66,6 +66,23 @@ def test_points_are_chosen_on_validation_and_reported_on_the_rest() -> None:
     assert accuracies == pytest.approx({"base": 0.1, "sft": 0.7, "opd": 0.3, "raft": 0.6})
 
 
+@pytest.mark.parametrize(
+    ("chosen", "others", "edge"),
+    [
+        ("lr=5e-05", ["lr=0.0001", "lr=0.0002"], "lr=5e-05"),
+        ("lr=0.0001", ["lr=5e-05", "lr=0.0002"], None),
+        ("lr=2,lora.rank=16", ["lr=1,lora.rank=4", "lr=3,lora.rank=8"], "lora.rank=16"),
+        ("warmup_steps=0", ["warmup_steps=1", "warmup_steps=2"], None),
+        ("alpha=1", ["alpha=0.5", "alpha=0.75"], None),
+        ("schedule=linear", ["schedule=cosine", "schedule=constant"], None),
+    ],
+)
+def test_a_choice_at_an_end_of_the_grid_is_named(chosen: str, others: list[str], edge: str | None) -> None:
+    points = {point: [_block(0.9 if point == chosen else 0.5, 0.5, 0.4)] for point in (chosen, *others)}
+    said = [line.partition(": ")[2] for line in verdict(_compared(_grid() | {"sft": points})) if "an end of" in line]
+    assert said == ([f"SFT at {edge}."] if edge else [])
+
+
 def test_a_point_that_lost_a_seed_is_not_chosen() -> None:
     grid = _grid()
     grid["sft"]["lr=1"].append(_block(0.5, 0.8, 0.4))

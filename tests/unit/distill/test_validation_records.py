@@ -103,6 +103,16 @@ def test_patience_ends_training_and_says_why(tmp_path: Path) -> None:
     assert "these weights are beyond eval.max_drift=0.25" in limited.verdict(30).why
 
 
+@pytest.mark.parametrize(("drift", "said"), [(0.2, False), (0.3, True)])
+def test_last_weights_beyond_the_drift_limit_say_so(tmp_path: Path, drift: float, said: bool) -> None:
+    made = validation(config("eval.patience=9", "eval.max_drift=0.25"), tmp_path)
+    for step in (0, 10, 20, 30, 40):
+        evaluated(made, step, "yes", drift)
+    assert made.verdict(30).why is None
+    assert ("beyond eval.max_drift=0.25" in (made.verdict(40).why or "")) == said
+    assert made.verdict(40).weights_of == (40 if said else None)
+
+
 def test_a_resumed_run_must_find_the_originals_answers_the_same_questions_and_its_best_model(tmp_path: Path) -> None:
     best = config("eval.keep=best")
     with pytest.raises(RaftError, match=r"evaluations\.jsonl or evaluations_base\.json lacks what the original model"):
