@@ -13,6 +13,7 @@ from contextlib import contextmanager
 from dataclasses import replace
 from datetime import date
 from functools import cache
+from itertools import product
 from operator import attrgetter, eq
 from pathlib import Path
 from typing import Any
@@ -35,6 +36,12 @@ MISSING = "???"
 """The value of a key that has none yet (`data.train`)."""
 
 _KEY = re.compile(r"[A-Za-z_][\w-]{0,63}")
+
+_NO_TEXT = {
+    "\0": "a NUL character; write a text with backslashes in single quotes",
+    "[\ud800-\udfff]": "bytes that are not UTF-8; write it in UTF-8, and rename a file that is called so",
+}
+"""What no path or UTF-8 file can hold, and what is said of it."""
 
 _MISREAD = re.compile(r"[-+]?0\d|.*:")
 """Numbers that YAML 1.1 reads otherwise than they look: `010` as 8, `1:30` as 90. As texts pydantic makes 10 of the
@@ -155,6 +162,9 @@ def make(below: Config, layers: list[_Layer]) -> Config:
             key = getattr(error, "full_key", None) or ""
             raise ConfigError(f"{where(tuple(key.split('.')))}{key}: {first_line(error)}") from error
     check_no_credentials(resolved)
+    for (at, value), (unfit, what) in product(leaves(resolved), _NO_TEXT.items()):
+        if isinstance(value, str) and re.search(unfit, value):
+            raise ConfigError(f"{where(at)}{'.'.join(map(str, at))}: has {what}")
     if path := number_for_boolean(resolved):
         raise ConfigError(f"{where(path)}{refusal(path, raw)}")
     try:

@@ -19,7 +19,7 @@ from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.config.references import leaves
 from raft_ray.data.messages import Messages
 from raft_ray.data.normalise import count_words
-from raft_ray.data.readers import SourceOffset
+from raft_ray.data.readers import SourceOffset, ending
 from raft_ray.data.record import MISCOUNTED, row_fields, unread_fields
 from raft_ray.data.sources import DOMAIN, Source, Split, records
 from raft_ray.errors import DataError
@@ -150,10 +150,10 @@ def check_rows(rows: Sized, bad: list[BadRow], config: DataConfig, source: Sourc
     if not rows and not bad:
         raise DataError(f"{where}: the data set is empty; each row needs a prompt and an answer")
     if not rows:
-        raise DataError(
-            f"{where}: none of its rows can be used ({_some(bad)}); repair them, or name the fields to read with "
-            "data.columns.prompt=NAME data.columns.answer=NAME"
-        )
+        fix = "repair them, or name the fields to read with data.columns.prompt=NAME data.columns.answer=NAME"
+        if ending(Path(bad[0].file or str(source))).startswith((".csv", ".tsv")):
+            fix += "; a table's first line is its header, with no title above it"
+        raise DataError(f"{where}: none of its rows can be used ({_some(bad)}); {fix}")
     miscounted = any(MISCOUNTED in row.reason for row in bad)
     if bad and (config.on_bad_row is OnBadRow.error or miscounted):
         fix = "count so in all rows" if miscounted else "repair them, or leave them out with data.on_bad_row=skip"

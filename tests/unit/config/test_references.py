@@ -13,7 +13,7 @@ from typer.testing import CliRunner
 
 from raft_ray.cli import app
 from raft_ray.config import Method, settings
-from raft_ray.config.keys import explained
+from raft_ray.config.keys import explained, keys, takes
 from raft_ray.config.references import Reference, check_no_credentials
 from raft_ray.config.resume import check_same_run, deciding
 from raft_ray.errors import ConfigError
@@ -166,3 +166,14 @@ def test_a_file_that_is_no_config_is_named_and_never_quoted(
         settings.load("mine.yaml" if extends else "other.yaml")
     assert "hunter2" not in str(caught.value)
     assert len(str(caught.value)) < 300
+
+
+@pytest.mark.parametrize(
+    ("value", "said"), [('"D:\\01"', "a NUL character"), ("caf\udce9", "bytes that are not UTF-8")]
+)
+def test_no_text_key_takes_what_no_path_or_file_can_hold(value: str, said: str) -> None:
+    texts = [key for key, kind in keys().items() if takes(kind).startswith("text")]
+    assert {"run.dir", "data.train", "model.path"} <= set(texts)
+    for key in texts:
+        with pytest.raises(ConfigError, match=f"^{key}: has {said}"):
+            settings.load("smoke", [f"{key}={value}"])

@@ -358,3 +358,10 @@ def test_a_system_message_may_stand_beside_the_chat(tmp_path: Path, field: str) 
         *(("system", "Be brief."), ("user", "a"), ("assistant", "b"), ("user", "c"))
     ]
     assert row.answer == "d"
+
+
+@pytest.mark.parametrize("above", ["Our FAQ,", "# Exported today", "```csv"])
+def test_a_title_above_a_tables_header_is_named_as_a_cause(tmp_path: Path, above: str) -> None:
+    (tmp_path / "rows.csv").write_text(f"{above}\nprompt,answer\nq,a\n")
+    with pytest.raises(DataError, match="first line is its header, with no title above it"):
+        read_rows(str(tmp_path / "rows.csv"), DataConfig(), split="train")
