@@ -17,6 +17,7 @@ NTH |= {"first": "1th", "second": "2th", "third": "3th", "fifth": "5th", "ninth"
 MEASURES = {"percent": "%", "usd": "$", "dollar": "$", "eur": "€", "euro": "€", "gbp": "£", "jpy": "¥", "degree": "°"}
 MEASURES |= {"hour": "h", "minute": "min", "foot": "ft", "feet": "ft", "inches": "inch", "pound": "lb", "mile": "mi"}
 MEASURES |= {unit: unit for unit in ("day", "week", "month", "year", "inch", "lb", "atm", "bar", "mol", "ppm", "ppb")}
+MEASURES |= {"mcg": "μg", "ounce": "oz", "teaspoon": "tsp", "tablespoon": "tbsp", "gallon": "gal", "millimole": "mmol"}
 for _long, _short in {"": "", "kilo": "k", "centi": "c", "milli": "m", "micro": "μ", "nano": "n"}.items():
     MEASURES |= {_long + name: _short + name[0] for name in ("gram", "meter", "metre", "liter", "litre", "second")}
 UNITS = frozenset(MEASURES.values())
@@ -50,8 +51,12 @@ _SPELLED = regex.compile(
     regex.VERBOSE,
 )
 _ANY = rf"(?:{_WORDS}|hundred|{_SCALE}|a(?= (?:hundred|{_SCALE})))\b"
-# The only `and` of a range is no part of a number: `between five hundred and two thousand`.
-_RANGE = regex.compile(rf"(?i)\bbetween(?:[ -]{_ANY})+\K( and)(?=(?:[ -]{_ANY})++(?! and (?:{_ANY}|\d)))")
+# The only `and` between two large numbers is no part of one: `between five hundred and two thousand`.
+_RANGE = regex.compile(
+    rf"""(?i)\bbetween(?:[ -]{_ANY})+\K(\ and)(?=(?:[ -]{_ANY})+\ (?:hundred|{_SCALE})\b)
+      (?!(?:[ -]{_ANY})++(?:\ \w+)?\ and\ (?:{_ANY}|\d))""",
+    regex.VERBOSE,
+)
 # `two thirds`, `one quarter`, `a third of`; `two and a half`.
 _PARTED = regex.compile(
     rf"(?i)\b(?:({_WORDS}|\d\d?)(?:[ -]({_PART})s| and a half)|(?:one[ -]|a (?=\w+ of\b))({_PART}))\b(?!-)"
