@@ -96,7 +96,7 @@ def _at_edges(comparison: dict[str, Any]) -> list[str]:
         ]
         for key, value in _NUMBER.findall(chosen):
             tried = {float(number) for other, number in pairs if other == key}
-            is_limit = float(value) == 0 or (key, value) == ("alpha", "1")
+            is_limit = float(value) in (0, 1)  # where shares and counts end
             if len(tried) > 2 and float(value) in (min(tried), max(tried)) and not is_limit:
                 found.append(f"{method_label(name)} at {key}={value}")
     return found
