@@ -40,6 +40,12 @@ _LINE_END = re.compile(r"(?<![ \t\r])[ \t\r]*\n")
 _CLAUSE = re.compile(r"(?i)[.,;:!?()\n]|\b(?:but|because|although)\b")
 _NEGATION = re.compile(r"(?i)(?:\b(?:not|no|never|cannot|neither|nor|without)|n['’]t)\b(?!\s(?:only|just)\b)")
 _QUOTED = re.compile(r'"([^"\n]+)"|“([^“”\n]+)”|«([^«»\n]+)»|(?<!\w)\'([^\'\n]+)\'(?!\w)')
+_ADDRESS = re.compile(r"""((?:https?://|\bwww\.|(?<![\w.+-])[\w.+-]+@)[^\s<>()\[\];"]*\w)""")
+_SUBJECT = regex.compile(r"\W*(\p{Lu}\p{Ll}+)\** (?:is|was)\b")
+_BOUND = re.compile(
+    r"(?i)(?:(?P<less>[<≤]=?|\b(?:(?:less|fewer|lower) than|below|under|at most|up to))"
+    r"|(?<![-=])[>≥]=?|\b(?:(?:more|greater|higher) than|above|over|at least)) ?[$€£]?(?P<number>\d+)"
+)
 _GAP = ";"  # stands where a fact was taken out: what is on its two sides does not belong together
 # What ends a name: more than quotes and emphasis around words.
 _MARK = re.compile(r"""[^\s"'*_“”«»-]|\s-|\n""")
@@ -48,12 +54,13 @@ _ORDERED = re.compile(r"\d{4}-\d\d?-\d\d?|\d\d?-\d\d?-\d{4}|[\d.]+(?::[\d.]+)+")
 # What counts as a number in words: `two` may become `both`, and `ten` is a pronoun in Polish and Czech.
 _COUNTS = frozenset(map(str, (*range(3, 10), *range(11, 20), *range(20, 100, 10))))
 _NUMBERING = re.compile(r"^([ \t*#>_(]*)(\d{1,2})(?=[.)]\**[ \t]+\S)", re.MULTILINE)
-_LIST = re.compile(r"[;؛]|[,،、](?!\d)|\n|\band\b|&")
+_LIST = re.compile(r"[;؛]|[,،、](?!\d)|\n|\band\b|&|(?:\b(?:It|They|This|That|There))? (?:is|are|was|were) ")
 _PUNCTUATION = " \t,:!?\"'“”«»*"
 # Of a multiple-choice answer: `(B) Paris`, `B. Paris`, `The answer is B`, `option (B)`.
 _CHOICE = re.compile(
     r"\A\s*(?:\(([A-J])\)|([A-J])[.):])(?=\s)(?!\s[A-Z]\.)|\b(?i:answer|option|choice)(?:\s+is)?:?\s+\(?([A-J])\b(?!\s+[a-z]|[+#])\)?"
 )
+_OPPOSITES = [{yes, no} for yes in ("yes", "true") for no in ("no", "false")]
 _CHOICE_WORDS = frozenset({"answer", "choice", "correct", "option", "right"})
 _FUNCTION_WORDS = ARTICLES.union(
     re.findall(
@@ -77,8 +84,9 @@ _GERMAN_YOU = frozenset({"Sie", "Ihnen", "Ihr", "Ihre", "Ihrem", "Ihren", "Ihrer
 
 def key_facts(answer: str) -> list[str]:
     """The facts of `answer`, as they are written there, in order, without repeats. A terse answer (see `TERSE_WORDS`)
-    gives its content, cut at list separators; a longer one its code, quoted strings, numbers and names. The letter of a
-    multiple-choice answer is a fact of its own. A long answer without any of these has no key facts."""
+    gives its content, cut at list separators and at `is`; a longer one its code, quoted strings, addresses, numbers and
+    names, and a first word before `is`, which may be a name. The letter of a multiple-choice answer is a fact of its
+    own. A long answer without any of these has no key facts."""
     found: list[tuple[int, str]] = []
     # What was taken leaves a gap, so that its numbers and names do not count twice.
     rest = _take(_CHOICE, fold(answer), found)
@@ -88,8 +96,10 @@ def key_facts(answer: str) -> list[str]:
         pieces = [piece.lstrip(_PUNCTUATION).rstrip(f"{_PUNCTUATION}.") for piece in _LIST.split(rest)]
         terse = [piece for piece in pieces if {token.text.lower() for token in tokens(piece)} - idle]
         return list(dict.fromkeys([*(letter for _, letter in found), *terse]))
-    rest = _take(_CODE, rest, found)
-    rest = _take(_QUOTED, rest, found)
+    for pattern in (_CODE, _QUOTED, _ADDRESS):
+        rest = _take(pattern, rest, found)
+    if (subject := _SUBJECT.match(rest)) and subject[1].lower() not in {*_FUNCTION_WORDS, "here", "below"}:
+        found.append((subject.start(1), subject[1]))
     found += _numbers_and_names(rest)
     found += [(token.start, token.text) for token in tokens(rest) if token.key in _COUNTS and not token.is_number]
     return list(dict.fromkeys(fact for _, fact in sorted(found, key=lambda item: item[0])))
@@ -100,8 +110,8 @@ def missing_facts(answer: str, text: str, right: Sequence[str] = ()) -> list[str
     answers that count as `right`, the fact is one of them, and `answer` its wording. Numbers count by value (`1,538` is
     `1538`, `three` is `3`), words by their sequence without regard to case, accents, punctuation, articles and regular
     plurals. A fact that spells a function word (the symbols `He`, `As`, `No`) counts only in its own case. An
-    answer that begins with yes or no is lost in a text that begins with the other. Code counts sign by sign."""
-    if {*token_keys(answer)[:1], *token_keys(text)[:1]} == {"yes", "no"}:
+    opening yes, no, true or false is lost in a text that begins with the opposite. Code counts sign by sign."""
+    if {*token_keys(answer)[:1], *token_keys(text)[:1]} in _OPPOSITES:
         return words(answer)[:1]
     if right:
         return [] if any(states(text, fact) for fact in right) else [right[0]]
@@ -112,11 +122,21 @@ def missing_facts(answer: str, text: str, right: Sequence[str] = ()) -> list[str
 
 
 def contradicts(answer: str, text: str) -> bool:
-    """Whether one text denies a word (`is not safe`) that the other has and never denies (`is safe`). English alone."""
+    """Whether one text denies a word (`is not safe`) that the other has and never denies (`is safe`), or has the
+    other side of its bound (`below 30`, `> 30`). Words are English alone."""
+    bounds, other_bounds = _bounds(answer), _bounds(text)
+    if any((number, not less) in other_bounds - bounds for number, less in bounds - other_bounds):
+        return True
     if likelihoods(f"{answer}\n{text}").get("en", 1.0) < 0.5:  # In Portuguese `no` is `in the`.
         return False
     (denied, doubted, said), (other_denied, other_doubted, other_said) = _denials(answer), _denials(text)
     return bool((denied - said) & (other_said - other_doubted) or (other_denied - other_said) & (said - doubted))
+
+
+def _bounds(text: str) -> set[tuple[str, bool]]:
+    """Numbers that are limits, and whether upper ones; none of clauses with a negation (`no more than 5`)."""
+    clauses = (clause for clause in _CLAUSE.split(text) if not _NEGATION.search(clause))
+    return {(found["number"], bool(found["less"])) for clause in clauses for found in _BOUND.finditer(clause)}
 
 
 def _denials(text: str) -> tuple[set[str], set[str], set[str]]:
@@ -136,9 +156,12 @@ def _denials(text: str) -> tuple[set[str], set[str], set[str]]:
 
 def invented_facts(known: str, text: str) -> list[str]:
     """Numbers and names in `text` of which `known` (question and gold answer) does not have every word. The first word
-    of a sentence, which is capitalised anyway, counts only as part of a longer name."""
+    of a sentence, which is capitalised anyway, counts only as part of a longer name; a number in words only before
+    what `known` counts otherwise (`five tablets` for `two tablets`)."""
     has = {*_canonical(known), *reworded(_canonical(known)).split("\0")}
-    return [
+    counted = {word for number, word in pairwise(_canonical(known)) if number.isdigit()} - _FUNCTION_WORDS
+    counts = [one for one, word in pairwise(tokens(text)) if one.key.isdigit() and _singular(word.key) in counted]
+    return [one.text for one in counts if not one.is_number and one.key not in has] + [
         fact
         for fact in dict.fromkeys(fact for _, fact in _numbers_and_names(text))
         if not has.issuperset(reworded(_canonical(fact)).split("\0"))
@@ -265,7 +288,7 @@ def _numbers_and_names(text: str) -> list[tuple[int, str]]:
 
 def _name(run: list[_Word], text: str, german: bool) -> list[tuple[int, str]]:
     """The name that a run of capitalised words is: none or one."""
-    while run and run[-1].said.casefold() in _FUNCTION_WORDS | _LINKS:
+    while run and run[-1].said.casefold().partition("'")[0] in _FUNCTION_WORDS | _LINKS:
         run = run[:-1]
     while run and run[0].opens and (german or run[0].said.casefold() in _FUNCTION_WORDS):
         run = run[1:]

@@ -259,3 +259,32 @@ def test_a_text_much_shorter_or_longer_than_the_gold_answer_is_refused() -> None
 @settings(deadline=None)
 def test_no_text_breaks_a_guard(text: str, prompt: str, answer: str) -> None:
     assert refused_by_all(text, answer, prompt) in (None, *GUARDS)
+
+
+@pytest.mark.parametrize(
+    ("gold", "part", "other", "guard"),
+    [
+        ("Canberra is the capital of Australia and its seat of government.", "Canberra", "Sydney", "key_facts"),
+        ("True. The policy covers damage by water in the cellar.", "True", "False", "key_facts"),
+        ("Take 500 mcg by mouth with a meal every morning.", "mcg", "mg", "key_facts"),
+        ("Take 500 mcg by mouth with a meal every morning.", "mcg", "micrograms", None),
+        ("Add 5 oz of flour and stir it until smooth.", "oz", "kg", "key_facts"),
+        ("Take two tablets by mouth with a meal every morning.", "two", "five", "invented"),
+        ("Take two tablets by mouth with a meal every morning.", "two", "both", None),
+        ("Stop the drug when the filtration rate is < 30 in adults.", "<", ">", "opposite"),
+        ("Stop the drug when the filtration rate is < 30 in adults.", "<", "above", "opposite"),
+        ("Stop the drug when the filtration rate is < 30 in adults.", "<", "less than", None),
+        ("You may bring at most 3 bags with you on board.", "at most", "at least", "opposite"),
+        ("You may bring at most 3 bags with you on board.", "at most", "up to", None),
+        ("Please write to support@example.com and tell us about it.", "support", "help", "key_facts"),
+        ("You can change it on https://example.com/account/reset, if you like.", "reset", "delete", "key_facts"),
+        ("You can change it on https://example.com/account/reset, if you like.", ", if you like", "", None),
+        ("Send me the number of your order and I'll check it.", "I'll", "I will", None),
+        ("The capital of France is Paris.", "The capital of France is Paris", "Paris is the capital of France", None),
+        ("The capital of France is Paris.", "Paris", "a large city", "key_facts"),
+    ],
+)
+def test_one_changed_part_is_refused_where_it_changes_a_fact(
+    gold: str, part: str, other: str, guard: str | None
+) -> None:
+    assert fired_guard(Case("Tell me.", gold, gold.replace(part, other)), RefineConfig()) == guard

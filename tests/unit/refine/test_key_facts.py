@@ -153,7 +153,7 @@ def test_numbers_and_names_that_were_not_given_are_inventions() -> None:
         ("mixed 1:3 with water", "mixed 1 to 3 with water", []),
         ("at 1.500 € a day", "at 1500 Euro a day", []),
         ("at R$ 1.500 a day", "at R$ 1500 a day", []),
-        ("free for six visits", "free for five visits", ["six"]),
+        ("free for six visits", "free for five visits", ["six", "five"]),
         ("free for six visits", "free for 6 visits", []),
         ("what the two of them do", "what both of them do", []),
     ],
