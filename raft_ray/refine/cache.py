@@ -113,8 +113,8 @@ class CachedGenerate:
     """Which model it is, weights and precision included, but no secrets: part of the key of its texts."""
     store: Store
     whose: str
-    """For the counts: `hits`, `misses`, `failed` and `truncated` (requests), `input_tokens`, `output_tokens` (of what
-    was generated), `seconds` (waited for the model)."""
+    """For the counts: `hits`, `misses`, `failed`, `truncated` and `too_long` (requests), `input_tokens`,
+    `output_tokens` (of what was generated), `seconds` (waited for the model)."""
     scope: str
     """Requests of different scopes are independent: a text of one never turns up in another, whose result would then
     depend on which was first."""
@@ -139,6 +139,7 @@ class CachedGenerate:
             amounts |= {
                 "failed": sum(one.failed is not None for one in completions),
                 "truncated": sum(one.truncated for one in completions),
+                "too_long": sum(one.too_long for one in completions),
                 "input_tokens": sum(one.input_tokens for one in completions),
                 "output_tokens": sum(one.output_tokens for one in completions),
                 "seconds": time.monotonic() - start,
@@ -166,8 +167,8 @@ def spending(counts: Counts, before: Counts, refine: RefineConfig) -> dict[str, 
     included. `before`: the counts when this run began. Returns `cache`: `hits` and `misses` of this run, in requests.
     `stages`: of this run, `rows`, `seconds` of its workers (waiting for models included) and `rows_per_second` a
     worker. `models`: in all runs, by model `asks`, `failed`, `truncated`, `input_tokens`, `output_tokens`, `seconds`
-    of waiting, `cost`; and the same by role in `roles`. `cut_off`: the roles most of whose texts reached their limit,
-    in this run if they wrote any, since it may have been raised."""
+    of waiting, `cost`; and the same by role in `roles`. `mostly`: the roles most of whose requests were `truncated`,
+    `too_long` or `failed`; in this run if they had any, since the cause may have been mended."""
     now = defaultdict(float, {key: amount - before.get(key, 0.0) for key, amount in counts.items()})
     stages = {}
     for stage in ("rewrite", "fuse"):
@@ -186,12 +187,12 @@ def spending(counts: Counts, before: Counts, refine: RefineConfig) -> dict[str, 
         counted = {what: int(spent[what]) for what in ("failed", "truncated")}
         return usage(spent, price) | counted | {"seconds": round(spent["seconds"], 3)}
 
-    def cut_off(role: str) -> bool:
+    def mostly(role: str, what: str) -> bool:
         last = now if now[role, "misses"] else counts
-        return 2 * last.get((role, "truncated"), 0) > last.get((role, "misses"), 0)
+        return 2 * last.get((role, what), 0) > last.get((role, "misses"), 0)
 
     return {
-        "cut_off": [role for role in roles if cut_off(role)],
+        "mostly": {role: what for role in roles for what in ("truncated", "too_long", "failed") if mostly(role, what)},
         "cache": {what: int(sum(now[role, what] for role in roles)) for what in ("hits", "misses")},
         "stages": stages,
         "models": {model: told(spent, model) for model, spent in sorted(models.items())},

@@ -33,6 +33,10 @@ _MOST_CHARACTERS = 300
 _HELLO = Request([{"role": "user", "content": "Say hello."}])
 _PATIENCE, _AWAY = 80, 600.0
 """Tries to reach a server that has answered before, with pauses of up to 8 s, and seconds that it may be away."""
+_REFUSALS = 32
+"""So many chats refused in a row, by a server that answers a greeting, have a common cause, which ends the call."""
+_BROKEN_OFF = ("abort", "error", "insufficient_system_resource")
+"""Finish reasons of a text that the server gave up half-way."""
 _KEY_TO_MEND = {401: ".api_key_env", 403: ".api_key_env", 404: ".model"}
 """Where to look first after a refusal."""
 
@@ -49,10 +53,11 @@ class Endpoint:
         self._refused: set[str] = set()
         self._spent: set[str] = set()
         self._has_answered = False
+        self._in_a_row = 0  # chats refused since the last answer
 
     def __call__(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
         """See `Generate`. Sampling is as reproducible as the server makes it: it is told a seed for each request. A
-        request whose retries are used up, or that the server's content filter refuses, comes back `failed`. Raises
+        request whose retries are used up, or that the server refuses for what it says, comes back `failed`. Raises
         `ConfigError` where the server refuses what trying again cannot mend (401, 404, 400), and `RaftError` where it
         answers nobody: at once if it never did, else after ten minutes."""
         return asyncio.run(self._all(requests, sampling)) if requests else []
@@ -106,10 +111,21 @@ class Endpoint:
                 try:
                     response = await client.chat.completions.with_raw_response.create(**sent)
                     self._has_answered = True
+                    if request is not _HELLO:
+                        self._in_a_row = 0
                     return _completion(response.http_response)
                 except openai.APIError as error:
-                    if not self._can_do_without(error, sent):
+                    if self._can_do_without(error, sent):
+                        continue
+                    if request is _HELLO or not _may_be_the_chat(error):
                         return self._unanswered(error)
+                    # A server that refuses a greeting too ends the call there.
+                    await self._one(client, asyncio.Semaphore(), _HELLO, sampling)
+                    self._in_a_row += 1
+                    if self._in_a_row >= _REFUSALS:
+                        return self._unanswered(error)
+                    _log.warning("%s: %s refuses a chat: %s", self._key, self._address, self._why(error))
+                    return Completion("", failed=self._why(error))
 
     def _parameters(self, request: Request, sampling: Sampling) -> dict[str, Any]:
         """What the request says, without what the server refused before."""
@@ -211,6 +227,9 @@ def _completion(response: httpx2.Response) -> Completion:
         if not isinstance(text, str | None):
             fault = "its text is no string"
             raise TypeError(type(text))
+        if reason in _BROKEN_OFF:
+            fault = f"it was broken off ({reason})"
+            raise ValueError(reason)
     except (AttributeError, LookupError, TypeError, ValueError) as error:
         raise httpx2.DecodingError(fault, request=response.request) from error
     declined = declined or ("content filter" if reason == "content_filter" else None)
@@ -221,6 +240,12 @@ def _completion(response: httpx2.Response) -> Completion:
         input_tokens=input_tokens,
         output_tokens=output_tokens,
     )
+
+
+def _may_be_the_chat(error: openai.APIError) -> bool:
+    """Whether a refusal of no known kind may be of this chat alone: each provider has its own codes for moderation."""
+    known = _is_too_long(error) or error.code == "content_filter"
+    return getattr(error, "status_code", None) in (400, 413, 422) and not known
 
 
 def _is_too_long(error: openai.APIError) -> bool:

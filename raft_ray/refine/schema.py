@@ -204,16 +204,22 @@ def summarise(rows: Iterable[RefinedRow]) -> dict[str, Any]:
 
 
 def headline(summary: dict[str, Any], folder: Path) -> str:
-    """How many rows have a refined answer, what the others were refused for, who mostly had too few tokens, and how to
+    """How many rows have a refined answer, what the others were refused for, which roles did not work, and how to
     have models asked again that gave no text. `folder`: of the refined rows."""
     said = f"{summary['accepted']:,} of {summary['rows']:,} rows have a refined answer"
     if refused := ", ".join(f"{reason} {count:,}" for reason, count in summary["refused"].items()):
         said += f"; the others keep the gold answer ({refused})"
     if 2 * summary["refused"].get("similarity", 0) > summary["rows"]:
         said += "; most are below refine.tau: of long English answers wordllama wants 0.6 (docs/refinement.md)"
-    for role in summary.get("cut_off", []):
+    for role, what in summary.get("mostly", {}).items():
         limit = "judge_max_new_tokens" if role.startswith("judge ") else "max_new_tokens"
-        said += f"; most texts of {role} were cut off, thinking included: raise refine.{limit}"
+        said += {
+            "truncated": f"; most texts of {role} were cut off, thinking included: raise refine.{limit}",
+            "too_long": f"; most prompts of {role} did not fit: raise its context, or lower refine.{limit}",
+            "failed": f"; most requests to {role} failed",
+        }[what]
+    for judge, count in summary["judge_failures"].items():
+        said += f"; judge {judge} gave no score to {count:,} of the candidates"
     if FAILED in summary["refused"]:
         said += (
             f"; what failed is asked for again if you remove {folder} and go on with --resume before anything trains"

@@ -215,7 +215,7 @@ def test_what_trying_again_cannot_mend_fails_at_once_without_the_key(
     caplog.set_level(logging.DEBUG)
     with faulty_server(fault) as server, pytest.raises(ConfigError, match=message) as caught:
         call(endpoint(server, concurrency=1), *"abcdefgh")
-    assert len(server.requests) == 1
+    assert len(server.requests) == (2 if fault.status == 400 else 1)  # then a greeting is tried
     assert "\n" not in str(caught.value)
     assert KEY not in str(caught.value) + caplog.text
 
@@ -239,6 +239,25 @@ def test_what_a_content_filter_refuses_is_a_failure_of_that_ask_alone() -> None:
         first, second = call(endpoint(server, concurrency=1), "a", "b")
     assert (first.failed, second.failed) == ("HTTP 400: filtered", "the model declined: content filter")
     assert (first.text, second.text) == ("", "")
+
+
+@pytest.mark.parametrize("status", [400, 413, 422])
+def test_a_chat_that_a_server_refuses_fails_alone_unless_all_do(status: int) -> None:
+    def moderates(number: int, asked: dict[str, Any]) -> Reply:
+        return fails(status, "inspected") if asked["messages"][-1]["content"] == "x" else echo(number, asked)
+
+    with faulty_server(moderates) as server:
+        model = endpoint(server, concurrency=1)
+        found = call(model, *("x" * 16 + "a") * 2)
+        assert [one.failed or one.text for one in found] == ([f"HTTP {status}: inspected"] * 16 + ["A"]) * 2
+        with pytest.raises(ConfigError, match="inspected"):
+            call(model, *"x" * 32)
+
+
+@pytest.mark.parametrize("reason", ["abort", "error", "insufficient_system_resource"])
+def test_a_text_that_the_server_broke_off_is_asked_for_again(reason: str) -> None:
+    with faulty_server(says("It is safe unless", finish_reason=reason), echo) as server:
+        assert call(endpoint(server))[0].text == "HI"
 
 
 def test_an_answer_that_the_token_limit_ends_is_truncated() -> None:

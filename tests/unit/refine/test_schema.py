@@ -172,3 +172,12 @@ def test_the_spending_is_by_model_and_role_over_all_runs_and_by_stage_of_this_on
     assert (big["asks"], big["failed"], big["input_tokens"], big["cost"]) == (17, 1, 2_000_000, 9.0)
     assert (spent["models"]["self"]["asks"], spent["models"]["self"]["cost"]) == (5, 0.0)
     assert spent["roles"]["judge big"]["asks"] == 3
+
+
+def test_a_fuser_or_judge_that_does_not_work_is_named_though_every_row_has_an_answer(tmp_path: Path) -> None:
+    found = {"rows": 3, "accepted": 3, "refused": {}, "judge_failures": {"strong": 6}}
+    assert headline(found, tmp_path).endswith("judge strong gave no score to 6 of the candidates")
+    for what, said in (("too_long", "prompts of fuser self did not fit"), ("failed", "requests to fuser self failed")):
+        for count in (1, 2):
+            spent = spending({("fuser self", "misses"): 3, ("fuser self", what): count}, {}, RefineConfig())
+            assert (said in headline(found | spent, tmp_path)) == (count == 2)
