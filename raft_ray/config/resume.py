@@ -26,7 +26,7 @@ _CHECKPOINT = {
     *("run.seed", "run.storage", "data.train", "data.limit", "learner.global_batch_size", "learner.optimizer"),
     *(f"model.{name}" for name in ("path", "adapter", "dtype", "thinking", "date")),
     *(f"distill.{name}" for name in ("method", "target", "loss", "off_policy")),
-    *(f"distill.rehearsal.{name}" for name in ("rows", "every", "kind", "prompts", "forms")),
+    *(f"distill.rehearsal.{name}" for name in ("rows", "every", "kind", "prompts", "split", "forms")),
     *("eval.every", "eval.validation", "eval.validation_rows"),
     *(f"learner.lora.{name}" for name in ("rank", "alpha", "target_modules", "rslora", "dora", "base")),
 }

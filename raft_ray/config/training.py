@@ -330,6 +330,8 @@ class RehearsalConfig:
     prompts: str = "self"
     """`self`: the original model writes them, once, into `rehearsal.jsonl` of the run folder. Else a source of the
     kinds that `data.train` takes, with fields of the usual names: the prompts of its first `count` rows."""
+    split: str = "train"
+    """The split of `prompts`, where that is a data set or a folder."""
     count: PositiveInt = 1000
     """Prompts to have; each is answered once before any is answered again."""
     forms: Fraction = 0.5

@@ -73,6 +73,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (ema or budget, f"distill.balance=ema and {teacher}", "distill.ema_beta distill.max_lambda"),
         (True, "", "distill.rehearsal.rows"),
         (rehearses, "rehearsal, as with distill.rehearsal.rows=4", "distill.rehearsal."),
+        (rehearses and not config.invents_prompts, "rehearsal on distill.rehearsal.prompts", "distill.rehearsal.split"),
         (asked.every > 0, "eval.every", "eval.validation"),
         (config.data.test is not None, "data.test", "eval.domain_rows"),
         (asked.ifeval_rows != 0, "eval.ifeval_rows above 0", "eval.ifeval_samples"),

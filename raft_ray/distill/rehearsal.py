@@ -16,6 +16,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
+from dataclasses import replace
 from itertools import pairwise, product
 from pathlib import Path
 from typing import Any
@@ -71,7 +72,7 @@ def given_prompts(config: Config, chat: Chat, context: int) -> list[Messages]:
     found: list[Messages] = []
     bad = 0
     try:
-        for place, record in records(rehearsal.prompts, config.data, "train"):
+        for place, record in records(rehearsal.prompts, replace(config.data, train_split=rehearsal.split), "train"):
             try:
                 if isinstance(record, Unusable):
                     raise record
@@ -92,7 +93,8 @@ def given_prompts(config: Config, chat: Chat, context: int) -> list[Messages]:
             if len(found) == rehearsal.count:
                 return found
     except DataError as error:
-        raise DataError(str(error).replace(f"data.train={rehearsal.prompts}", where, 1)) from error
+        said = str(error).replace(f"data.train={rehearsal.prompts}", where, 1)
+        raise DataError(said.replace("data.train_split", "distill.rehearsal.split")) from error
     raise DataError(
         f"{where}: has {len(found)} prompts that can be used{f' and {bad} that cannot' if bad else ''}, fewer than "
         f"distill.rehearsal.count={rehearsal.count}; lower that, or name a larger source"

@@ -59,6 +59,7 @@ NAMES = {
         "model.revision",
         "data.train_split",
         "data.test_split",
+        "distill.rehearsal.split",
     ),
     *(f"data.columns.{name}" for name in ("prompt", "input", "answer", "answers", "choices", "messages")),
     *("refine.rewriter", "refine.fuser", "refine.models.big.base_url", "refine.models.big.model"),
