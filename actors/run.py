@@ -45,7 +45,7 @@ from raft_ray.config.usage import unused
 from raft_ray.distill.memory import check_memory
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.rehearsal import encode_prompts, read_answers
-from raft_ray.errors import ConfigError, RaftError
+from raft_ray.errors import ConfigError, RaftError, ResumeError
 from raft_ray.evaluate.answers import remove_answers
 from raft_ray.evaluate.validation import make_validation_set
 from raft_ray.files import writing
@@ -81,7 +81,7 @@ def run(config: Config) -> Path:
         rows = refined_rows(config, prepared, bars, run_dir)
         folders, failed = {"base": prepared.folder}, dict[str, str]()
         for name, (method, place) in methods.items():
-            with recorded(name, failed, bars) if name in baselines else nullcontext():
+            with recorded(name, failed, bars, ResumeError) if name in baselines else nullcontext():
                 folders[name] = trained(method, prepared, rows, bars, run_dir, place)
         if config.eval.enabled:
             result = _evaluated(config, prepared, folders, failed, bars, run_dir)

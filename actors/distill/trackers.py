@@ -14,8 +14,9 @@ import ray
 from actors.runtime.cluster import actor_options, here, log_to_file, on_node
 from actors.runtime.remote import get_task, last_line, root_cause
 from raft_ray.config import Config, Tracker
-from raft_ray.runs.records import track_evaluation, write_event
+from raft_ray.runs.records import steps_done, track_evaluation, write_event
 from raft_ray.runs.trackers import check_trackers
+from raft_ray.runs.trackers.followed import PER_STEP
 
 LIMIT = 120.0
 """Seconds for a task's start, and for each training whose evaluation is tracked."""
@@ -45,7 +46,8 @@ def track_evaluations(
         return []
     ref = _task(_track).remote(run_dir, tracked)
     try:
-        return get_task(ref, LIMIT * (1 + len(tracked)), "the task that tracks evaluations")
+        limit = LIMIT + sum(LIMIT + PER_STEP * steps_done(folder) for _, folder, _, _ in tracked)
+        return get_task(ref, limit, "the task that tracks evaluations")
     # The models are trained and evaluated, and stay so.
     except Exception as error:
         return [f"evaluations are not in the trackers: {last_line(root_cause(error))}"]

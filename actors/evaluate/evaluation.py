@@ -101,13 +101,13 @@ def measure(
 
 
 @contextmanager
-def recorded(name: str, failed: dict[str, str], bars: Bars) -> Iterator[None]:
-    """Record under `name` why the block failed, and go on."""
+def recorded(name: str, failed: dict[str, str], bars: Bars, *fatal: type[Exception]) -> Iterator[None]:
+    """Record under `name` why the block failed, and go on, unless the error is of a `fatal` kind."""
     try:
         yield
     # Whatever stops one model must not lose the hours that went into the others.
     except Exception as error:
-        if interrupts.received is not None:
+        if interrupts.received is not None or isinstance(error, fatal):
             raise
         failed[name] = printable(str(understood(error) or last_line(root_cause(error))))
         bars.console.print(f"[red]{plain(name)} failed[/]: {plain(failed[name])}", highlight=False, soft_wrap=True)

@@ -149,7 +149,7 @@ def _check_asked(run: str, config: Config, overrides: list[str]) -> None:
             "trust_remote_code": value and "runs Python code of model folders",
             "allow_pickle": value and "opens weights that can run code",
             "ray_address": value not in (None, "auto") and "is sent your Ray token",
-            "storage": "://" in str(value) and "is sent your checkpoints",
+            "storage": "://" in str(config.run.storage) and "is sent your checkpoints",
             "base_url": value and "is sent your rows, and what the config names of your environment",
         }.get(str(path[-1]))
         if does and not names(overrides, key):

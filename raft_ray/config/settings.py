@@ -107,8 +107,9 @@ def of_cpu() -> Dtype:
 
 
 def save(config: Config, path: str | Path) -> None:
-    """Write all keys of `config` to the YAML file `path`; what came from the environment as its reference."""
-    write_whole(Path(path), to_yaml(config))
+    """Write all keys of `config` to the YAML file `path`; what came from the environment as its reference.
+    `run.resume` and `run.allow_changes` hold for one command, and are written as false."""
+    write_whole(Path(path), to_yaml(replace(config, run=replace(config.run, resume=False, allow_changes=False))))
 
 
 def to_yaml(config: Config) -> str:

@@ -9,10 +9,12 @@ from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
 from raft_ray.config import Config, settings
+from raft_ray.config.keys import hints
 from raft_ray.config.resume import check_same_run
 from raft_ray.errors import ConfigError, ResumeError
 from raft_ray.files import home, write_whole
 from raft_ray.runs.lock import LOCK
+from raft_ray.runs.trained import FILE
 
 _OF_JOBS = "working_dir_files"
 """The folder in which Ray keeps the files that came with a submitted job, among which that works, until it has no room
@@ -60,6 +62,7 @@ def check_run_dir(config: Config) -> None:
             raise ConfigError(f"{key}: cannot write there ({error.strerror}); choose another folder") from error
     if is_new(folder):
         return
+    _check_own(folder)
     if not config.run.resume:
         raise ConfigError(
             f"run.dir={folder}: the folder is not empty; go on with the run there with --resume, "
@@ -71,6 +74,20 @@ def check_run_dir(config: Config) -> None:
     for name in config.run.baselines:
         if (folder / "methods" / name / "config.yaml").is_file():
             check_same_run(settings.for_method(config, name), folder / "methods" / name)
+
+
+def _check_own(folder: Path) -> None:
+    """Refuse a user's own folder that looks like a run's: a run would replace its config and its model."""
+    config, model = folder / "config.yaml", folder / "model"
+    foreign = {
+        "config.yaml": config.is_file() and settings.read(config).keys() != hints(Config).keys(),
+        "model": (model / "config.json").exists() and not (model / FILE).exists(),
+    }
+    for name in filter(foreign.get, foreign):
+        raise ConfigError(
+            f"run.dir={folder}: its {name} was not written by a run, which would replace it; choose another folder "
+            "with --run-dir"
+        )
 
 
 def is_comparison(folder: Path) -> bool:

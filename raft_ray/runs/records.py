@@ -199,7 +199,7 @@ def track_evaluation(
     trackers = Trackers(config, folder)
     trackers.rewind(len(lines), lines)
     trackers.evaluated(scalars_of({"eval": {**_scores(block), "base": _scores(base or {})}}))
-    trackers.close()
+    trackers.close(len(lines))
     return trackers.failures()
 
 

@@ -250,7 +250,7 @@ def test_a_baseline_whose_training_fails_keeps_no_other_method_from_its_own(
 
     def trained(method: Config, *_: Any) -> str:
         if method.distill.method == "sft":
-            raise RaftError("it diverged")
+            raise ResumeError("more steps") if method.learner.max_steps == 1 else RaftError("it diverged")
         return "r"
 
     config.run.dir, config.refine.enabled = str(tmp_path), False
@@ -267,6 +267,9 @@ def test_a_baseline_whose_training_fails_keeps_no_other_method_from_its_own(
     config.run.baselines, config.run.resume = ["sft"], added
     assert "SFT could not be evaluated: it diverged." in run.run(config).read_text()
     assert asked == [["base", "raft"]]
+    config.learner.max_steps = 1  # A refusal to go on is no failed training.
+    with pytest.raises(ResumeError):
+        run.run(config)
 
 
 @pytest.mark.parametrize(

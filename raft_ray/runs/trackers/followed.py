@@ -32,6 +32,8 @@ HANGS = 120.0
 """Seconds in one call after which a tracker hangs; W&B gives up a server after 90."""
 PATIENCE = 30.0
 """Seconds that the end of a training waits for all trackers together."""
+PER_STEP = 0.1
+"""Seconds more for each step of a whole run that is sent again, as offline trackers need it."""
 
 
 class Trackers:
@@ -77,13 +79,13 @@ class Trackers:
         self._followers = [follower for follower in self._followers if follower not in failed]
         return [str(follower.failure) for follower in failed]
 
-    def close(self) -> None:
-        """Let the trackers write what is on the way, for `PATIENCE` seconds at most."""
-        until = time.monotonic() + PATIENCE
+    def close(self, steps: int = 0) -> None:
+        """Let the trackers write what is on the way, for `PATIENCE` seconds and `PER_STEP` for each of `steps`."""
+        begun = time.monotonic()
         for follower in self._followers:
             follower.ask("finish")
         for follower in self._followers:
-            follower.join(until)
+            follower.join(begun, PATIENCE + steps * PER_STEP)
 
 
 class Follower:
@@ -113,12 +115,13 @@ class Follower:
         if since is not None and (silent := time.monotonic() - since) > HANGS:
             self._fail(f"it has not answered for {silent:.0f} s")
 
-    def join(self, until: float) -> None:
+    def join(self, begun: float, seconds: float) -> None:
         """Wait for its end; one that does not come in time is given up."""
-        if self.failure is None:
-            self._thread.join(max(0.0, until - time.monotonic()))
-            if self._thread.is_alive():
-                self._fail(f"it has not finished within {PATIENCE:.0f} s")
+        while self.failure is None and self._thread.is_alive():
+            if time.monotonic() > begun + seconds:
+                self._fail(f"it has not finished within {seconds:.0f} s")
+            self.check()
+            self._thread.join(0.1)
 
     def _work(self) -> None:
         try:

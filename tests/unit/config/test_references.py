@@ -12,6 +12,7 @@ import pytest
 from typer.testing import CliRunner
 
 from raft_ray.cli import app
+from raft_ray.cli.app import named_config
 from raft_ray.config import Method, settings
 from raft_ray.config.keys import explained, keys, takes
 from raft_ray.config.references import Reference, check_no_credentials
@@ -177,3 +178,9 @@ def test_no_text_key_takes_what_no_path_or_file_can_hold(value: str, said: str) 
     for key in texts:
         with pytest.raises(ConfigError, match=f"^{key}: has {said}"):
             settings.load("smoke", [f"{key}={value}"])
+
+
+def test_a_reference_does_not_hide_the_remote_storage_of_a_run_folder(tmp_path: Path) -> None:
+    settings.save(settings.load("smoke", ["run.storage=s3:${oc.env:NOT_SET,/}/theirs"]), tmp_path / "config.yaml")
+    with pytest.raises(ConfigError, match="is sent your checkpoints"):
+        named_config(str(tmp_path), None)

@@ -282,3 +282,20 @@ def test_what_a_resumed_run_may_change_is_named_as_the_keys_are() -> None:
     without_effect = {f"{section}.{name}" for section, names in resume._WITHOUT_EFFECT.items() for name in names}
     assert {key.partition(".")[2] for key in known} >= resume._RESOURCES
     assert known >= resume._CHECKPOINT | resume._FROM_FIRST_STEP | without_effect | resume._LENGTH | resume._MEASURED
+
+
+@pytest.mark.parametrize("resumes", [False, True])
+def test_a_users_own_config_or_model_is_not_taken_for_a_run(tmp_path: Path, resumes: bool) -> None:
+    config = started(tmp_path / "mine", f"run.resume={resumes}")
+    (tmp_path / "mine/model").mkdir()
+    (tmp_path / "mine/model/config.json").touch()
+    assert "its model was not written by a run" in check_folder(config)
+    (tmp_path / "mine/config.yaml").write_text("extends: smoke")
+    assert "its config.yaml was not written by a run" in check_folder(config)
+
+
+def test_leave_to_resume_and_to_change_is_given_for_one_command(tmp_path: Path) -> None:
+    started(tmp_path / "run", "run.resume=true", "run.allow_changes=true")
+    later = settings.load(str(tmp_path / "run/config.yaml"))
+    assert not later.run.allow_changes
+    assert "the folder is not empty" in check_folder(later)

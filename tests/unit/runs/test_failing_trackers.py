@@ -16,7 +16,7 @@ import pytest
 from raft_ray.config import Config, Tracker
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import ConfigError
-from raft_ray.runs.records import RunRecords
+from raft_ray.runs.records import RunRecords, track_evaluation
 from raft_ray.runs.trackers import Trackers, check_trackers, followed, scalars_of
 from raft_ray.runs.trackers.clients import CLIENTS, TrackedRun, TrackerClient
 
@@ -197,6 +197,17 @@ def test_a_tracker_that_hangs_is_given_up(fake: type[Fake], tmp_path: Path, monk
     assert trackers.failures() == ["tracker wandb is off for the rest of this training: it has not finished within 0 s"]
     assert [each["step"] for each in lines(tmp_path)] == list(range(STEPS))
     fake.hung.set()
+
+
+def test_a_run_that_is_sent_again_has_time_for_each_step(
+    fake: type[Fake], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "metrics.jsonl").write_text("".join(f'{{"step": {step}, "loss": 1}}\n' for step in range(300)))
+    monkeypatch.setattr(followed, "PATIENCE", 0.0)
+    config = Config()
+    config.run.trackers = [Tracker.wandb]
+    assert track_evaluation(config, tmp_path, {}, None) == []
+    assert fake.logged[:300] == list(range(300))
 
 
 def test_a_tracker_that_hangs_in_the_middle_is_told_before_the_end(
