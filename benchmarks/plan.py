@@ -138,7 +138,7 @@ def main() -> None:
     config = settings.load("raft", overrides)
     folder = models.resolve(arguments.model)
     plan = make_plan(config, folder, folder, this_machine())
-    needs: dict[str, Need] = {need.role: need for place in plan.places for need in place.needs}
+    needs: dict[str, Need] = {need.role: need for device in plan.devices for need in device.needs}
     table = Table("role", "planned, MiB", "measured, MiB", "measured / planned")
     found = {}
     for role, need in (("learner", needs["learner rank"]), ("teacher", needs["teacher"])):

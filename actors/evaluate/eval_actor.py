@@ -46,18 +46,18 @@ class EvalActor:
         if self.asked.ifeval:
             ifeval.verifiers()  # A package may be missing on this node.
         folder, model = self.folder, self.config.model
-        self.places = self.asked.places(self.config.eval)
+        self.token_limits = self.asked.token_limits(self.config.eval)
         self._read(sources.load_chat(folder, model))
         # No longer than needed: the KV cache must hold one whole context. A first answer, decoded and read again, may
         # have more tokens than it was written in: twice as much room.
         needed = _TEMPLATE + max(
-            len(self.prompts[place]) + limit * (3 if place.turn else 1) for place, limit in self.places.items()
+            len(self.prompts[place]) + limit * (3 if place.turn else 1) for place, limit in self.token_limits.items()
         )
         self.context = min(sources.model_context(folder, model), needed)
         several = self.config.eval.ifeval_samples > 1
         self.engine = Engine(folder, model, self.config.rollout, context=self.context, own_seeds=several)
         self.loaded = self.folder
-        groups = groupby(self.places, key=lambda place: (place.turn, sampled(place, self.config.eval)))
+        groups = groupby(self.token_limits, key=lambda place: (place.turn, sampled(place, self.config.eval)))
         self.batches = [batch for _, group in groups for batch in equal_parts(list(group), self.config.eval.batch)]
         return [len(batch) for batch in self.batches]
 
@@ -69,7 +69,7 @@ class EvalActor:
             if not (chat := sources.load_chat(folder, self.config.model)).writes_as(self.chat):
                 self._read(chat)
         self.identity, self.known = sources.model_identity(folder), known
-        self.answers = dict.fromkeys(self.places, Answer())
+        self.answers = dict.fromkeys(self.token_limits, Answer())
 
     def answer(self, batch: int) -> Calls:
         """Answer one batch of the questions; batches are in order. Returns what was not known."""
@@ -84,7 +84,9 @@ class EvalActor:
             seeds = [ifeval.sample_seed(self.asked.ifeval[place.question], place.sample, seed) for place in prompts]
         asked: dict[str, Any] = {
             "prompts": list(prompts.values()),
-            "max_new_tokens": [min(self.places[place], self.context - len(ids)) for place, ids in prompts.items()],
+            "max_new_tokens": [
+                min(self.token_limits[place], self.context - len(ids)) for place, ids in prompts.items()
+            ],
             "temperature": temperature,
             "seed": seed,
             "seeds": seeds,
@@ -102,7 +104,9 @@ class EvalActor:
     def _read(self, chat: Chat) -> None:
         """Tokenise the questions as a model reads them: each may have a chat template of its own."""
         self.chat = chat
-        self.prompts = {place: self.chat.prompt(self.asked.chat(place, [""] * place.turn)) for place in self.places}
+        self.prompts = {
+            place: self.chat.prompt(self.asked.chat(place, [""] * place.turn)) for place in self.token_limits
+        }
 
     def unused(self) -> int:
         """Answers that were kept of the model and not taken: of other weights, questions, settings or vLLM."""
@@ -176,7 +180,7 @@ class EvalActor:
 
     def _of(self, kind: str, sample: int = 0) -> list[AnswerId]:
         """A kind's turns, in the kind's own order."""
-        return sorted(place for place in self.places if (place.kind, place.sample) == (kind, sample))
+        return sorted(place for place in self.token_limits if (place.kind, place.sample) == (kind, sample))
 
     def _shown(self, answers: Iterable[Any]) -> list[Any]:
         """Those that the report shows: the same questions for every model."""

@@ -212,7 +212,7 @@ class Evaluation:
         """Let every model answer, and fill in what its answers tell. Returns the base's general answers and, by model,
         the answers that judges read (none without judges)."""
         rollout = self.config.rollout
-        longest = max(self.asked.places(self.config.eval).values())
+        longest = max(self.asked.token_limits(self.config.eval).values())
         options, run_dir = sized_by(rollout), Path(self.config.run.dir).absolute()
         pairs, answered = None, {}
         for names in self._by_engine():

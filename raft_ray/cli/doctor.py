@@ -130,10 +130,10 @@ def print_plan(plan: Plan, config: Config, console: Console) -> None:
     console.print(plain(f"{trains}, {config.model.dtype.value}, ZeRO {config.learner.zero_stage}"))
     columns = ("weights", "gradients", "optimizer", "passes", "KV cache", "process", "sum")
     table = Table("", *(Column(name, justify="right") for name in columns), box=None, padding=(0, 1, 0, 0))
-    for place in plan.places:
-        there = "not here" if place.capacity is None else f"of {_size(place.capacity)}"
-        table.add_row(f"[bold]{place.name}[/]", *[""] * (len(columns) - 2), there, _size(place.sum()))
-        for need in place.needs:
+    for device in plan.devices:
+        there = "not here" if device.capacity is None else f"of {_size(device.capacity)}"
+        table.add_row(f"[bold]{device.name}[/]", *[""] * (len(columns) - 2), there, _size(device.sum()))
+        for need in device.needs:
             times = f"{need.count} x " if need.count > 1 else ""
             parts = (need.weights, need.gradients, need.optimizer, need.passes, need.kv_cache, need.process)
             sizes = ["?" if part is None else _size(part) for part in parts]
@@ -142,11 +142,11 @@ def print_plan(plan: Plan, config: Config, console: Console) -> None:
     console.print(
         "passes: activations, or buffers for gradients, pushed weights or drift, at most; ?: not known before it runs."
     )
-    if any(need.kv_cache for place in plan.places for need in place.needs):
+    if any(need.kv_cache for device in plan.devices for need in device.needs):
         console.print(
             "KV cache: on a GPU vLLM's activations and CUDA graphs come out of it, on a CPU they are not counted."
         )
-    if any(need.awake for place in plan.places for need in place.needs):
+    if any(need.awake for device in plan.devices for need in device.needs):
         console.print("rollout.sleep_mode: of a GPU the fuller turn counts, engines' or learners'.")
     for key, most in plan.most.items():
         console.print(plain(f"{key}: at most {most:,} fit" if most else f"{key}: nothing fits"))

@@ -95,7 +95,7 @@ class ModelConfig:
     weights train. A `model.path` that is such a folder means the base that it names, with it. Merged models are kept in
     `~/.cache/raft-ray/models`."""
     dtype: Dtype = Dtype.bfloat16
-    """Of rollout and teacher weights; the learner computes in it and keeps master weights in float32."""
+    """The precision of rollout and teacher weights; the learner computes in it, with master weights in float32."""
     context: PositiveInt | None = None
     """Longest prompt + response; null takes the model's own limit."""
     thinking: bool = False
@@ -190,7 +190,7 @@ class EvalConfig:
     domain_rows: PositiveInt | None = None
     """Test questions at most (a seeded subset); null takes all."""
     domain_max_new_tokens: PositiveInt = 64
-    """Of an answer. One that is cut off, here as of other kinds, is scored as it is; the report tells their share."""
+    """The token limit of an answer. Any answer that is cut off is scored as it is; the report tells their share."""
     domain_metric: DomainMetric = DomainMetric.auto
     ifeval_rows: NonNegativeInt | None = None
     """IFEval prompts (a seeded subset); null takes all 541, 0 leaves IFEval out."""
@@ -214,18 +214,18 @@ class EvalConfig:
     judge_prompt: str = "judge_domain"
     """A prompt file for the domain's answers. Fields: `{prompt}` `{answer}` `{candidate}`."""
     judge_max_new_tokens: PositiveInt = 256
-    """Of a verdict, its reason (and any thinking) included. One that is cut off is no score but a failure."""
+    """The token limit of a verdict, with its reason and any thinking. One that is cut off counts as a failure."""
     open: str | None = None
     """Open questions that only `eval.judges` can score: a JSONL file with `prompt` and perhaps `reference`, or of
     MT-Bench's form (`turns`); null leaves them out."""
     open_rows: PositiveInt | None = None
     """Open questions at most (a seeded subset); null takes all."""
     open_max_new_tokens: PositiveInt = 512
-    """Of each turn."""
+    """The token limit of each turn."""
     open_prompt: str = "judge_open"
     """A prompt file for the answers to open questions. The same fields; `{prompt}` is the chat before the answer."""
     temperature: SamplingTemperature = 0.0
-    """Of answers; 0 takes the likeliest token each time."""
+    """The sampling temperature of answers; 0 takes the likeliest token each time."""
     batch: PositiveInt = 64
     """About how many prompts the engine answers in one call. A GPU wants hundreds; on a CPU more than 64 want a larger
     `rollout.kv_cache_gib`."""

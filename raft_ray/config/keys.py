@@ -108,6 +108,7 @@ def nearest(word: str, possible: Iterable[str]) -> str:
 _ELSEWHERE = {
     "data.train": "dataset dataset_name train_file train_files",
     "distill.fixed_lambda": "kl_coef kl_loss_coef",
+    "distill.rehearsal.rows": "share",
     "eval.every": "eval_steps test_freq",
     "learner.checkpoint_every": "save_freq save_steps",
     "learner.epochs": "num_epochs num_train_epochs total_epochs",
@@ -123,6 +124,7 @@ _ELSEWHERE = {
     "model.context": "max_length max_model_len max_seq_length",
     "model.dtype": "bf16 fp16 torch_dtype",
     "model.path": "model_name model_name_or_path",
+    "rollout.max_failures": "tries",
     "rollout.max_new_tokens": "max_completion_length max_response_length response_length",
     "run.dir": "default_local_dir output_dir",
     "run.resume": "resume_from_checkpoint",

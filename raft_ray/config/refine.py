@@ -37,7 +37,7 @@ class RefineModelConfig:
     """Engines of a local model."""
     num_cpus: ResourceUnits = 1.0
     num_gpus: ResourceUnits = 0.0
-    """Of each engine, which takes nine tenths of that share of the memory."""
+    """GPUs per engine, which takes nine tenths of that share of the memory."""
     tensor_parallel: PositiveInt = 1
     context: PositiveInt | None = None
     thinking: bool = False
@@ -128,11 +128,11 @@ class RefineConfig:
     candidate_rewrite: bool = True
     """The accepted rewrite takes part as a candidate."""
     temperature: SamplingTemperature = 0.3
-    """Of rewrites."""
+    """The sampling temperature of rewrites."""
     fuse_temperature: SamplingTemperature = 0.5
-    """Of fused candidates."""
+    """The sampling temperature of fused candidates."""
     max_new_tokens: PositiveInt = 128
-    """Of a rewrite or a fused answer, with what the model thinks before it."""
+    """The token limit of a rewrite or a fused answer, with what the model thinks before it."""
     rewrite_prompt: str = "rewrite"
     """A prompt file: a name under `configs/prompts/` (`rewrite_short` is for terse gold answers), or a path. Fields:
     `{prompt}` `{answer}`."""
@@ -141,7 +141,7 @@ class RefineConfig:
     judge_prompt: str = "judge"
     """A prompt file, for judges that are models. Fields: `{prompt}` `{answer}` `{candidate}`."""
     judge_max_new_tokens: PositiveInt = 256
-    """Of a verdict, its reason (and any thinking) included. One that is cut off is no score but a failure."""
+    """The token limit of a verdict, with its reason and any thinking. One that is cut off counts as a failure."""
     guards: RefineGuardsConfig = field(default_factory=RefineGuardsConfig)
     gap: bool = True
     """Measure for the report how likely the original model finds each answer; section `teacher` has the actors."""

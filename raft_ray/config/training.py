@@ -174,7 +174,7 @@ class RolloutConfig:
     max_new_tokens: PositiveInt = 128
     """Longest response of the student."""
     temperature: SamplingTemperature = 1.0
-    """Of sampling; the KL has `distill.temperature`."""
+    """The sampling temperature of rollouts; the KL has `distill.temperature`."""
     top_p: PositiveFraction = 1.0
     num_cpus: ResourceUnits = 1.0
     num_gpus: ResourceUnits = 0.0
@@ -285,7 +285,7 @@ class LearnerConfig:
     """Largest global gradient norm."""
     warmup_steps: NonNegativeInt = 0
     schedule: Schedule = Schedule.constant
-    """Of the learning rate after the warm-up: `linear` and `cosine` fall to 0. With rehearsal, try `linear`."""
+    """How the learning rate goes after the warm-up: `linear` and `cosine` fall to 0. With rehearsal, try `linear`."""
     max_tokens_per_microbatch: PositiveInt = 4096
     """Tokens per micro-batch (padded)."""
     share_prompt: bool | None = None
@@ -337,7 +337,7 @@ class RehearsalConfig:
     forms: Fraction = 0.5
     """Share of the prompts that also ask for a form: a list, JSON, a title, letter case, length, a language, .."""
     max_new_tokens: PositiveInt = 128
-    """Of an answer: general ones are longer than most of a domain's."""
+    """The token limit of an answer: general ones are longer than most of a domain's."""
     weight: PositiveFloat = 2.0
     """w of `L = L_SFT + λ L_KL + w L_rehearsal`, which does not fall with λ as the domain is learned."""
     front_load: Fraction = 0.0

@@ -38,14 +38,14 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
     """Of each part of a run: whether it is on, what it needs, and what its keys begin with."""
     distill, asked = config.distill, config.eval
     refines = config.refine.enabled and config.target is not Target.gold
-    has_kl, distils = distill.method in (Method.opd, Method.raft), config.uses_distillation
-    rehearses, ema = distill.rehearsal.rows > 0, distils and distill.balance is Balance.ema
+    method_has_kl, uses_kl = distill.method in (Method.opd, Method.raft), config.uses_distillation
+    rehearses, ema = distill.rehearsal.rows > 0, uses_kl and distill.balance is Balance.ema
     budget = rehearses and distill.balance is Balance.budget
     samples = config.uses_rollouts and not config.uses_given_trajectories
     stage1 = "stage 1 (refine.enabled=true), which methods that train on gold answers do not have"
     teacher, sampling = "a teacher, as with distill.method=raft", "rollouts, as with distill.method=raft"
     of_rows = "rollouts of the training rows, as with distill.method=raft"
-    if has_kl and not distils:
+    if method_has_kl and not uses_kl:
         teacher = sampling = of_rows = "distill.fixed_lambda above 0"
     return [
         (config.target is not Target.gold, stage1, "refine.enabled"),
@@ -60,15 +60,19 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (config.uses_engines, sampling, "rollout. sync."),
         (samples, sampling, "rollout.top_p rollout.batch_rows sync.max_staleness sync.in_flight"),
         (samples or config.keeps_answers, sampling, "rollout.temperature"),
-        (distils, of_rows, "rollout.max_new_tokens"),
+        (uses_kl, of_rows, "rollout.max_new_tokens"),
         (config.uses_rollouts, teacher, "teacher. distill.temperature distill.top_k"),
         (
-            distils and distill.method is Method.raft,
+            uses_kl and distill.method is Method.raft,
             "a teacher that reads the answer (distill.method=raft)",
             "teacher.template teacher.on_long_reference teacher.reference_dropout",
         ),
-        (has_kl or rehearses, teacher, "distill.balance distill.off_policy"),
-        (has_kl and distill.balance is Balance.fixed, f"distill.balance=fixed and {teacher}", "distill.fixed_lambda"),
+        (method_has_kl or rehearses, teacher, "distill.balance distill.off_policy"),
+        (
+            method_has_kl and distill.balance is Balance.fixed,
+            f"distill.balance=fixed and {teacher}",
+            "distill.fixed_lambda",
+        ),
         (budget, "distill.balance=budget with distill.rehearsal.rows above 0", "distill.drift_budget"),
         (ema or budget, f"distill.balance=ema and {teacher}", "distill.ema_beta distill.max_lambda"),
         (True, "", "distill.rehearsal.rows"),

@@ -13,7 +13,7 @@ activations, CUDA graphs and buffers for new weights are not told apart: on a GP
 cache here, on a CPU they are not counted.
 
 All but activations is certain, so that a run that cannot fit is refused; activations are found by `live_memory`. Roles
-of a place are added up though they may take turns: PyTorch keeps what a phase has freed. Only with `rollout.sleep_mode`
+of a device are summed though they may take turns: PyTorch keeps what a phase has freed. Only with `rollout.sleep_mode`
 does who sleeps leave a GPU, of which the fuller turn counts then.
 """
 
@@ -52,7 +52,7 @@ _HALF = "model.dtype=bfloat16 (float16 on GPUs before Ampere)"
 
 @dataclass(frozen=True)
 class Need:
-    """Bytes that one process of a role takes at a place."""
+    """Bytes that one process of a role takes on a device."""
 
     role: str
     weights: int = 0
@@ -66,7 +66,7 @@ class Need:
     activations: int | None = 0
     """Of the passes; none is unknown: the model's passes need values."""
     count: int = 1
-    """Such processes at the place."""
+    """Such processes on the device."""
     awake: Phase | None = None
     """In the other phase there is only the process; none is always there."""
     computes: bool = True
@@ -103,7 +103,7 @@ class Device:
 class Plan:
     parameters: int
     trained: int
-    places: list[Device]
+    devices: list[Device]
     most: dict[str, int] = field(default_factory=dict)
     """Key -> the largest value of it that fits beside all else; 0 where none does."""
 
@@ -161,41 +161,41 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
         activations=waiting,
         computes=False,
     )
-    plan = Plan(total, trained, _places(config, needs, on_host, machine, total))
+    plan = Plan(total, trained, _devices(config, needs, on_host, machine, total))
     for role, key in (("learner", "learner.max_tokens_per_microbatch"), ("teacher", "teacher.tokens")):
         line = lines.get(role)
         if line is None or (role == "learner" and _keeps_graphs(config)):
             continue  # Its passes are not known, or whole steps are kept, whatever the micro-batches.
-        most = _most(plan.places, needs["learner" if config.learners_score else role].role, line)
+        most = _most(plan.devices, needs["learner" if config.learners_score else role].role, line)
         if most is not None:
             plan.most[key] = most
     return plan
 
 
-def _check_cache(config: Config, need: Need, place: str, capacity: int) -> None:
+def _check_cache(config: Config, need: Need, device: str, capacity: int) -> None:
     """Refuse an engine whose weights fill its share. Stage 1 and the evaluation have the same as rollouts."""
     if need.role == "rollout engine" and need.weights and not need.kv_cache:
         raise ConfigError(
             f"rollout.gpu_memory_utilization={config.rollout.gpu_memory_utilization:g}: the rollout engine's weights "
-            f"take {_gib(need.weights)} GiB of {place}, which has {_gib(capacity)}: no KV cache is left; raise it"
+            f"take {_gib(need.weights)} GiB of {device}, which has {_gib(capacity)}: no KV cache is left; raise it"
         )
 
 
 def check_memory(config: Config, folder: str, teacher: str, machine: Machine) -> None:
-    """Refuse a run that cannot fit: what is certain of its roles is more than a place has. Raises `ConfigError`."""
-    for place in make_plan(config, folder, teacher, machine, passes=False).places:
-        if place.capacity is None:
+    """Refuse a run that cannot fit: what is certain of its roles is more than a device has. Raises `ConfigError`."""
+    for device in make_plan(config, folder, teacher, machine, passes=False).devices:
+        if device.capacity is None:
             continue
-        for need in place.needs:
-            _check_cache(config, need, place.name, place.capacity)
-        if (needed := place.sum()) <= place.capacity:
+        for need in device.needs:
+            _check_cache(config, need, device.name, device.capacity)
+        if (needed := device.sum()) <= device.capacity:
             continue
-        largest = max(place.needs, key=lambda need: need.count * need.total)
-        parts = ", ".join(f"{need.count} {need.role} {_gib(need.count * need.total)}" for need in place.needs)
+        largest = max(device.needs, key=lambda need: need.count * need.total)
+        parts = ", ".join(f"{need.count} {need.role} {_gib(need.count * need.total)}" for need in device.needs)
         raise ConfigError(
             f"model.path={config.model.path}: the {largest.role} does not fit: the roles need at least {_gib(needed)} "
-            f"GiB of {place.name} ({parts}), and there are {_gib(place.capacity)}; {_fix(config, largest, place)}, or "
-            "take a smaller model or a larger machine"
+            f"GiB of {device.name} ({parts}), and there are {_gib(device.capacity)}; {_fix(config, largest, device)}, "
+            "or take a smaller model or a larger machine"
         )
     generates = config.eval.enabled or config.keeps_answers or "self" in config.refine.roles
     if generates and not config.uses_engines and config.rollout.num_gpus and machine.gpus:
@@ -313,7 +313,7 @@ def _weights(model: Any) -> int:
     return sum(parameter.nbytes for parameter in model.parameters())
 
 
-def _places(config: Config, needs: dict[str, Need], on_host: Need, machine: Machine, total: int) -> list[Device]:
+def _devices(config: Config, needs: dict[str, Need], on_host: Need, machine: Machine, total: int) -> list[Device]:
     """Every process where it runs: in the machine's memory, or on the first GPU with room for its share. `on_host`:
     what a learner on a GPU takes of the machine's memory."""
     asked = [("learner", config.learner.num_workers, config.learner.num_gpus)]
@@ -334,8 +334,8 @@ def _places(config: Config, needs: dict[str, Need], on_host: Need, machine: Mach
     if config.uses_engines:
         memory.append(Need("object store", total * training_dtype(config).itemsize))
     sizes = dict(enumerate(machine.gpus))
-    places = [Device(f"GPU {at}", sizes.get(at), on_it) for at, on_it in gpus.items()]
-    return [*places, Device("memory", machine.memory, memory)]
+    devices = [Device(f"GPU {at}", sizes.get(at), on_it) for at, on_it in gpus.items()]
+    return [*devices, Device("memory", machine.memory, memory)]
 
 
 def _asleep(config: Config, need: Need) -> int:
@@ -346,22 +346,22 @@ def _asleep(config: Config, need: Need) -> int:
     return need.weights if need.awake and config.swaps_adapters else 0
 
 
-def _most(places: list[Device], role: str, line: LinearFit) -> int | None:
-    """The most tokens with which a role's processes fit at each of their places; none if no size is known."""
+def _most(devices: list[Device], role: str, line: LinearFit) -> int | None:
+    """The most tokens with which a role's processes fit at each of their devices; none if no size is known."""
     found = []
-    for place in places:
-        ours = [need for need in place.needs if need.role == role and need.computes]
-        if ours and place.capacity is not None:
+    for device in devices:
+        ours = [need for need in device.needs if need.role == role and need.computes]
+        if ours and device.capacity is not None:
             count = sum(need.count for need in ours)
-            left = (place.capacity - place.sum(ours[0].awake)) / count + (ours[0].passes or 0)
+            left = (device.capacity - device.sum(ours[0].awake)) / count + (ours[0].passes or 0)
             fits = left >= ours[0].buffers
             found.append(max(0, int((left - line[0]) / line[1])) if fits else 0)
     return min(found, default=None)
 
 
-def _fix(config: Config, need: Need, place: Device) -> str:
-    """Which keys make the largest need of a place smaller."""
-    on_gpu, learner, rollout = place.name.startswith("GPU"), config.learner, config.rollout
+def _fix(config: Config, need: Need, device: Device) -> str:
+    """Which keys make the largest need of a device smaller."""
+    on_gpu, learner, rollout = device.name.startswith("GPU"), config.learner, config.rollout
     if need.role == "rollout engine" and on_gpu:
         return f"lower rollout.gpu_memory_utilization={rollout.gpu_memory_utilization:g}"
     if need.role == "rollout engine" and need.kv_cache > need.weights:

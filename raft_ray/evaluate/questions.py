@@ -76,7 +76,7 @@ class Questions:
         """Every domain question names choices."""
         return bool(self.domain) and all(row.choices is not None for row in self.domain)
 
-    def places(self, limits: EvalConfig) -> dict[AnswerId, int]:
+    def token_limits(self, limits: EvalConfig) -> dict[AnswerId, int]:
         """All that is to be answered in writing, with its limit of tokens: first turns, then second ones, which need
         the answers; samples apart, since a call of the engine has one temperature; long answers first, so that batches
         are alike."""

@@ -166,9 +166,9 @@ def describe_retention(score: Mapping[str, Any]) -> str:
 
 def mcnemar(only_a: int, only_b: int) -> float:
     """McNemar's exact two-sided p: could a fair coin have decided the questions that only one side got right?"""
-    from scipy.special import bdtr
+    from scipy.stats import binomtest
 
-    return min(1.0, 2 * float(bdtr(min(only_a, only_b), only_a + only_b, 0.5)))
+    return float(binomtest(only_a, only_a + only_b).pvalue) if only_a + only_b else 1.0
 
 
 def wilson(share: float, n: float, free: float = math.inf) -> tuple[float, float]:

@@ -75,7 +75,7 @@ def _actors(actors: list[dict[str, Any]]) -> Table:
 
 def _queue(queue: dict[str, int]) -> Text:
     used = queue["in_flight"] + queue["ready"]
-    text = f"rows: {queue['in_flight']} in flight, {queue['ready']} ready, {used} of {queue['limit']} places taken"
+    text = f"rows: {queue['in_flight']} in flight, {queue['ready']} ready, {used} of {queue['limit']} slots taken"
     if queue["came_back"]:
         text += f", {queue['came_back']} came back from a lost actor"
     if queue["quarantined"]:

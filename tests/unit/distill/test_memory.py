@@ -80,7 +80,7 @@ def test_parameters_gradients_and_adams_states_are_those_of_a_real_model(tiny_mo
     real = list(model.parameters())
     states = [v.nbytes for state in optimizer.state.values() for k, v in state.items() if k != "step"]
 
-    (place,) = make_plan(run, str(tiny_model), str(tiny_model), Machine(GIB), passes=False).places
+    (place,) = make_plan(run, str(tiny_model), str(tiny_model), Machine(GIB), passes=False).devices
     learner = place.needs[0]
 
     assert learner.role == "learner rank"
@@ -169,7 +169,7 @@ def test_attention_by_the_models_own_code_keeps_every_score(tmp_path: Path) -> N
         }
         folder = shape(tmp_path / str(cap), values)
         plan = make_plan(config("distill.method=sft", "model.context=512"), folder, folder, Machine(GIB))
-        return plan.places[0].needs[0].passes or 0
+        return plan.devices[0].needs[0].passes or 0
 
     assert passes(50.0) > 2 * passes(None) > 0
 
@@ -200,11 +200,11 @@ def test_roles_lie_where_their_shares_of_gpus_are(big: str) -> None:
     run.learner.num_gpus, run.learner.num_workers, run.learner.global_batch_size = 0.5, 2, 4
     plan = make_plan(run, big, big, Machine(64 * GIB, [80 * GIB]), passes=False)
 
-    roles = {place.name: [need.role for need in place.needs] for place in plan.places}
+    roles = {place.name: [need.role for need in place.needs] for place in plan.devices}
     assert roles["GPU 0"] == ["learner rank", "learner rank"]
     assert roles["GPU 1"] == ["rollout engine", "teacher"]
-    assert [place.capacity for place in plan.places] == [80 * GIB, None, 64 * GIB]
-    engine = plan.places[1].needs[0]
+    assert [place.capacity for place in plan.devices] == [80 * GIB, None, 64 * GIB]
+    engine = plan.devices[1].needs[0]
     assert engine.weights + engine.kv_cache == 20 * GIB
     assert "object store" in roles["memory"]
 
@@ -212,7 +212,7 @@ def test_roles_lie_where_their_shares_of_gpus_are(big: str) -> None:
 def test_only_the_roles_of_a_method_are_counted(tiny_model: Path) -> None:
     def roles(*overrides: str) -> list[str]:
         plan = make_plan(config(*overrides), str(tiny_model), str(tiny_model), Machine(GIB), passes=False)
-        return [need.role for need in plan.places[-1].needs]
+        return [need.role for need in plan.devices[-1].needs]
 
     assert roles() == ["learner rank", "rollout engine", "teacher", "object store"]
     assert roles("distill.method=sft") == ["learner rank"]
@@ -223,7 +223,7 @@ def test_learners_that_score_hold_no_teacher_and_have_memory_for_its_passes(tiny
     keys = ["learner.lora.rank=4", "teacher.tokens=65536"]
     folder, machine = str(tiny_model), Machine(GIB)
     own, placed = (make_plan(config(*keys, *more), folder, folder, machine) for more in ([], ["teacher.place=learner"]))
-    needs, ours = ({need.role: need for need in plan.places[0].needs} for plan in (own, placed))
+    needs, ours = ({need.role: need for need in plan.devices[0].needs} for plan in (own, placed))
     assert needs.keys() - ours.keys() == {"teacher"}
     scoring = needs["teacher"].activations
     assert (needs["learner rank"].activations or 0) < scoring
@@ -234,7 +234,7 @@ def test_learners_that_score_hold_no_teacher_and_have_memory_for_its_passes(tiny
 def test_learners_have_room_for_the_weights_that_they_push_and_for_the_heads_that_tell_the_drift(big: str) -> None:
     def learner(*keys: str) -> tuple[Need, Need]:
         run = config("learner.num_gpus=1", "rollout.num_gpus=1", "teacher.num_gpus=1", "learner.lora.rank=4", *keys)
-        on_gpu, *_, on_host = make_plan(run, big, big, Machine(GIB), passes=False).places
+        on_gpu, *_, on_host = make_plan(run, big, big, Machine(GIB), passes=False).devices
         return on_gpu.needs[0], on_host.needs[0]
 
     (plain, host), (pushes, _), (measures, beside) = learner(), learner("sync.backend=nccl"), learner("eval.every=1")
@@ -288,7 +288,7 @@ def test_the_presets_of_a_gpu_fit_it(
     size = {24: 24564, 80: 81559}[gigabytes] * 2**20
     plan = make_plan(run, folder, folder, Machine(128 * GIB, [size]))
 
-    gpu, _ = plan.places
+    gpu, _ = plan.devices
     roles = ["learner rank", "rollout engine", *([] if run.learners_score else ["teacher"])]
     assert [need.role for need in gpu.needs] == roles
     assert gpu.sum() < 0.96 * size
@@ -324,14 +324,14 @@ def test_who_sleeps_leaves_the_gpu_and_keeps_what_it_needs_in_the_machines_memor
         return make_plan(run, few, few, Machine(128 * GIB, [24 * GIB]))
 
     turns, together = plan(), plan("rollout.sleep_mode=false")
-    gpu, host = turns.places
+    gpu, host = turns.devices
     learner, engine = gpu.needs
     assert gpu.sum() == max(learner.total + engine.process, engine.total + learner.process)
-    assert together.places[0].sum() == learner.total + engine.total > gpu.sum()
+    assert together.devices[0].sum() == learner.total + engine.total > gpu.sum()
     # Adapters are merged, so that the engine's weights come anew.
     kept = learner.weights + learner.gradients + learner.optimizer
-    assert host.sum() - together.places[1].sum() == kept
-    assert plan("sync.adapter=hot").places[1].sum() - host.sum() == engine.weights
+    assert host.sum() - together.devices[1].sum() == kept
+    assert plan("sync.adapter=hot").devices[1].sum() - host.sum() == engine.weights
     # What fits beside an engine that sleeps does not depend on its share.
     keys = ["learner.graphs=two_pass", "rollout.gpu_memory_utilization=0.5"]
     assert plan(*keys).most == plan(keys[0]).most
@@ -341,7 +341,7 @@ def test_who_sleeps_leaves_the_gpu_and_keeps_what_it_needs_in_the_machines_memor
 def test_a_base_in_fewer_bits_is_counted_so_where_the_learners_hold_it(big: str, base: str, bits: float) -> None:
     def weights(*keys: str) -> list[int]:
         run = config(f"model.path={big}", "learner.lora.rank=4", *keys)
-        return [need.weights for need in make_plan(run, big, big, Machine(GIB), passes=False).places[0].needs]
+        return [need.weights for need in make_plan(run, big, big, Machine(GIB), passes=False).devices[0].needs]
 
     (learner, *others), (whole, *same) = weights(f"learner.lora.base={base}"), weights()
     # Embeddings, which are the head as well, stay as they are.
@@ -357,7 +357,7 @@ def test_what_learners_offload_moves_from_the_gpu_to_the_machine(tmp_path: Path)
 
     def needs(*offload: str) -> list[Need]:
         run = config(*gpu, *long, f"learner.offload=[{','.join(offload)}]")
-        places = make_plan(run, folder, folder, Machine(256 * GIB, [80 * GIB])).places
+        places = make_plan(run, folder, folder, Machine(256 * GIB, [80 * GIB])).devices
         return [place.needs[0] for place in places]
 
     gpu_alone, host_alone = needs()
@@ -379,7 +379,7 @@ def test_the_most_tokens_that_fit_do_fit_and_more_do_not(few: str) -> None:
     key = "learner.max_tokens_per_microbatch"
     run.learner.max_tokens_per_microbatch = make_plan(run, few, few, machine).most[key]
 
-    assert make_plan(run, few, few, machine).places[0].sum() == pytest.approx(40 * GIB, rel=0.01)
+    assert make_plan(run, few, few, machine).devices[0].sum() == pytest.approx(40 * GIB, rel=0.01)
 
 
 @pytest.mark.parametrize(

@@ -48,7 +48,7 @@ def test_it_shows_progress_actors_queue_rates_and_advice() -> None:
         ["teacher-0", "b", "idle", "0", "-", "48", "2"],
         ["learner-0", "-", "trains step 7", "12", *"---"],
     ]
-    assert "8 in flight, 16 ready, 24 of 32 places taken\n" in text
+    assert "8 in flight, 16 ready, 24 of 32 slots taken\n" in text
     assert "Rollouts are the bottleneck" in text
     assert "stopped" not in text
 
@@ -71,4 +71,4 @@ def test_it_shows_the_last_evaluation_and_the_one_that_goes_on() -> None:
 
 def test_a_run_that_has_just_begun_and_one_without_actors_can_be_shown() -> None:
     assert "1 learner\n" in shown(last=None, rates={}, advice=None, learners=1)
-    assert "places" not in shown(actors=[], ranks=[], advice=None)
+    assert "slots" not in shown(actors=[], ranks=[], advice=None)
