@@ -54,7 +54,7 @@ _ANY = rf"(?:{_WORDS}|hundred|{_SCALE}|a(?= (?:hundred|{_SCALE})))\b"
 # The only `and` between two large numbers is no part of one: `between five hundred and two thousand`.
 _RANGE = regex.compile(
     rf"""(?i)\bbetween(?:[ -]{_ANY})+\K(\ and)(?=(?:[ -]{_ANY})+\ (?:hundred|{_SCALE})\b)
-      (?!(?:[ -]{_ANY})++(?:\ \w+)?\ and\ (?:{_ANY}|\d))""",
+      (?!(?:[ -]{_ANY})++(?:\ \w+){{0,2}}\ (?:and|to)\ (?:{_ANY}|half|[\d$€£]))""",
     regex.VERBOSE,
 )
 # `two thirds`, `one quarter`, `a third of`; `two and a half`.

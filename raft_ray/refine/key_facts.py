@@ -37,14 +37,14 @@ spaces two letters count as a word."""
 
 _CODE = re.compile(r"```(?:[\w+#-]*\r?\n)?(.+?)```|`([^`\n]+)`", re.DOTALL)
 _LINE_END = re.compile(r"(?<![ \t\r])[ \t\r]*\n")
-_CLAUSE = re.compile(r"(?i)[.,;:!?()\n]|\b(?:but|because|although)\b")
+_CLAUSE = re.compile(r"(?i)[.,](?!\d)|[;:!?()\n]|\b(?:but|because|although)\b")
 _NEGATION = re.compile(r"(?i)(?:\b(?:not|no|never|cannot|neither|nor|without)|n['’]t)\b(?!\s(?:only|just)\b)")
 _QUOTED = re.compile(r'"([^"\n]+)"|“([^“”\n]+)”|«([^«»\n]+)»|(?<!\w)\'([^\'\n]+)\'(?!\w)')
-_ADDRESS = re.compile(r"""((?:https?://|\bwww\.|(?<![\w.+-])[\w.+-]+@)[^\s<>()\[\];"]*\w)""")
+_ADDRESS = re.compile(r"((?:https?://|\bwww\.|(?<![\w.+-])[\w.+-]+@)[\w./:?&=#%+~-]{0,500}\w)", re.ASCII)
 _SUBJECT = regex.compile(r"\W*(\p{Lu}\p{Ll}+)\** (?:is|was)\b")
 _BOUND = re.compile(
     r"(?i)(?:(?P<less>[<≤]=?|\b(?:(?:less|fewer|lower) than|below|under|at most|up to))"
-    r"|(?<![-=])[>≥]=?|\b(?:(?:more|greater|higher) than|above|over|at least)) ?[$€£]?(?P<number>\d+)"
+    r"|(?<![-=])[>≥]=?|\b(?:(?:more|greater|higher) than|above|over|at least)) ?[$€£]?(?P<number>\d+(?:[.,]\d+)*)"
 )
 _GAP = ";"  # stands where a fact was taken out: what is on its two sides does not belong together
 # What ends a name: more than quotes and emphasis around words.
@@ -54,7 +54,7 @@ _ORDERED = re.compile(r"\d{4}-\d\d?-\d\d?|\d\d?-\d\d?-\d{4}|[\d.]+(?::[\d.]+)+")
 # What counts as a number in words: `two` may become `both`, and `ten` is a pronoun in Polish and Czech.
 _COUNTS = frozenset(map(str, (*range(3, 10), *range(11, 20), *range(20, 100, 10))))
 _NUMBERING = re.compile(r"^([ \t*#>_(]*)(\d{1,2})(?=[.)]\**[ \t]+\S)", re.MULTILINE)
-_LIST = re.compile(r"[;؛]|[,،、](?!\d)|\n|\band\b|&|(?:\b(?:It|They|This|That|There))? (?:is|are|was|were) ")
+_LIST = re.compile(r"[;؛]|[,،、](?!\d)|\n|\band\b|&")
 _PUNCTUATION = " \t,:!?\"'“”«»*"
 # Of a multiple-choice answer: `(B) Paris`, `B. Paris`, `The answer is B`, `option (B)`.
 _CHOICE = re.compile(
@@ -84,9 +84,8 @@ _GERMAN_YOU = frozenset({"Sie", "Ihnen", "Ihr", "Ihre", "Ihrem", "Ihren", "Ihrer
 
 def key_facts(answer: str) -> list[str]:
     """The facts of `answer`, as they are written there, in order, without repeats. A terse answer (see `TERSE_WORDS`)
-    gives its content, cut at list separators and at `is`; a longer one its code, quoted strings, addresses, numbers and
-    names, and a first word before `is`, which may be a name. The letter of a multiple-choice answer is a fact of its
-    own. A long answer without any of these has no key facts."""
+    gives its content, cut at list separators; a longer one its code, quoted strings, addresses, numbers and names. The
+    letter of a multiple-choice answer is a fact of its own. A long answer without any of these has no key facts."""
     found: list[tuple[int, str]] = []
     # What was taken leaves a gap, so that its numbers and names do not count twice.
     rest = _take(_CHOICE, fold(answer), found)
@@ -98,8 +97,6 @@ def key_facts(answer: str) -> list[str]:
         return list(dict.fromkeys([*(letter for _, letter in found), *terse]))
     for pattern in (_CODE, _QUOTED, _ADDRESS):
         rest = _take(pattern, rest, found)
-    if (subject := _SUBJECT.match(rest)) and subject[1].lower() not in {*_FUNCTION_WORDS, "here", "below"}:
-        found.append((subject.start(1), subject[1]))
     found += _numbers_and_names(rest)
     found += [(token.start, token.text) for token in tokens(rest) if token.key in _COUNTS and not token.is_number]
     return list(dict.fromkeys(fact for _, fact in sorted(found, key=lambda item: item[0])))
@@ -115,10 +112,19 @@ def missing_facts(answer: str, text: str, right: Sequence[str] = ()) -> list[str
         return words(answer)[:1]
     if right:
         return [] if any(states(text, fact) for fact in right) else [right[0]]
+    # A capital does not tell whether a first word is a name, but `Sydney is` cannot stand for `Canberra is`.
+    subject, other = _subject(answer), _subject(text)
+    if subject and other and not states(text, subject) and not states(answer, other):
+        return [subject]
     said = _LINE_END.sub("\n", fold(text))
     codes = ((fenced or inline).strip() for fenced, inline in _CODE.findall(fold(answer)))
     changed = [code for code in codes if _LINE_END.sub("\n", code) not in said]
     return [fact for fact in key_facts(answer) if not states(text, fact) or any(code in fact for code in changed)]
+
+
+def _subject(text: str) -> str | None:
+    found = _SUBJECT.match(text)
+    return found[1] if found and found[1].lower() not in _FUNCTION_WORDS | _CHOICE_WORDS else None
 
 
 def contradicts(answer: str, text: str) -> bool:
@@ -159,7 +165,8 @@ def invented_facts(known: str, text: str) -> list[str]:
     of a sentence, which is capitalised anyway, counts only as part of a longer name; a number in words only before
     what `known` counts otherwise (`five tablets` for `two tablets`)."""
     has = {*_canonical(known), *reworded(_canonical(known)).split("\0")}
-    counted = {word for number, word in pairwise(_canonical(known)) if number.isdigit()} - _FUNCTION_WORDS
+    counted = {word for number, word in pairwise(_canonical(known)) if number.isdigit() and not states(text, number)}
+    counted -= _FUNCTION_WORDS
     counts = [one for one, word in pairwise(tokens(text)) if one.key.isdigit() and _singular(word.key) in counted]
     return [one.text for one in counts if not one.is_number and one.key not in has] + [
         fact

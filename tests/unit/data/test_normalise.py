@@ -175,6 +175,7 @@ def test_every_whole_number_in_words_is_its_value_and_no_other(groups: list[int]
         ("split between one hundred and twenty people", "split between 120 people"),
         ("between two thousand and five and today", "between 2005 and today"),
         ("between one hundred and fifty thousand cars and two million", "between 150000 cars and 2000000"),
+        ("between one hundred and fifty thousand to two million", "between 150000 to 2000000"),
         ("both one hundred and twenty-five hundred", "both 100 and 2500"),
         ("five hundred thousand and two million", "500000 and 2000000"),
         ("two thousand, six of them new", "2000 6 of them new"),

@@ -280,8 +280,10 @@ def test_no_text_breaks_a_guard(text: str, prompt: str, answer: str) -> None:
         ("You can change it on https://example.com/account/reset, if you like.", "reset", "delete", "key_facts"),
         ("You can change it on https://example.com/account/reset, if you like.", ", if you like", "", None),
         ("Send me the number of your order and I'll check it.", "I'll", "I will", None),
-        ("The capital of France is Paris.", "The capital of France is Paris", "Paris is the capital of France", None),
-        ("The capital of France is Paris.", "Paris", "a large city", "key_facts"),
+        ("Treatment is rest and plenty of fluids for some time.", "Treatment is", "It is treated with", None),
+        ("Take 2 tablets a day, in the morning and at night.", ", in", ": one tablet in", None),
+        ("It holds at p < 0.05, with a power of 0.8.", "p < 0.05, with a power of", "0.05, with a power over", None),
+        ("请访问https://example.com获取更多关于这个产品的详细信息和使用说明。", "获取", "了解", None),
     ],
 )
 def test_one_changed_part_is_refused_where_it_changes_a_fact(
