@@ -19,6 +19,7 @@ from actors.distill.checkpoint import TAG, TrainingState, newest_kept, weights_o
 from actors.distill.model_export import adapter_beside, settle_config, write_chat
 from raft_ray import models
 from raft_ray.config import Config
+from raft_ray.config.settings import flatten
 from raft_ray.distill.memory import student
 from raft_ray.errors import ConfigError
 from raft_ray.evaluate.drift import weight_distance
@@ -55,6 +56,9 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
     else:
         files, state = _from_checkpoint(config, run, source, step)
         said, decided = f"step {state.step}", hashed(state.settings)
+    for key, value in hashed(flatten(config)).items():
+        if key.startswith("learner.lora.") and decided.get(key, value) != value:
+            raise ConfigError(f"{key}: the adapter of {said} was trained with another value; export it with that")
     if merged:
         check_same_base(decided, config, "export the adapter alone")
     with writing(out):

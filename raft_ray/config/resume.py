@@ -12,7 +12,7 @@ from collections.abc import Collection, Mapping
 from pathlib import Path
 from typing import Any
 
-from raft_ray.config import Config, Keep, settings
+from raft_ray.config import Config, Keep, Schedule, settings
 from raft_ray.config.keys import assigned, names, typed
 from raft_ray.config.references import at_commit, texts
 from raft_ray.config.usage import unused
@@ -94,6 +94,7 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     # A learner that does not fit is mended after hours of stage 1, before its first step.
     records = folder / "metrics.jsonl"
     begun = records.exists() and records.stat().st_size > 0
+    falls = config.learner.schedule is not Schedule.constant
     another = "start a new run with --run-dir"
     # The folder of a main run holds refined rows and every other model as well.
     retrain = another if longer and folder == Path(config.run.dir) else "remove that folder to train it anew"
@@ -108,6 +109,9 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
             what, anew = f"the model in {folder} was trained", retrain
         elif key in fixed:
             what, anew = f"the run in {folder} was started", another
+        elif key in _LENGTH and begun and falls and not config.run.allow_changes:
+            what = f"learner.schedule={config.learner.schedule.value} of the run in {folder} began"
+            anew = "let the learning rate jump with run.allow_changes=true"
         elif (folder / "eval.json").exists() and _measures(key):
             what, anew = f"{folder / 'eval.json'} was measured", "remove that file to measure all models anew"
         else:

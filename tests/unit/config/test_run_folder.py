@@ -299,3 +299,14 @@ def test_leave_to_resume_and_to_change_is_given_for_one_command(tmp_path: Path) 
     later = settings.load(str(tmp_path / "run/config.yaml"))
     assert not later.run.allow_changes
     assert "the folder is not empty" in check_folder(later)
+
+
+@pytest.mark.parametrize("schedule", ["linear", "cosine"])
+@pytest.mark.parametrize("longer", ["learner.epochs=24", "learner.max_steps=99"])
+def test_a_falling_rate_jumps_to_another_length_only_on_request(tmp_path: Path, schedule: str, longer: str) -> None:
+    started(tmp_path / "run", f"learner.schedule={schedule}")
+    keys = [f"run.dir={tmp_path / 'run'}", f"learner.schedule={schedule}", "run.resume=true", longer]
+    check_run_dir(fine(*keys))
+    (tmp_path / "run/metrics.jsonl").write_text('{"step": 0}\n')
+    assert "let the learning rate jump with run.allow_changes=true" in check_folder(fine(*keys))
+    check_run_dir(fine(*keys, "run.allow_changes=true"))

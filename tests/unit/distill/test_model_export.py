@@ -245,7 +245,8 @@ def run(tmp_path: Path) -> Path:
     (checkpoint / TAG).mkdir(parents=True)
     module = {f"model.{name}": tensor for name, tensor in adapter_tensors(model, 0)}
     torch.save({"module": module}, checkpoint / TAG / "mp_rank_00_model_states.pt")
-    state = TrainingState(3, {}, ranks=1, zero_stage=0, order={}, digest="", settings={"files of model.path": "other"})
+    made_with = {"files of model.path": "other", "learner.lora.alpha": config.learner.lora.alpha}
+    state = TrainingState(3, {}, ranks=1, zero_stage=0, order={}, digest="", settings=made_with)
     seal(checkpoint, read_key(folder), 0, asdict(state))
     return folder
 
@@ -263,6 +264,7 @@ def test_what_cannot_be_exported_is_said_in_one_line(
     settings.save(settings.load("smoke"), whole / "config.yaml")
     for source, options, message in (
         (folder, ("--format", "adapter", "--step", "4"), "no checkpoint of step 4 there"),
+        (folder, ("learner.lora.alpha=64", "--format", "adapter"), "learner.lora.alpha: the adapter of step 3 was"),
         (folder, ("--step", "3"), "refined rows have no steps or keys"),
         (folder, ("--format", "merged", "--step", "3"), "model.path=random:tiny: holds another model than"),
         (whole, ("--format", "adapter"), "has no adapter (learner.lora.rank=0)"),
