@@ -14,7 +14,7 @@ from collections.abc import Iterable, Sequence
 from contextlib import suppress
 from datetime import date as Date
 from datetime import datetime, time
-from functools import cached_property
+from functools import cached_property, lru_cache
 from typing import TYPE_CHECKING, Any
 
 import jinja2
@@ -41,6 +41,8 @@ _HIDDEN = 0xF0000
 tokenizer knows them there."""
 _SENTINEL = "\U0010fffd\U0010fffc\U0010fffd"
 _QUESTION, _ANSWER = "Question?", "Answer."
+_recent = lru_cache(maxsize=32)
+"""The checks of a row, by `data`'s limits and for each method, ask for the same few texts."""
 
 
 def with_thinking(template: str, thinking: bool) -> str:
@@ -228,7 +230,7 @@ class Chat:
 
     def _encode(self, hidden: str) -> list[int]:
         """Ids of a rendered text, in which what is hidden becomes text again. Raises `DataError`."""
-        ids = self._ids(hidden)
+        ids = list(self._ids(hidden))
         if self._size is not None and max(ids, default=0) >= self._size:
             raise DataError(
                 f"the tokenizer writes {self._shown(max(ids))}, and the model has {self._size} tokens; resize its "
@@ -244,7 +246,8 @@ class Chat:
         before, both = self._encode(near), self._encode(near + hidden)
         return both[len(before) :] if both[: len(before)] == before else self._encode(hidden)
 
-    def _ids(self, hidden: str) -> list[int]:
+    @_recent
+    def _ids(self, hidden: str) -> Sequence[int]:
         # The template writes every special token itself.
         marker = self._hidden.search(hidden)
         if marker is None:
@@ -289,9 +292,13 @@ class Chat:
 
     def _render(self, messages: Messages, generate: bool) -> str:
         """The chat as text, markers in contents hidden. Raises `DataError` for a chat that the template refuses."""
+        return self._rendered(tuple((each["role"], each["content"]) for each in messages), generate)
+
+    @_recent
+    def _rendered(self, messages: tuple[tuple[str, str], ...], generate: bool) -> str:
         # Their parameters have types of their own, and the others' are the template's.
         variables: dict[str, Any] = dict.fromkeys(_SWITCHES, self.thinking)
-        hidden = [{**each, "content": self._hide(each["role"], each["content"])} for each in messages]
+        hidden = [{"role": role, "content": self._hide(role, content)} for role, content in messages]
         try:
             text = self.tokenizer.apply_chat_template(
                 hidden,
@@ -301,7 +308,7 @@ class Chat:
                 **variables,
             )
         except (jinja2.TemplateError, TypeError, ValueError, LookupError, AttributeError) as error:
-            roles = ", ".join(each["role"] for each in messages)
+            roles = ", ".join(role for role, _ in messages)
             raise DataError(
                 f"the model's chat template refuses a chat of {roles} ({first_line(error)}); change the row, or leave "
                 "such rows out with data.on_bad_row=skip"

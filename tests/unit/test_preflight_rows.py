@@ -6,10 +6,12 @@ import json
 import re
 from pathlib import Path
 from typing import Any
+from unittest.mock import create_autospec
 
 import pytest
 from architectures.tokenizers import TOKENIZERS
 from own_config import on_rows
+from transformers import PreTrainedTokenizerBase as Base
 
 from actors.evaluate.score_actor import ScoreActor
 from raft_ray import models
@@ -336,3 +338,24 @@ def test_a_developer_message_that_the_template_does_not_read_is_a_bad_row(
 ) -> None:
     with pytest.raises(DataError, match=rf"data\.{split}=.*{reason}"):
         read(tmp_path, monkeypatch, template, split)
+
+
+def test_the_checks_of_all_methods_render_and_tokenize_each_text_once(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    rows: list[dict[str, object]] = [{"prompt": f"Riddle {n}?", "answer": f"Riddle {n} is solved."} for n in range(16)]
+    main, *others = (on_rows(tmp_path, rows, f"distill.method={method}") for method in ("raft", "sft", "opd"))
+    spies = {name: create_autospec(getattr(Base, name)) for name in ("apply_chat_template", "encode")}
+    for name, spy in spies.items():
+        spy.side_effect = getattr(Base, name)
+        monkeypatch.setattr(Base, name, spy)
+    preflight(main, others=others)
+    for spy in spies.values():
+        texts = [text for call in spy.call_args_list if "Riddle" in (text := str(call.args[1]))]
+        assert len(set(texts)) == len(texts) >= 3 * len(rows)  # Prompt, answer, and the teacher's prompt.
+
+
+def test_ids_that_a_caller_changes_are_not_those_of_the_next() -> None:
+    chat = models.load_chat(models.resolve("random:tiny"), ModelConfig())
+    chat.content("Riddle").clear()
+    assert chat.content("Riddle")
