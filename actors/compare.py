@@ -274,6 +274,7 @@ def _facts(config: Config, asked: int, validation: int) -> dict[str, str]:
     facts = {
         "main row": main_row(config),
         "model": shown(source(config.model)),
+        "precision": config.model.dtype.value,
         "test questions": str(asked - validation),
     }
     if not config.compare.methods:  # Nothing was trained.

@@ -72,6 +72,7 @@ def facts(run: Run) -> dict[str, Any]:
     trained = run.refined.rows if run.refined is not None else run.trace.rows if run.trace else None
     found = {
         "Model": set_to("model.path"),
+        "Precision": set_to("model.dtype"),
         "Domain data": set_to("data.train"),
         "Test questions": set_to("data.test"),
         "Rows": f"{trained:,}" if trained else None,

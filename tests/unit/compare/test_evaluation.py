@@ -7,6 +7,7 @@ import json
 import shutil
 from collections.abc import Callable
 from contextlib import nullcontext
+from dataclasses import asdict
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -22,12 +23,13 @@ from actors.run import run
 from actors.runtime.progress import Bars
 from raft_ray.compare.output import write_comparison
 from raft_ray.compare.plan import plan
-from raft_ray.config import Config, settings
+from raft_ray.config import Config, Dtype, settings
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, ModelError, RaftError
 from raft_ray.evaluate.answers import keep
 from raft_ray.models import model_identity
 from raft_ray.preflight import Prepared
+from raft_ray.report import page
 from raft_ray.report.inputs import Run
 from raft_ray.runs.trained import Trained
 
@@ -246,6 +248,16 @@ def test_a_comparison_on_several_data_sets_names_each(tmp_path: Path) -> None:
     comparison = compare({"sft": [evaluation([True, False], 0.1)]})
     write_comparison(Run(tmp_path, "sft", None), comparison, {}, facts, {})
     assert "\n- data: a.jsonl, b.csv\n" in (tmp_path / "compare.md").read_text()
+
+
+@pytest.mark.parametrize("dtype", [Dtype.float32, Dtype.bfloat16])
+def test_pages_name_the_precision_that_the_machine_chose(
+    dtype: Dtype, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(settings, "of_cpu", lambda: dtype)
+    config = settings.load("smoke", ["model.dtype=auto"])
+    assert module._facts(config, 4, 0)["precision"] == dtype.value
+    assert page.facts(Run(tmp_path, "sft", asdict(config)))["Precision"] == dtype.value
 
 
 def test_a_comparison_says_what_its_derived_rows_are_made_of() -> None:
