@@ -50,5 +50,3 @@ compare:
     front: {distill: {method: raft, rehearsal: {rows: 4, front_load: 0.5}}, learner: {lr: 3.0e-4, schedule: linear}}
     shown: {distill: {method: raft}, learner: {lr: 2.0e-4, epochs: 6}}
     half_shown: {distill: {method: raft}, learner: {lr: 2.0e-4, epochs: 6}, teacher: {reference_dropout: 0.5}}
-    skipped: {distill: {method: raft, skip_tokens: 3}, learner: {lr: 2.0e-4, epochs: 6}}
-    clipped: {distill: {method: raft, token_clip: 0.2}, learner: {lr: 2.0e-4, epochs: 6}}

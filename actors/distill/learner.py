@@ -276,8 +276,6 @@ class Rank:
             tokens=self.config.learner.max_tokens_per_microbatch,
             share_prompt=self.share_prompt,
             front_load=self.config.distill.rehearsal.front_load,
-            skip=self.config.distill.skip_tokens,
-            clip=self.config.distill.token_clip,
         )
         return batches + [empty_micro_batch(scored=scored)] * (self.most(len(batches)) - len(batches))
 

@@ -354,10 +354,6 @@ class DistillConfig:
     """T of Eqs. 8-10: of teacher and student in the KL."""
     top_k: PositiveInt = 512
     """K: how many of the teacher's tokens carry the target."""
-    skip_tokens: NonNegativeInt = 0
-    """The first tokens of a response that the KL leaves out; its last token always counts. Not of rehearsal rows."""
-    token_clip: PositiveFloat | None = None
-    """Most nats that the KL of one token counts; its gradient shrinks with it. Not of rehearsal rows."""
     balance: Balance = Balance.ema
     drift_budget: PositiveFloat = 0.05
     """With `distill.balance=budget` and rehearsal: how far the student may go from the original model, as their KL on

@@ -60,7 +60,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (config.uses_engines, sampling, "rollout. sync."),
         (samples, sampling, "rollout.top_p rollout.batch_rows sync.max_staleness sync.in_flight"),
         (samples or config.keeps_answers, sampling, "rollout.temperature"),
-        (uses_kl, of_rows, "rollout.max_new_tokens distill.skip_tokens distill.token_clip"),
+        (uses_kl, of_rows, "rollout.max_new_tokens"),
         (config.uses_rollouts, teacher, "teacher. distill.temperature distill.top_k"),
         (
             uses_kl and distill.method is Method.raft,

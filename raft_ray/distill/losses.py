@@ -102,14 +102,12 @@ def measured_kl(
     temperature: float,
     chunk_size: int = CHUNK,
     loss_weight: Tensor | None = None,
-    clip: float | None = None,
 ) -> Tensor:
     """[3] float32: what `topk_kl_from_hidden` computes, and without gradients the same KL at T = 1 (drift) and the
     probability of the teacher's set under the student (mass). `loss_weight`, [n] float, takes the place of
-    `token_weight` in the loss alone, so that the drift stays in nats per token. A position whose KL at T is above
-    `clip` nats is scaled down to that in the loss, and its gradient with it."""
+    `token_weight` in the loss alone, so that the drift stays in nats per token."""
     weights = token_weight, token_weight if loss_weight is None else loss_weight
-    kl = partial(_weighted_kl, temperature, clip=clip)
+    kl = partial(_weighted_kl, temperature)
     return _in_chunks(kl, head, chunk_size, hidden, teacher_ids, teacher_logprobs, *weights)
 
 
@@ -120,7 +118,6 @@ def _weighted_kl(
     teacher_logprobs: Tensor,
     token_weight: Tensor,
     loss_weight: Tensor,
-    clip: float | None = None,
 ) -> Tensor:
     """`measured_kl` of logits [..., V]."""
     # A position that does not count may hold anything, NaN included: it must touch neither value nor gradient.
@@ -131,15 +128,13 @@ def _weighted_kl(
     # Low enough to have no probability; the difference of two infinities would be no number.
     teacher, student = (each.masked_fill(padded, -1e9) for each in (teacher, student))
 
-    def kl(temperature: float, weight: Tensor, clip: float | None = None) -> Tensor:
+    def kl(temperature: float, weight: Tensor) -> Tensor:
         log_q, log_p = ((each / temperature).log_softmax(-1) for each in (teacher, student))
         found = torch.nn.functional.kl_div(log_p, log_q, reduction="none", log_target=True).sum(-1)
-        if clip is not None:
-            weight = weight * clip / found.detach().clamp(min=clip)
         # Where both agree, rounding would make it negative, and λ with it.
         return (weight * found).sum().clamp(min=0)
 
-    loss = temperature**2 * kl(temperature, loss_weight, clip)
+    loss = temperature**2 * kl(temperature, loss_weight)
     with torch.no_grad():
         mass = (student.logsumexp(-1) - logits.logsumexp(-1)).exp()
         drift, mean_mass = kl(1.0, token_weight), (token_weight * mass).sum()

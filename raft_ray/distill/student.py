@@ -132,8 +132,6 @@ class MicroBatch:
     """Of the KL; n = tokens of the responses."""
     targets: tuple[Tensor, Tensor] | None = None
     """Of the responses: the teacher's ids, [n, K] int32, and its log-probabilities, [n, K] float16."""
-    clip: float | None = None
-    """Of the responses' KL, see `measured_kl`."""
 
     def to(self, device: torch.device) -> MicroBatch:
         return MicroBatch(**tree_map_only(Tensor, lambda each: each.to(device), vars(self)))
@@ -170,9 +168,7 @@ class Student(nn.Module):
         if batch.responses is None or batch.targets is None:
             return torch.stack([sft, *torch.zeros(3, device=sft.device)])
         at = batch.responses
-        kl = measured_kl(
-            responses[0], head, *batch.targets, at.weight, self.temperature, loss_weight=at.loss_weight, clip=batch.clip
-        )
+        kl = measured_kl(responses[0], head, *batch.targets, at.weight, self.temperature, loss_weight=at.loss_weight)
         return torch.cat([sft[None], kl])
 
     def hidden(self, batch: MicroBatch) -> list[Tensor]:
@@ -229,8 +225,6 @@ def make_micro_batches(
     tokens: int,
     share_prompt: bool,
     front_load: float = 0.0,
-    skip: int = 0,
-    clip: float | None = None,
 ) -> list[MicroBatch]:
     """Cut a rank's rows of one kind into micro-batches.
 
@@ -241,7 +235,6 @@ def make_micro_batches(
         tokens: padded tokens per micro-batch (a longer row stands alone).
         share_prompt: the layout, see above.
         front_load: for rehearsal rows alone, see `front_loaded`.
-        skip, clip: for the other rows' KL alone: `distill.skip_tokens` and `distill.token_clip`.
     """
     responses = [s.trajectory.token_ids.tolist() for s in samples] if samples is not None else None
     lengths = []
@@ -258,10 +251,6 @@ def make_micro_batches(
         batch = _pack(
             [rows[i] for i in group], replies, total, shared=shared, front_load=front_load if rehearses else 0.0
         )
-        if replies and batch.responses and not rehearses:
-            counted = [torch.arange(len(reply)) >= min(skip, len(reply) - 1) for reply in replies]
-            batch.responses.loss_weight.mul_(torch.cat([each / each.float().mean() for each in counted]))
-            batch.clip = clip
         if samples is not None:
             # A copy: the object store's memory is read-only.
             ids = torch.cat([torch.from_numpy(samples[i].teacher_ids.copy()) for i in group])

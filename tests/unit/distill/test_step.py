@@ -350,23 +350,3 @@ def test_a_teacher_does_not_pad_short_rows_to_much_longer_ones() -> None:
     lengths = [100, 400, 90, 380, 110, 95]
     assert list(forward_passes([([1] * (length - 5), [2] * 5) for length in lengths], 4096)) == [[1, 3], [4, 0, 5, 2]]
     assert list(micro_batches(lengths, 4096)) == [[1, 3, 4, 0, 5, 2]]
-
-
-@pytest.mark.parametrize(("skip", "clip"), [(2, None), (0, 1e-3)])
-def test_skipping_and_clipping_change_the_kl_of_domain_rows_alone(skip: int, clip: float | None) -> None:
-    student = Student(tiny_model(0), TEMPERATURE)
-
-    def losses(rows: Rows, skip: int = 0, clip: float | None = None) -> Tensor:
-        return student(*make_micro_batches(*rows, total=6, tokens=1000, share_prompt=True, skip=skip, clip=clip))
-
-    own, prompts, expected = rows_and_samples(6), sampled_prompts(4), torch.zeros(())
-    for row, sample in zip(*own, strict=True):
-        tokens = sample.trajectory.token_ids.tolist()
-        logits = student.model(torch.tensor([[*row.prompt, *tokens]])).logits[:, len(row.prompt) - 1 : -1]
-        ids, values = (torch.from_numpy(each)[None] for each in (sample.teacher_ids, sample.teacher_logprobs))
-        each = torch.stack([topk_kl(logits, ids, values, mask[None], TEMPERATURE) for mask in torch.eye(len(tokens))])
-        expected += (each.clamp(max=TEMPERATURE**2 * clip) if clip else each[min(skip, len(tokens) - 1) :]).mean() / 6
-    found, plain = losses(own, skip, clip), losses(own)
-    assert torch.allclose(found[1], expected, rtol=1e-4)
-    assert (found == plain).tolist() == [True, False, True, True]
-    assert torch.equal(losses(prompts, skip, clip), losses(prompts))
