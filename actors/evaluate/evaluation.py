@@ -109,7 +109,8 @@ def recorded(name: str, failed: dict[str, str], bars: Bars, *fatal: type[Excepti
     except Exception as error:
         if interrupts.received is not None or isinstance(error, fatal):
             raise
-        failed[name] = printable(str(understood(error) or last_line(root_cause(error))))
+        why = str(understood(error) or last_line(root_cause(error)))
+        failed[name] = printable(why.removeprefix(f"Stage 2: {name}: "))  # The name stands before it everywhere.
         bars.console.print(f"[red]{plain(name)} failed[/]: {plain(failed[name])}", highlight=False, soft_wrap=True)
 
 

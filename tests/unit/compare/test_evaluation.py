@@ -346,9 +346,9 @@ def test_rows_on_gold_answers_need_no_stage_1_and_one_that_lost_the_grids_seeds_
     assert {name: method["seeds"] for name, method in comparison["methods"].items()} == {"base": 1, "fapm": 2, "sft": 1}
 
 
-def test_why_a_model_failed_is_recorded_without_secrets(monkeypatch: pytest.MonkeyPatch) -> None:
+def test_why_a_model_failed_is_recorded_without_secrets_or_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("raft_ray.printable._hidden", {"hunter2": "${oc.env:KEY}"})
     failed: dict[str, str] = {}
     with evaluation_module.recorded("sft", failed, Bars(Console(quiet=True))):
-        raise RaftError("run.storage=s3://hunter2: no access")
+        raise RaftError("Stage 2: sft: run.storage=s3://hunter2: no access")
     assert failed == {"sft": "run.storage=s3://${oc.env:KEY}: no access"}
