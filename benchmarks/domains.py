@@ -194,9 +194,9 @@ def _read(runs: list[Path]) -> Comparison:
     files = (run / "compare.json" if run.is_dir() else run for run in runs)
     first, *others = (json.loads(file.read_text(encoding="utf-8")) for file in files)
     for run, other in zip(runs[1:], others, strict=True):
-        same = ("facts.model", "facts.test questions", "methods.base.scores.domain.mean")
+        same = ("facts.model", "facts.precision", "facts.test questions", "methods.base.scores.domain.mean")
         if first["points"] or other["points"] or any(at(first, key) != at(other, key) for key in same):
-            raise SystemExit(f"{run} cannot be joined to {runs[0]}: both need one base, the same questions and no grid")
+            raise SystemExit(f"{run} cannot be joined to {runs[0]}: both need one base, precision and test, no grid")
         first["methods"] |= {name: one for name, one in other["methods"].items() if name not in first["methods"]}
     return dict(first)
 

@@ -97,6 +97,16 @@ def test_comparisons_of_other_questions_or_models_or_with_a_grid_are_not_joined(
         _read([ROOT / "docs" / name for name in runs.split(",")])
 
 
+def test_comparisons_in_different_precisions_are_not_joined(tmp_path: Path) -> None:
+    comparison = _read([ROOT / "docs" / "front.json"])
+    for dtype in ("float32", "bfloat16"):
+        comparison["facts"]["precision"] = dtype
+        (tmp_path / dtype).write_text(json.dumps(comparison))
+    assert _read([tmp_path / "float32"] * 2)
+    with pytest.raises(SystemExit, match="cannot be joined"):
+        _read([tmp_path / "float32", tmp_path / "bfloat16"])
+
+
 def test_the_table_of_the_readme_is_that_of_the_published_comparisons() -> None:
     domains = ("chemistry", "web", "trivia", "bank")
     runs = [f"plain-{name}.json,{'spaced' if name == 'bank' else 'front-load'}-{name}.json" for name in domains]
