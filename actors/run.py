@@ -34,7 +34,7 @@ from actors.runtime import attach
 from actors.runtime.cluster import address_of, cluster, here, notices_logged, own_tmp
 from actors.runtime.downloads import fetch_weights, models_of
 from actors.runtime.progress import Bars
-from actors.runtime.remote import ActorLost, last_line, root_cause, understood
+from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
 from actors.runtime.watch import Watch
 from raft_ray import data
 from raft_ray.checks import needs_stage1
@@ -311,7 +311,7 @@ def trained(
             check_continues(config, run_dir, questions, step)
         settings.save(config, run_dir / "config.yaml")
         if config.learner.num_gpus in (0, 1):  # Learners that share GPUs have theirs first, and call it themselves.
-            ray.get(pipeline.prepare.remote(table, step), timeout=config.rollout.timeout + 120)
+            across_restarts(lambda: pipeline.prepare.remote(table, step), config.rollout.timeout + 120)
         # While engines start: a long run's records take minutes to read.
         tell(
             f"{run_dir / file} lacks {count} of the {step} trained steps; put it back, or the report will lack them"
@@ -333,7 +333,7 @@ def trained(
         )
         with attach.reachable(run_dir), watch.going_on():
             train_workers(task, watch.controlled_by)
-            ray.get(pipeline.finish.remote(), timeout=60)  # may have notices, which are still drawn
+            across_restarts(pipeline.finish.remote, 300)  # may have notices, which are still drawn
         if not goal.is_finished(folder):  # One that is there needs no engines any more, whatever became of them.
             error = ray.get(pipeline.progress.remote(), timeout=60)["error"]
             why = error or f"no model of step {order.steps} in {folder}"

@@ -163,7 +163,8 @@ class Validation:
     def prune(self, version: int, checkpoints: list[int]) -> None:
         """Delete the models that no run would go on with from the steps of `checkpoints`; after the one of `version` is
         there."""
-        needed = kept_steps(self.lines.values(), self._asked, [*checkpoints, version])
+        # From the file: a pipeline actor that has started again meanwhile has no `lines`, and would delete them all.
+        needed = kept_steps(read_evaluations(self._run_dir), self._asked, [*checkpoints, version])
         for folder in (self._run_dir / BEST).glob("step-*"):
             if folder.name.removesuffix("_adapter") not in {f"step-{step}" for step in needed}:
                 shutil.rmtree(folder, ignore_errors=True)

@@ -65,6 +65,7 @@ class PipelineActor:
         self, config: Config, order: RowOrder, run_dir: str, make: Callable[[str, list[ray.ObjectRef], str], Any]
     ) -> None:
         log_to_file(Path(run_dir), "pipeline")
+        announce("pipeline", "starting")
         self._config = config
         self._order = order
         self._sampled = order if config.uses_distillation else order.rehearsal if config.uses_rollouts else None
@@ -87,7 +88,7 @@ class PipelineActor:
         self._looked = 0.0
         """When the number of rollout actors was last changed, or the run began."""
         self._has_begun = is_restarted()
-        self._cause: str | None = None
+        self._cause = "the pipeline actor was lost" if self._has_begun else None
 
     async def prepare(self, table: list[ray.ObjectRef], step: int) -> None:
         """Let the actors start, once, unless nothing is left for them to do from `step` on; returns when engines have
@@ -142,7 +143,7 @@ class PipelineActor:
         self._records.rewind(step)
         if self._has_begun:
             start = f"the checkpoint of step {step}" if step else "step 0 (see learner.checkpoint_minutes)"
-            self.notice(f"{self._cause or 'a process was lost'}; the learners start again from {start}")
+            self.notice(f"{self._cause or 'an actor was lost'}; the learners start again from {start}")
         self._has_begun, self._cause = True, None
         self._validation.begin()
         self._metrics.seconds.clear()
@@ -289,10 +290,10 @@ class PipelineActor:
     # What the driver and the command line call.
 
     def progress(self) -> dict[str, Any]:
-        """`step` done, `steps` of the run, the last metrics, the error if the pipeline stopped, and notices."""
+        """`step` done, if known, `steps` of the run, the last metrics, the error that stopped it, and notices."""
         error = self._going and self._going.loops.error
         return {
-            "step": self._going.published.version if self._going else 0,
+            "step": self._going.published.version if self._going else None,
             "steps": self._order.steps,
             "last": self._records.last,
             "error": self._stopped or (str(error) if error else None),
@@ -362,6 +363,8 @@ class PipelineActor:
         """Flush the records and stop the loops. Trackers may take their time; the driver's calls are answered."""
         if self._going is not None:
             await self._going.loops.end()
+        elif not self._stopped:  # It has started again after the last step: trackers get what they lack.
+            await asyncio.to_thread(self._records.rewind, self._order.steps)
         await asyncio.to_thread(self._records.close)
         self._tell_failures()
 

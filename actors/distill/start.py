@@ -7,6 +7,8 @@ import math
 import os
 import tempfile
 from collections.abc import Callable
+from contextlib import suppress
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -23,7 +25,7 @@ from actors.distill.teacher_actor import TeacherActor
 from actors.runtime import attach
 from actors.runtime.cluster import actor_options, is_local, on_node, role_options
 from actors.runtime.process_group import ProcessGroupConfig
-from actors.runtime.remote import ActorLost, first_failure, gist, root_cause
+from actors.runtime.remote import ActorLost, across_restarts, first_failure, gist, root_cause
 from actors.runtime.watch import SILENCE
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder
@@ -72,8 +74,10 @@ class TellFailure(UserCallback):
         self._pipeline = pipeline
 
     def after_exception(self, run_context: Any, worker_exceptions: dict[int, Exception]) -> None:
-        """Tell the pipeline actor, which may be starting again itself."""
-        self._pipeline.learners_failed.options(max_task_retries=-1).remote(first_failure(worker_exceptions))
+        """Tell the pipeline actor, which may be starting again itself; the new learners wait for that."""
+        if cause := first_failure(worker_exceptions):
+            with suppress(ray.exceptions.RayError):  # They meet the same error.
+                across_restarts(partial(self._pipeline.learners_failed.remote, cause), SILENCE)
 
 
 def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> None:

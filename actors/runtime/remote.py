@@ -160,6 +160,21 @@ def patiently(ref: Any, ping: Callable[[], Any], limit: float, who: str) -> Any:
         get(ping(), limit, who)
 
 
+def across_restarts(call: Callable[[], Any], timeout: float) -> Any:
+    """The value of a call that may be repeated, to an actor that Ray may be starting again. Ray's `max_task_retries`
+    would print a line per try. `timeout`: seconds. Raises Ray's error if the actor is late, or dead for good."""
+    deadline, died = time.monotonic() + timeout, False
+    while True:
+        try:
+            return ray.get(call(), timeout=timeout)
+        except ray.exceptions.RayActorError as error:
+            # The call that an actor dies in does not tell whether it comes back; the next one does.
+            before, died = died, isinstance(error, ray.exceptions.ActorDiedError)
+            if (before and died) or time.monotonic() > deadline:
+                raise
+        time.sleep(0.2)
+
+
 def is_restarted() -> bool:
     """Whether this process is an actor that Ray has started again."""
     context = ray.get_runtime_context() if ray.is_initialized() else None
@@ -215,9 +230,9 @@ def understood(error: BaseException) -> RaftError | None:
     return None
 
 
-def first_failure(failures: dict[int, Exception]) -> str:
+def first_failure(failures: dict[int, Exception]) -> str | None:
     """One line about the errors that Ray Train has of learners, by rank. A death counts before what others raised,
-    who mostly miss the dead one."""
+    who mostly miss the dead one. None where they only know that an actor is lost."""
     dead = {rank: error for rank, error in failures.items() if type(error).__name__.startswith("WorkerHealthCheck")}
     rank, error = next(iter((dead or failures).items()))
     if killed := _killed_for_memory(str(error)):
@@ -225,7 +240,7 @@ def first_failure(failures: dict[int, Exception]) -> str:
     if dead:
         return f"learner-{rank} {'died' if hasattr(error, 'health_check_failure') else 'did not answer'}"
     if isinstance(cause := root_cause(error), ray.exceptions.RayActorError):
-        return f"an actor that learner-{rank} called was lost"
+        return None
     return f"learner-{rank} failed ({errors.first_line(cause)})"
 
 

@@ -21,6 +21,7 @@ import ray
 
 from actors.runtime.cluster import here
 from actors.runtime.progress import Bars
+from actors.runtime.remote import across_restarts
 from raft_ray.interrupts import interrupts
 from raft_ray.printable import plain
 
@@ -72,7 +73,7 @@ class Watch:
         with repeated(self._look, 0.4, "watch"), repeated(self._look_at_controller, 0.4, "watch-controller"):
             yield
         if interrupts.received is None:
-            self._draw(ray.get(self._pipeline.progress.remote(), timeout=SILENCE))
+            self._draw(across_restarts(self._pipeline.progress.remote, SILENCE))
 
     def _look(self) -> None:
         progress = self._ask(self._pipeline, "progress", self._patience, "the pipeline actor", no_restart=False)
@@ -105,7 +106,8 @@ class Watch:
         for text in progress["notices"][self._told :]:
             self._bars.console.print(f"[yellow]{plain(self._phase)}:[/] {plain(text)}", highlight=False)
         self._told = len(progress["notices"])
-        self._bars.update(self._phase, progress["step"], progress["steps"], _note(progress["last"]))
+        if progress["step"] is not None:
+            self._bars.update(self._phase, progress["step"], progress["steps"], _note(progress["last"]))
         if going := progress.get("evaluating"):
             self._bars.update(f"{self._phase}: evaluation of step {going['step']}", going["done"], going["total"])
 

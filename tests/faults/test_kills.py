@@ -75,7 +75,7 @@ def test_killed_processes_change_nothing_in_the_result(
     assert [event["who"] for event in events if event["what"] == "lost"] == victims
     again = [event["text"] for event in events if "the learners start again" in event["text"]]
     assert len(again) == len(rules) - len(victims)
-    assert victims or again[-1].endswith("from the checkpoint of step 2")
+    assert victims or re.fullmatch("the pipeline actor was lost; .* from the checkpoint of step 2", again[-1])
     assert victims or again[0].startswith("learner-0 died; ")
     for previous, said in pairwise([said for said in listener.heard if said["who"] == "rollout-0"]):
         if said["pid"] != previous["pid"]:

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 import ray
 
-from actors.runtime.remote import failure, understood
+from actors.runtime.remote import across_restarts, failure, understood
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 ray.cloudpickle.register_pickle_by_value(sys.modules[__name__])
@@ -72,6 +72,16 @@ def test_a_dead_actor_is_named_with_the_reason_alone(death: Callable[[Any], Any]
         ray.get(death(actor), timeout=300)
     assert re.fullmatch(rf"Mortal on \S+ \(pid \d+\) died: {reason}", str(understood(caught.value)))
     assert re.fullmatch(f"a died while generating: {reason}", str(failure(caught.value, "a", "generating")))
+
+
+def test_a_call_outlasts_a_restart_but_does_not_wait_for_an_actor_that_is_dead_for_good() -> None:
+    actor: Any = ray.remote(Mortal).options(num_cpus=0, max_restarts=1).remote()
+    first = across_restarts(actor.pid.remote, 300)
+    calls = [killed(actor)]
+    assert across_restarts(lambda: calls.pop() if calls else actor.pid.remote(), 300) != first
+    killed(actor)
+    with pytest.raises(ray.exceptions.ActorDiedError):
+        across_restarts(actor.pid.remote, 1e6)
 
 
 def fetch_until_lost(ref: ray.ObjectRef) -> None:

@@ -258,7 +258,7 @@ async def test_a_process_that_was_started_again_says_so_and_sends_the_learners_b
         await pipeline.hold(1)
     with pytest.raises(BeginAnewError):
         pipeline.scored(0, 0, [])
-    assert pipeline.progress()["step"] == 0
+    assert pipeline.progress()["step"] is None
 
 
 @pytest.mark.parametrize("staleness", [0, 1])

@@ -209,7 +209,7 @@ def test_a_learners_death_is_told_before_what_it_makes_others_raise(error: Excep
     closed = RuntimeError("Connection closed by peer\nframe 0")
     assert remote.first_failure({0: closed, 1: error}).startswith(line)
     assert remote.first_failure({0: closed}) == "learner-0 failed (Connection closed by peer)"
-    assert remote.first_failure({0: ActorDiedError()}) == "an actor that learner-0 called was lost"
+    assert remote.first_failure({0: ActorDiedError()}) is None
 
 
 def test_a_group_of_learners_is_left_also_where_one_was_killed_for_memory(monkeypatch: pytest.MonkeyPatch) -> None:
