@@ -1,6 +1,6 @@
 """The cache of what models wrote, for workers on any node: one actor beside the run folder has the file.
 
-    worker ── get, put, beat ──> CacheActor <── silent? ── driver ── kill ──> worker, which Ray Data starts again
+    worker ── get, put, beat ──> CacheActor <── heard? ── driver ── kill ──> worker, which Ray Data starts again
 
 Stage 1's texts are in `refine_cache.sqlite`, the verdicts of the evaluation's judges in `judge_cache.sqlite`. The actor
 also hears from stage 1's workers that they live: Ray Data would wait without end for one that hangs.
@@ -47,7 +47,7 @@ class CacheActor(CompletionStore):
         super().__init__(Path(run_dir) / f"{role}_cache.sqlite")
         self._name = f"{role}-cache"
         log_to_file(Path(run_dir), self._name)
-        self._beats: dict[str, tuple[float, list[Any]]] = {}
+        self._beats: dict[str, list[Any]] = {}
 
     def put(self, completions: Mapping[bytes, Completion], counts: Counts) -> None:
         announce(self._name, "writing", completions=len(completions))
@@ -55,14 +55,11 @@ class CacheActor(CompletionStore):
 
     def beat(self, name: str, worker: list[Any]) -> None:
         """A worker of this name (its handle, in a list) is alive."""
-        self._beats[name] = time.monotonic(), worker
+        self._beats[name] = worker
 
-    def silent(self, limit: float) -> dict[str, tuple[float, list[Any]]]:
-        """Workers that have not been heard of for `limit` seconds, with the seconds; they are forgotten."""
-        now = time.monotonic()
-        found = {name: (now - at, worker) for name, (at, worker) in self._beats.items() if now - at > limit}
-        for name in found:
-            del self._beats[name]
+    def heard(self) -> dict[str, list[Any]]:
+        """The workers that were alive since the last call."""
+        found, self._beats = self._beats, {}
         return found
 
 
@@ -126,13 +123,18 @@ def keep_beating(actor: Any, name: str) -> None:
 def hung_workers_killed(cache: Any) -> Iterator[None]:
     """For the block a worker that has not been heard of for `SILENCE` seconds is killed, with a warning that names it.
     `cache`: handle of the `CacheActor` that they tell."""
+    # Handle, and seconds of silence while the actor listened. Kept here: the actor forgets when it is started again.
+    known: dict[str, tuple[Any, float]] = {}
 
     def look() -> None:
         try:
-            silent = ray.get(cache.silent.remote(SILENCE), timeout=SILENCE)
+            heard = ray.get(cache.heard.remote(), timeout=SILENCE)
         except ray.exceptions.RayError:
             return  # those who need the cache meet the same error
-        for name, (seconds, (worker,)) in silent.items():
+        known.update({name: (worker, seconds + SILENCE / 4) for name, (worker, seconds) in known.items()})
+        known.update({name: (worker, 0.0) for name, (worker,) in heard.items()})
+        for name in [name for name, (_, seconds) in known.items() if seconds >= SILENCE]:
+            worker, seconds = known.pop(name)
             # One that has ended answers a call with an error, at once.
             if not ray.wait([worker.__ray_ready__.remote()], timeout=5)[0]:
                 _log.warning("%s has been silent for %.0f s: killed, Ray Data starts it again", name, seconds)

@@ -89,13 +89,13 @@ def test_a_silent_worker_of_stage_1_is_killed_if_it_is_still_there(
 ) -> None:
     fake = FakeRay(monkeypatch)
     monkeypatch.setattr(shared_cache, "SILENCE", 0.2)
-    silent = {name: (70.0, [actor(name)]) for name in ("hangs", "ended")}
-    fake.hung.add("hangs")
-    cache = SimpleNamespace(silent=SimpleNamespace(remote=lambda limit: silent if "hangs" in fake.hung else {}))
+    first = iter([{name: [actor(name)] for name in ("busy", "ended", "hangs")}])
+    fake.hung |= {"hangs", "busy"}
+    cache = SimpleNamespace(heard=SimpleNamespace(remote=lambda: next(first, {"busy": [actor("busy")]})))
     with caplog.at_level(logging.WARNING), shared_cache.hung_workers_killed(cache):
         assert fake.changed.wait(30)
     assert fake.killed == [("hangs", False)]
-    assert "hangs has been silent for 70 s: killed, Ray Data starts it again" in caplog.text
+    assert f"hangs has been silent for {shared_cache.SILENCE:.0f} s: killed, Ray Data starts it again" in caplog.text
 
 
 @pytest.mark.parametrize("hangs", [1, 9])
