@@ -104,11 +104,14 @@ class Validation:
         """Asked of every version that is due."""
         self.lines: dict[int, dict[str, Any]] = {}
         self.going: ValidationRound | None = None
+        self._kept: set[int] = set()
+        """Steps whose models were there at the last start. Writing one again would risk it."""
 
     def begin(self) -> None:
         """Go on from what is on record."""
         self.going = None
         self.lines = {line["step"]: line for line in read_evaluations(self._run_dir)}
+        self._kept = {step for step in self.lines if Path(_folder(self._run_dir, step)).exists()}
 
     def evaluation_of(self, version: int) -> ValidationRound | None:
         """A new evaluation of `version`; none where it is not due, or on record."""
@@ -142,7 +145,7 @@ class Validation:
         chosen = best(lines, self._asked.max_drift)
         ends = version < self._steps and stops(lines, self._asked)
         if self._asked.keep is Keep.best and chosen is not None:
-            keeps = _folder(self._run_dir, version) if chosen["step"] == version else None
+            keeps = _folder(self._run_dir, version) if chosen["step"] == version and version not in self._kept else None
             return Decision(keeps, ends, chosen["step"], reason(chosen, self._asked.max_drift))
         why, most = [], self._asked.max_drift
         if ends and chosen is not None:
@@ -165,6 +168,8 @@ class Validation:
         there."""
         # From the file: a pipeline actor that has started again meanwhile has no `lines`, and would delete them all.
         needed = kept_steps(read_evaluations(self._run_dir), self._asked, [*checkpoints, version])
+        if version not in needed:  # Somebody has changed the file.
+            return
         for folder in (self._run_dir / BEST).glob("step-*"):
             if folder.name.removesuffix("_adapter") not in {f"step-{step}" for step in needed}:
                 shutil.rmtree(folder, ignore_errors=True)

@@ -105,8 +105,22 @@ def adapter_beside(model: Path) -> Path:
 
 
 def move_model(source: Path, target: Path) -> None:
-    """Let a model and its adapter, if it has one, take the place of others."""
-    for old, new in ((adapter_beside(source), adapter_beside(target)), (source, target)):
-        shutil.rmtree(new, ignore_errors=True)
-        if old.exists():
-            old.rename(new)
+    """Let a model and its adapter, if it has one, take the place of others. The old model goes first and the new one
+    comes last, so that a model is always whole and beside its own adapter. After a death the same call completes it."""
+    adapter, replaces = adapter_beside(source), target.exists()
+    _remove(target)
+    if replaces or adapter.exists():  # Else the one that is there may be the new one.
+        _remove(adapter_beside(target))
+    if adapter.exists():
+        adapter.rename(adapter_beside(target))
+    source.rename(target)
+
+
+def _remove(folder: Path) -> None:
+    """By a rename, since half of a folder would pass for all of it."""
+    trash = folder.with_name(f"{folder.name}.removed")
+    shutil.rmtree(trash, ignore_errors=True)
+    if folder.is_dir():
+        trash.mkdir(exist_ok=True)
+        folder.rename(trash / folder.name)
+        shutil.rmtree(trash, ignore_errors=True)

@@ -2,6 +2,10 @@
 
 from __future__ import annotations
 
+import os
+from collections.abc import Callable
+from contextlib import suppress
+from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -133,3 +137,58 @@ def test_a_resumed_run_must_find_the_originals_answers_the_same_questions_and_it
     check_continues(best, tmp_path, other, 0)
     assert not any((tmp_path / name).exists() for name in ("evaluations.jsonl", BASE, "best"))
     assert made.base_pairs() is None
+
+
+def test_the_best_model_is_neither_written_again_after_a_restart_nor_deleted_without_records(tmp_path: Path) -> None:
+    best = config("eval.keep=best")
+    made = validation(best, tmp_path)
+    for step in (0, 10):
+        evaluated(made, step, "no", step / 100)
+    keep_model(validation(best, tmp_path).verdict(10).keeps)
+    assert validation(best, tmp_path).verdict(10).keeps is None
+    (tmp_path / "evaluations.jsonl").unlink()
+    made.prune(10, [])
+    assert (tmp_path / "best" / "step-10").exists()
+
+
+def adopts_within(changes: int, run: Path) -> bool:
+    """Whether the model of step 10 becomes the run's, in a process that dies after so many changes of folders."""
+    done = count()
+
+    def mortal(change: Callable[..., None]) -> Callable[..., None]:
+        def changed(*arguments: Any, **options: Any) -> None:
+            if next(done) >= changes:
+                raise SystemExit
+            change(*arguments, **options)
+
+        return changed
+
+    made = validation(config("eval.keep=best"), run)
+    with pytest.MonkeyPatch.context() as patch, suppress(SystemExit):
+        for name in ("rename", "replace", "unlink", "rmdir"):
+            patch.setattr(os, name, mortal(getattr(os, name)))
+        made.adopt(Trained(40, "rows", {}, weights_of=10))
+        return True
+    return False
+
+
+def test_a_death_at_any_point_of_replacing_a_model_leaves_no_half_or_mixed_one_and_loses_none(tmp_path: Path) -> None:
+    def contents(run: Path) -> list[str]:
+        return [path.read_text() for name in ("model", "adapter") for path in (run / name).glob("weights-*")]
+
+    for changes in count():
+        run = tmp_path / str(changes)
+        for name in ("model", "adapter", "best/step-10", "best/step-10_adapter"):
+            keep_model(str(run / name))
+            for part in "12":
+                (run / name / f"weights-{part}").write_text("new" if "best" in name else "old")
+        survived = adopts_within(changes, run)
+        if (run / "model").exists():
+            assert read_trained(run / "model")
+            assert contents(run) in (["old"] * 4, ["new"] * 4)
+        assert adopts_within(1000, run)
+        assert contents(run) == ["new"] * 4
+        assert {path.name for path in run.iterdir()} == {"model", "adapter"}
+        if survived:
+            break
+    assert changes > 10
