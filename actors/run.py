@@ -62,6 +62,7 @@ from raft_ray.report.inputs import read_evaluation
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
 from raft_ray.runs.records import missing_steps, write_event
+from raft_ray.runs.trackers.followed import PER_STEP
 from raft_ray.runs.trained import Trained, hashed, what_decides
 
 console = Console(soft_wrap=True, emoji=False)
@@ -333,9 +334,9 @@ def trained(
         )
         with attach.reachable(run_dir), watch.going_on():
             train_workers(task, watch.controlled_by)
-            across_restarts(pipeline.finish.remote, 300)  # may have notices, which are still drawn
+            across_restarts(pipeline.finish.remote, 120 + PER_STEP * order.steps)  # Its notices are still drawn.
         if not goal.is_finished(folder):  # One that is there needs no engines any more, whatever became of them.
-            error = ray.get(pipeline.progress.remote(), timeout=60)["error"]
+            error = across_restarts(pipeline.progress.remote, 60)["error"]
             why = error or f"no model of step {order.steps} in {folder}"
             raise RaftError(f"{phase}: {why}; see {run_dir / 'logs'}")
     except (ActorLost, ray.exceptions.RayError, TrainingFailedError) as error:

@@ -363,9 +363,8 @@ class PipelineActor:
         """Flush the records and stop the loops. Trackers may take their time; the driver's calls are answered."""
         if self._going is not None:
             await self._going.loops.end()
-        elif not self._stopped:  # It has started again after the last step: trackers get what they lack.
-            await asyncio.to_thread(self._records.rewind, self._order.steps)
-        await asyncio.to_thread(self._records.close)
+        # Without a flow it has started again after the last step.
+        await asyncio.to_thread(self._records.close, replay=self._going is None and not self._stopped)
         self._tell_failures()
 
     def _tell_failures(self) -> None:

@@ -139,13 +139,16 @@ class RunRecords:
         append_lines(self._dir / EVALUATIONS, [line])
         self._coming["evaluation"] = line
 
-    def close(self) -> None:
-        """Write the last spans and let the trackers finish."""
+    def close(self, replay: bool = False) -> None:
+        """Write the last spans and let the trackers finish. `replay`: they first get the steps of the files, which a
+        process that has died wrote."""
+        if replay:
+            self.rewind(self._order.steps)
         self._write_spans(math.inf)
         if self._trackers:
             if "evaluation" in self._coming:
                 self._trackers.log(self._coming)
-            self._trackers.close()
+            self._trackers.close(self._order.steps if replay else 0)
 
     def _write_spans(self, last: float) -> None:
         """Those of the steps up to `last`."""

@@ -43,7 +43,7 @@ def notices(folder: Path) -> list[str]:
     return [event["text"] for event in lines(folder / "events.jsonl") if event["what"] == "notice"]
 
 
-def test_learners_and_pipeline_that_die_together_use_one_restart(
+def test_learners_and_pipeline_use_one_restart_whether_they_die_alone_or_together(
     undisturbed_run: Path,
     make_config: MakeConfig,
     tmp_path: Path,
@@ -54,15 +54,18 @@ def test_learners_and_pipeline_that_die_together_use_one_restart(
         if said["who"] == "pipeline":
             time.sleep(SLOW_START)
         else:
-            for name in ("pipeline", "learner-0") if said["step"] == 3 else ("learner-0",):
+            for name in victims.pop(0):
                 os.kill(listener.pids[name], signal.SIGKILL)
 
     # A learner alone dies first: Ray treats the calls of a process that has reached the actor before differently.
-    rules = first_of([*(once("learner-0", "backward", step) for step in (2, 3)), once("pipeline", "starting", count=2)])
+    victims = [["learner-0"], ["pipeline", "learner-0"], ["pipeline"]]
+    deaths = [once("learner-0", "backward", 2, count=count) for count in (1, 2, 3)]
+    rules = first_of([*deaths, *(once("pipeline", "starting", count=count) for count in (2, 3))])
     with Listener(socket_path, rules, act) as listener:
-        train(make_config(tmp_path / "run", *KEYS, "learner.max_restarts=2"))
+        train(make_config(tmp_path / "run", *KEYS, "learner.max_restarts=3"))
     assert outcome(tmp_path / "run") == outcome(undisturbed_run)
-    assert notices(tmp_path / "run") == ["learner-0 died; the learners start again from the checkpoint of step 2"] * 2
+    causes = [text.partition(";")[0] for text in notices(tmp_path / "run")]
+    assert causes == ["learner-0 died", "learner-0 died", "the pipeline actor was lost"]
     assert "retries remaining" not in capsys.readouterr().out
 
 
