@@ -14,6 +14,7 @@ from raft_ray.distill.learner_memory import BUCKET
 from raft_ray.distill.student import Student, as_trained, training_dtype
 from raft_ray.models.head import Head
 from raft_ray.models.load_checks import use_liger
+from raft_ray.models.rounding import Noise, dither
 
 
 def load_student(config: Config, folder: str) -> Any:
@@ -96,7 +97,26 @@ def make_engine(config: Config, folder: str, universal: bool = False) -> Any:
     engine, *_ = deepspeed.initialize(model=student, optimizer=optimizer, config=settings)
     for buffer in student.buffers():  # which it leaves where they are if the model is sharded
         buffer.data = buffer.to(engine.device)
+    if half:
+        dither_masters(student, learner.zero_stage)
     return engine
+
+
+def dither_masters(student: Student, zero_stage: int) -> None:
+    """Start each of DeepSpeed's float32 master weights anywhere among the numbers that round to its bfloat16 weight.
+
+    The model stays the same, bit for bit. Started on the weight itself, a master takes many steps to change it; the
+    optimizer sees no effect meanwhile and goes too far, which shows as drift (docs/benchmarks.md).
+    """
+    from deepspeed.utils import safe_get_local_fp32_param, safe_set_full_fp32_param, safe_set_local_fp32_param
+
+    for parameter in (each for each in student.parameters() if each.requires_grad):
+        if zero_stage < 3:
+            safe_set_full_fp32_param(parameter, dither(parameter.detach().float(), parameter.dtype, Noise.training))
+        else:
+            part = safe_get_local_fp32_param(parameter).detach()
+            start = torch.distributed.get_rank() * len(part)
+            safe_set_local_fp32_param(parameter, dither(part, parameter.dtype, Noise.training, start))
 
 
 def _without_frozen(student: Student, state: dict[str, Any], prefix: str, _: Any) -> None:

@@ -107,7 +107,7 @@ def full_tensors(
         parts = [parameter, *(adapter_parameters(layer) if layer else ())]
         with gathered(parts, zero_stage):
             whole = dense(quantised[id(parameter)]) if id(parameter) in quantised else parameter.detach()
-            full = merged(layer).to(dtype or parameter.dtype) if layer else whole
+            full = merged(layer, dtype or parameter.dtype) if layer else whole
             full = full.to(device=device, dtype=dtype, copy=zero_stage == 3)
         yield name, full
     for name, buffer in persistent_buffers(model):

@@ -24,6 +24,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from raft_ray.errors import ConfigError, ModelError
+from raft_ray.models.rounding import Noise, dither
 from raft_ray.models.weight_files import INDEX, let_read, matched_files
 from raft_ray.runs import trained
 
@@ -86,8 +87,8 @@ def prune(base: Tensor, tuned: Tensor, name: str = "tensor", *, sparsity: float 
 
 def interpolate(base: Tensor, tuned: Tensor, name: str = "tensor", *, alpha: float) -> Tensor:
     """One tensor of WiSE-FT, in the shape and dtype of `tuned`: computed in float32 (float64 where the weights are),
-    then rounded. α of 0 and 1 give base and tuned model bit for bit. Buffers are kept, and errors raised, as by
-    `fapm`."""
+    then rounded without bias. α of 0 and 1 give base and tuned model bit for bit. Buffers are kept, and errors raised,
+    as by `fapm`."""
     import torch
 
     _check("WiSE-FT", base, tuned, name, alpha=alpha)
@@ -96,7 +97,8 @@ def interpolate(base: Tensor, tuned: Tensor, name: str = "tensor", *, alpha: flo
     if alpha == 0:
         return base.detach().to(tuned, copy=True)
     precise = torch.promote_types(tuned.dtype, torch.float32)
-    return ((1 - alpha) * base.detach().to(precise) + alpha * tuned.detach().to(precise)).to(tuned.dtype)
+    between = base.detach().to(precise).lerp(tuned.detach().to(precise), alpha)
+    return dither(between, tuned.dtype, Noise.interpolating).to(tuned.dtype)
 
 
 def derive_folder(

@@ -23,8 +23,10 @@ from raft_ray.errors import ModelError, first_line
 from raft_ray.hub import split_revision
 from raft_ray.models import adapter_folder
 from raft_ray.models.architectures import NOT_LINEAR
+from raft_ray.models.rounding import Noise, dither
 
 if TYPE_CHECKING:
+    import torch
     from torch import Tensor, nn
 
 ALL = "all-linear"
@@ -245,8 +247,9 @@ def adapter_parameters(layer: Any) -> list[nn.Parameter]:
     return [parameter for parameter in layer.parameters() if id(parameter) not in base]
 
 
-def merged(layer: Any) -> Tensor:
-    """[out, in] float32, W' of an adapted layer whose tensors are whole (gathered); a new tensor."""
+def merged(layer: Any, dtype: torch.dtype) -> Tensor:
+    """[out, in], W' of an adapted layer whose tensors are whole (gathered); a new tensor. It is computed in float32 and
+    rounded to `dtype` without bias, unlike peft's, which in half precision loses much of a small adapter."""
     import torch
 
     from raft_ray.models.quantised import dense
@@ -259,7 +262,7 @@ def merged(layer: Any) -> Tensor:
         # In the dtype in which peft takes it: both roundings must meet.
         norm = torch.linalg.norm(whole.to(weight.dtype), dim=1).float()
         whole *= (magnitude / norm)[:, None]
-    return whole
+    return dither(whole, dtype, Noise.merging).to(dtype)
 
 
 def peft_names(model: Any, tensors: Mapping[str, Tensor]) -> dict[str, Tensor]:

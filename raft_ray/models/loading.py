@@ -84,7 +84,7 @@ def write_merged(original: str, adapter: str, config: ModelConfig, folder: Path)
     state = dict(adapters.persistent_buffers(model))
     for name, parameter, layer in adapters.base_parameters(model):
         if layer:  # In its place: a second model may not fit.
-            parameter.data = adapters.merged(layer).to(parameter.dtype)
+            parameter.data = adapters.merged(layer, parameter.dtype)
         state[name] = parameter.detach()
     folder.mkdir(parents=True)
     save_torch_state_dict(checkpoint_tensors(original, config, state), folder, max_shard_size="5GB")

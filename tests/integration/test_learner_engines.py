@@ -103,3 +103,48 @@ def test_it_trains_what_the_ordinary_learner_does_and_resumes_bit_for_bit(
     assert torch.equal(parts, whole)
     assert (want - start).norm() > 0
     assert (want - whole).norm() <= allowed * (want - start).norm()
+
+
+def first_steps(configs: list[Config], folder: str, store: Path, rank: int, ranks: int) -> list[list[torch.Tensor]]:
+    """For each config all trained weights in a row: the model's and the masters, before a step and after it."""
+    from deepspeed.utils import safe_get_full_fp32_param
+
+    from actors.distill.student_engine import make_engine
+    from actors.engine.weights import adapter_tensors
+
+    os.environ |= {"RANK": str(rank), "LOCAL_RANK": str(rank), "WORLD_SIZE": str(ranks)}
+    torch.distributed.init_process_group("gloo", init_method=f"file://{store}", rank=rank, world_size=ranks)
+
+    def weights(engine: Any) -> list[torch.Tensor]:
+        seen = dict(adapter_tensors(engine.module, engine.zero_optimization_stage()))
+        masters = [safe_get_full_fp32_param(engine.module.get_parameter(name)) for name in seen]
+        return [torch.cat([each.detach().flatten() for each in kind]).float() for kind in (seen.values(), masters)]
+
+    found = []
+    batches = make_micro_batches(rows(), None, total=4 * ranks, tokens=200, share_prompt=True)
+    for config in configs:
+        engine = make_engine(config, folder)
+        before = weights(engine)
+        train_step(engine, batches, balancer=EmaBalancer(), ranks=ranks, keep_graph=True, reduce=list)
+        found.append(before + weights(engine))
+    return found
+
+
+def test_in_half_precision_a_small_first_step_reaches_the_model_however_it_is_sharded(
+    make_config: Callable[..., Config], tmp_path: Path
+) -> None:
+    from actors.runtime.cluster import actor_options
+
+    run: Any = ray.remote(max_calls=1)(first_steps).options(**actor_options(num_cpus=0, num_gpus=0, threads=1))
+    configs = [
+        make_config(tmp_path, HALF, "learner.lr=5e-6", f"learner.zero_stage={stage}", f"learner.offload=[{offload}]")
+        for stage, offload in ((1, ""), (2, ""), (2, "optimizer"), (3, ""), (3, "optimizer,parameters"))
+    ]
+    # Three ranks divide few tensors evenly.
+    calls = [run.remote(configs, resolve(TINY), tmp_path / "store", rank, 3) for rank in range(3)]
+    found = ray.get(calls, timeout=500)[0]
+    for before, masters, after, moved in found:
+        assert torch.equal(masters.bfloat16().float(), before)
+        assert torch.equal(masters, found[0][1])
+        step = moved - masters
+        assert (after - before) @ step / (step @ step) == pytest.approx(1, abs=0.1)

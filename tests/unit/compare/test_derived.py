@@ -153,8 +153,9 @@ def test_half_precision_is_interpolated_in_float32_and_rounded_once() -> None:
     base, tuned = torch.randn(2, 1000).bfloat16()
     found = interpolate(base, tuned, alpha=0.3)
     assert found.dtype is torch.bfloat16
-    assert torch.equal(found, (0.7 * base.float() + 0.3 * tuned.float()).bfloat16())
-    assert not torch.equal(found, 0.7 * base + 0.3 * tuned)
+    exact, gap = 0.7 * base.double() + 0.3 * tuned.double(), torch.finfo(torch.bfloat16).eps
+    assert torch.allclose(found.double(), exact, rtol=gap, atol=1e-6)
+    assert not torch.allclose((0.7 * base + 0.3 * tuned).double(), exact, rtol=gap, atol=1e-6)
     # Another precision of the base changes nothing but its rounding.
     assert interpolate(base.float(), tuned, alpha=0.3).dtype is torch.bfloat16
 

@@ -23,6 +23,7 @@ from raft_ray import models
 from raft_ray.config import Config, Dtype, LoraBase, LoraConfig, ModelConfig, SyncAdapter, TeacherPlace
 from raft_ray.errors import ModelError
 from raft_ray.models import adapters
+from raft_ray.models.rounding import Noise, dither
 
 HALF = replace(FLOAT32, dtype=Dtype.bfloat16)
 IDS = torch.arange(3, 60)[None]
@@ -141,7 +142,8 @@ def test_the_base_stays_in_its_precision_and_the_sum_is_taken_in_float32(tiny_mo
     deltas = load_file(adapter / "adapter_model.safetensors")
     name = "model.layers.0.self_attn.q_proj"
     a, b = (deltas[f"base_model.model.{name}.lora_{part}.weight"] for part in "AB")
-    assert torch.equal(ours[f"{name}.weight"], (base[f"{name}.weight"].float() + 6 / 4 * (b @ a)).bfloat16())
+    exact = base[f"{name}.weight"].float() + 6 / 4 * (b @ a)
+    assert torch.equal(ours[f"{name}.weight"], dither(exact, torch.bfloat16, Noise.merging).bfloat16())
 
 
 def test_an_adapter_alone_is_the_model_of_the_base_that_it_names(adapter: Path, tiny_model: Path) -> None:
