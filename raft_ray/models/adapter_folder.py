@@ -49,7 +49,8 @@ _ALLOWED: dict[str, tuple[Any, ...]] = {
     # Another commit of the base than the one that would be loaded.
     "revision": (None, "main"),
 }
-_MERGE = "merge it into its base with peft's merge_and_unload, and name the folder of the whole model"
+BY_PEFT = "peft's merge_and_unload (in float32 and with model.dtype=float32, or a part of it is lost)"
+_MERGE = f"merge it into its base with {BY_PEFT}, and name the folder of the whole model"
 
 
 def is_adapter(path: str | Path) -> bool:

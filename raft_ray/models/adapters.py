@@ -124,7 +124,7 @@ def add_adapter(model: Any, lora: LoraConfig, seed: int) -> None:
 def load_adapter(model: Any, folder: str, *, allow_pickle: bool, lora: LoraConfig | None = None) -> None:
     """Put the adapter of a peft folder into the model that it was trained on, and freeze all else. Without values (a
     model on the meta device) it is only seen whether it fits. `lora`: it is trained on, as these settings have it, in
-    the precision of the model; else its parameters are kept in float32. Raises `ModelError` for an adapter that does
+    the precision of the model; else it keeps the precision of its file. Raises `ModelError` for an adapter that does
     not fit the model or contradicts `lora`, or that `read_settings` or `read_tensors` refuses."""
     settings = adapter_folder.read_settings(folder)
     if lora is not None:
@@ -139,8 +139,9 @@ def load_adapter(model: Any, folder: str, *, allow_pickle: bool, lora: LoraConfi
     if next(model.parameters()).is_meta:
         return
     if lora is None:
+        stored = max((tensor.dtype for tensor in tensors.values()), key=lambda dtype: dtype.itemsize)
         for parameter in (each for layer in layers.values() for each in adapter_parameters(layer)):
-            parameter.data = parameter.data.float()
+            parameter.data = parameter.data.to(stored)
     else:
         _check_called(model, layers)
     set_peft_model_state_dict(model, tensors, adapter_name=_NAME)
@@ -192,7 +193,7 @@ def _inject(settings: Any, model: Any, seed: int, where: str) -> None:
     for name, layer in layers.items():
         base = layer.base_layer
         if hasattr(layer, "parameter_name"):  # peft's layer around experts that are packed into one tensor
-            fix = "name other layers, or merge a given adapter with peft's merge_and_unload"
+            fix = f"name other layers, or merge a given adapter with {adapter_folder.BY_PEFT}"
             raise ModelError(f"{where}: {name} holds experts, which have no adapters here; {fix}")
         if not isinstance(base, torch.nn.Linear) or base is head or uses[id(base.weight)] > 1:
             raise ModelError(f"{where}: {name} cannot have an adapter; name other layers")
@@ -254,13 +255,12 @@ def merged(layer: Any, dtype: torch.dtype) -> Tensor:
 
     from raft_ray.models.quantised import dense
 
-    weight = dense(layer.base_layer)
     a, b = (part[_NAME].weight.detach().float() for part in (layer.lora_A, layer.lora_B))
-    whole: Tensor = weight.float() + layer.scaling[_NAME] * (b @ a)
+    whole: Tensor = dense(layer.base_layer).float() + layer.scaling[_NAME] * (b @ a)
     if _NAME in layer.lora_magnitude_vector:
-        magnitude = layer.lora_magnitude_vector[_NAME].weight.detach().float()
-        # In the dtype in which peft takes it: both roundings must meet.
-        norm = torch.linalg.norm(whole.to(weight.dtype), dim=1).float()
+        magnitude = layer.lora_magnitude_vector[_NAME].weight.detach()
+        # In the dtype in which the adapter was trained: both roundings must meet.
+        norm = torch.linalg.norm(whole.to(magnitude.dtype), dim=1).float()
         whole *= (magnitude / norm)[:, None]
     return dither(whole, dtype, Noise.merging).to(dtype)
 

@@ -61,8 +61,8 @@ def check_folder(name: str, folder: str, config: ModelConfig) -> None:
         (
             # transformers would add it, and vLLM would not.
             "adapter_config.json" in names,
-            "it holds an adapter (adapter_config.json), which would be left out; merge it into its base with peft's "
-            "merge_and_unload, and remove adapter files beside whole weights",
+            "it holds an adapter (adapter_config.json), which would be left out; move its files to a folder of their "
+            "own and, unless the weights have it already, name that as model.adapter",
         ),
         (
             "config.json" not in names and "config.yaml" in names,

@@ -5,6 +5,7 @@ All functions take such names. Torch and transformers are imported inside the fu
 
 from __future__ import annotations
 
+import hashlib
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -39,7 +40,9 @@ def resolve(name: str, config: ModelConfig | None = None) -> str:
         return locations.base_folder(base)
     config = config or ModelConfig()
     original = weights_folder(base, config)
-    name = f"{MERGED}{locations.model_identity(locations.adapted(original, adapter))[:16]}"
+    # With the rounding: no node may keep what was merged in another way.
+    made_of = f"{locations.model_identity(locations.adapted(original, adapter))}, dithered"
+    name = MERGED + hashlib.sha256(made_of.encode()).hexdigest()[:16]
     return cached(name, partial(write_merged, original, adapter, config))
 
 

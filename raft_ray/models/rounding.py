@@ -48,8 +48,9 @@ def dither(weight: torch.Tensor, dtype: torch.dtype, noise: Noise, start: int = 
     weight, offsets = weight.contiguous(), _offsets(noise, dtype, weight.device)
     offsets = offsets.roll(-start) if start else offsets
     for part in weight.view(-1).split(PERIOD):
-        # As integers, floats count in units of their own last place. Zero and NaN would turn into each other.
-        part.view(torch.int32).add_(offsets[: len(part)] * (part.abs() >= torch.finfo(dtype).tiny))
+        # As integers, floats count in units of their own last place. Zero and infinity would turn into NaN.
+        size = part.abs()
+        part.view(torch.int32).add_(offsets[: len(part)] * ((size >= torch.finfo(dtype).tiny) & (size < torch.inf)))
     return weight
 
 

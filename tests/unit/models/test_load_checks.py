@@ -102,7 +102,7 @@ FAULTS: dict[str, tuple[Callable[[Path], None], str]] = {
         weights(lambda t: t.update({"lm_head.weight": torch.randn(512, 64)})),
         r"lm_head\.weight and model\.embed_tokens\.weight differ, but config\.json ties them",
     ),
-    "an adapter beside the weights": (adapter, r"holds an adapter .* merge_and_unload"),
+    "an adapter beside the weights": (adapter, r"holds an adapter .* model\.adapter"),
     "an adapter alone": (adapter_alone, r"holds an adapter .* model\.path=BASE model\.adapter="),
     "a torn file": (torn, r"model\.safetensors: not a readable safetensors file"),
     "an old copy of the weights": (old_copy, r"transformers reads model\.safetensors alone, and vLLM all"),

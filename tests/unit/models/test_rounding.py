@@ -5,6 +5,7 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+import peft
 import pytest
 import torch
 from adapter_fixture import FLOAT32, save_adapter
@@ -30,9 +31,9 @@ def drawn(count: int, dtype: torch.dtype) -> torch.Tensor:
 @halves
 def test_every_number_of_half_precision_stays_itself(dtype: torch.dtype) -> None:
     every = torch.arange(-(2**15), 2**15).short().view(dtype)
-    finite = every[every.isfinite()].repeat(40)
+    numbers = every[~every.isnan()].repeat(40)
     assert torch.equal(
-        dither(finite.float(), dtype, Noise.merging).to(dtype).view(torch.int16), finite.view(torch.int16)
+        dither(numbers.float(), dtype, Noise.merging).to(dtype).view(torch.int16), numbers.view(torch.int16)
     )
 
 
@@ -77,13 +78,34 @@ def test_an_interpolation_has_its_share_of_a_model_that_was_rounded_before(
     assert kept(base, tuned, interpolate(base, tuned, alpha=alpha)) == pytest.approx(alpha, abs=0.03)
 
 
-def test_engines_and_merged_models_have_all_of_a_small_adapter(tiny_model: Path, tmp_path: Path) -> None:
-    def flat(model: Any, dtype: torch.dtype | None = None) -> torch.Tensor:
-        return torch.cat([tensor.flatten() for _, tensor in full_tensors(model, 0, dtype=dtype)])
+def test_what_training_left_of_a_finer_base_is_not_interpolated() -> None:
+    base = drawn(1000, torch.float32)
+    assert torch.equal(interpolate(base, base.bfloat16(), alpha=0.5), base.bfloat16())
 
-    base, folder = models.load_model(str(tiny_model), FLOAT32).bfloat16(), str(tmp_path / "base")
-    base.save_pretrained(folder)
-    models.load_tokenizer(str(tiny_model), FLOAT32).save_pretrained(folder)
+
+def flat(model: Any, dtype: torch.dtype | None = None) -> torch.Tensor:
+    return torch.cat([tensor.flatten() for _, tensor in full_tensors(model, 0, dtype=dtype)])
+
+
+@pytest.fixture
+def folder(tiny_model: Path, tmp_path: Path) -> str:
+    """Of a base in bfloat16."""
+    models.load_model(str(tiny_model), FLOAT32).bfloat16().save_pretrained(tmp_path / "base")
+    models.load_tokenizer(str(tiny_model), FLOAT32).save_pretrained(tmp_path / "base")
+    return str(tmp_path / "base")
+
+
+@pytest.mark.parametrize("trained_in", [torch.float32, torch.bfloat16])
+def test_an_untrained_dora_changes_no_weight(folder: str, tmp_path: Path, trained_in: torch.dtype) -> None:
+    base: Any = models.load_model(folder, FLOAT32, trained_in)
+    before = flat(base, torch.bfloat16)
+    settings = peft.LoraConfig(task_type="CAUSAL_LM", use_dora=True, target_modules="all-linear")
+    peft.get_peft_model(base, settings, autocast_adapter_dtype=False).save_pretrained(str(tmp_path / "dora"))
+    assert torch.equal(flat(models.adapted_model(folder, str(tmp_path / "dora"), FLOAT32)), before)
+
+
+def test_engines_and_merged_models_have_all_of_a_small_adapter(folder: str, tiny_model: Path, tmp_path: Path) -> None:
+    base = models.load_model(folder, FLOAT32)
     adapter = str(save_adapter(tiny_model, tmp_path / "adapter", lora_alpha=0.002, target_modules="all-linear"))
     learner = models.adapted_model(folder, adapter, FLOAT32)
     exact = flat(learner, torch.float32)
