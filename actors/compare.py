@@ -55,6 +55,7 @@ from raft_ray.data import RowTable
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.subset import subset
 from raft_ray.models import source, weights_folder
+from raft_ray.notes import rounded_models
 from raft_ray.preflight import Prepared
 from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights, unscored
@@ -81,6 +82,7 @@ def compare(config: Config) -> Path:
     first = replace(configs[0], run=config.run) if configs else config
     prepared = prepare(first, Scope.ALL if configs else Scope.EVALUATE, configs)
     check_given(config, prepared.folder)
+    prepared.notes.extend(rounded_models(config, *(each.given for each in trainings if each.given)))
     check_inputs(config, prepared.test)
     names = plain(", ".join(dict.fromkeys(training.row for training in trainings)))
     trained_on = f" on {len(prepared.train)} rows of {plain(config.data.train)}" if configs else ""

@@ -38,7 +38,7 @@ from actors.runtime.remote import ActorLost, across_restarts, last_line, root_ca
 from actors.runtime.watch import Watch
 from raft_ray import data
 from raft_ray.checks import needs_stage1
-from raft_ray.config import Config, OnBadRow, settings
+from raft_ray.config import Config, Dtype, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.config.scope import Scope
 from raft_ray.config.usage import unused
@@ -53,6 +53,7 @@ from raft_ray.json_files import read_json
 from raft_ray.machine import this_machine
 from raft_ray.models import load_chat, model_identity, other_base, settled, source
 from raft_ray.models.prompts import EncodedRow, rows_digest
+from raft_ray.notes import rounded_models
 from raft_ray.preflight import MANY, Prepared, check_targets, encode, preflight, teacher_folder
 from raft_ray.printable import plain
 from raft_ray.refine.schema import SUMMARY, headline
@@ -90,6 +91,7 @@ def run(config: Config) -> Path:
             measured = {name: block for name, block in result["methods"].items() if "failed" not in block}
             tell(track_evaluations(placed, measured, run_dir))
     report = write_report(run_dir)
+    _tell_precision(config)
     console.print(f"Report: {plain(report)}", highlight=False)
     console.print(f"Model:  {plain(run_dir / 'model')}", highlight=False)
     if (run_dir / "eval.json").exists():
@@ -129,7 +131,13 @@ def train(config: Config) -> Path:
     prepared = prepare(config, Scope.TRAIN)
     with running(config, prepared, trainings=[(config, Path())]) as (bars, run_dir):
         folder = trained(config, prepared, prepared.train, bars, run_dir)
+    _tell_precision(config)
     return Path(folder)
+
+
+def _tell_precision(config: Config) -> None:
+    if config.model.dtype is Dtype.float32:
+        tell(["give vllm serve --dtype float32, or it rounds away a part of what was learned"])
 
 
 def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str, Any]:
@@ -140,8 +148,8 @@ def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str,
     folders = {name: settled(path) for name, path in named.items() if path is not None}
     if folders["model"] == folders.get("base"):
         del folders["model"]
-    if (note := other_base(model)) and note not in prepared.notes:
-        prepared.notes.append(note)
+    notes = [other_base(model), *(rounded_models(config, model) if len(folders) > 1 else ())]
+    prepared.notes.extend(note for note in notes if note and note not in prepared.notes)
     path = Path(config.run.dir) / "eval.json"
     if config.run.resume and path.exists():
         ours = {name: shown(folder) for name, folder in folders.items()}

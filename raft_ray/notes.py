@@ -2,17 +2,20 @@
 
 from __future__ import annotations
 
+import os
 from collections.abc import Callable, Iterator, Sized
 
 import numpy as np
 
-from raft_ray.config import Config, DomainMetric
+from raft_ray.config import Config, DomainMetric, Dtype
 from raft_ray.config.keys import assigned
 from raft_ray.config.settings import as_written, flatten, presets
 from raft_ray.config.usage import unread
 from raft_ray.data import Row, RowTable
 from raft_ray.data.rows import LONG, LOOKED_AT, too_long_to_match
 from raft_ray.distill.order import RowOrder
+from raft_ray.files import home
+from raft_ray.models.weight_files import stored_config
 from raft_ray.refine.embed import Embed, semantic_filter
 
 _SAMPLE = 64
@@ -140,3 +143,14 @@ def unlike_measures(config: Config, test: list[Row]) -> str | None:
         f"eval.every={config.eval.every}: scores what the model writes, and the final evaluation its likeliest choice; "
         "set eval.domain_metric=contains for one measure in both"
     )
+
+
+def rounded_models(config: Config, *tuned: str) -> Iterator[str]:
+    """A note on each folder of a fine-tuned model that is loaded with fewer digits than it has: loaders round to the
+    nearest number (`raft_ray.models.rounding`)."""
+    dtype = config.model.dtype
+    finer = {Dtype.bfloat16: ["float16", "float32"], Dtype.float16: ["float32"]}.get(dtype, [])
+    for name in tuned:
+        said = stored_config(home(name)) if os.path.isdir(home(name)) else {}
+        if (own := said.get("dtype") or said.get("torch_dtype")) in finer:
+            yield f"model.dtype={dtype}: rounds away a part of what {name} has learned; set model.dtype={own}"

@@ -23,6 +23,7 @@ from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.evaluate.mmlu import LETTERS
 from raft_ray.evaluate.questions import load_questions
 from raft_ray.evaluate.validation import check_matchable, validation_rows
+from raft_ray.files import home
 from raft_ray.models.chat import Chat
 from raft_ray.models.locations import whole_path
 from raft_ray.models.prompts import EncodedRows, PromptEncoder, load_teacher_template
@@ -33,6 +34,7 @@ from raft_ray.notes import (
     idle_keys,
     known_questions,
     long_answers,
+    rounded_models,
     short_responses,
     short_rewrites,
     unlike_measures,
@@ -40,6 +42,7 @@ from raft_ray.notes import (
 )
 from raft_ray.refine.embed import Embed, make_embedder
 from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
+from raft_ray.runs import trained
 
 MANY = 10_000
 """Rows whose tokens take seconds to find."""
@@ -94,6 +97,9 @@ def preflight(
     name = models.source(config.model)
     models.check_weights(name, config.model)
     notes = [models.check_adapter(name, each) for each in methods if trains]
+    # Of other models nothing says that they are fine-tuned.
+    ours = [path for path in (config.model.path, config.teacher.path) if path and (home(path) / trained.FILE).is_file()]
+    notes += rounded_models(config, *ours)
     folder = models.settled(name)
     if trains:
         models.check_trainable(folder, config.model, engines=any(each.uses_engines for each in methods))

@@ -124,7 +124,8 @@ class Offload(StrEnum):
 
     optimizer = "optimizer"
     """Master weights and states of `learner.optimizer=adamw`, whose step the CPU takes (ZeRO-Offload). From
-    `learner.zero_stage=2` on."""
+    `learner.zero_stage=2` on. That stage then adds the gradients of micro-batches up in the weights' precision: with
+    hundreds of them per step in bfloat16, take stage 3."""
     parameters = "parameters"
     """Weights, of which the GPU has those of the layer that computes. With `learner.zero_stage=3`."""
     activations = "activations"

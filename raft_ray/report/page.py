@@ -137,7 +137,7 @@ def _results(run: Run) -> list[Part]:
     found = ((text, at(m, part)) for part, text in counts.items() for m in methods.values())
     counted = dict.fromkeys(text.format(**part) for text, part in found if part)
     note = "Below a score: its 95% interval, and its share of the base's, for IFEval with the ratio's own. "
-    note += f"Measured on {'; '.join(counted)}. Weight distance is relative to the base (l2)."
+    note += f"Measured on {'; '.join(counted)}. Weight distance is relative to the base (l2), rounding included."
     table = results(methods, run.main, {name: _trained(run, name) for name in methods})
     return [("table", table), ("quiet", note.replace(", 1 answers each", "")), *details(methods)]
 

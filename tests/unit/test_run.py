@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import shutil
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext
 from dataclasses import replace
@@ -12,7 +13,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from actors import run
+from actors import compare, run
 from actors.distill.learner import LearnerTask
 from actors.run import running
 from actors.runtime.progress import Bars
@@ -24,6 +25,7 @@ from raft_ray.errors import ConfigError, ModelError, RaftError, ResumeError
 from raft_ray.models import model_identity
 from raft_ray.preflight import Prepared
 from raft_ray.report import write_report
+from raft_ray.runs.trained import Trained
 
 
 @pytest.fixture
@@ -360,3 +362,29 @@ def test_engines_that_are_given_up_once_the_model_is_written_fail_no_training(
     with_pipeline(monkeypatch, train, prepare=lambda *_: None, finish=lambda: None, progress=lambda: died)
     with nullcontext() if exported else pytest.raises(RaftError, match="rollout-0 died while starting; see"):
         assert run.trained(config, prepared(config), RowTable(), Bars(Console()), tmp_path) == str(tmp_path / "model")
+
+
+@pytest.mark.parametrize("dtype", ["float32", "bfloat16"])
+@pytest.mark.parametrize("named", ["eval", "compare.models.other=[{}]", "model.path={}", "teacher.path={}"])
+def test_a_tuned_model_that_loading_would_round_is_named(
+    named: str,
+    dtype: str,
+    tiny_model: Path,
+    make_config: Callable[..., Config],
+    tmp_path: Path,
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    def start(_: Config, prepared: Prepared, *__: Any) -> None:
+        raise InterruptedError(*(note for note in prepared.notes if "rounds away" in note))
+
+    for module in (run, compare):
+        monkeypatch.setattr(module, "running", start)
+    tuned = shutil.copytree(tiny_model, tmp_path / "tuned")
+    if ".path" in named:
+        Trained(1, "rows", {}).write(tuned)
+    keys = ["eval.enabled=true", "eval.ifeval_rows=0", "compare.methods=[raft]", f"model.dtype={dtype}"]
+    config = make_config(tmp_path / "run", "learner.zero_stage=1", *keys, *[named.format(tuned)] * (named != "eval"))
+    with pytest.raises(InterruptedError) as notes:
+        run.evaluate_model(config, str(tuned), base=str(tiny_model)) if named == "eval" else compare.compare(config)
+    note = f"model.dtype=bfloat16: rounds away a part of what {tuned} has learned; set model.dtype=float32"
+    assert notes.value.args == (note,) * (dtype == "bfloat16")
