@@ -97,7 +97,7 @@ def interpolate(base: Tensor, tuned: Tensor, name: str = "tensor", *, alpha: flo
     if alpha == 0:
         return base.detach().to(tuned, copy=True)
     precise = torch.promote_types(tuned.dtype, torch.float32)
-    between = base.detach().to(tuned).to(precise).lerp(tuned.detach().to(precise), alpha)
+    between = (1 - alpha) * base.detach().to(tuned).to(precise) + alpha * tuned.detach().to(precise)
     return dither(between, tuned.dtype, Noise.interpolating).to(tuned.dtype)
 
 
