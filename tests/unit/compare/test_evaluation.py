@@ -293,7 +293,7 @@ def _compared(
         return {name: evaluation([True, False] * max(1, questions // 2), 0.1) for name in models}
 
     rows = [Row(index, 1, [{"role": "user", "content": "What?"}], "It.", ["It."]) for index in range(questions)]
-    prepared = SimpleNamespace(folder="b", test=rows or None, train=[])
+    prepared = SimpleNamespace(notes=[], folder="b", test=rows or None, train=[])
     pages: list[Any] = []
     refined: list[Any] = []
     monkeypatch.setattr(module, "prepare", lambda *_, **__: prepared)
