@@ -18,6 +18,7 @@ from safetensors.torch import load_file, save_file
 from raft_ray.compare import fapm
 from raft_ray.compare.derived import derive_folder, interpolate, prune
 from raft_ray.errors import ConfigError, ModelError
+from raft_ray.models.rounding import Noise, dither
 
 BASE = torch.tensor([-0.0, 1.0, -2.0, 3e-5])
 TUNED = torch.tensor([1.0, -1.0, -2.0, 7e-5])
@@ -153,9 +154,9 @@ def test_half_precision_is_interpolated_in_float32_and_rounded_once() -> None:
     base, tuned = torch.randn(2, 1000).bfloat16()
     found = interpolate(base, tuned, alpha=0.3)
     assert found.dtype is torch.bfloat16
-    exact, gap = 0.7 * base.double() + 0.3 * tuned.double(), torch.finfo(torch.bfloat16).eps
-    assert torch.allclose(found.double(), exact, rtol=gap, atol=1e-6)
-    assert not torch.allclose((0.7 * base + 0.3 * tuned).double(), exact, rtol=gap, atol=1e-6)
+    exact = 0.7 * base.float() + 0.3 * tuned.float()
+    assert torch.equal(found, dither(exact, torch.bfloat16, Noise.interpolating).bfloat16())
+    assert not torch.equal(found, 0.7 * base + 0.3 * tuned)
     # Another precision of the base changes nothing but its rounding.
     assert interpolate(base.float(), tuned, alpha=0.3).dtype is torch.bfloat16
 
