@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 from collections.abc import Callable
 from functools import partial
 from pathlib import Path
@@ -298,6 +299,7 @@ class PipelineActor:
             "last": self._records.last,
             "error": self._stopped or (str(error) if error else None),
             "notices": self._records.notices,
+            "pid": os.getpid(),
             **self._validation.status(),
         }
 

@@ -15,6 +15,7 @@ from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
+from uuid import uuid4
 
 import ray
 
@@ -49,9 +50,9 @@ class CacheActor(CompletionStore):
         log_to_file(Path(run_dir), self._name)
         self._beats: dict[str, list[Any]] = {}
 
-    def put(self, completions: Mapping[bytes, Completion], counts: Counts) -> None:
+    def put(self, completions: Mapping[bytes, Completion], counts: Counts, call: bytes | None = None) -> None:
         announce(self._name, "writing", completions=len(completions))
-        super().put(completions, counts)
+        super().put(completions, counts, call)
 
     def beat(self, name: str, worker: list[Any]) -> None:
         """A worker of this name (its handle, in a list) is alive."""
@@ -74,7 +75,7 @@ class RemoteStore:
         return self._call("get", keys)
 
     def put(self, completions: Mapping[bytes, Completion], counts: Counts) -> None:
-        self._call("put", completions, counts)
+        self._call("put", completions, counts, uuid4().bytes)
 
     def counts(self) -> Counts:
         return self._call("counts")

@@ -166,7 +166,7 @@ def across_restarts(call: Callable[[], Any], timeout: float) -> Any:
     deadline, died = time.monotonic() + timeout, False
     while True:
         try:
-            return ray.get(call(), timeout=timeout)
+            return ray.get(call(), timeout=max(deadline - time.monotonic(), 0))
         except ray.exceptions.RayActorError as error:
             # The call that an actor dies in does not tell whether it comes back; the next one does.
             before, died = died, isinstance(error, ray.exceptions.ActorDiedError)

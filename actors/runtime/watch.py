@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import threading
 import time
+from collections import Counter
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any
@@ -60,8 +61,8 @@ class Watch:
         self._pipeline, self._bars, self._phase = pipeline, bars, phase
         self._limit = self._patience = min(limit, SILENCE)
         self._controller: Any = None
-        self._told = 0
-        """Notices of the pipeline's that were printed."""
+        self._told: Counter[int] = Counter()
+        """Notices that were printed, by process: a restarted pipeline actor begins a new list."""
 
     def controlled_by(self, controller: Any) -> None:
         """Ray Train's controller has started."""
@@ -103,9 +104,9 @@ class Watch:
         return None
 
     def _draw(self, progress: dict[str, Any]) -> None:
-        for text in progress["notices"][self._told :]:
+        for text in progress["notices"][self._told[progress["pid"]] :]:
             self._bars.console.print(f"[yellow]{plain(self._phase)}:[/] {plain(text)}", highlight=False)
-        self._told = len(progress["notices"])
+        self._told[progress["pid"]] = len(progress["notices"])
         if progress["step"] is not None:
             self._bars.update(self._phase, progress["step"], progress["steps"], _note(progress["last"]))
         if going := progress.get("evaluating"):

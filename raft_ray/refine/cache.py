@@ -30,6 +30,7 @@ Counts = dict[tuple[str, str], float]
 _TABLES = """
 CREATE TABLE IF NOT EXISTS generations (key BLOB PRIMARY KEY, generation TEXT NOT NULL) WITHOUT ROWID;
 CREATE TABLE IF NOT EXISTS counts (whose TEXT, what TEXT, amount REAL, PRIMARY KEY (whose, what)) WITHOUT ROWID;
+CREATE TABLE IF NOT EXISTS calls (id BLOB PRIMARY KEY) WITHOUT ROWID;
 """
 
 
@@ -68,9 +69,12 @@ class CompletionStore:
             rows = {key: self._base.execute(query, [key]).fetchone() for key in keys}
             return {key: Completion(**json.loads(row[0])) for key, row in rows.items() if row}
 
-    def put(self, completions: Mapping[bytes, Completion], counts: Counts) -> None:
+    def put(self, completions: Mapping[bytes, Completion], counts: Counts, call: bytes | None = None) -> None:
+        """`call`: the id of a call that may be repeated, and counts once."""
         rows = [(key, json.dumps(asdict(one))) for key, one in completions.items()]
         with self._named(), self._base:
+            if call and not self._base.execute("INSERT OR IGNORE INTO calls VALUES (?)", [call]).rowcount:
+                return
             self._base.executemany("INSERT OR REPLACE INTO generations VALUES (?, ?)", rows)
             self._base.executemany(
                 "INSERT INTO counts VALUES (?, ?, ?) ON CONFLICT DO UPDATE SET amount = amount + excluded.amount",

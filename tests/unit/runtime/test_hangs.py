@@ -73,7 +73,7 @@ def test_what_the_driver_looks_after_is_killed_and_named_when_it_hangs(
     fake = FakeRay(monkeypatch)
     monkeypatch.setattr(watch, "CONTROLLER_SILENCE", 0.2)
     console = Console(file=StringIO(), width=300)
-    looked = Watch(actor("pipeline", step=1, steps=3, last=None, notices=[]), Bars(console), "Stage 2", 0.2)
+    looked = Watch(actor("pipeline", step=1, steps=3, last=None, notices=[], pid=1), Bars(console), "Stage 2", 0.2)
     looked.controlled_by(actor("controller"))
     fake.hung.add(who)
     with looked.going_on():
@@ -82,6 +82,14 @@ def test_what_the_driver_looks_after_is_killed_and_named_when_it_hangs(
     (line,) = looked.trouble
     assert line in console.file.getvalue()  # type: ignore[attr-defined]
     assert re.match(words, line)
+
+
+def test_each_notice_is_printed_once_also_that_of_a_restarted_pipeline_actor() -> None:
+    printed = StringIO()
+    looked = Watch(None, Bars(Console(file=printed)), "Stage 2", 60)
+    for pid, notices in ((1, "a"), (1, "ab"), (2, "c"), (2, "c"), (3, "c")):
+        looked._draw({"step": None, "notices": list(notices), "pid": pid})
+    assert printed.getvalue().splitlines() == [f"Stage 2: {text}" for text in "abcc"]
 
 
 def test_a_silent_worker_of_stage_1_is_killed_if_it_is_still_there(

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import re
 import socket
+from contextlib import closing
+from pathlib import Path
 from types import SimpleNamespace
+from typing import Any
 from unittest.mock import MagicMock
 
 import pytest
@@ -28,6 +31,7 @@ from actors.runtime import cluster, remote
 from actors.runtime.process_group import ProcessGroupConfig
 from actors.runtime.remote import ActorLost, DataLost, failure, get, root_cause, understood
 from raft_ray.errors import ConfigError, DataError, RaftError
+from raft_ray.refine.cache import CompletionStore
 
 REFUSED = DataError("a.jsonl: line 3: empty")
 
@@ -248,6 +252,27 @@ def test_an_actor_that_hangs_is_killed_and_asked_again(monkeypatch: pytest.Monke
     assert killed == [(cache, False)]
     with pytest.raises(RaftError, match=r"^the cache: no answer within 120 s; it was killed"):
         kept.get([b"key"])
+
+
+def test_a_write_whose_answer_was_lost_counts_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    def put(*arguments: Any) -> None:
+        with closing(CompletionStore(tmp_path / "cache")) as restarted:
+            restarted.put(*arguments)
+
+    monkeypatch.setattr(remote.ray, "get", MagicMock(side_effect=[GetTimeoutError, None, None]))
+    monkeypatch.setattr(remote.ray, "kill", MagicMock())
+    kept = RemoteStore(SimpleNamespace(put=SimpleNamespace(remote=put)), "the cache")
+    for _ in range(2):
+        kept.put({}, {("judge", "input_tokens"): 7})
+    assert CompletionStore(tmp_path / "cache").counts() == {("judge", "input_tokens"): 14}
+
+
+def test_tries_across_restarts_share_one_time_limit(monkeypatch: pytest.MonkeyPatch) -> None:
+    get = MagicMock(side_effect=[remote.ray.exceptions.RayActorError, "answer"])
+    monkeypatch.setattr(remote.ray, "get", get)
+    monkeypatch.setattr(remote, "time", MagicMock(monotonic=lambda: 40 * get.call_count))
+    assert remote.across_restarts(object, 60) == "answer"
+    assert [call.kwargs["timeout"] for call in get.call_args_list] == [60, 20]
 
 
 def test_an_address_that_is_no_cluster_is_refused_before_ray_waits_for_it(monkeypatch: pytest.MonkeyPatch) -> None:
