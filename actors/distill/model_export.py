@@ -70,6 +70,7 @@ def export_model(
         write_chat(original, config, partial)
         if adapter:
             copy_own_tokenizer(original, adapter_beside(partial))
+            trained.write(adapter_beside(partial))  # Users delete the large folder, and merge again when they need it.
         let_read(partial)
         trained.write(partial)
         move_model(partial, target)

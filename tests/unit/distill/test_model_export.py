@@ -34,7 +34,7 @@ from raft_ray.evaluate.drift import weight_distance
 from raft_ray.models import empty_model, load_model
 from raft_ray.models.adapters import adapter_files, add_adapter
 from raft_ray.models.weight_files import passed_over
-from raft_ray.runs.trained import Trained, read_trained, what_decides
+from raft_ray.runs.trained import Trained, hashed, read_trained, what_decides
 
 MODEL = ModelConfig(dtype=Dtype.float32)
 OF = Trained(3, "rows", {"learner.lr": "5f2c"})
@@ -141,6 +141,20 @@ def test_an_adapter_with_several_chat_templates_is_merged_into_a_pickled_base(or
     asked.run.dir = str(tmp_path)
     assert export_adapter(asked, tmp_path / "merged", merged=True, step=None) == "merged model of the finished model"
     assert (tmp_path / "merged/model.safetensors").exists()
+
+
+def test_an_adapter_whose_model_was_deleted_is_not_merged_into_another_base(
+    original: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    asked = Config(model=replace(MODEL, path=str(original)), learner=LearnerConfig(lora=LoraConfig(rank=4)))
+    asked.run.dir = str(tmp_path)
+    monkeypatch.setitem(vars(OF), "settings", hashed(what_decides(asked)))
+    files = {path.name: path.read_bytes() for path in save_adapter(original, tmp_path / "made").iterdir()}
+    shutil.rmtree(exported(original, tmp_path / "model", monkeypatch, adapter=files))
+    export_adapter(asked, tmp_path / "merged", merged=True, step=None)
+    shutil.copy(tmp_path / "merged/model.safetensors", original)
+    with pytest.raises(RaftError, match="holds another model than the one that the run was trained on"):
+        export_adapter(asked, tmp_path / "twice", merged=True, step=None)
 
 
 def test_rows_of_any_length_are_computed_as_in_the_context_that_was_trained(

@@ -188,6 +188,7 @@ def test_a_death_at_any_point_of_replacing_a_model_leaves_no_half_or_mixed_one_a
             assert contents(run) in (["old"] * 4, ["new"] * 4)
         assert adopts_within(1000, run)
         assert contents(run) == ["new"] * 4
+        assert read_trained(run / "adapter") == read_trained(run / "model")
         assert {path.name for path in run.iterdir()} == {"model", "adapter"}
         if survived:
             break
