@@ -10,6 +10,7 @@ import time
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
+from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Any
@@ -38,7 +39,7 @@ from actors.runtime.remote import ActorLost, across_restarts, last_line, root_ca
 from actors.runtime.watch import Watch
 from raft_ray import data
 from raft_ray.checks import needs_stage1
-from raft_ray.config import Config, Dtype, OnBadRow, settings
+from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.config.scope import Scope
 from raft_ray.config.usage import unused
@@ -53,7 +54,7 @@ from raft_ray.json_files import read_json
 from raft_ray.machine import this_machine
 from raft_ray.models import load_chat, model_identity, other_base, settled, source
 from raft_ray.models.prompts import EncodedRow, rows_digest
-from raft_ray.notes import rounded_models
+from raft_ray.notes import rounded_models, rounded_serving
 from raft_ray.preflight import MANY, Prepared, check_targets, encode, preflight, teacher_folder
 from raft_ray.printable import plain
 from raft_ray.refine.schema import SUMMARY, headline
@@ -91,7 +92,7 @@ def run(config: Config) -> Path:
             measured = {name: block for name, block in result["methods"].items() if "failed" not in block}
             tell(track_evaluations(placed, measured, run_dir))
     report = write_report(run_dir)
-    _tell_precision(config)
+    tell(rounded_serving(config))
     console.print(f"Report: {plain(report)}", highlight=False)
     console.print(f"Model:  {plain(run_dir / 'model')}", highlight=False)
     if (run_dir / "eval.json").exists():
@@ -131,13 +132,8 @@ def train(config: Config) -> Path:
     prepared = prepare(config, Scope.TRAIN)
     with running(config, prepared, trainings=[(config, Path())]) as (bars, run_dir):
         folder = trained(config, prepared, prepared.train, bars, run_dir)
-    _tell_precision(config)
+    tell(rounded_serving(config))
     return Path(folder)
-
-
-def _tell_precision(config: Config) -> None:
-    if config.model.dtype is Dtype.float32:
-        tell(["give vllm serve --dtype float32, or it rounds away a part of what was learned"])
 
 
 def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str, Any]:
@@ -288,7 +284,8 @@ def trained(
     digest = rows_digest(encoded)
     decisive = what_decides(config)
     goal = Trained(order.steps, digest, hashed(decisive))
-    if config.run.resume and goal.is_finished(folder, unused(config)):
+    is_finished = partial(goal.is_finished, folder, unused(config))
+    if config.run.resume and is_finished():
         return str(folder)
     with writing(run_dir):
         run_dir.mkdir(parents=True, exist_ok=True)
@@ -343,7 +340,7 @@ def trained(
         with attach.reachable(run_dir), watch.going_on():
             train_workers(task, watch.controlled_by)
             across_restarts(pipeline.finish.remote, 120 + PER_STEP * order.steps)  # Its notices are still drawn.
-        if not goal.is_finished(folder):  # One that is there needs no engines any more, whatever became of them.
+        if not is_finished():  # One that is there needs no engines any more, whatever became of them.
             error = across_restarts(pipeline.progress.remote, 60)["error"]
             why = error or f"no model of step {order.steps} in {folder}"
             raise RaftError(f"{phase}: {why}; see {run_dir / 'logs'}")
@@ -351,7 +348,10 @@ def trained(
         cause = str(understood(error) or last_line(root_cause(error)))
         with suppress(ray.exceptions.RayError):  # A learner may have said why it ended the run.
             cause = ray.get(pipeline.stopped.remote(), timeout=30) or cause
-        raise RaftError(f"{phase}: {'; '.join([*watch.trouble, cause])}; see {run_dir / 'logs'}") from error
+        why = f"{'; '.join([*watch.trouble, cause])}; see {run_dir / 'logs'}"
+        if not (isinstance(error, ray.exceptions.RayActorError) and is_finished()):
+            raise RaftError(f"{phase}: {why}") from error
+        tell([f"{phase}: the model is complete, but trackers may lack its last steps: {why}"])
     finally:
         # Rollout and teacher actors belong to the pipeline actor and end with it.
         ray.kill(pipeline)

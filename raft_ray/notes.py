@@ -145,6 +145,12 @@ def unlike_measures(config: Config, test: list[Row]) -> str | None:
     )
 
 
+def rounded_serving(config: Config) -> Iterator[str]:
+    """What is to be known of serving the trained model."""
+    if config.model.dtype is Dtype.float32:
+        yield "give vllm serve --dtype float32, or it rounds away a part of what was learned"
+
+
 def rounded_models(config: Config, *tuned: str) -> Iterator[str]:
     """A note on each folder of a fine-tuned model that is loaded with fewer digits than it has: loaders round to the
     nearest number (`raft_ray.models.rounding`)."""

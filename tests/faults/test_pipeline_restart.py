@@ -102,3 +102,17 @@ def test_a_restart_while_the_best_model_is_written_does_not_delete_it(
     assert len(listener.killed) == 1
     assert made is not None
     assert made.weights_of == 1
+
+
+def test_a_complete_model_counts_although_the_pipeline_actor_has_died_for_good(
+    make_config: MakeConfig, tmp_path: Path, socket_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    def kill(_: Said) -> None:
+        os.kill(listener.pids["pipeline"], signal.SIGKILL)
+
+    keys = ("distill.method=sft", "learner.max_steps=1", "learner.max_restarts=0", "model.dtype=float32")
+    with Listener(socket_path, once("export", "writing"), kill) as listener:
+        assert read_trained(train(make_config(tmp_path / "run", *keys))) is not None
+    printed = capsys.readouterr().out
+    assert "the model is complete, but trackers may lack its last steps" in printed
+    assert "give vllm serve --dtype float32" in printed
