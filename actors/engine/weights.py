@@ -106,8 +106,10 @@ def full_tensors(
         layer = layer if merge else None
         parts = [parameter, *(adapter_parameters(layer) if layer else ())]
         with gathered(parts, zero_stage):
-            whole = dense(quantised[id(parameter)]) if id(parameter) in quantised else parameter.detach()
-            full = merged(layer, dtype or parameter.dtype) if layer else whole
+            if layer:
+                full = merged(layer, dtype or parameter.dtype)
+            else:
+                full = dense(quantised[id(parameter)]) if id(parameter) in quantised else parameter.detach()
             full = full.to(device=device, dtype=dtype, copy=zero_stage == 3)
         yield name, full
     for name, buffer in persistent_buffers(model):

@@ -72,6 +72,9 @@ def learner_bytes(learner: LearnerConfig, total: int, trained: int, *, largest: 
             # They are added up on the GPU, in half precision; new weights go back through a buffer.
             added_up = 0 if half else gradients
             gradients, host_optimizer = gradients - added_up, host_optimizer + width * share + added_up
+            # Masters, gradients and that buffer are pinned beside a GPU, which PyTorch does in powers of two.
+            pinned = (4 * share, 4 * share, width * share) if learner.num_gpus else ()
+            host_optimizer += sum(2 ** (size - 1).bit_length() - size for size in pinned)
         else:
             gradients, reduction, host_optimizer = gradients - 4 * share, 0, host_optimizer + 4 * share
         if Offload.parameters in offload:

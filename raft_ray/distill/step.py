@@ -81,6 +81,8 @@ def train_step(
 
     Raises `RaftError` for a loss that is not finite.
     """
+    # ZeRO frees its gradients' buffer after each step. Activations that settle in that block would make it need two.
+    torch.cuda.empty_cache()
     own, rehearsed = [0.0] * 4, [0.0] * 4
     uses_distillation = any(batch.responses is not None for batch in batches)
     budget = balancer if isinstance(balancer, BudgetBalancer) else None

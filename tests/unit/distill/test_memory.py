@@ -129,6 +129,8 @@ def test_a_rank_holds_what_its_stage_optimizer_and_offloads_leave_it(
     # Frozen weights have neither gradients nor states.
     frozen = learner_bytes(LearnerConfig(), 1_000_000, 1000, largest=100, half=True)
     assert (frozen.weights, frozen.gradients, frozen.optimizer) == (2_000_000, 6000, 12_000)
+    pinned = LearnerConfig(zero_stage=2, offload=[Offload.optimizer], num_gpus=1)  # in powers of two
+    assert learner_bytes(pinned, 3000, 3000, largest=1, half=True).host_optimizer == 8 * 3000 + 2 * 2**14 + 2**13
 
 
 @pytest.mark.parametrize("checkpointing", [False, True])
