@@ -22,11 +22,12 @@ from raft_ray.config import Config, Dtype
 from raft_ray.distill.student import sharing_error
 from raft_ray.errors import ModelError
 from raft_ray.evaluate.drift import Drift, drift_between
+from raft_ray.models.architectures import WINDOWS
 from raft_ray.models.head import Head, Pair, response_hidden
 from raft_ray.models.probe import PROBE_TOKENS, Probe, model_logprobs, shortened
 from raft_ray.models.prompts import EncodedRows
 
-# By whether the model computes in half precision: what rounding does, and no more than a tenth of what an error does.
+# By whether the model computes in half precision: several times what rounding does.
 SHARING_ERROR = {False: 1e-3, True: 0.1}
 """Relative difference of hidden states (`raft_ray.distill.student.sharing_error`)."""
 
@@ -34,24 +35,33 @@ SHARING_ERROR = {False: 1e-3, True: 0.1}
 def may_share_prompts(
     engine: Any, config: Config, table: EncodedRows, mean: Callable[[float], float]
 ) -> tuple[bool, str | None]:
-    """Whether rows may share their prompts, measured on the longest row that can come, and what the user must know.
+    """Whether rows may share their prompts, measured on the longest rows that can come, and what the user must know.
     `engine`: of DeepSpeed, around a `Student`. `mean`: over all ranks, which must decide alike. Raises `ModelError`
     where `learner.share_prompt=true` cannot be had, or the measurement has spoilt the engine."""
     wanted = config.learner.share_prompt
     if wanted is False:
         return False, None
     length = config.rollout.max_new_tokens
-    row = table.nearest(sys.maxsize, length)
-    response = (row.answer * (length // len(row.answer) + 1))[:length]
-    with evaluating(engine):
-        error = mean(sharing_error(engine, row, response, engine.device))
-    allowed = SHARING_ERROR[config.model.dtype is not Dtype.float32]
-    if error <= allowed:
+    model, allowed = engine.module.model, SHARING_ERROR[config.model.dtype is not Dtype.float32]
+    window = min(getattr(model.config.get_text_config(), key, None) or math.inf for key in WINDOWS)
+    # The row with the highest position, and that with the most tokens: some layers go by a token's index.
+    rows = {row.row: row for row in (table.nearest(sys.maxsize, length), table.nearest(sys.maxsize))}
+    error = 0.0
+    for row in rows.values():
+        if len(row.prompt) + max(len(row.answer), length) > window:  # Half precision may hide a few tokens too many.
+            why = f"it attends to {window} tokens"
+            break
+        response = (row.answer * (length // len(row.answer) + 1))[:length]
+        with evaluating(engine):
+            error = mean(sharing_error(engine, row, response, engine.device))
+        if not error <= allowed:
+            why = f"relative difference {error:.2g}, rounding makes at most {allowed:g}"
+            break
+    else:
         return True, None
     found = (
-        f"{type(engine.module.model).__name__} computes other hidden states for a row of {len(row.prompt)} + "
-        f"{len(row.answer)} + {len(response)} tokens that shares its prompt (relative difference {error:.2g}, rounding "
-        f"makes at most {allowed:g})"
+        f"{type(model).__name__} computes other hidden states for a row of {len(row.prompt)} + {len(row.answer)} + "
+        f"{length} tokens that shares its prompt ({why})"
     )
     if wanted:
         raise ModelError(f"learner.share_prompt=true: {found}; leave learner.share_prompt out")

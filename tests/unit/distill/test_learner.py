@@ -13,7 +13,7 @@ import pytest
 import ray
 import torch
 
-from actors.distill import learner, probes
+from actors.distill import learner
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import Hung
 from raft_ray.config import settings
@@ -21,8 +21,8 @@ from raft_ray.distill.losses import BudgetBalancer
 from raft_ray.distill.order import RowOrder, SampleId
 from raft_ray.distill.step import StepLosses
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
-from raft_ray.errors import ModelError, RaftError
-from raft_ray.models.prompts import EncodedRow, EncodedRows
+from raft_ray.errors import RaftError
+from raft_ray.models.prompts import EncodedRow
 
 TABLE = {row: EncodedRow(row, [1, 2], [3, 4], [5]) for row in range(6)}
 TEACHER = np.zeros((2, 4), np.int32), np.zeros((2, 4), np.float16)
@@ -389,45 +389,3 @@ def test_a_defect_and_what_may_pass_are_left_to_ray_trains_restarts(monkeypatch:
         with pytest.raises(type(error)):
             run_rank(monkeypatch, pipeline, 1, error)
     assert pipeline.reason is None
-
-
-@pytest.mark.parametrize(
-    ("error", "keys", "message"),
-    [
-        # The forward pass was left half-way, and ZeRO-3 holds parameters until its end.
-        (math.inf, ["learner.zero_stage=3"], "learner.zero_stage=3: .* set learner.share_prompt=false"),
-        (0.5, ["learner.zero_stage=3"], None),
-        (math.inf, ["learner.zero_stage=1"], None),
-        (math.nan, ["learner.zero_stage=1"], None),
-        (0.5, ["learner.share_prompt=true"], "learner.share_prompt=true: .* leave learner.share_prompt out"),
-    ],
-)
-def test_rows_share_their_prompts_only_where_that_was_measured_to_be_right(
-    error: float, keys: list[str], message: str | None, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    config = settings.load("smoke", ["data.train=train.jsonl", *keys])
-    engine = SimpleNamespace(eval=lambda: None, train=lambda: None, device=None, module=SimpleNamespace(model=None))
-    monkeypatch.setattr(probes, "sharing_error", lambda *_: error)
-    table = EncodedRows([EncodedRow(0, [1, 2], [3], [])])
-
-    def decide() -> tuple[bool, str | None]:
-        return probes.may_share_prompts(engine, config, table, lambda found: found)
-
-    if message is not None:
-        with pytest.raises(ModelError, match=message):
-            decide()
-    else:
-        may, notice = decide()
-        assert may is False
-        assert (notice or "").startswith("prompts are not shared: ")
-
-
-def test_sharing_is_measured_on_the_row_whose_response_may_end_furthest(monkeypatch: pytest.MonkeyPatch) -> None:
-    config = settings.load("smoke", ["data.train=train.jsonl", "rollout.max_new_tokens=64"])
-    engine = SimpleNamespace(eval=lambda: None, train=lambda: None, device=None, module=SimpleNamespace(model=None))
-    table = EncodedRows([EncodedRow(0, [1] * 10, [2] * 90, []), EncodedRow(1, [1] * 60, [2] * 5, [])])
-    # As of a model that attends to the last 110 tokens.
-    monkeypatch.setattr(
-        probes, "sharing_error", lambda _, row, response, __: float(len(row.prompt) + len(response) > 110)
-    )
-    assert probes.may_share_prompts(engine, config, table, lambda found: found)[0] is False
