@@ -95,6 +95,8 @@ class Engine:
         os.environ.setdefault("VLLM_ENABLE_V1_MULTIPROCESSING", "0")
         os.environ.setdefault("VLLM_LOGGING_LEVEL", "WARNING")
         os.environ.setdefault("VLLM_NO_USAGE_STATS", "1")
+        # Its warm-up would compile that sampler, and fail on a machine without the CUDA toolkit.
+        os.environ.setdefault("VLLM_USE_FLASHINFER_SAMPLER", "0")
         # By these it would take a name for another model than learners do.
         for name in ("VLLM_USE_MODELSCOPE", "VLLM_MODEL_REDIRECT_PATH"):
             os.environ.pop(name, None)
@@ -124,6 +126,9 @@ class Engine:
         gc.freeze()
         gc.enable()
         tokenizer, self._stop_ids = tokenizer_folder(folder), models.load_chat(folder, model).stop_ids
+        text = models.load_config(folder, model).get_text_config()
+        # vLLM overwrites this key of Llama 4 by the length of the context. It tells from token 8,192 on.
+        kept = {key: value for key, value in vars(text).items() if key == "attn_temperature_tuning"}
         # By a hub's name vLLM would ask there at every start, for as many engines as there are.
         folder = models.weights_folder(models.base_folder(folder) if weight_sync else folder, model)
         tokenizer = tokenizer if os.path.isdir(tokenizer) else folder
@@ -161,6 +166,7 @@ class Engine:
                 # Of models that also see, neither tower nor image processor is needed.
                 language_model_only=True,
                 generation_config="vllm",
+                override_generation_config=kept,
                 disable_log_stats=True,
                 max_logprobs=-1,
                 # Between the parts of a JSON answer a small model writes blank lines until its limit cuts it off.

@@ -193,6 +193,14 @@ CONFIGS: dict[str, Callable[[], Any]] = {
 SYNCED: dict[str, Callable[[], Any]] = {
     "mellum": lambda: hf.MellumConfig(**_HEADS, num_local_experts=4, num_experts_per_tok=2, moe_intermediate_size=48),
     "cohere2": lambda: hf.Cohere2Config(**_SHAPE, sliding_window=4, logit_scale=1.0, eos_token_id=2),
+    "llama4scaled": lambda: hf.Llama4TextConfig(
+        **_HEADS,
+        intermediate_size_mlp=96,
+        interleave_moe_layer_step=3,
+        no_rope_layers=[0, 0],
+        floor_scale=8,
+        pad_token_id=0,
+    ),
     "glm4": lambda: hf.Glm4Config(**_HEADS, pad_token_id=0, eos_token_id=2),
     "minicpm3": lambda: hf.MiniCPM3Config(**_SHAPE | {"num_key_value_heads": 2}, kv_lora_rank=32, q_lora_rank=32),
 }

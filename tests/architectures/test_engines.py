@@ -169,6 +169,13 @@ def test_a_router_of_two_names_has_its_weights_by_one(make_engine: Callable[...,
     assert error(engine, own) < ROUNDING
 
 
+def test_queries_of_llama_4_grow_with_their_position_in_a_short_context_too(
+    make_engine: Callable[..., Engine], tmp_path: Path
+) -> None:
+    own = logprobs(models.load_model(str(write_model("llama4scaled", tmp_path)), FLOAT32).eval())
+    assert error(make_engine(tmp_path), own) < ROUNDING
+
+
 @pytest.mark.parametrize(("name", "layer"), [("glm4", "gate_up_proj"), ("minicpm3", "q_a_proj")])
 def test_an_adapter_that_vllm_cannot_place_is_refused_with_its_layer(
     make_engine: Callable[..., Engine], tmp_path: Path, name: str, layer: str

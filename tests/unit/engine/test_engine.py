@@ -108,6 +108,16 @@ def test_an_engine_reads_the_files_that_transformers_reads_whatever_the_machine_
     assert "VLLM_USE_MODELSCOPE" not in os.environ
 
 
+@pytest.mark.parametrize("asked", [{}, {"VLLM_USE_FLASHINFER_SAMPLER": "1"}])
+def test_an_engine_compiles_a_sampler_only_on_request(
+    vllm: Any, asked: dict[str, str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    others = {name: value for name, value in os.environ.items() if "FLASHINFER" not in name}
+    monkeypatch.setattr(os, "environ", others | asked)
+    Engine(TINY, ModelConfig(), RolloutConfig(), context=64)
+    assert os.environ["VLLM_USE_FLASHINFER_SAMPLER"] == ("1" if asked else "0")
+
+
 def test_a_tied_head_need_not_be_sent_wherever_the_model_has_it(vllm: Any, monkeypatch: pytest.MonkeyPatch) -> None:
     parent = type("Parent", (), {"start_weight_update": lambda self: None})
     transfer = "vllm.distributed.weight_transfer"
