@@ -15,6 +15,7 @@ from raft_ray.data import Row, RowTable
 from raft_ray.data.rows import LONG, LOOKED_AT, too_long_to_match
 from raft_ray.distill.order import RowOrder
 from raft_ray.files import home
+from raft_ray.models.loading import stretched_context
 from raft_ray.models.weight_files import stored_config
 from raft_ray.refine.embed import Embed, semantic_filter
 
@@ -160,3 +161,12 @@ def rounded_models(config: Config, *tuned: str) -> Iterator[str]:
         said = stored_config(home(name)) if os.path.isdir(home(name)) else {}
         if (own := said.get("dtype") or said.get("torch_dtype")) in finer:
             yield f"model.dtype={dtype}: rounds away a part of what {name} has learned; set model.dtype={own}"
+
+
+def stretched_adapters(methods: list[Config]) -> Iterator[str]:
+    """A note on adapters that are trained with the long rotary factors, which only `model/` has a config to say."""
+    for context in {stretched_context(each.model) for each in methods if each.learner.lora.rank} - {None}:
+        yield (
+            f"model.context={context}: all rows are trained with the long rotary factors, but peft gives short rows "
+            "the base's short ones; load model/ instead of adapter/"
+        )

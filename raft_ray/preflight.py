@@ -37,6 +37,7 @@ from raft_ray.notes import (
     rounded_models,
     short_responses,
     short_rewrites,
+    stretched_adapters,
     unlike_measures,
     unread_passages,
 )
@@ -99,7 +100,7 @@ def preflight(
     notes = [models.check_adapter(name, each) for each in methods if trains]
     # Of other models nothing says that they are fine-tuned.
     ours = [path for path in (config.model.path, config.teacher.path) if path and (home(path) / trained.FILE).is_file()]
-    notes += rounded_models(config, *ours)
+    notes += [*rounded_models(config, *ours), *stretched_adapters(methods if trains else [])]
     folder = models.settled(name)
     if trains:
         models.check_trainable(folder, config.model, engines=any(each.uses_engines for each in methods))

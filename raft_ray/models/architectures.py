@@ -15,6 +15,8 @@ SOFT_CAPS = ("final_logit_softcapping", "output_logit_soft_cap", "logits_soft_ca
 """What configs call a soft cap of the logits."""
 LENGTHS = ("max_position_embeddings", "seq_length", "max_seq_len", "max_seq_length", "model_max_length")
 """What configs call the longest sequence that a model reads; of several the least counts, as for vLLM."""
+WINDOWS = ("sliding_window", "attention_chunk_size")
+"""What configs call the tokens that some layers attend to at most."""
 LENGTH_DEPENDENT = ("longrope", "dynamic")
 """Values of `rope_type` whose factors depend on how long a sequence is."""
 READ_ONCE = ("gpt_oss",)
@@ -54,6 +56,15 @@ def computes_alike(one: Any, other: Any) -> bool:
 def longest_sequence(text: Any) -> int | None:
     """Tokens that a model reads by its text config; none where that does not say it."""
     return min((int(length) for key in LENGTHS if (length := getattr(text, key, None))), default=None)
+
+
+def stray_window(text: Any) -> int | None:
+    """The `sliding_window` in the text config of an architecture that has none, such as a Mistral made a Llama. vLLM
+    heeds it and transformers' forward pass does not, so they agree only up to that many tokens."""
+    window, kind = getattr(text, "sliding_window", None), type(text)
+    if not window or getattr(text, "layer_types", None) or not kind.__module__.startswith("transformers."):
+        return None
+    return None if hasattr(kind, "sliding_window") or "sliding_window" in kind.attribute_map else int(window)
 
 
 def auto_class(config: Any) -> Any:

@@ -75,7 +75,16 @@ def decoder_of(model: Any) -> Any:
 
 def last_hidden(model: Any, ids_BL: Tensor, **given: Any) -> Tensor:
     """[B, L, D] of a causal model's last layer. `given`: what else it reads, such as a mask."""
+    _choose_kernels(ids_BL.device)
     return decoder_of(model)(input_ids=ids_BL, use_cache=False, **given).last_hidden_state
+
+
+def _choose_kernels(device: torch.device) -> None:
+    """Once `fla`, `mamba_ssm` or `causal_conv1d` is installed, transformers gives its GPU kernels the tensors of any
+    device, unless it believes that it exports. The choice outlasts a pass, since the backward pass may repeat that."""
+    from transformers.integrations import hub_kernels
+
+    vars(hub_kernels)["is_torchdynamo_exporting"] = lambda: device.type != "cuda"
 
 
 @torch.inference_mode()
@@ -128,8 +137,8 @@ def check_head(model: Any) -> None:
     head = Head.of(model)
     seeded = torch.Generator().manual_seed(0)
     ids = torch.randint(head.rows, (1, 16), generator=seeded).to(head.weight.device)
-    own = model(input_ids=ids, use_cache=False).logits[0].float()
     ours = head.logits(last_hidden(model, ids)[0])
+    own = model(input_ids=ids, use_cache=False).logits[0].float()
     # Two units in the last place of the dtype in which the model works, of the largest logit of a position.
     allowed = 2 * torch.finfo(head.weight.dtype).eps * own.abs().amax(-1, keepdim=True).clamp(min=1e-3)
     if not own.isfinite().all():

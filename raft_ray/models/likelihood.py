@@ -5,7 +5,7 @@ its context, without an end-of-turn token; a context that is too long loses toke
 `HFLM`, since that makes the logits of every position (measured on 16 MMLU questions with five examples and SmolLM2 on
 one core: 27 s instead of 20 s, and 1.3 GiB more), and stage 1's gap needs mean log-likelihoods besides.
 
-Shapes: n continuation positions, C positions of a chunk, V vocabulary.
+Shapes: B rows, L tokens, n = B·L positions, C positions of a chunk, V vocabulary.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from typing import TYPE_CHECKING, Any
 
 import torch
 
-from raft_ray.models.head import Head, Pair, micro_batches, response_hidden
+from raft_ray.models.head import Head, Pair, last_hidden, micro_batches, pad_right
 
 if TYPE_CHECKING:
     from transformers import PreTrainedModel, PreTrainedTokenizerBase
@@ -79,17 +79,18 @@ def log_likelihoods(
     groups: defaultdict[tuple[int, tuple[int, ...]], list[int]] = defaultdict(list)
     for place, (context, continuation) in enumerate(pairs):
         groups[len(context), (*context, *continuation[:-1])].append(place)
-    read = list(groups.values())
+    keys = list(groups)
     head = head or Head.of(model).in_float32()
-    totals = torch.zeros(len(pairs), dtype=torch.float64)
-    for batch in micro_batches([len(ids) + 1 for _, ids in groups], tokens):
-        hidden_nD = response_hidden(model, [pairs[read[group][0]] for group in batch], tokens=tokens)
-        device, start = hidden_nD.device, 0
-        wanted: list[tuple[int, int, int]] = []  # position, token there, and whose it is
-        for places in (read[group] for group in batch):
-            for place in places:
-                wanted += [(start + at, token, place) for at, token in enumerate(pairs[place][1])]
-            start += len(pairs[places[0]][1])
+    totals, device = torch.zeros(len(pairs), dtype=torch.float64), head.weight.device
+    for batch in micro_batches([len(ids) for _, ids in keys], tokens):
+        ids_BL = pad_right([keys[group][1] for group in batch])
+        hidden_nD = last_hidden(model, ids_BL.to(device)).flatten(0, 1)
+        wanted = [  # position, the token that it predicts, and whose that is
+            (row * ids_BL.shape[1] + at, token, place)
+            for row, group in enumerate(batch)
+            for place in groups[keys[group]]
+            for at, token in enumerate(pairs[place][1], start=len(pairs[place][0]) - 1)
+        ]
         # Positions of a group lie side by side, so one that several pairs share is rarely computed twice.
         for part in range(0, len(wanted), chunk_size):
             positions, targets, owners = torch.tensor(wanted[part : part + chunk_size]).unbind(1)

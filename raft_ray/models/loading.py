@@ -19,7 +19,7 @@ from raft_ray.hub import fetch
 from raft_ray.json_files import read_json
 from raft_ray.models import adapters, load_checks, locations, rope
 from raft_ray.models.adapter_folder import read_settings
-from raft_ray.models.architectures import READ_ONCE, auto_class, longest_sequence, trained_part
+from raft_ray.models.architectures import READ_ONCE, auto_class, longest_sequence, stray_window, trained_part
 from raft_ray.models.builtin import MERGED, cached
 from raft_ray.models.chat import Chat, with_thinking
 from raft_ray.models.load_checks import model_error
@@ -295,15 +295,28 @@ def model_context(folder: str, config: ModelConfig) -> int:
     a longer context is to be asked for. Raises `ModelError`."""
     settings = load_config(folder, config)
     text = settings.get_text_config()
-    limit = longest_sequence(text)
+    limit, window = longest_sequence(text), stray_window(text)
     if config.context is None:
         if limit is None:
             raise model_error(folder, "its config states no longest sequence; set model.context")
-        return min(limit, rope.original_length(text) or limit)
+        return min(limit, rope.original_length(text) or limit, window or limit)
     if limit is not None and config.context > limit:
         raise ModelError(f"model.context={config.context}: {folder} reads at most {limit} tokens")
+    if window and config.context > window:
+        raise ModelError(
+            f"model.context={config.context}: {folder} has sliding_window={window}, which vLLM heeds and transformers' "
+            f"{text.model_type} does not; set model.context={window}, or remove that key from its config.json"
+        )
     rope.freeze(settings, config.context)
     return config.context
+
+
+def stretched_context(model: ModelConfig) -> int | None:
+    """`model.context`, where it is above the length up to which the short rotary factors hold."""
+    if model.context is None:
+        return None
+    short = rope.original_length(load_config(locations.source(model), model).get_text_config())
+    return model.context if short and model.context > short else None
 
 
 def vocabulary_size(folder: str, config: ModelConfig) -> int:

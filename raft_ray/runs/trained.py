@@ -15,13 +15,13 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray import __version__
-from raft_ray.config import Config, ModelConfig
+from raft_ray.config import Config
 from raft_ray.config.resume import changed, deciding
 from raft_ray.config.settings import flatten
 from raft_ray.errors import ConfigError, RaftError, ResumeError
 from raft_ray.files import home, write_whole
 from raft_ray.json_files import read_json
-from raft_ray.models import load_config, rope, source, split
+from raft_ray.models.loading import stretched_context
 from raft_ray.models.locations import files_identity, model_identity
 
 FILE = "raft_ray.json"
@@ -78,15 +78,7 @@ def what_decides(config: Config) -> dict[str, Any]:
         f"files of {key}": (files_identity(folder) if key == "model.adapter" else model_identity(str(folder)))[:12]
         for key, folder in folders.items()
     }
-    return deciding(config) | hashes | {"model.context": _stretched(config.model)}
-
-
-def _stretched(model: ModelConfig) -> int | None:
-    """`model.context`, where it is above the length up to which the short rotary factors hold."""
-    if model.context is None:
-        return None
-    short = rope.original_length(load_config(split(source(model))[0], model).get_text_config())
-    return model.context if short and model.context > short else None
+    return deciding(config) | hashes | {"model.context": stretched_context(config.model)}
 
 
 def check_same_base(settings: Mapping[str, str], config: Config, instead: str) -> None:

@@ -2,14 +2,18 @@
 
 from __future__ import annotations
 
+import sys
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
 import torch
-from architectures.models import make_model, write_model
+from architectures.models import CONFIGS, make_model, write_model
 from step_fixture import tiny_model
 from transformers import (
+    CONFIG_MAPPING,
+    AutoConfig,
     AutoModelForCausalLM,
     CohereConfig,
     HyperCLOVAXConfig,
@@ -18,14 +22,17 @@ from transformers import (
     Mistral3Config,
     PreTrainedModel,
 )
+from transformers.models.auto.modeling_auto import MODEL_FOR_CAUSAL_LM_MAPPING_NAMES
 
 from raft_ray import models
-from raft_ray.config import Dtype, ModelConfig
+from raft_ray.config import Config, Dtype, ModelConfig
 from raft_ray.errors import ModelError
 from raft_ray.models import likelihood as module
 from raft_ray.models import rope
-from raft_ray.models.head import Head, Pair, check_head
+from raft_ray.models.architectures import stray_window
+from raft_ray.models.head import Head, Pair, _choose_kernels, check_head
 from raft_ray.models.likelihood import Choices, choose, cut, encode_pair, log_likelihoods
+from raft_ray.notes import stretched_adapters
 
 SMALL = {"vocab_size": 61, "hidden_size": 32, "intermediate_size": 48, "num_hidden_layers": 1, "initializer_range": 0.5}
 FACTORS = {
@@ -121,12 +128,44 @@ def test_they_equal_their_definition(model: PreTrainedModel, tokens: int, chunk_
 
 def test_continuations_of_one_token_share_a_pass(model: PreTrainedModel, monkeypatch: pytest.MonkeyPatch) -> None:
     seen: list[Any] = []
-    own = module.response_hidden
-    monkeypatch.setattr(
-        module, "response_hidden", lambda model, pairs, **kw: seen.extend(pairs) or own(model, pairs, **kw)
-    )
+    own = module.last_hidden
+    monkeypatch.setattr(module, "last_hidden", lambda model, ids: seen.extend(ids) or own(model, ids))
     log_likelihoods(model, [([1, 2], [token]) for token in range(4)])
     assert len(seen) == 1
+
+
+@pytest.mark.parametrize("name", [*CONFIGS, "gpt2"])
+def test_a_prompt_cut_to_the_limit_and_its_neighbours_are_read_as_the_model_reads_each(name: str) -> None:
+    """One token more has no learned position, or gives a whole batch the long rotary factors."""
+    learned = AutoConfig.for_model("gpt2", vocab_size=200, n_positions=64, n_embd=32, n_layer=1, n_head=2)
+    model = made(name) if name in CONFIGS else AutoModelForCausalLM.from_config(learned).eval()
+    questions = [Choices(list(range(5, end)), [[7], [8, 9]], [1, 1]) for end in (100, 40)]
+    for asked, chosen in zip(questions, choose(model, questions, limit=64), strict=True):
+        for ids, found in zip(asked.continuations, chosen.logprobs, strict=True):
+            read = torch.tensor([(asked.context + ids)[-65:-1]])
+            logits = model(input_ids=read, use_cache=False).logits[0, -len(ids) :]
+            assert found == pytest.approx(logits.log_softmax(-1)[range(len(ids)), ids].sum().item(), abs=1e-3)
+
+
+@pytest.mark.parametrize(("kind", "context"), [("llama", 100), ("granite", 100), ("mistral", 512), ("qwen2", 512)])
+def test_the_context_ends_at_a_window_that_the_architecture_does_not_have(
+    kind: str, context: int, tmp_path: Path
+) -> None:
+    write_model("plain", tmp_path)
+    AutoConfig.for_model(kind, max_position_embeddings=512, sliding_window=100).save_pretrained(tmp_path)
+    assert models.model_context(str(tmp_path), ModelConfig()) == context
+    with pytest.raises(ModelError, match="sliding_window=100" if context == 100 else "reads at most"):
+        models.model_context(str(tmp_path), ModelConfig(context=context + 1))
+
+
+def test_no_architectures_own_window_is_taken_for_a_stray_one() -> None:
+    windowed = []
+    for kind in MODEL_FOR_CAUSAL_LM_MAPPING_NAMES:
+        if not CONFIG_MAPPING[kind].has_no_defaults_at_init:
+            text = AutoConfig.for_model(kind).get_text_config()
+            windowed += [text] if getattr(text, "sliding_window", None) else []
+    assert len(windowed) > 20
+    assert [text.model_type for text in windowed if stray_window(text)] == []
 
 
 def test_the_most_likely_choice_and_the_most_likely_a_character(model: PreTrainedModel) -> None:
@@ -223,3 +262,25 @@ def test_vllm_is_told_in_its_own_words_by_what_queries_grow_with_their_position(
         "beta": 0.1,
         "original_max_position_embeddings": 16384,
     }
+
+
+def test_installed_gpu_kernels_get_the_tensors_of_gpus_alone(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    from transformers.integrations import use_kernel_func_from_hub_with_fallback
+    from transformers.models.qwen3_next import modeling_qwen3_next as qwen
+
+    folder, name = str(write_model("qwen3next", tmp_path)), "causal_conv1d_fn"
+    monkeypatch.setitem(sys.modules, "causal_conv1d", SimpleNamespace(causal_conv1d_fn=lambda *_: "the GPU's"))
+    monkeypatch.setattr(qwen, name, use_kernel_func_from_hub_with_fallback(name, "causal_conv1d")(getattr(qwen, name)))
+    _choose_kernels(torch.device("cuda"))
+    assert getattr(qwen, name)() == "the GPU's"
+    model = models.load_model(folder, ModelConfig(dtype=Dtype.float32), dropout=False)
+    assert log_likelihoods(model, PAIRS) == pytest.approx(log_likelihoods(made("qwen3next"), PAIRS), abs=1e-3)
+
+
+@pytest.mark.parametrize(("context", "rank", "told"), [(65, 4, 1), (64, 4, 0), (None, 4, 0), (65, 0, 0)])
+def test_an_adapter_that_needs_the_long_factors_is_told(
+    context: int | None, rank: int, told: int, tmp_path: Path
+) -> None:
+    config = Config(model=ModelConfig(path=str(write_model("phi4mini", tmp_path)), context=context))
+    config.learner.lora.rank = rank
+    assert len(list(stretched_adapters([config]))) == told
