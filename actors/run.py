@@ -253,7 +253,8 @@ def refined_rows(config: Config, prepared: Prepared, bars: Bars, run_dir: Path, 
 
 def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: str = "refine") -> None:
     """Refine all rows into the folder `out`, and measure their compatibility gap for the report."""
-    refine_rows(prepared.train, config, out, bars.track(f"Stage 1: {phase}"))
+    phase = f"Stage 1: {phase}"
+    refine_rows(prepared.train, config, out, bars.track(phase), partial(bars.meanwhile, phase))
     console.print(plain(headline(read_json(out / SUMMARY), out)), highlight=False)
     if config.refine.gap:
         measure_gap(config, out, bars.track("Stage 1: compatibility gap"))

@@ -11,8 +11,8 @@ from __future__ import annotations
 import logging
 import threading
 import time
-from collections.abc import Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import AbstractContextManager, contextmanager, suppress
 from pathlib import Path
 from typing import Any
 from uuid import uuid4
@@ -143,3 +143,15 @@ def hung_workers_killed(cache: Any) -> Iterator[None]:
 
     with repeated(look, SILENCE / 4, "refine-pulse"):
         yield
+
+
+def texts_counted(cache: Any, say: Callable[[str], None]) -> AbstractContextManager[None]:
+    """For the block `say` gets `120 texts` now and then: a batch of rows takes minutes. `cache`: the actor's handle."""
+
+    def look() -> None:
+        with suppress(ray.exceptions.RayError):  # Those who need the cache meet the same error.
+            counts = ray.get(cache.counts.options(max_task_retries=0).remote(), timeout=BEAT)
+            texts = sum(amount * {"misses": 1, "failed": -1}.get(what, 0) for (_, what), amount in counts.items())
+            say(f"{texts:,.0f} texts")
+
+    return repeated(look, BEAT, "refine-texts")

@@ -30,7 +30,7 @@ from ray.data import ActorPoolStrategy, DataContext
 from ray.data.exceptions import UserCodeException
 
 from actors.refine.engines import engine_pools, identity, light, model_of, plan_pool
-from actors.refine.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating
+from actors.refine.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating, texts_counted
 from actors.runtime.cluster import here, log_to_file
 from actors.runtime.remote import last_line, understood, written
 from raft_ray.announce import announce
@@ -61,13 +61,20 @@ from raft_ray.runs.records import steps_done
 Progress = Callable[[int, int], None]
 
 
-def refine_rows(rows: RowTable, config: Config, out: Path, progress: Progress = lambda done, rows: None) -> Path:
+def refine_rows(
+    rows: RowTable,
+    config: Config,
+    out: Path,
+    progress: Progress = lambda done, rows: None,
+    meanwhile: Callable[[str], None] = lambda text: None,
+) -> Path:
     """Refine the training set's rows into the folder `out` (`RUN/refined`), made here; Ray must be running.
     Writes part files, whose names sort in the order of the rows, and the counts of `_summary.json`. With
     `refine.enabled=false` the rows pass as they are. With `run.resume` part files of the same rows and settings are
     kept, and whatever else models wrote before is taken from the cache. `progress` is called with (rows done, rows) as
-    files are finished. Returns `out`. Raises `ConfigError` for settings that cannot work or a folder already used,
-    `RaftError` when a model fails or nothing moves for the time limit."""
+    files are finished, and `meanwhile` with how many texts models have written. Returns `out`. Raises `ConfigError` for
+    settings that cannot work or a folder already used, `RaftError` when a model fails or nothing moves for the time
+    limit."""
     out = out.absolute()
     if part_files(out) and not config.run.resume:
         raise ConfigError(
@@ -96,7 +103,7 @@ def refine_rows(rows: RowTable, config: Config, out: Path, progress: Progress = 
                 pool.start.remote()
         setup = Setup(config, prompts, names, pools, store, str(out.parent))
         progress(done, len(rows))
-        with hung_workers_killed(store.actor):
+        with hung_workers_killed(store.actor), texts_counted(store.actor, meanwhile):
             for count in _refined(rows, pending, setup, settings, out) if pending else ():
                 done += count
                 progress(done, len(rows))

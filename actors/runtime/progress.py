@@ -48,7 +48,7 @@ class _Rate(ProgressColumn):
     def render(self, task: Task) -> Text:
         speed = task.finished_speed or task.speed
         text = "" if not speed else f"{speed:.1f}/s" if speed >= 1 else f"{1 / speed:.1f} s each"
-        return Text(text, style="progress.data.speed")
+        return Text(text or task.fields.get("meanwhile", ""), style="progress.data.speed")
 
 
 class _Bars(Progress):
@@ -115,6 +115,11 @@ class Bars:
             self._say(phase, done, total, note)
             self._last = phase, done, total, note
 
+    def meanwhile(self, phase: str, text: str) -> None:
+        """A few words on what moves within the long units of a phase that has begun: in its lines, and in the place of
+        its rate until there is one."""
+        self._progress.update(self._tasks[phase], meanwhile=text)
+
     def _remind(self) -> None:
         while not self._ended.wait(QUIET_SECONDS / 10):
             if self._last:
@@ -122,7 +127,8 @@ class Bars:
 
     def _say(self, phase: str, done: int, total: int, note: str) -> None:
         now = self._clock()
-        elapsed = self._progress.tasks[self._tasks[phase]].elapsed or 0.0
+        task = self._progress.tasks[self._tasks[phase]]
+        elapsed = task.elapsed or 0.0
         since, before = self._said.get(phase, (now, -1))
         moved = abs(done - before) >= LINE_SHARE * total
         if before < 0:
@@ -130,7 +136,7 @@ class Bars:
         elif done >= total and before < max(total, 1):
             line, done = f"{done}/{total} in {elapsed:.0f} s {note}", max(done, 1)
         elif done < total and now - since >= (LINE_SECONDS if moved else QUIET_SECONDS):
-            line = f"{done}/{total} ({done / total:.0%}) after {elapsed:.0f} s {note}"
+            line = f"{done}/{total} ({done / total:.0%}) after {elapsed:.0f} s {task.fields.get('meanwhile', note)}"
         else:
             return
         self._said[phase] = now, done

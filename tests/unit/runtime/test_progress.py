@@ -5,10 +5,13 @@ from __future__ import annotations
 import io
 import re
 import time
+from queue import Queue
+from unittest.mock import MagicMock
 
 import pytest
 from rich.console import Console
 
+from actors.refine import shared_cache
 from actors.runtime.progress import Bars
 
 
@@ -125,3 +128,25 @@ def test_off_a_terminal_lines_go_on_when_work_is_done_again() -> None:
             now += 20
     lines = out.getvalue().strip().splitlines()
     assert [line.split()[1] for line in lines] == ["started", "8/10", "2/10", "3/10"]
+
+
+@pytest.mark.parametrize("terminal", [False, True])
+def test_stage_1_shows_its_texts_before_a_batch_of_rows_is_done(
+    terminal: bool, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    counts = {
+        ("rewriter self", "misses"): 1200,
+        ("fuser a", "misses"): 40,
+        ("fuser a", "failed"): 6,
+        ("fuse", "rows"): 9,
+    }
+    monkeypatch.setattr(shared_cache.ray, "get", lambda *_, **__: counts)
+    monkeypatch.setattr(shared_cache, "BEAT", 0.01)
+    out, now, said = io.StringIO(), 0.0, Queue[str]()
+    console = Console(file=out, width=80, force_terminal=terminal)
+    with Bars(console, lambda: now) as bars, shared_cache.texts_counted(MagicMock(), said.put):
+        bars.update("Stage 1: refine", 0, 40)
+        bars.meanwhile("Stage 1: refine", said.get(timeout=60))
+        now = 200.0
+        bars.update("Stage 1: refine", 0, 40)
+    assert "1,234 texts" in out.getvalue()
