@@ -51,7 +51,7 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
     finished = adapter_beside(run / "model")
     if step is None and finished.is_dir():
         files = {path.name: path.read_bytes() for path in finished.iterdir() if path.is_file()}
-        kept = read_trained(finished)
+        kept = read_trained(finished) or read_trained(run / "model")
         said, decided = "the finished model", kept.settings if kept else {}
     else:
         files, state = _from_checkpoint(config, run, source, step)
