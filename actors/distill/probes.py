@@ -22,7 +22,7 @@ from raft_ray.config import Config, Dtype
 from raft_ray.distill.student import sharing_error
 from raft_ray.errors import ModelError
 from raft_ray.evaluate.drift import Drift, drift_between
-from raft_ray.models.architectures import WINDOWS
+from raft_ray.models.architectures import attention_window
 from raft_ray.models.head import Head, Pair, response_hidden
 from raft_ray.models.probe import PROBE_TOKENS, Probe, model_logprobs, shortened
 from raft_ray.models.prompts import EncodedRows
@@ -43,7 +43,7 @@ def may_share_prompts(
         return False, None
     length = config.rollout.max_new_tokens
     model, allowed = engine.module.model, SHARING_ERROR[config.model.dtype is not Dtype.float32]
-    window = min(getattr(model.config.get_text_config(), key, None) or math.inf for key in WINDOWS)
+    window = attention_window(model.config.get_text_config()) or math.inf
     # The row with the highest position, and that with the most tokens: some layers go by a token's index.
     rows = {row.row: row for row in (table.nearest(sys.maxsize, length), table.nearest(sys.maxsize))}
     error = 0.0

@@ -95,8 +95,9 @@ class Engine:
         os.environ.setdefault("VLLM_ENABLE_V1_MULTIPROCESSING", "0")
         os.environ.setdefault("VLLM_LOGGING_LEVEL", "WARNING")
         os.environ.setdefault("VLLM_NO_USAGE_STATS", "1")
-        # Its warm-up would compile that sampler, and fail on a machine without the CUDA toolkit.
+        # It would compile these kernels, and fail on a machine without the CUDA toolkit.
         os.environ.setdefault("VLLM_USE_FLASHINFER_SAMPLER", "0")
+        os.environ.setdefault("VLLM_ALLREDUCE_USE_FLASHINFER", "0")
         # By these it would take a name for another model than learners do.
         for name in ("VLLM_USE_MODELSCOPE", "VLLM_MODEL_REDIRECT_PATH"):
             os.environ.pop(name, None)
@@ -351,6 +352,7 @@ class Engine:
 def _settled(config: Any, folder: str, context: int | None, trained: bool) -> Any:
     """The config by which vLLM makes a model: where learners send its weights, that of what they train."""
     settle_tie(config, folder)  # vLLM finds that out only from weights that it reads itself.
+    vars(config).pop("dual_chunk_attention_config", None)  # Of Qwen's 1M models: transformers has no such attention.
     return rope.freeze(trained_part(config) if trained else config, context)
 
 

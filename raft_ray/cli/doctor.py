@@ -10,6 +10,7 @@ import math
 import os
 import shutil
 import sys
+import sysconfig
 from collections.abc import Iterator
 from dataclasses import dataclass
 from importlib.metadata import PackageNotFoundError, requires, version
@@ -163,7 +164,7 @@ def _size(count: float) -> str:
 
 def examine(model: str | None = None) -> list[Finding]:
     """All findings, in the order in which to mend things; with a `model` (folder or name), that too."""
-    findings = [*_versions(), _vllm(), *_torch_companions(), *_packages(), *_machine(), _ray_token()]
+    findings = [*_versions(), _vllm(), *_torch_companions(), *_packages(), *_machine(), *_gpu_tools(), _ray_token()]
     return findings if model is None else [*findings, *_model(model)]
 
 
@@ -237,6 +238,19 @@ def _machine() -> Iterator[Finding]:
     gpus = ", ".join(f"{size / GIB:.0f} GiB" for size in this_machine().gpus)
     fix = "unused: this is the CPU environment; see raft-ray[gpu]"
     yield _unless(not gpus or _version("vllm") is not None, "GPUs", gpus or "none (runs use the CPU)", fix)
+
+
+def _gpu_tools() -> Iterator[Finding]:
+    """What the GPU's packages compile with when an engine first starts."""
+    if _version("vllm") is None:
+        return
+    headers = Path(sysconfig.get_path("include"), "Python.h").is_file()
+    fix = "install python3-dev on machines with GPUs: Triton starts no kernel without them"
+    yield _unless(headers, "Python headers", "there" if headers else "none", fix)
+    toolkit = os.environ.get("CUDA_HOME") or os.environ.get("CUDA_PATH") or "/usr/local/cuda"
+    nvcc = shutil.which(f"{toolkit}/bin/nvcc") or shutil.which("nvcc")
+    fix = "install the CUDA toolkit for GPUs such as the B200, on which vLLM compiles its attention"
+    yield _unless(nvcc is not None, "nvcc", nvcc or "none", fix)
 
 
 def _ray_token() -> Finding:

@@ -58,13 +58,21 @@ def longest_sequence(text: Any) -> int | None:
     return min((int(length) for key in LENGTHS if (length := getattr(text, key, None))), default=None)
 
 
+def attention_window(text: Any) -> int | None:
+    """The fewest tokens that a layer of a text config attends to; none where each attends to all."""
+    if set(getattr(text, "layer_types", None) or ()) == {"full_attention"}:
+        return None
+    windows = (getattr(text, key, None) for key in WINDOWS)
+    return min((window for window in windows if isinstance(window, int) and window > 0), default=None)
+
+
 def stray_window(text: Any) -> int | None:
     """The `sliding_window` in the text config of an architecture that has none, such as a Mistral made a Llama. vLLM
     heeds it and transformers' forward pass does not, so they agree only up to that many tokens."""
     window, kind = getattr(text, "sliding_window", None), type(text)
     if not window or getattr(text, "layer_types", None) or not kind.__module__.startswith("transformers."):
         return None
-    return None if hasattr(kind, "sliding_window") or "sliding_window" in kind.attribute_map else int(window)
+    return None if hasattr(kind, "sliding_window") or "sliding_window" in kind.attribute_map else attention_window(text)
 
 
 def auto_class(config: Any) -> Any:

@@ -201,6 +201,7 @@ SYNCED: dict[str, Callable[[], Any]] = {
         floor_scale=8,
         pad_token_id=0,
     ),
+    "qwen1m": lambda: hf.Qwen2Config(**_SHAPE, dual_chunk_attention_config={"chunk_size": 256, "local_size": 32}),
     "glm4": lambda: hf.Glm4Config(**_HEADS, pad_token_id=0, eos_token_id=2),
     "minicpm3": lambda: hf.MiniCPM3Config(**_SHAPE | {"num_key_value_heads": 2}, kv_lora_rank=32, q_lora_rank=32),
 }

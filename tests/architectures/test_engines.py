@@ -169,10 +169,11 @@ def test_a_router_of_two_names_has_its_weights_by_one(make_engine: Callable[...,
     assert error(engine, own) < ROUNDING
 
 
-def test_queries_of_llama_4_grow_with_their_position_in_a_short_context_too(
-    make_engine: Callable[..., Engine], tmp_path: Path
+@pytest.mark.parametrize("name", ["llama4scaled", "qwen1m"])
+def test_keys_for_long_contexts_mean_to_an_engine_what_they_mean_to_the_learner(
+    name: str, make_engine: Callable[..., Engine], tmp_path: Path
 ) -> None:
-    own = logprobs(models.load_model(str(write_model("llama4scaled", tmp_path)), FLOAT32).eval())
+    own = logprobs(models.load_model(str(write_model(name, tmp_path)), FLOAT32).eval())
     assert error(make_engine(tmp_path), own) < ROUNDING
 
 

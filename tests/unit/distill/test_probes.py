@@ -67,6 +67,8 @@ def test_sharing_is_measured_on_the_row_whose_response_may_end_furthest(monkeypa
         ({"sliding_window": 124}, 164, True),
         ({"sliding_window": 123}, 164, False),
         ({"attention_chunk_size": 123}, 164, False),
+        ({"sliding_window": 123, "layer_types": ["full_attention"]}, 164, True),
+        ({"sliding_window": -1}, 164, True),
         ({}, 163, False),
     ],
 )

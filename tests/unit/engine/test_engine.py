@@ -116,6 +116,7 @@ def test_an_engine_compiles_a_sampler_only_on_request(
     monkeypatch.setattr(os, "environ", others | asked)
     Engine(TINY, ModelConfig(), RolloutConfig(), context=64)
     assert os.environ["VLLM_USE_FLASHINFER_SAMPLER"] == ("1" if asked else "0")
+    assert os.environ["VLLM_ALLREDUCE_USE_FLASHINFER"] == "0"
 
 
 def test_a_tied_head_need_not_be_sent_wherever_the_model_has_it(vllm: Any, monkeypatch: pytest.MonkeyPatch) -> None:

@@ -1,0 +1,28 @@
+"""What `raft-ray doctor` says of the tools with which the GPU's packages compile."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from raft_ray.cli import doctor
+
+
+def test_the_gpu_environment_alone_is_asked_for_headers_and_nvcc(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def verdicts() -> list[str]:
+        return [each.verdict for each in doctor.examine() if each.what in ("Python headers", "nvcc")]
+
+    monkeypatch.setattr(doctor, "_version", {}.get)
+    assert verdicts() == []
+    monkeypatch.setattr(doctor, "_version", {"vllm": "1"}.get)
+    monkeypatch.setattr(doctor.sysconfig, "get_path", lambda _: tmp_path)
+    for name in ("CUDA_HOME", "PATH"):
+        monkeypatch.setenv(name, str(tmp_path))
+    assert verdicts() == ["warn", "warn"]
+    (tmp_path / "bin").mkdir()
+    for name in ("Python.h", "bin/nvcc"):
+        (tmp_path / name).touch(0o755)
+    assert verdicts() == ["ok", "ok"]
