@@ -137,7 +137,7 @@ def check_head(model: Any) -> None:
     head = Head.of(model)
     seeded = torch.Generator().manual_seed(0)
     ids = torch.randint(head.rows, (1, 16), generator=seeded).to(head.weight.device)
-    ours = head.logits(last_hidden(model, ids)[0])
+    ours = head.logits(last_hidden(model, ids)[0])  # First, since it chooses the kernels of both.
     own = model(input_ids=ids, use_cache=False).logits[0].float()
     # Two units in the last place of the dtype in which the model works, of the largest logit of a position.
     allowed = 2 * torch.finfo(head.weight.dtype).eps * own.abs().amax(-1, keepdim=True).clamp(min=1e-3)

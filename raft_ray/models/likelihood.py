@@ -76,14 +76,14 @@ def log_likelihoods(
     forward pass (padded), which alone have hidden states. `chunk_size`: positions whose logits exist at one time.
     `head`: the model's, where it was made before."""
     # The last token is only predicted, never read: pairs that differ in it alone have the same hidden states.
-    groups: defaultdict[tuple[int, tuple[int, ...]], list[int]] = defaultdict(list)
+    groups: defaultdict[tuple[int, ...], list[int]] = defaultdict(list)
     for place, (context, continuation) in enumerate(pairs):
-        groups[len(context), (*context, *continuation[:-1])].append(place)
+        groups[(*context, *continuation[:-1])].append(place)
     keys = list(groups)
     head = head or Head.of(model).in_float32()
     totals, device = torch.zeros(len(pairs), dtype=torch.float64), head.weight.device
-    for batch in micro_batches([len(ids) for _, ids in keys], tokens):
-        ids_BL = pad_right([keys[group][1] for group in batch])
+    for batch in micro_batches([len(ids) for ids in keys], tokens):
+        ids_BL = pad_right([keys[group] for group in batch])
         hidden_nD = last_hidden(model, ids_BL.to(device)).flatten(0, 1)
         wanted = [  # position, the token that it predicts, and whose that is
             (row * ids_BL.shape[1] + at, token, place)
