@@ -45,6 +45,11 @@ import regex
 from raft_ray.data.number_words import MEASURES, NTH, SAME, SCALES, UNITS, in_digits
 
 ARTICLES = frozenset({"a", "an", "the"})
+OPPOSITES = (
+    *({"yes", "no"}, {"true", "false"}, {"да", "нет"}, {"oui", "non"}, {"sim", "nao"}, {"是", "否"}),
+    {"ja", "nein", "nee", "nej", "nei"},
+)
+"""Answers that exclude each other, as keys, which have no accents."""
 
 _UNSEEN = r"\p{Cf}\p{Default_Ignorable_Code_Point}"
 _SEEN = regex.compile(rf"[^\s\p{{Z}}\p{{Cc}}\p{{Cs}}{_UNSEEN}\u2800]")
@@ -71,10 +76,14 @@ _HYPHENS = "\u2010\u2011\u2012\u2013\u2014\u2015\u2212\ufe58\ufe63\uff0d"
 _SPELLINGS = str.maketrans(f"{_HYPHENS}‘’ʼ′\u2044٫٬٪♯\u06cc\u06a9łŁøØ", "-" * 10 + "''''/.,%#\u064a\u0643lLoO")
 
 # A letter of a script without spaces; Korean has them, and particles that they do not set apart.
-UNSPACED = r"(?:[\p{Han}\p{Hiragana}\p{Katakana}\p{Thai}\p{Lao}\p{Khmer}\p{Myanmar}\uac00-\ud7af](?:(?!\p{Nd})\p{M})*)"
-_DENIALS = frozenset("不没沒非未无無")
+UNSPACED = r"(?:[\p{Han}\p{Hira}\p{Katakana}ー\p{Thai}\p{Lao}\p{Khmer}\p{Myanmar}\uac00-\ud7af](?:(?!\p{Nd})\p{M})*)"
+DENIAL = r"[不没沒未无無]|(?<![南北])非|\b불|ไม่"
+"""Denies the letter behind it; `南非` is South Africa."""
+_DENIED = regex.compile(f"(?<={DENIAL})")
 _SHORT = regex.compile(rf"(?!{UNSPACED}|(?i:ja)$|\P{{Latin}}[^\P{{Ll}}\p{{Latin}}]$)\p{{L}}{{1,2}}")
 _IN_WORD = rf"(?:(?!{UNSPACED})[\p{{L}}\p{{M}}\p{{N}}])"
+# Where Latin letters meet such a script a word ends, which `\b` does not see.
+_SEAM = regex.compile(rf"(?<={UNSPACED})(?=\.?[A-Za-z])|(?<=[A-Za-z][-.]?)(?={UNSPACED})")
 _PERCENT = regex.compile(r"(?i)\b(?:p(?:er|our|or) c(?:ent|ento|iento)|pro[zc]ent|процент(?:а|ов)?)\b")
 _SQUARED = regex.compile(r"(?i)\b(square|cubic) ((?:kilo|centi|milli)?met(?:er|re))s?\b")
 _UNIT = "|".join(map(regex.escape, sorted(UNITS | {"c", "f"})))
@@ -90,22 +99,22 @@ _WHOLE = r"""
               |[1-9]\d?(?:,\d\d){1,9},\d{3}(?!\d)|\d+)(?:\.\d+)?|(?<![\p{L}\p{N}.])\.\d+)
 """
 _NUMBER = rf"""
-    (?:(?<!\p{{N}}[ ])(?<![\p{{L}}\p{{N}})\]%--[是为為于於はが]])
+    (?:(?<!\p{{N}}[ ])(?<![\p{{L}}\p{{N}})\]%--[是为為于於在到至约約达達得はが]])
        (?:(?<sign>[-+]|±\ ?)|(?<sign>(?i:minus|negative))\ +))?
     (?:(?<currency>\p{{Sc}}|\b(?:USD|EUR|GBP|JPY)(?=[ \d]))\ ?(?<sign>-)?)?
     (?:{_WHOLE})
-    (?:[eE](?<exponent>[-+]?\d{{1,5}})(?![\p{{L}}\p{{N}}])
+    (?:[eE](?<exponent>[-+]?\d{{1,5}})(?!{_IN_WORD})
       |\ ?[x×*·]\ ?10\^(?<exponent>[-+]?\d{{1,5}})(?!\d)|\^(?<power>[-+]?\d{{1,5}}))?
     (?:\ ?(?<scale>(?i:thousand|million|billion|trillion))\b)?
 """
 _TOKEN = regex.compile(
     rf"""
-    (?<email>[\w.+-]{{1,64}}+@[\w-]{{1,63}}(?:\.[\w-]{{1,63}})+)
+    (?<email>(?=[\w.+-]{{1,64}}+@)(?:{_IN_WORD}|[_.+-])+@[\w-]{{1,63}}(?:\.(?:{_IN_WORD}|[_-]){{1,63}})+)
   | (?<number>{_NUMBER})
   | (?<range>(?<=\d)(?:\ ?-\ ?|\ +to\ +)(?=-?\d))
   | (?<times>(?<=\d)\ ?[x×*]\ ?(?=\d))
   | (?<degrees>(?:°|(?i:\bdegrees?))\ ?[CF](?i:(?<=c)elsius|(?<=f)ahrenheit)?\b)
-  | (?<char>{UNSPACED})
+  | (?<char>[二三四五六七八九]?十[一二三四五六七八九]?|{UNSPACED})
   | (?<initials>(?<!{_IN_WORD})(?:\p{{Lu}}\.(?:\ \p{{Lu}}\.){{1,5}}(?=\ \p{{Lu}}\p{{Ll}}{{2}})
       |(?:\p{{L}}\.)+\p{{L}}(?!{_IN_WORD})\.?))
   | (?<word>(?:(?<![\p{{L}}\p{{N}}.])\.(?=\p{{Ll}}{{1,5}}\b|(?i:NET)\b))?
@@ -178,10 +187,11 @@ def fold(text: str) -> str:
     text = _SUPERSCRIPT.sub(r"^\1", text)
     # What parts thousands and nothing else; NFKC would make plain spaces of some.
     text = _THOUSANDS.sub("_", _DROPPED.sub("", _MIXED.sub(" ", text)))
+    text = regex.sub(r"(?<=\d)，(?!\d{3}(?!\d))(?=\d)", ", ", text)  # A wide comma is never a decimal one.
     text = unicodedata.normalize("NFKC", text).translate(_SPELLINGS)
     text = unicodedata.normalize("NFC", _MARKS.sub("", unicodedata.normalize("NFD", text)))
     text = regex.sub(r"(?![0-9])\p{Nd}", lambda digit: str(unicodedata.digit(digit[0], " ")), text)
-    text = in_digits(text)
+    text = in_digits(text if text.isascii() else _SEAM.sub(" ", text))
     text = regex.sub(r"(?i)(?<=\d[ -]|\bper )second\b", "seconds", regex.sub(r"(?<=\d ?[mcμ]?)L\b", "l", text))
     text = _SQUARED.sub(lambda unit: f"{MEASURES[unit[2].lower()]}{2 + (unit[1].lower() == 'cubic')}", text)
     text = _PERCENT.sub("percent", _FORMULA.sub(r"\1", text))
@@ -214,7 +224,7 @@ def tokens(text: str) -> tuple[Token, ...]:
                 written = regex.findall("[CF]", written)[0]
             elif kind == "initials":
                 written = regex.sub(r"[. ]", "", written)
-            denied = kind == "char" and folded[start - 1 : start] in _DENIALS
+            denied = kind == "char" and _DENIED.match(folded, start) is not None
             key = "不" * denied + regex.sub(r"'s$", "", written.casefold())
             found.append(Token(written, key if start in no_numbers else SAME.get(key, key), start, end))
     return tuple(found)
@@ -226,8 +236,8 @@ def words(text: str) -> list[str]:
 
 
 def count_words(text: str) -> int:
-    """How long a text is: what white space parts, and each letter of a script without spaces."""
-    return len(regex.sub(UNSPACED, " x ", text).split())
+    """How long a text is: what white space parts, and every two letters of a script without spaces."""
+    return len(regex.sub(f"{UNSPACED}{{1,2}}", " x ", text).split())
 
 
 def token_keys(text: str, *, answer: bool = False) -> list[str]:

@@ -25,24 +25,21 @@ from statistics import fmean
 from typing import Any
 
 from raft_ray.config import DomainMetric
-from raft_ray.data.normalise import Passage, has_symbol, is_short, token_keys, tokens, visible
+from raft_ray.data.normalise import OPPOSITES, Passage, has_symbol, is_short, token_keys, tokens, visible
 from raft_ray.data.number_words import in_digits
 from raft_ray.errors import DataError
 
-_OPPOSITES = (
-    *({"yes", "no"}, {"true", "false"}, {"да", "нет"}, {"oui", "non"}, {"sim", "nao"}),
-    {"ja", "nein", "nee", "nej", "nei"},
-)
-"""As keys, which have no accents."""
 _SI = re.compile(r"(?i)\bs[íì]\b")
 """Yes in Spanish and Italian, whose no is that of English; without its accent it is silicon."""
 _ISNT = re.compile(r"(?i)\b(is|are|was|were)n['’]t\b")
+_NOT = "not|nicht|kein(?:e[mnrs]?)?|niet|не"
 _DENIED = re.compile(
-    r"""(?i)(?<!why )(?<!or )(?<!-)\b(?:not\**[ _]\**(?:an? |the )?[*"'`“‘]*|non[-_\u2010-\u2013])"""
+    rf"""(?i)(?<!why )(?<!or )(?<!-)\b(?:(?:{_NOT})\**[ _]\**(?:an? |the )?[*"'`“‘]*|non[-_\u2010-\u2013])"""
     r"(?:[^\W\d]\w*|[-−+$€£.]{0,2}\d+(?:(?:[.,/:-]|[e^][-+]?| ?[x×] ?| (?=\d+/|\d{3}\b))\d+)*)"
 )
 _UNDECIDED = re.compile(
     r"(?i)\b(?:no (?:doubt|wonder|matter (?:how|wh\w+|if))|(?:yes|true)(?:\W{1,3}or\W{1,3}| ?/ ?)(?:no|false))\b"
+    r"|是否(?=[^定\W])|(?<=[^不是为為\W])是"  # `whether`, and `is` inside a clause
 )
 _STEP = re.compile(r"(?im)^[ \t*#]*(?:step (\d\d?)\b|(\d\d?)[.)](?=\**[ \t]+\S))")
 
@@ -83,12 +80,12 @@ def _contains(response: str, answer: str) -> bool:
     wanted = tokens(answer)
     if not wanted:  # punctuation, which must stand by itself or in quotes
         return answer.strip() in (response.strip(), *re.split(r"[\s\"'`“”‘’«»()]+", response))
-    if all(token.key not in ("not", "non") for token in wanted):
+    if not any(re.fullmatch(f"{_NOT}|non", token.key) for token in wanted):
         response = _DENIED.sub("not", in_digits(response))
     if len(wanted) == 1 and len(_STEP.findall(response)) > 1:
         numbers = count(1)  # Steps count from 1 on; a larger number is a result.
         response = _STEP.sub(lambda step: "" if int(step[1] or step[2]) <= next(numbers) else step[0], response)
-    for pair in _OPPOSITES:
+    for pair in OPPOSITES:
         if len(wanted) == 1 and wanted[0].key in pair:
             keys = token_keys(_UNDECIDED.sub("", response))
             return next((key for key in keys if key in pair), None) == wanted[0].key

@@ -9,6 +9,8 @@ import re
 import unicodedata
 from collections import Counter
 from collections.abc import Callable, Iterator
+from dataclasses import replace
+from functools import partial
 
 from raft_ray.config import RefineConfig
 from raft_ray.data.normalise import words
@@ -21,6 +23,7 @@ from raft_ray.refine.key_facts import (
     canonical,
     contradicts,
     invented_facts,
+    is_english,
     likelihoods,
     missing_facts,
 )
@@ -42,6 +45,9 @@ _LEAK_ANYWHERE = 4
 _CIRCLES = 3
 _PASSAGE = 4
 _QUESTION_MARK = re.compile("[?？؟]")
+_THOUSANDS = re.compile(r"(?<![\d.,])([1-9]\d{0,2})\.(?=\d{3}(?![.,]?\d))")
+_DECIMAL_COMMA = ("da", "de", "el", "es", "id", "it", "nl", "pt", "ro", "tr", "vi")
+"""Languages in which `1.000 mg` is a gram."""
 _STUTTER = re.compile(r"([^\W\d_]{1,4}?)\1{11,}")
 _LENGTH_WORDS = 20
 _SURE = 0.5
@@ -89,7 +95,8 @@ def echo(case: Case, _: RefineConfig) -> bool:
         return False
     question = _spaced(case.question)
     asked = question in _spaced(case.candidate)
-    if len(question.split()) < _LEAK_ANYWHERE:  # The words of `Why?` stand in many a text that does not ask it.
+    # The words of `Why?` stand in many a text that does not ask it; in Spanish an answer has those of its question.
+    if asked and (len(question.split()) < _LEAK_ANYWHERE or not is_english(case.candidate)):
         asked = any(_spaced(said).endswith(question) for said in _QUESTION_MARK.split(case.candidate)[:-1])
     return asked and question not in _spaced(case.gold)
 
@@ -154,6 +161,11 @@ GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard
 
 def fired_guard(case: Case, config: RefineConfig) -> str | None:
     """Why a text, without its thinking, cannot be used: the name of the first guard that fires; none if it can."""
+    both = f"{case.gold}\n{case.candidate}"
+    if _THOUSANDS.search(both) and sum(likelihoods(both).get(name, 0.0) for name in _DECIMAL_COMMA) >= _SURE:
+        whole = partial(_THOUSANDS.sub, r"\1")
+        texts = {name: whole(getattr(case, name)) for name in ("question", "gold", "candidate", "context")}
+        case = replace(case, right=tuple(map(whole, case.right)), **texts)
     return next((name for name, fires in GUARDS.items() if fires(case, config)), None)
 
 

@@ -16,6 +16,8 @@ import regex
 
 from raft_ray.data.normalise import (
     ARTICLES,
+    DENIAL,
+    OPPOSITES,
     UNSPACED,
     Passage,
     Token,
@@ -39,6 +41,13 @@ _CODE = re.compile(r"```(?:[\w+#-]*\r?\n)?(.+?)```|`([^`\n]+)`", re.DOTALL)
 _LINE_END = re.compile(r"(?<![ \t\r])[ \t\r]*\n")
 _CLAUSE = re.compile(r"(?i)[.,](?!\d)|[;:!?()\n]|\b(?:but|because|although)\b")
 _NEGATION = re.compile(r"(?i)(?:\b(?:not|no|never|cannot|neither|nor|without)|n['’]t)\b(?!\s(?:only|just)\b)")
+_OTHER_NEGATION = regex.compile(rf"(?i)\b(?:nicht|kein(?:e[mnrs]?)?|niet?|pas|non?|nao|не|नहीं|لا)\b|{DENIAL}")
+# In Chinese, Japanese, Korean or Russian: a number and its unit, with prefixes (milli, ten thousand).
+_AMOUNT = regex.compile(
+    r"((?<![\d.,])\d[\d.,]*+|[一二两兩三四五六七八九十百]++) ?"
+    r"([千万萬亿億毫微厘公천만억]{0,3}+[\p{Han}원--[的是和或与及到至]]|(?:мк|[мкс])?[глм]\b|тыс|млн|млрд)",
+    regex.VERSION1,
+)
 _QUOTED = re.compile(r'"([^"\n]+)"|“([^“”\n]+)”|«([^«»\n]+)»|(?<!\w)\'([^\'\n]+)\'(?!\w)')
 _ADDRESS = re.compile(r"((?:https?://|\bwww\.|(?<![\w.+-])[\w.+-]+@)[\w./:?&=#%+~-]{0,500}\w)", re.ASCII)
 _SUBJECT = regex.compile(r"\W*(\p{Lu}\p{Ll}+)\** (?:is|was)\b")
@@ -60,7 +69,7 @@ _PUNCTUATION = " \t,:!?\"'“”«»*"
 _CHOICE = re.compile(
     r"\A\s*(?:\(([A-J])\)|([A-J])[.):])(?=\s)(?!\s[A-Z]\.)|\b(?i:answer|option|choice)(?:\s+is)?:?\s+\(?([A-J])\b(?!\s+[a-z]|[+#])\)?"
 )
-_OPPOSITES = [{yes, no} for yes in ("yes", "true") for no in ("no", "false")]
+_OPPOSITES = (*OPPOSITES, {"yes", "false"}, {"true", "no"})
 _CHOICE_WORDS = frozenset({"answer", "choice", "correct", "option", "right"})
 _FUNCTION_WORDS = ARTICLES.union(
     re.findall(
@@ -108,7 +117,8 @@ def missing_facts(answer: str, text: str, right: Sequence[str] = ()) -> list[str
     `1538`, `three` is `3`), words by their sequence without regard to case, accents, punctuation, articles and regular
     plurals. A fact that spells a function word (the symbols `He`, `As`, `No`) counts only in its own case. An
     opening yes, no, true or false is lost in a text that begins with the opposite. Code counts sign by sign."""
-    if {*token_keys(answer)[:1], *token_keys(text)[:1]} in _OPPOSITES:
+    openings = {*token_keys(answer)[:1], *token_keys(text)[:1]}
+    if len(openings) == 2 and any(openings <= opposites for opposites in _OPPOSITES):
         return words(answer)[:1]
     if right:
         return [] if any(states(text, fact) for fact in right) else [right[0]]
@@ -116,10 +126,19 @@ def missing_facts(answer: str, text: str, right: Sequence[str] = ()) -> list[str
     subject, other = _subject(answer), _subject(text)
     if subject and other and not states(text, subject) and not states(answer, other):
         return [subject]
+    if amounts := _changed_amounts(answer, text):
+        return amounts
     said = _LINE_END.sub("\n", fold(text))
     codes = ((fenced or inline).strip() for fenced, inline in _CODE.findall(fold(answer)))
     changed = [code for code in codes if _LINE_END.sub("\n", code) not in said]
     return [fact for fact in key_facts(answer) if not states(text, fact) or any(code in fact for code in changed)]
+
+
+def _changed_amounts(answer: str, text: str) -> list[str]:
+    """Those that `text` gives with another number or another unit, in scripts of which `UNITS` has none."""
+    given, said = ({(canonical(n), unit) for n, unit in _AMOUNT.findall(fold(each))} for each in (answer, text))
+    new = {part for amount in said - given for part in amount} - {"一"}  # It is the article, too.
+    return sorted("".join(amount) for amount in given - said if new.intersection(amount))
 
 
 def _subject(text: str) -> str | None:
@@ -129,14 +148,27 @@ def _subject(text: str) -> str | None:
 
 def contradicts(answer: str, text: str) -> bool:
     """Whether one text denies a word (`is not safe`) that the other has and never denies (`is safe`), or has the
-    other side of its bound (`below 30`, `> 30`). Words are English alone."""
+    other side of its bound (`below 30`, `> 30`). In other languages than English a negation counts
+    only where the words around it are the same in both."""
     bounds, other_bounds = _bounds(answer), _bounds(text)
     if any((number, not less) in other_bounds - bounds for number, less in bounds - other_bounds):
         return True
-    if likelihoods(f"{answer}\n{text}").get("en", 1.0) < 0.5:  # In Portuguese `no` is `in the`.
-        return False
+    if not is_english(f"{answer}\n{text}"):  # In Portuguese `no` is `in the`.
+        return _drops_negation(answer, text) or _drops_negation(text, answer)
     (denied, doubted, said), (other_denied, other_doubted, other_said) = _denials(answer), _denials(text)
     return bool((denied - said) & (other_said - other_doubted) or (other_denied - other_said) & (said - doubted))
+
+
+def _drops_negation(text: str, other: str) -> bool:
+    """Whether `other` has fewer negations, and side by side what stands around one of `text`."""
+    parts, other_parts = (_OTHER_NEGATION.split(fold(each)) for each in (text, other))
+    seams = (
+        [*_canonical(before)[-1:], *_canonical(after)[: 2 if LETTER.match(after) else 1]]
+        for before, after in pairwise(parts)
+    )
+    return len(parts) > len(other_parts) and any(
+        _passage(other, cased=False).has(seam) and not _passage(text, cased=False).has(seam) for seam in seams
+    )
 
 
 def _bounds(text: str) -> set[tuple[str, bool]]:
@@ -303,6 +335,11 @@ def _name(run: list[_Word], text: str, german: bool) -> list[tuple[int, str]]:
         return []
     start = run[0].tokens[0].start
     return [(start, text[start : run[-1].tokens[-1].end])]
+
+
+def is_english(text: str) -> bool:
+    """Whether `text` is probably English, or too short to tell."""
+    return likelihoods(text).get("en", 1.0) >= 0.5
 
 
 @lru_cache(maxsize=64)

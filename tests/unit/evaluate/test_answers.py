@@ -21,7 +21,7 @@ def test_lengths_by_hand() -> None:
     # What was never answered is no part of the share.
     assert truncated_shares({"general": [*answers, Answer()], "open": []}) == {"general": pytest.approx(1 / 3)}
     # Not one word, as white space has it.
-    assert answer_lengths([Answer("水是液体"), Answer("水 is")])["words_mean"] == 3.0
+    assert answer_lengths([Answer("水是液体"), Answer("水 is")])["words_mean"] == 2.0
     with pytest.raises(ValueError, match="at least one data point"):
         answer_lengths([])
 

@@ -266,6 +266,8 @@ def test_a_reservoir_is_a_uniform_sample_in_order() -> None:
         ('He said "no." And then he', 6, 2, 1.0),
         ("Really?! (Yes.)", 2, 2, 0.0),
         ("東京です。はい", 6, 2, 1.0),
+        ("यह पहला है। यह दूसरा है।", 6, 2, 0.0),
+        ("他说「好。」", 3, 1, 0.0),
         ("", 0, 0, 0.0),
     ],
 )
