@@ -54,6 +54,7 @@ from raft_ray.config.scope import Scope
 from raft_ray.data import RowTable
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.subset import subset
+from raft_ray.files import writing
 from raft_ray.models import source, weights_folder
 from raft_ray.notes import rounded_models
 from raft_ray.preflight import Prepared
@@ -269,7 +270,9 @@ def _first_trainings(main: str, trainings: list[Training], grid: Grid, chosen: d
 
 def _derive(base: str, config: Config, tuned: str, out: str, rule: Any) -> None:
     use_threads(config.teacher.threads)
-    derive_folder(weights_folder(base, config.model), tuned, out, rule)
+    original = weights_folder(base, config.model)
+    with writing(out):
+        derive_folder(original, tuned, out, rule)
 
 
 def _facts(config: Config, asked: int, validation: int) -> dict[str, str]:

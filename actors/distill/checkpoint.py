@@ -34,6 +34,7 @@ import ray.train
 import torch
 
 from actors.distill.storage import Storage, locate, read_key, seal
+from actors.runtime.cluster import here
 from raft_ray.announce import announce
 from raft_ray.config import Config, Optimizer
 from raft_ray.config.resume import changes
@@ -295,11 +296,11 @@ def read_state(storage: Storage, name: str, key: bytes) -> TrainingState:
 @contextlib.contextmanager
 def _writing(folder: Path) -> Iterator[None]:
     """As `writing`. Torch raises RuntimeError for a failed write, as do its collectives where a rank has died."""
-    with writing(folder):
+    with writing(f"{folder} on {here()} (in TMPDIR)"):
         try:
             yield
         except RuntimeError as error:
-            if "PytorchStreamWriter" not in str(error):
+            if not any(sign in str(error) for sign in ("PytorchStreamWriter", "inline_container.cc", "iostream error")):
                 raise
             raise OSError(f"torch could not write it all: {str(error).splitlines()[0]}") from error
 

@@ -18,7 +18,7 @@ from raft_ray.files import writing
 from raft_ray.models import rope
 from raft_ray.models.locations import copy_files, copy_own_tokenizer, other_files
 from raft_ray.models.transformers4 import add_old_keys
-from raft_ray.models.weight_files import let_read
+from raft_ray.models.weight_files import finish_weights
 from raft_ray.runs.trained import Trained
 
 
@@ -71,7 +71,7 @@ def export_model(
         if adapter:
             copy_own_tokenizer(original, adapter_beside(partial))
             trained.write(adapter_beside(partial))  # Users delete the large folder, and merge again when they need it.
-        let_read(partial)
+        finish_weights(partial)
         trained.write(partial)
         move_model(partial, target)
 

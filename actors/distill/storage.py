@@ -50,6 +50,8 @@ _logger = logging.getLogger(__name__)
 
 KEY_FILE = "checkpoint.key"
 _REGISTERED = "registered"
+_NAME = re.compile(r"checkpoint_\d{8,}_[0-9a-f]{8}")
+"""What has another name is not ours to delete: the folder may be a link to a user's scratch space."""
 _BLOCK = 8 << 20
 _BRING = "bring it along with the run folder, or start a new run with --run-dir: no checkpoint opens without it"
 
@@ -136,7 +138,7 @@ class Storage:
 
     def recover(self, keep: int, key: bytes) -> str | None:
         """Before a driver trains: the newest whole checkpoint. None without one. Of the newest every byte is read;
-        where it is not what was sealed, the one before is taken, with a warning. All else is deleted but the `keep`
+        where it is not what was sealed, the one before is taken, with a warning. All are deleted but the `keep`
         newest that are whole: Ray Train's own list, too, so that it begins anew. Raises `RaftError` where checkpoints
         were registered of which none is whole."""
         with self._reached():
@@ -152,7 +154,7 @@ class Storage:
                 )
             self._delete_all_but([name for name in names if name in whole][-keep:])
             for info in self._listed():
-                if info.is_file:
+                if info.is_file and info.base_name.startswith("checkpoint_manager"):
                     self._files.delete_file(info.path)
             return names[-1] if names else None
 
@@ -278,7 +280,7 @@ class Storage:
         return [name for name in self._folders() if any(i.base_name == _REGISTERED for i in self._listed(name))]
 
     def _folders(self) -> list[str]:
-        return sorted(i.base_name for i in self._listed() if not i.is_file and i.base_name.startswith("checkpoint_"))
+        return sorted(i.base_name for i in self._listed() if not i.is_file and _NAME.fullmatch(i.base_name))
 
     def _listed(self, name: str = "", recursive: bool = False) -> list[Any]:
         """What is in the folder, or in one of its checkpoints."""

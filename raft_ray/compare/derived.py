@@ -24,8 +24,9 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from raft_ray.errors import ConfigError, ModelError
+from raft_ray.models.locations import copy_files
 from raft_ray.models.rounding import Noise, dither
-from raft_ray.models.weight_files import INDEX, let_read, matched_files
+from raft_ray.models.weight_files import INDEX, finish_weights, matched_files
 from raft_ray.runs import trained
 
 if TYPE_CHECKING:
@@ -121,7 +122,8 @@ def derive_folder(
     part = out.with_name(f"{out.name}.part")
     shutil.rmtree(part, ignore_errors=True)
     # What the tuned model says of its training and its validation is not true of this one.
-    shutil.copytree(tuned, part, ignore=shutil.ignore_patterns("*.safetensors", INDEX, "*.bin", "*.pt", trained.FILE))
+    left_out = (".safetensors", INDEX, ".bin", ".pt", trained.FILE)
+    copy_files((path for path in tuned.iterdir() if not path.name.endswith(left_out)), part)
     size = 0
     for file, names in shards.items():
         state = {}
@@ -136,7 +138,7 @@ def derive_folder(
             "weight_map": {name: Path(file).name for name, file in tuned_files.items()},
         }
         (part / INDEX).write_text(json.dumps(index, indent=2))
-    let_read(part)
+    finish_weights(part)
     part.rename(out)
 
 

@@ -65,7 +65,8 @@ def _parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Rec
         kind = f"unknown file type {ending(path)}" if path.suffix else "a file without an ending"
         raise DataError(f"{where}: {kind}; convert it to {KINDS} (text also as .gz or .zst)")
     if glob.has_magic(source):
-        found = sorted(Path(name) for name in glob.glob(str(path), recursive=True) if Path(name).is_file())
+        found = sorted(Path(name) for name in glob.glob(str(path), recursive=True) if not Path(name).is_dir())
+        _check_links(found, where)
         if not found:
             raise DataError(f"{where}: no file matches")
         if unknown := next((file for file in found if not has_known_ending(file)), None):
@@ -85,6 +86,12 @@ def _parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Rec
     return [(source, _data_set(hub["name"], hub["configuration"], config, split, where, revision))]
 
 
+def _check_links(paths: Iterable[Path], where: str) -> None:
+    """`datasets` passes over a link whose file is on a disk that is not mounted, or was never fetched."""
+    if lost := next((path for path in paths if has_known_ending(path) and not path.exists()), None):
+        raise DataError(f"{where}: {lost} is a link to nothing; put its file there, or remove it")
+
+
 def _files(paths: list[Path], where: str) -> list[tuple[str, Records]]:
     return [(str(path), read_file(path, where)) for path in paths]
 
@@ -96,13 +103,15 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
         return [(str(path), _numbered(record for _, found in _files(refined, where) for _, record in found))]
     if any((path / "refined").glob("part-*.parquet")):
         raise DataError(f"{where}: this is a run folder; its rows are in {path / 'refined'}")
+    _check_links(path.rglob("[!.]*"), where)
+    pattern = glob.escape(str(path.absolute()))
     # The head of a data set card may say which files belong to which split.
     has_card = (path / "README.md").is_file() and (path / "README.md").read_bytes().lstrip().startswith(b"---")
-    if not has_card and not any((path / name).exists() for name in ("dataset_dict.json", "state.json")):
+    if not has_card and not _is_saved(path):
         from datasets.data_files import DataFilesDict, get_data_patterns
 
         try:
-            by_split = DataFilesDict.from_patterns(get_data_patterns(str(path)), base_path=str(path))
+            by_split = DataFilesDict.from_patterns(get_data_patterns(pattern), base_path=pattern)
         except FileNotFoundError:
             by_split = {}
         files = [Path(name) for name in by_split.get(getattr(config, f"{split}_split"), [])]
@@ -117,6 +126,11 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
                 _log.warning("%s: left out for the file type: %s%s; %s are read", where, others[0], more, KINDS)
             return _files(known, where)
     return [(str(path), _data_set(str(path), None, config, split, where))]
+
+
+def _is_saved(folder: Path) -> bool:
+    """By `save_to_disk`."""
+    return any((folder / name).exists() for name in ("dataset_dict.json", "state.json"))
 
 
 def _stem(file: Path) -> Path:
@@ -140,7 +154,7 @@ def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[
     mixed = split == "train" and any(map(_is_held_out, paths)) and not all(map(_is_held_out, paths))
     if mixed or any("train" in name and name.replace("train", "test") in names for name in names):
         raise DataError(f"{where}: its test or validation file would be read with its training file; name the file")
-    there = map(Path, resolve_pattern(DEFAULT_PATTERNS_ALL["train"][0], str(folder)))
+    there = map(Path, resolve_pattern(DEFAULT_PATTERNS_ALL["train"][0], glob.escape(str(folder.absolute()))))
     other = min((each for each in set(there) - set(of_splits) if has_known_ending(each)), default=None)
     if other and not any(map(_SPLIT.match, own)):
         raise DataError(
@@ -152,7 +166,8 @@ def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[
 def check_refined(folder: Path, where: str) -> None:
     """Refuse the refined rows in a run's folder as long as stage 1 has not written all of them. Raises `DataError`,
     beginning with `where`."""
-    if (folder / "../refine_cache.sqlite").is_file() and not (folder / SUMMARY).is_file():
+    runs = (folder / "..", folder.parent)  # They differ for a link.
+    if any((run / "refine_cache.sqlite").is_file() for run in runs) and not (folder / SUMMARY).is_file():
         raise DataError(
             f"{where}: stage 1 has not finished, so that rows are missing there; finish that run with --resume"
         )
@@ -168,9 +183,11 @@ def _data_set(
     """Of the hub or a folder, through `datasets`: from its cache on disk, or streamed (`data.streaming`)."""
     from datasets import load_dataset, load_from_disk
 
-    wanted = getattr(config, f"{split}_split")
+    wanted, saved = getattr(config, f"{split}_split"), _is_saved(Path(name))
+    if not saved and Path(name).is_dir() and glob.has_magic(str(Path(name).resolve())):
+        raise DataError(f"{where}: `datasets` takes a path with [, * or ? for a pattern; rename it, or name the files")
     try:
-        if any((Path(name) / saved).exists() for saved in ("dataset_dict.json", "state.json")):
+        if saved:
             loaded = load_from_disk(name)
             data = loaded[wanted] if isinstance(loaded, dict) else loaded
         else:

@@ -16,7 +16,7 @@ from filelock import FileLock
 
 from raft_ray.errors import ModelError
 from raft_ray.files import home, writing
-from raft_ray.models.weight_files import let_read
+from raft_ray.models.weight_files import finish_weights
 
 TINY = "random:tiny"
 BUILT_IN = "random:"
@@ -60,7 +60,7 @@ def cached(name: str, write: Callable[[Path], None]) -> str:
                 partial = folder.with_name(f"{name}.partial")
                 shutil.rmtree(partial, ignore_errors=True)
                 write(partial)
-                let_read(partial)
+                finish_weights(partial)
                 partial.rename(folder)
     return str(folder)
 

@@ -24,7 +24,7 @@ from raft_ray.models.builtin import MERGED, cached
 from raft_ray.models.chat import Chat, with_thinking
 from raft_ray.models.load_checks import model_error
 from raft_ray.models.locations import FILES
-from raft_ray.models.weight_files import as_stored, let_read, passed_over, settle_tie, weight_files
+from raft_ray.models.weight_files import as_stored, finish_weights, passed_over, settle_tie, weight_files
 
 if TYPE_CHECKING:
     import torch
@@ -91,7 +91,7 @@ def write_merged(original: str, adapter: str, config: ModelConfig, folder: Path)
         state[name] = parameter.detach()
     folder.mkdir(parents=True)
     save_torch_state_dict(checkpoint_tensors(original, config, state), folder, max_shard_size="5GB")
-    let_read(folder)
+    finish_weights(folder)
     tokenizer = locations.tokenizer_files(adapter) or locations.tokenizer_files(original)
     locations.copy_files([*locations.other_files(original), *tokenizer], folder)
 

@@ -12,7 +12,6 @@ import shutil
 from collections.abc import Iterable
 from contextlib import suppress
 from pathlib import Path
-from typing import Any
 
 from raft_ray.config import ModelConfig
 from raft_ray.errors import ModelError
@@ -125,10 +124,13 @@ def other_files(folder: str | Path) -> list[Path]:
 
 
 def copy_files(paths: Iterable[Path], folder: Path) -> None:
-    """Put files, and folders of them, into a folder."""
+    """Put files, and folders of them, into a folder, which is made; without modes, which SMB refuses."""
+    folder.mkdir(parents=True, exist_ok=True)
     for path in paths:
-        copy: Any = shutil.copytree if path.is_dir() else shutil.copyfile
-        copy(path, folder / path.name)
+        if path.is_dir():
+            copy_files(path.iterdir(), folder / path.name)
+        else:
+            shutil.copyfile(path, folder / path.name)
 
 
 def copy_own_tokenizer(name: str, folder: Path) -> None:

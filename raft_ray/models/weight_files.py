@@ -5,6 +5,8 @@ Reads headers only, but for tensors that no model of transformers holds.
 
 from __future__ import annotations
 
+import errno
+import os
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
@@ -142,10 +144,17 @@ def settle_tie(config: Any, folder: str) -> Any:
     return config
 
 
-def let_read(folder: Path) -> None:
-    """Let everybody read a new folder's weights who may read the folder: safetensors writes them for their owner alone,
-    whatever the umask."""
+def finish_weights(folder: Path) -> None:
+    """Bring a new folder's weights to the disk, and let everybody read them who may read the folder. safetensors writes
+    them for their owner alone, and ignores an error on closing, which is when NFS tells of a quota: the file has its
+    length, and zeros. Raises `OSError`."""
     for file in folder.glob("*.safetensors"):
+        with file.open("rb") as written:
+            try:
+                os.fsync(written)
+            except OSError as error:
+                if error.errno not in (errno.EINVAL, errno.ENOSYS, errno.ENOTSUP):  # of one that cannot sync
+                    raise
         with suppress(OSError):  # of a file system without modes
             file.chmod(folder.stat().st_mode & 0o666)
 

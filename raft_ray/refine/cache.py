@@ -8,6 +8,7 @@ So a run that goes on generates nothing again, and a changed setting only what i
 
 from __future__ import annotations
 
+import fcntl
 import hashlib
 import json
 import sqlite3
@@ -18,6 +19,7 @@ from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
 from functools import cached_property
 from pathlib import Path
+from tempfile import TemporaryFile
 from typing import Any, Protocol, Unpack
 
 from raft_ray.config import RefineConfig, RefineModelConfig
@@ -55,8 +57,14 @@ class CompletionStore:
     @cached_property
     def _base(self) -> sqlite3.Connection:
         self._path.parent.mkdir(parents=True, exist_ok=True)
+        uri = self._path.absolute().as_uri()
+        with TemporaryFile(dir=self._path.parent) as probe:
+            try:
+                fcntl.lockf(probe, fcntl.LOCK_EX)
+            except OSError:  # Lustre may have no locks; the run folder's own keeps other drivers out.
+                uri += "?vfs=unix-none"
         # The process of a run that was killed may hold the file a moment longer.
-        base = sqlite3.connect(self._path, timeout=60, check_same_thread=False)
+        base = sqlite3.connect(uri, uri=True, timeout=60, check_same_thread=False)
         # Locked by one process, the write-ahead log needs no shared memory, which network file systems do not have.
         base.execute("PRAGMA locking_mode=EXCLUSIVE")
         base.execute("PRAGMA journal_mode=WAL")

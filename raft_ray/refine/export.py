@@ -83,8 +83,10 @@ def export(refined: Path, form: str, out: Path) -> int:
     except DatasetGenerationError as error:
         raise error.__cause__ or error from None
     os.replace(partial / "data", out)
-    shutil.rmtree(partial)
-    return len(data)
+    rows = len(data)
+    del data  # NFS deletes no file that is mapped.
+    shutil.rmtree(partial, ignore_errors=True)
+    return rows
 
 
 def exported_rows(files: list[Path]) -> Iterator[dict[str, Any]]:

@@ -267,7 +267,7 @@ def test_a_run_resumes_from_a_storage_elsewhere(whole: Path, tmp_path: Path, mak
     assert not (parts / "checkpoints").exists()
     snapshot = folder / "checkpoint_manager_snapshot.json"
     snapshot.write_text(snapshot.read_text()[:40])
-    (folder / "checkpoint_9999" / "state").mkdir(parents=True)
+    (folder / "checkpoint_00009999_00000000" / "state").mkdir(parents=True)
 
     run(make_config(tmp_path / "parts", *sft, "learner.max_steps=3", "run.resume=true"))
 

@@ -158,7 +158,7 @@ def test_a_run_folder_without_the_key_of_its_checkpoints_is_refused(
 ) -> None:
     with_cluster(monkeypatch)
     folder = tmp_path / "runs" / "a"
-    (folder / "checkpoints" / "checkpoint_2026").mkdir(parents=True)
+    (folder / "checkpoints" / "checkpoint_00002026_00000000").mkdir(parents=True)
     settings.save(config, folder / "config.yaml")
     config.run.resume = True
 
