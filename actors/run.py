@@ -91,8 +91,9 @@ def run(config: Config) -> Path:
             placed = {name: (method, run_dir / place) for name, (method, place) in methods.items()}
             measured = {name: block for name, block in result["methods"].items() if "failed" not in block}
             tell(track_evaluations(placed, measured, run_dir))
-    report = write_report(run_dir)
     tell(rounded_serving(config))
+    with console.status("writes the report"):
+        report = write_report(run_dir)
     console.print(f"Report: {plain(report)}", highlight=False)
     console.print(f"Model:  {plain(run_dir / 'model')}", highlight=False)
     if (run_dir / "eval.json").exists():

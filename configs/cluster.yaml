@@ -27,6 +27,8 @@ learner:
   # Optimiser state and gradients are split over the workers; 3 splits the weights too.
   zero_stage: 2
   global_batch_size: 64
+  # Deaths of all workers count together, over the whole run.
+  max_restarts: 10
 
 sync:
   # Rollouts may be one step behind, so that they need not wait for the learner.

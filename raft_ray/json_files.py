@@ -11,6 +11,8 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from pathlib import Path
 from typing import Any
 
+import jiter
+
 from raft_ray.errors import RaftError
 from raft_ray.files import writing
 
@@ -33,7 +35,7 @@ def read_objects(lines: Iterable[bytes]) -> Iterator[tuple[int, bytes, dict[str,
 def parse_object(line: bytes) -> dict[str, Any] | Unusable:
     """The object that `line` holds, or why it is none."""
     try:
-        record = json.loads(line.decode("utf-8"), object_pairs_hook=fields_once, parse_int=_integer)
+        record = _loads(line)
     except Unusable as error:
         return error
     except UnicodeDecodeError:
@@ -46,6 +48,13 @@ def parse_object(line: bytes) -> dict[str, Any] | Unusable:
     except (ValueError, RecursionError) as error:  # nestings beyond Python's limits
         return Unusable(f"not JSON: {error}")
     return record if isinstance(record, dict) else Unusable("not a JSON object")
+
+
+def _loads(line: bytes) -> Any:
+    try:
+        return jiter.from_json(line, catch_duplicate_keys=True, cache_mode="keys")
+    except ValueError:  # Python's slower parser takes more (half a surrogate pair), and says better what is wrong.
+        return json.loads(line.decode("utf-8"), object_pairs_hook=fields_once, parse_int=_integer)
 
 
 def fault(error: json.JSONDecodeError) -> str:
@@ -126,7 +135,7 @@ def append_lines(path: Path, lines: Iterable[dict[str, Any]]) -> None:
             file.seek(-1, 2)
             if file.read() != b"\n":
                 file.seek(0)
-                last = file.readlines()[-1]
+                (last,) = deque(file, maxlen=1)
                 if _is_torn(last):
                     file.truncate(size - len(last))
                 else:

@@ -16,6 +16,7 @@ Version 0, the original model, comes first: its answers to general prompts, on w
 from __future__ import annotations
 
 import json
+import math
 import shutil
 import time
 from collections import deque
@@ -119,6 +120,12 @@ class Validation:
         if self.questions is not None and self._config.evaluates(version, self._steps) and version not in self.lines:
             self.going = ValidationRound(version, self.questions)
         return self.going
+
+    def unanswered(self, version: int) -> float:
+        """Questions to `version` without an answer; infinite before its evaluation has begun."""
+        if version in self.lines:
+            return 0
+        return self.going.total - len(self.going.answers) if self.going else math.inf
 
     def base_pairs(self) -> list[Pair] | None:
         """The original model's answers to general prompts, from its evaluation or from the file; none before."""

@@ -341,10 +341,11 @@ class Rank:
             return False
         with self.turns.of_engines(self.engine, Phase.evaluating):
             if self.config.takes_turns or self.drift is None:
-                self._call(pipeline.answered.remote(version))
+                self._wait_for_answers(version)
         if self.drift is None:  # the original model's turn
             self.drift = DriftMeter(self.engine, self.config, self._call(pipeline.known_base.remote()))
         drift = self.drift.measure()
+        self._wait_for_answers(version)
         verdict: Decision = self._call(pipeline.evaluated.remote(version, self.rank, drift if self.rank == 0 else None))
         self.trained = replace(self.trained, weights_of=verdict.weights_of, why=verdict.why)
         if verdict.keeps is not None:
@@ -352,6 +353,10 @@ class Rank:
             if self.rank == 0:
                 self._call(pipeline.prune.remote(version, self.task.storage.steps()))
         return verdict.stops
+
+    def _wait_for_answers(self, version: int) -> None:
+        while not self._call(self.task.pipeline.answered.remote(version, self.rank)):
+            pass
 
     def _export(self, version: int, target: str) -> None:
         """Write the model that the engine has, which is of `version`, on the run folder's node, by way of the object

@@ -141,7 +141,8 @@ class PipelineActor:
         announce("pipeline", "begin", step)
         await self.prepare(table, step)
         await self._flow.loops.end()
-        self._records.rewind(step)
+        async with self._preparing:  # In a long run it may take longer than this actor may be silent.
+            await asyncio.to_thread(self._records.rewind, step)
         if self._has_begun:
             start = f"the checkpoint of step {step}" if step else "step 0 (see learner.checkpoint_minutes)"
             self.notice(f"{self._cause or 'an actor was lost'}; the learners start again from {start}")
@@ -238,12 +239,12 @@ class PipelineActor:
         return self._validation.base_pairs()
 
     async def evaluated(self, version: int, rank: int, drift: Drift | None) -> Decision:
-        """What the evaluation of `version` decides, once it is complete; every rank asks, and rank 0 brings the drift.
-        Raises `RaftError` after `learner.timeout`."""
-        self._does(rank, f"waits for the evaluation of version {version}")
+        """What the evaluation of `version` decides, once it is `answered`; every rank asks, and rank 0 brings the
+        drift. Raises `RaftError` after `learner.timeout`."""
+        while not await self.answered(version, rank):
+            pass
         lines = self._validation.lines
         if drift is not None and version not in lines:
-            await self.answered(version)
             self._validation.record(drift)
             self._flow.loops.notify()
         await self._wait(lambda: version in lines, f"the evaluation of version {version}", version)
@@ -263,14 +264,14 @@ class PipelineActor:
         """Make the best model the run's. Raises `RaftError`."""
         self._validation.adopt(trained)
 
-    async def answered(self, version: int) -> None:
-        """Returns when all questions to `version` are answered. Raises `RaftError` after `learner.timeout`."""
-
-        def complete() -> bool:
-            going = self._validation.going
-            return version in self._validation.lines or (going is not None and going.complete)
-
-        await self._wait(complete, f"the evaluation of version {version}", version)
+    async def answered(self, version: int, rank: int) -> bool:
+        """Whether all questions to `version` are answered, as soon as more are: all may take longer than a call may.
+        Raises `RaftError` where no answer comes within `learner.timeout`."""
+        self._does(rank, f"waits for the evaluation of version {version}")
+        left = partial(self._validation.unanswered, version)
+        before = left()
+        await self._wait(lambda: left() < before or not left(), f"the evaluation of version {version}", version)
+        return not left()
 
     async def _wait(self, condition: Callable[[], bool], what: str, step: int) -> None:
         """A learner's wait for what rollout actors make for `step`. Raises `BeginAnewError` where none of them has the

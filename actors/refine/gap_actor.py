@@ -10,6 +10,7 @@ from __future__ import annotations
 
 import hashlib
 import json
+import math
 import os
 import time
 from collections.abc import Iterator
@@ -106,8 +107,9 @@ def _values(config: Config, folder: Path, files: list[Path], template: str | Non
     logs = f"{folder.parent / 'logs'}/gap-*.log"
     with quiet_data("compatibility gap", logs, start_timeout=teacher.timeout) as context:
         context.execution_options.preserve_order = True
-        # It fails where nothing moves any more.
-        context.execution_no_progress_timeout_s = int(2 * teacher.timeout)
+        # It fails where nothing moves any more; what moves is a whole file, which grows with the data set.
+        batches = math.ceil(max(pq.read_metadata(file).num_rows for file in files) / config.refine.batch)
+        context.execution_no_progress_timeout_s = int((1 + batches) * teacher.timeout)
         # On this node, where the run folder is; without a CPU of its own, since the actors may hold them all.
         rows = ray.data.read_parquet(
             [str(file) for file in files],

@@ -27,7 +27,7 @@ from typing import Any
 import pyarrow as pa
 import ray
 from ray.data import ActorPoolStrategy, DataContext
-from ray.data.exceptions import UserCodeException
+from ray.data.exceptions import ExecutionTimeoutError, UserCodeException
 
 from actors.refine.engines import engine_pools, identity, light, model_of, plan_pool
 from actors.refine.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating, texts_counted
@@ -184,6 +184,8 @@ def quiet_data(what: str, logs: str, *, start_timeout: float) -> Iterator[DataCo
             # Where there are fewer slices than it may take at a time.
             warnings.filterwarnings("ignore", "The (minimum|maximum) number of concurrent", UserWarning)
             yield context
+    except ExecutionTimeoutError as error:  # Its own advice is for programmers.
+        raise RaftError(f"{what}: no progress for {context.execution_no_progress_timeout_s} s; see {logs}") from error
     except (UserCodeException, ray.exceptions.RayError, TimeoutError) as error:
         reason = understood(error) or last_line(error)
         raise written(str(error)) or RaftError(f"{what}: {reason}; see {logs}") from error

@@ -61,6 +61,7 @@ class Watch:
         self._pipeline, self._bars, self._phase = pipeline, bars, phase
         self._limit = self._patience = min(limit, SILENCE)
         self._controller: Any = None
+        self._evaluating: dict[str, int] | None = None
         self._told: Counter[int] = Counter()
         """Notices that were printed, by process: a restarted pipeline actor begins a new list."""
 
@@ -109,8 +110,15 @@ class Watch:
         self._told[progress["pid"]] = len(progress["notices"])
         if progress["step"] is not None:
             self._bars.update(self._phase, progress["step"], progress["steps"], _note(progress["last"]))
-        if going := progress.get("evaluating"):
-            self._bars.update(f"{self._phase}: evaluation of step {going['step']}", going["done"], going["total"])
+        before, going, phase = self._evaluating, progress.get("evaluating"), f"{self._phase}: evaluation"
+        if (before or {}).get("step") != (going or {}).get("step"):  # Their ends mostly lie between two looks.
+            if before:
+                self._bars.update(phase, before["total"], before["total"], f"step {before['step']}")
+            if going:
+                self._bars.update(phase, 0, going["total"])
+        if going:
+            self._bars.update(phase, going["done"], going["total"], f"step {going['step']}")
+        self._evaluating = going
 
 
 def _note(last: dict[str, Any] | None) -> str:

@@ -42,6 +42,8 @@ LEAST_WORDS = 3
 REPETITIVE = 0.5
 """Share of its pairs of words that must differ, from `LEAST_PAIRS` pairs on."""
 LEAST_PAIRS = 8
+_BLOCK = 1024
+"""Prompts that are compared with others in one product."""
 NEAR = 0.95
 """Cosine from which two of them count as one."""
 FIRST_TEMPERATURE = 3.0
@@ -135,13 +137,22 @@ class Sieve:
             else:
                 self._seen.add(tuple(token_keys(text)))
                 fresh.append(text)
-        for text, vector in zip(fresh, self._embed(fresh) if fresh else [], strict=True):
-            direction = vector / max(float(np.linalg.norm(vector)), 1e-12)
-            if self._directions and float((np.stack(self._directions) @ direction).max()) >= NEAR:
+        for first in range(0, len(fresh), _BLOCK):
+            self._add_unlike(fresh[first : first + _BLOCK])
+
+    def _add_unlike(self, texts: list[str]) -> None:
+        vectors_ND = self._embed(texts)
+        vectors_ND = vectors_ND / np.linalg.norm(vectors_ND, axis=1, keepdims=True).clip(1e-12)
+        near_N = np.zeros(len(texts), dtype=bool)
+        for kept_MD in self._directions:
+            near_N |= (vectors_ND @ kept_MD.T >= NEAR).any(axis=1)
+        for place, text in enumerate(texts):
+            if near_N[place]:
                 self.refused["like another"] += 1
-                continue
-            self._directions.append(direction)
-            self.kept.append(text)
+            else:
+                self.kept.append(text)
+                near_N[place + 1 :] |= vectors_ND[place + 1 :] @ vectors_ND[place] >= NEAR
+        self._directions.append(vectors_ND[~near_N])
 
     def summary(self) -> str:
         """What was refused, in words."""

@@ -63,8 +63,9 @@ class Trackers:
 
     def log(self, line: Mapping[str, Any]) -> None:
         """A line of `metrics.jsonl`."""
+        values = scalars_of(line)
         for follower in self._followers:
-            follower.ask("log", line["step"], scalars_of(line))
+            follower.ask("log", line["step"], values)
 
     def evaluated(self, scores: Mapping[str, float]) -> None:
         """The evaluation of the trained model."""

@@ -5,6 +5,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import threading
 from collections.abc import Callable
 from dataclasses import replace
 from pathlib import Path
@@ -22,7 +23,7 @@ from raft_ray.distill.order import RowOrder
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.drift import Drift
-from raft_ray.evaluate.validation import Question, ValidationSet
+from raft_ray.evaluate.validation import CHUNK_SIZE, Question, ValidationSet
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.runs.spans import read_spans
 
@@ -170,6 +171,37 @@ async def test_a_rank_may_wait_for_an_evaluation_before_its_version_is_published
     await asyncio.sleep(0.01)
     await pipeline.publishes(2)
     assert await pipeline.evaluated(2, 0, drift) == await early
+
+
+async def test_a_rank_hears_of_each_part_of_an_evaluation(start: Callable[..., Started]) -> None:
+    """So no time limit has to cover all of them."""
+    parts = asyncio.Semaphore(0)
+
+    async def answer(actor: Actor, part: Any) -> Any:
+        await parts.acquire()
+        return await actor._answer(part)
+
+    pipeline = start("eval.every=2", "learner.timeout=30", answer=answer)
+    questions = [Question("general", [1, 2], 4)] * (3 * CHUNK_SIZE)
+    pipeline._validation.questions = ValidationSet(questions, DomainMetric.auto, 10)
+    await pipeline.begins()
+    for complete in (False, False, True, True):
+        parts.release()
+        assert await pipeline.answered(0, 0) is complete
+
+
+async def test_it_goes_on_answering_while_records_are_rewound(
+    start: Callable[..., Started], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    pipeline, loop, answered = start(), asyncio.get_running_loop(), threading.Event()
+
+    def rewind(step: int) -> None:
+        loop.call_soon_threadsafe(answered.set)
+        assert answered.wait(30)
+
+    monkeypatch.setattr(pipeline._records, "rewind", rewind)
+    await pipeline.begins()
+    assert answered.is_set()
 
 
 async def test_samples_that_a_learner_cannot_fetch_are_made_again(start: Callable[..., Started]) -> None:

@@ -92,6 +92,16 @@ def test_each_notice_is_printed_once_also_that_of_a_restarted_pipeline_actor() -
     assert printed.getvalue().splitlines() == [f"Stage 2: {text}" for text in "abcc"]
 
 
+def test_evaluations_share_a_bar_that_ends_though_their_last_answer_is_not_seen() -> None:
+    printed = StringIO()
+    looked = Watch(None, Bars(Console(file=printed), lambda: 0.0), "Stage 2", 60)
+    for step in (0, 0, None, 2, 4, None):
+        going = None if step is None else {"step": step, "done": 32, "total": 64}
+        looked._draw({"step": None, "notices": [], "pid": 1, "evaluating": going})
+    lines = [line for step in (0, 2, 4) for line in ("started", f"64/64 in 0 s step {step}")]
+    assert printed.getvalue().splitlines() == [f"Stage 2: evaluation: {line}" for line in lines]
+
+
 def test_a_silent_worker_of_stage_1_is_killed_if_it_is_still_there(
     monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
 ) -> None:
