@@ -140,9 +140,9 @@ class PipelineActor:
         step = weights.version
         announce("pipeline", "begin", step)
         await self.prepare(table, step)
-        await self._flow.loops.end()
-        async with self._preparing:  # In a long run it may take longer than this actor may be silent.
-            await asyncio.to_thread(self._records.rewind, step)
+        async with self._preparing:
+            await self._flow.loops.end()
+            await asyncio.to_thread(self._records.rewind, step)  # It may take longer than this actor may be silent.
         if self._has_begun:
             start = f"the checkpoint of step {step}" if step else "step 0 (see learner.checkpoint_minutes)"
             self.notice(f"{self._cause or 'an actor was lost'}; the learners start again from {start}")

@@ -83,7 +83,7 @@ _DENIED = regex.compile(f"(?<={DENIAL})")
 _SHORT = regex.compile(rf"(?!{UNSPACED}|(?i:ja)$|\P{{Latin}}[^\P{{Ll}}\p{{Latin}}]$)\p{{L}}{{1,2}}")
 _IN_WORD = rf"(?:(?!{UNSPACED})[\p{{L}}\p{{M}}\p{{N}}])"
 # Where Latin letters meet such a script a word ends, which `\b` does not see.
-_SEAM = regex.compile(rf"(?<={UNSPACED})(?=\.?[A-Za-z])|(?<=[A-Za-z][-.]?)(?={UNSPACED})")
+_SEAM = regex.compile(rf"(?=\.?[A-Za-z])(?<={UNSPACED})|(?<=[A-Za-z]\.?)(?={UNSPACED})")
 _PERCENT = regex.compile(r"(?i)\b(?:p(?:er|our|or) c(?:ent|ento|iento)|pro[zc]ent|процент(?:а|ов)?)\b")
 _SQUARED = regex.compile(r"(?i)\b(square|cubic) ((?:kilo|centi|milli)?met(?:er|re))s?\b")
 _UNIT = "|".join(map(regex.escape, sorted(UNITS | {"c", "f"})))
@@ -114,7 +114,7 @@ _TOKEN = regex.compile(
   | (?<range>(?<=\d)(?:\ ?-\ ?|\ +to\ +)(?=-?\d))
   | (?<times>(?<=\d)\ ?[x×*]\ ?(?=\d))
   | (?<degrees>(?:°|(?i:\bdegrees?))\ ?[CF](?i:(?<=c)elsius|(?<=f)ahrenheit)?\b)
-  | (?<char>[二三四五六七八九]?十[一二三四五六七八九]?|{UNSPACED})
+  | (?<char>十[一二三四五六七八九]|{UNSPACED})
   | (?<initials>(?<!{_IN_WORD})(?:\p{{Lu}}\.(?:\ \p{{Lu}}\.){{1,5}}(?=\ \p{{Lu}}\p{{Ll}}{{2}})
       |(?:\p{{L}}\.)+\p{{L}}(?!{_IN_WORD})\.?))
   | (?<word>(?:(?<![\p{{L}}\p{{N}}.])\.(?=\p{{Ll}}{{1,5}}\b|(?i:NET)\b))?

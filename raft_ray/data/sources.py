@@ -103,7 +103,10 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
         return [(str(path), _numbered(record for _, found in _files(refined, where) for _, record in found))]
     if any((path / "refined").glob("part-*.parquet")):
         raise DataError(f"{where}: this is a run folder; its rows are in {path / 'refined'}")
-    _check_links(path.rglob("[!.]*"), where)
+    inside = (file.relative_to(path) for file in path.rglob("*") if file.is_symlink())
+    links = (each for each in inside if not any(part.startswith((".", "__")) for part in each.parts))
+    trains = getattr(config, f"{split}_split") == "train"
+    _check_links((path / each for each in links if not (trains and _is_held_out(each))), where)
     pattern = glob.escape(str(path.absolute()))
     # The head of a data set card may say which files belong to which split.
     has_card = (path / "README.md").is_file() and (path / "README.md").read_bytes().lstrip().startswith(b"---")

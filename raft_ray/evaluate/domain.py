@@ -34,12 +34,12 @@ _SI = re.compile(r"(?i)\bs[íì]\b")
 _ISNT = re.compile(r"(?i)\b(is|are|was|were)n['’]t\b")
 _NOT = "not|nicht|kein(?:e[mnrs]?)?|niet|не"
 _DENIED = re.compile(
-    rf"""(?i)(?<!why )(?<!or )(?<!-)\b(?:(?:{_NOT})\**[ _]\**(?:an? |the )?[*"'`“‘]*|non[-_\u2010-\u2013])"""
+    rf"""(?i)(?<!why )(?<!warum )(?<!or )(?<!-)\b(?:(?:{_NOT})\**[ _]\**(?:an? |the )?[*"'`“‘]*|non[-_\u2010-\u2013])"""
     r"(?:[^\W\d]\w*|[-−+$€£.]{0,2}\d+(?:(?:[.,/:-]|[e^][-+]?| ?[x×] ?| (?=\d+/|\d{3}\b))\d+)*)"
 )
 _UNDECIDED = re.compile(
     r"(?i)\b(?:no (?:doubt|wonder|matter (?:how|wh\w+|if))|(?:yes|true)(?:\W{1,3}or\W{1,3}| ?/ ?)(?:no|false))\b"
-    r"|是否(?=[^定\W])|(?<=[^不是为為\W])是"  # `whether`, and `is` inside a clause
+    r"|是否(?=[^定\W])|是这样|(?<=[^不是为為\W])是(?!的?(?:[。，！.,!]|$)|肯定)"  # `whether`, and `is` inside a clause
 )
 _STEP = re.compile(r"(?im)^[ \t*#]*(?:step (\d\d?)\b|(\d\d?)[.)](?=\**[ \t]+\S))")
 

@@ -41,12 +41,13 @@ _CODE = re.compile(r"```(?:[\w+#-]*\r?\n)?(.+?)```|`([^`\n]+)`", re.DOTALL)
 _LINE_END = re.compile(r"(?<![ \t\r])[ \t\r]*\n")
 _CLAUSE = re.compile(r"(?i)[.,](?!\d)|[;:!?()\n]|\b(?:but|because|although)\b")
 _NEGATION = re.compile(r"(?i)(?:\b(?:not|no|never|cannot|neither|nor|without)|n['’]t)\b(?!\s(?:only|just)\b)")
-_OTHER_NEGATION = regex.compile(rf"(?i)\b(?:nicht|kein(?:e[mnrs]?)?|niet?|pas|non?|nao|не|नहीं|لا)\b|{DENIAL}")
-# In Chinese, Japanese, Korean or Russian: a number and its unit, with prefixes (milli, ten thousand).
+_OTHER_NEGATION = regex.compile(
+    rf"(?i)\b(?:nicht|kein(?:e[mnrs]?)?|nie(?:t|mals)?|weder|pas|non?|ni|ningun[ao]?|nunca|tampoco|nao|не|नहीं|لا)\b|{DENIAL}"
+)
+# In Chinese, Japanese, Korean or Russian: a number, and its unit or scale (ten thousand).
 _AMOUNT = regex.compile(
-    r"((?<![\d.,])\d[\d.,]*+|[一二两兩三四五六七八九十百]++) ?"
-    r"([千万萬亿億毫微厘公천만억]{0,3}+[\p{Han}원--[的是和或与及到至]]|(?:мк|[мкс])?[глм]\b|тыс|млн|млрд)",
-    regex.VERSION1,
+    r"((?<![\d.,])\d[\d.,]*+|[一二两三四五六七八九十百]{1,8}+) ?"
+    r"([千毫微厘]?[克米升]|[千万萬亿億천만억]{1,2}|[元円원次片天周年岁]|个月|小时|分钟|(?:мк|[мкс])?[глм]\b|тыс|млн|млрд)"
 )
 _QUOTED = re.compile(r'"([^"\n]+)"|“([^“”\n]+)”|«([^«»\n]+)»|(?<!\w)\'([^\'\n]+)\'(?!\w)')
 _ADDRESS = re.compile(r"((?:https?://|\bwww\.|(?<![\w.+-])[\w.+-]+@)[\w./:?&=#%+~-]{0,500}\w)", re.ASCII)
@@ -153,7 +154,9 @@ def contradicts(answer: str, text: str) -> bool:
     bounds, other_bounds = _bounds(answer), _bounds(text)
     if any((number, not less) in other_bounds - bounds for number, less in bounds - other_bounds):
         return True
-    if not is_english(f"{answer}\n{text}"):  # In Portuguese `no` is `in the`.
+    if not is_english(both := f"{answer}\n{text}"):
+        if likelihoods(both).get("pt", 0.0) >= 0.5:  # In Portuguese `no` is `in the`.
+            answer, text = (re.sub(r"(?i)\bno\b", "em", each) for each in (answer, text))
         return _drops_negation(answer, text) or _drops_negation(text, answer)
     (denied, doubted, said), (other_denied, other_doubted, other_said) = _denials(answer), _denials(text)
     return bool((denied - said) & (other_said - other_doubted) or (other_denied - other_said) & (said - doubted))

@@ -56,6 +56,10 @@ def test_a_users_files_beside_linked_checkpoints_stay(tmp_path: Path) -> None:
 @pytest.mark.parametrize("pattern", ["", "*.jsonl"])
 def test_a_shard_that_links_to_nothing_is_refused(tmp_path: Path, pattern: str) -> None:
     folder = data_folder(tmp_path / "rows")
+    (folder / ".old").mkdir()
+    for unread in ("test.csv", ".old/train.jsonl"):
+        (folder / unread).symlink_to(tmp_path / "unmounted")
+    assert read(folder / pattern) == [{"of": "rows"}]
     (folder / "train-2.jsonl").symlink_to(tmp_path / "unmounted")
     with pytest.raises(DataError, match=r"train-2\.jsonl is a link to nothing"):
         read(folder / pattern)

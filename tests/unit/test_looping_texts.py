@@ -16,7 +16,9 @@ REPEATS = 150_000
 
 
 @pytest.mark.timeout(60)
-@pytest.mark.parametrize(("start", "repeated"), [("```json", "\n"), ("Answer", " "), ("Sure", "."), ("", "`")])
+@pytest.mark.parametrize(
+    ("start", "repeated"), [("```json", "\n"), ("Answer", " "), ("Sure", "."), ("", "`"), ("", "\u0e31")]
+)
 def test_a_text_that_repeats_one_character_is_read_to_its_end(start: str, repeated: str) -> None:
     text = f"{start}{repeated * REPEATS}x"
     case = Case("What is the symbol of iron?", "Fe", text)

@@ -204,6 +204,17 @@ async def test_it_goes_on_answering_while_records_are_rewound(
     assert answered.is_set()
 
 
+async def test_of_learners_that_begin_at_once_the_last_alone_have_a_flow(start: Callable[..., Started]) -> None:
+    pipeline, flows = start(), []
+
+    async def begins() -> None:
+        await pipeline.begins()
+        flows.append(pipeline._flow)
+
+    await asyncio.gather(begins(), begins(), begins())
+    assert [flow.loops.ended for flow in flows] == [True, True, False]
+
+
 async def test_samples_that_a_learner_cannot_fetch_are_made_again(start: Callable[..., Started]) -> None:
     pipeline = start()
     await pipeline.begins()

@@ -29,6 +29,11 @@ CHANGED = [
     ("Этот препарат {}следует принимать во время беременности.", "не ", "", "opposite"),
 ]
 KEPT = [
+    ("这座大桥全长36公里，检修一次需要7天。", "这座大桥的长度是36千米，检修一次需要7日。"),
+    ("出现这种情况有三种原因，可以拨打120求助。", "出现这种情况有三个原因，可以拨打120寻求帮助。"),
+    ("这座城市目前有2100万人，地铁24小时运行。", "这座城市目前有2100万常住人口，地铁24个小时运行。"),
+    ("En este caso no se debe tomar el medicamento.", "En ningún caso se debe tomar el medicamento."),
+    ("O pagamento deve ser feito no dia 5 de cada mês.", "O pagamento deve ser feito dia 5 de cada mês."),
     ("这种药物的成人剂量是每次5毫克，请在饭后服用。", "请在饭后服用这种药物，成人每次的剂量为5.0毫克。"),
     ("这是一种非常常见的疾病，一般不需要治疗。", "这是一个很常见的疾病，通常无需治疗。"),
     ("铁是原子序数为26的元素，属于过渡金属。", "铁属于过渡金属，26是它的原子序数。"),
@@ -56,6 +61,7 @@ def test_a_faithful_rewrite_is_kept(gold: str, text: str) -> None:
 )
 def test_every_answer_is_found_between_letters_without_spaces(frame: str) -> None:
     answers = [line.partition(" | ")[0] for line in SAME.splitlines() if " | " in line]
+    answers = [answer for answer in answers if not answer.endswith("-")]  # It is a hyphen there: `X-射线`.
     assert [answer for answer in answers if not contains(frame.format(answer), [answer])] == []
     assert [text for text in map(frame.format, answers) if missing_facts(text, text)] == []
 
@@ -68,6 +74,7 @@ def test_every_answer_is_found_between_letters_without_spaces(frame: str) -> Non
         ("спам", "Это спам.", "Это не спам."),
         ("是", "是的，可以。", "答案是否定的。"),
         ("是", "答案是：是", "否，这是错的。"),
+        ("是", "当然是。", "答案是：否"),
         ("否", "答案是否", "是否可以？是。"),
     ],
 )
