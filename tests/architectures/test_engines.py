@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import inspect
 from collections.abc import Callable, Iterator
 from contextlib import AbstractContextManager, nullcontext
 from dataclasses import dataclass
@@ -61,6 +62,18 @@ def make_engine(ray_cluster: None, quick_engines: None) -> Iterator[Callable[...
 
     yield make
     end()
+    restore_classes()
+
+
+def restore_classes() -> None:
+    """Of transformers, which vLLM changes where it has none of its own: later tests could make no such model."""
+    from vllm.compilation.wrapper import TorchCompileWithNoGuardsWrapper
+
+    for changed in TorchCompileWithNoGuardsWrapper.__subclasses__():
+        if changed.__module__.startswith("transformers."):
+            changed.__init__ = inspect.getclosurevars(changed.__init__).nonlocals["old_init"]
+            changed.__bases__ = changed.__bases__[:-1]
+            del changed.__call__
 
 
 @dataclass
@@ -117,7 +130,6 @@ def error(engine: Engine, own: torch.Tensor) -> float:
 def test_an_engine_that_swaps_adapters_computes_what_the_learner_does_or_refuses_experts(
     case: Case, make_engine: Callable[..., Engine]
 ) -> None:
-    # The first of a case's tests: such an engine makes the model on shapes, before vLLM changes transformers' class.
     assert (case.adapters[0][1] - case.adapters[1][1]).abs().max() > 0.3
     packs_experts = any(name in case.folder.name for name in EXPERTS)
     with pytest.raises(ModelError, match="has experts") if packs_experts else nullcontext():
