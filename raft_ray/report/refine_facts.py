@@ -36,7 +36,7 @@ LEAST_LIKELIHOOD = -20.0
 SEGMENT = 100
 """Words over which variety is taken, so that texts of other lengths can be compared."""
 
-_SENTENCE_END = re.compile(r"(?<![.!?…])[.!?…]+[\"'”’»)\]*_`]*(?=\s|$)|[。！？।॥۔؟]")
+_SENTENCE_END = re.compile(r"(?<![.!?…])[.!?…]+[\"'”’»)\]*_`]*(?=\s|$)|[。！？।॥۔؟][”」』）]*")
 _FINISHED = re.compile(r"(?:[.!?…:;。！？।॥۔؟]|(?<!`)```)[\"'”’»」』）)\]*_`]*$")
 
 
