@@ -21,7 +21,7 @@ from rich.console import Console
 
 from actors.distill.checkpoint import check_resumable, newest_kept
 from actors.distill.evaluations import check_continues
-from actors.distill.learner import LearnerTask
+from actors.distill.learner_task import LearnerTask
 from actors.distill.start import start_pipeline, train_workers
 from actors.distill.storage import check_storage, locate, make_key, read_key
 from actors.distill.trackers import check_node, track_evaluations

@@ -27,12 +27,13 @@ from collections.abc import Iterator
 from dataclasses import asdict, dataclass
 from pathlib import Path
 from types import SimpleNamespace
-from typing import TYPE_CHECKING, Any
+from typing import Any
 from unittest.mock import patch
 
 import ray.train
 import torch
 
+from actors.distill.learner_task import LearnerTask
 from actors.distill.storage import Storage, locate, read_key, seal
 from actors.runtime.cluster import here
 from raft_ray.announce import announce
@@ -43,9 +44,6 @@ from raft_ray.distill.step import random_state, set_random_state
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.files import writing
 from raft_ray.runs.trained import what_decides
-
-if TYPE_CHECKING:
-    from actors.distill.learner import LearnerTask
 
 _logger = logging.getLogger(__name__)
 

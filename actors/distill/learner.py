@@ -19,7 +19,7 @@ from __future__ import annotations
 import logging
 import math
 from contextlib import suppress
-from dataclasses import dataclass, replace
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from time import monotonic
@@ -32,11 +32,11 @@ import torch
 from actors.distill.base_teacher import score_with_base
 from actors.distill.checkpoint import Checkpoints
 from actors.distill.evaluations import Decision
+from actors.distill.learner_task import LearnerTask
 from actors.distill.learner_turns import LearnerTurns
 from actors.distill.metrics import Clock
 from actors.distill.model_export import export_model
 from actors.distill.probes import DriftMeter, make_probe, may_share_prompts
-from actors.distill.storage import Storage
 from actors.distill.student_engine import bind_device, make_engine
 from actors.engine.weight_sync import Publisher, WeightVersion
 from actors.engine.weights import adapter_tensors
@@ -44,44 +44,20 @@ from actors.runtime.cluster import here, log_to_file, on_node, use_threads
 from actors.runtime.remote import ActorLost, DataLost, Hung, root_cause, timeout_of, waited
 from raft_ray import models
 from raft_ray.announce import announce
-from raft_ray.config import Config, Graphs, Keep
+from raft_ray.config import Graphs, Keep
 from raft_ray.distill.losses import BudgetBalancer, make_balancer
-from raft_ray.distill.order import Phase, RowOrder, balanced_shards
+from raft_ray.distill.order import Phase, balanced_shards
 from raft_ray.distill.step import StepLosses, learning_rate, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, make_micro_batches
 from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.errors import RaftError
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.prompts import EncodedRow, EncodedRows
-from raft_ray.runs.trained import Trained
 
 PATIENCE = 1.5
 """Times `learner.timeout`."""
 PASSED_OVER = 3
 """Steps in a row that may not leave the weights as they were."""
-
-
-@dataclass
-class LearnerTask:
-    config: Config
-    folder: str
-    table: list[ray.ObjectRef]
-    """References of the encoded training rows, those of rehearsal included, and of the validation set, if any."""
-    pipeline: Any
-    order: RowOrder
-    settings: dict[str, Any]
-    """`what_decides` on the model."""
-    run_dir: str
-    node: str
-    """Id of the node that holds the run folder; the finished model is written there."""
-    storage: Storage
-    """Of the checkpoints; every node must reach it."""
-    start: str | None
-    """The checkpoint there from which this driver goes on."""
-    step: int
-    """Steps that it has done."""
-    trained: Trained
-    """What the model at the end is of."""
 
 
 def train_loop(arguments: dict[str, Any]) -> None:

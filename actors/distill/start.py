@@ -18,7 +18,8 @@ from ray.train.torch import TorchTrainer
 from ray.train.v2.api.callback import UserCallback
 from tenacity import retry, retry_if_exception_type, stop_after_delay, wait_fixed
 
-from actors.distill.learner import LearnerTask, train_loop
+from actors.distill.learner import train_loop
+from actors.distill.learner_task import LearnerTask
 from actors.distill.pipeline import PipelineActor
 from actors.distill.rollout import RolloutActor
 from actors.distill.teacher_actor import TeacherActor

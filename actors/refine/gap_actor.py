@@ -54,11 +54,12 @@ def measure_gap(config: Config, folder: Path, progress: Progress = lambda done, 
     if known is not None and known.get("fingerprint") == fingerprint and (folder / VALUES).exists():
         return known
     started = time.monotonic()
-    total, done = sum(pq.read_metadata(file).num_rows for file in files), 0
+    sizes = [pq.read_metadata(file).num_rows for file in files]
+    total, done = sum(sizes), 0
     progress(done, total)
     partial_file = folder / f"{VALUES}.partial"
     with pq.ParquetWriter(partial_file, VALUES_SCHEMA) as writer:
-        for values in _values(config, folder, files, template):
+        for values in _values(config, folder, files, max(sizes), template):
             writer.write_table(values)
             done += values.num_rows
             progress(done, total)
@@ -100,15 +101,15 @@ class GapActor:
         return pa.Table.from_pylist(measure_rows(batch.to_pylist(), self._encoder, self._score), schema=VALUES_SCHEMA)
 
 
-def _values(config: Config, folder: Path, files: list[Path], template: str | None) -> Iterator[pa.Table]:
-    """Tables of `VALUES_SCHEMA`, in the order of the rows."""
+def _values(config: Config, folder: Path, files: list[Path], most: int, template: str | None) -> Iterator[pa.Table]:
+    """Tables of `VALUES_SCHEMA`, in the order of the rows. `most`: rows of the largest file."""
     teacher = config.teacher
     options = sized_by(teacher, overlapped=teacher.actors > 1)
     logs = f"{folder.parent / 'logs'}/gap-*.log"
     with quiet_data("compatibility gap", logs, start_timeout=teacher.timeout) as context:
         context.execution_options.preserve_order = True
         # It fails where nothing moves any more; what moves is a whole file, which grows with the data set.
-        batches = math.ceil(max(pq.read_metadata(file).num_rows for file in files) / config.refine.batch)
+        batches = math.ceil(most / config.refine.batch)
         context.execution_no_progress_timeout_s = int((1 + batches) * teacher.timeout)
         # On this node, where the run folder is; without a CPU of its own, since the actors may hold them all.
         rows = ray.data.read_parquet(

@@ -127,17 +127,18 @@ def missing_facts(answer: str, text: str, right: Sequence[str] = ()) -> list[str
     subject, other = _subject(answer), _subject(text)
     if subject and other and not states(text, subject) and not states(answer, other):
         return [subject]
-    if amounts := _changed_amounts(answer, text):
+    folded_answer, folded_text = fold(answer), fold(text)
+    if amounts := _changed_amounts(folded_answer, folded_text):
         return amounts
-    said = _LINE_END.sub("\n", fold(text))
-    codes = ((fenced or inline).strip() for fenced, inline in _CODE.findall(fold(answer)))
+    said = _LINE_END.sub("\n", folded_text)
+    codes = ((fenced or inline).strip() for fenced, inline in _CODE.findall(folded_answer))
     changed = [code for code in codes if _LINE_END.sub("\n", code) not in said]
     return [fact for fact in key_facts(answer) if not states(text, fact) or any(code in fact for code in changed)]
 
 
 def _changed_amounts(answer: str, text: str) -> list[str]:
-    """Those that `text` gives with another number or another unit, in scripts of which `UNITS` has none."""
-    given, said = ({(canonical(n), unit) for n, unit in _AMOUNT.findall(fold(each))} for each in (answer, text))
+    """Those that `text` gives with another number or unit, in scripts of which `UNITS` has none; both are folded."""
+    given, said = ({(canonical(n), unit) for n, unit in _AMOUNT.findall(each)} for each in (answer, text))
     new = {part for amount in said - given for part in amount} - {"一"}  # It is the article, too.
     return sorted("".join(amount) for amount in given - said if new.intersection(amount))
 

@@ -14,7 +14,7 @@ import pytest
 from rich.console import Console
 
 from actors import compare, run
-from actors.distill.learner import LearnerTask
+from actors.distill.learner_task import LearnerTask
 from actors.run import running
 from actors.runtime.progress import Bars
 from raft_ray import models

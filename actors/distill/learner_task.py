@@ -1,0 +1,36 @@
+"""What the driver gives every learner rank."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import Any
+
+import ray
+
+from actors.distill.storage import Storage
+from raft_ray.config import Config
+from raft_ray.distill.order import RowOrder
+from raft_ray.runs.trained import Trained
+
+
+@dataclass
+class LearnerTask:
+    config: Config
+    folder: str
+    table: list[ray.ObjectRef]
+    """References of the encoded training rows, those of rehearsal included, and of the validation set, if any."""
+    pipeline: Any
+    order: RowOrder
+    settings: dict[str, Any]
+    """`what_decides` on the model."""
+    run_dir: str
+    node: str
+    """Id of the node that holds the run folder; the finished model is written there."""
+    storage: Storage
+    """Of the checkpoints; every node must reach it."""
+    start: str | None
+    """The checkpoint there from which this driver goes on."""
+    step: int
+    """Steps that it has done."""
+    trained: Trained
+    """What the model at the end is of."""
