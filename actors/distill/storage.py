@@ -193,9 +193,11 @@ class Storage:
         return names[-1] if names else None
 
     def clear(self) -> None:
-        """Delete the folder, if there is one, with all its checkpoints: its run has ended."""
+        """Delete the folder, if there is one, with all its checkpoints: its run has ended. A linked folder stays."""
         with self._reached(), suppress(FileNotFoundError):
-            self._files.base_fs.delete_dir(self._files.base_path)
+            self._delete_all_but(())
+            if not Path(str(self)).is_symlink():
+                self._files.base_fs.delete_dir(self._files.base_path)
 
     def state(self, name: str, key: bytes) -> dict[str, Any]:
         """What a checkpoint is of. Raises `RaftError` where that is not what was sealed."""

@@ -43,13 +43,15 @@ def read(source: Path | str) -> list[Any]:
     return [record for _, record in records(str(source), DataConfig(), "train")]
 
 
-def test_a_users_files_beside_linked_checkpoints_stay(tmp_path: Path) -> None:
+@pytest.mark.parametrize("ends", [False, True])
+def test_a_users_files_beside_linked_checkpoints_stay(tmp_path: Path, ends: bool) -> None:
     scratch, own = tmp_path / "scratch", {"checkpoint_best", "checkpoint_000001"}
     for name in (*own, Storage.name_of(1)):
         (scratch / name).mkdir(parents=True)
     (scratch / "thesis.tex").touch()
     (tmp_path / "checkpoints").symlink_to(scratch)
-    assert Storage(str(tmp_path), "checkpoints").recover(2, b"key") is None
+    storage = Storage(str(tmp_path), "checkpoints")
+    assert (storage.clear() if ends else storage.recover(2, b"key")) is None
     assert {path.name for path in scratch.iterdir()} == {*own, "thesis.tex"}
 
 
