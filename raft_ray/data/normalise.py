@@ -18,6 +18,7 @@ which stage 1 keeps is one that evaluation finds.
 | two groups, plain space | one number, or two unless the second begins with 0 (`Passage`) | `404 500`, not `1 000` |
 | decimal comma | where it cannot be thousands, a list or a pair | `3,14`, `1 234,5`; not `1,234`, `1,2,3`, `(2,5)` |
 | other forms | proper fractions, powers of ten, words to trillions | `½`, `10^3`, `two hundred and six million` |
+| myriads | behind digits, in Chinese and Japanese | `3万5千` is `35000`, `1.5亿` `150 million` |
 | fractions in words | `half`; thirds, quarters .. twelfths | `two thirds` is `2/3` |
 | `one` | 1, except in `one of`, `no one`, `the one` and the like | |
 | codes | three or more digits with a zero in front, version numbers | `007`, `1.2.3` as they stand |
@@ -114,7 +115,8 @@ _TOKEN = regex.compile(
   | (?<range>(?<=\d)(?:\ ?-\ ?|\ +to\ +)(?=-?\d))
   | (?<times>(?<=\d)\ ?[x×*]\ ?(?=\d))
   | (?<degrees>(?:°|(?i:\bdegrees?))\ ?[CF](?i:(?<=c)elsius|(?<=f)ahrenheit)?\b)
-  | (?<char>十[一二三四五六七八九]|{UNSPACED})
+  | (?<char>(?<![周期])(?:[一二两三四五六七八九][十百]零?)+[一二三四五六七八九]?
+      |十[一二三四五六七八九]|{UNSPACED})
   | (?<initials>(?<!{_IN_WORD})(?:\p{{Lu}}\.(?:\ \p{{Lu}}\.){{1,5}}(?=\ \p{{Lu}}\p{{Ll}}{{2}})
       |(?:\p{{L}}\.)+\p{{L}}(?!{_IN_WORD})\.?))
   | (?<word>(?:(?<![\p{{L}}\p{{N}}.])\.(?=\p{{Ll}}{{1,5}}\b|(?i:NET)\b))?

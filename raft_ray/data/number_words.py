@@ -1,7 +1,8 @@
-"""English words for numbers and units, for `raft_ray.data.normalise`, which compares them by value."""
+"""Words for numbers and units, for `raft_ray.data.normalise`, which compares them by value."""
 
 from __future__ import annotations
 
+from decimal import Decimal
 from itertools import pairwise, zip_longest
 
 import regex
@@ -61,11 +62,24 @@ _RANGE = regex.compile(
 _PARTED = regex.compile(
     rf"(?i)\b(?:({_WORDS}|\d\d?)(?:[ -]({_PART})s| and a half)|(?:one[ -]|a (?=\w+ of\b))({_PART}))\b(?!-)"
 )
+_POWERS = {"百": 2, "千": 3, "万": 4, "萬": 4, "亿": 8, "億": 8}
+# `50万`, `1億2,500万`, `3万5千`, `3万5000`; the `千` of `5千克` belongs to the unit.
+_MYRIADS = regex.compile(
+    r"""(?<![\d.]|\d,)(?:(?<count>\d{1,9}(?:,\d{3})?(?:\.\d{1,9})?)\ ?(?<scale>[百千万]?[万萬亿億])){1,2}
+      (?:(?<count>\d)(?<scale>千)(?![克米瓦])|(?<count>\d,?\d{3}|\d{3})(?!\d)(?<scale>))?""",
+    regex.VERBOSE,
+)
 
 
 def in_digits(text: str) -> str:
     """`text` with digits for numbers of several words: `two thousand and six` is `2006`, `two thirds` is `2/3`."""
-    return "".join(map(_part_in_digits, _RANGE.split(text)))
+    return "".join(map(_part_in_digits, _RANGE.split(_MYRIADS.sub(_myriads_in_digits, text))))
+
+
+def _myriads_in_digits(found: regex.Match[str]) -> str:
+    parts = zip(found.captures("count"), found.captures("scale"), strict=True)
+    total = sum(Decimal(count.replace(",", "")).scaleb(sum(_POWERS[one] for one in scale)) for count, scale in parts)
+    return f"{total:f}{' ' * found.string[found.end() : found.end() + 1].isdigit()}"
 
 
 def _part_in_digits(text: str) -> str:

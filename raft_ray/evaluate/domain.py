@@ -25,6 +25,7 @@ from statistics import fmean
 from typing import Any
 
 from raft_ray.config import DomainMetric
+from raft_ray.data.languages import reader_of
 from raft_ray.data.normalise import OPPOSITES, Passage, has_symbol, is_short, token_keys, tokens, visible
 from raft_ray.data.number_words import in_digits
 from raft_ray.errors import DataError
@@ -76,7 +77,8 @@ def domain_scores(verdicts: Mapping[str, Sequence[bool]], metric: DomainMetric) 
 def _contains(response: str, answer: str) -> bool:
     if not visible(answer):
         raise DataError("an answer is blank: every response would count as right; remove the row")
-    response, answer = (_ISNT.sub(r"\1 not", _SI.sub("yes", text)) for text in (response, answer))
+    read = reader_of(response, answer)
+    response, answer = (_ISNT.sub(r"\1 not", _SI.sub("yes", read(text))) for text in (response, answer))
     wanted = tokens(answer)
     if not wanted:  # punctuation, which must stand by itself or in quotes
         return answer.strip() in (response.strip(), *re.split(r"[\s\"'`“”‘’«»()]+", response))

@@ -10,23 +10,14 @@ import unicodedata
 from collections import Counter
 from collections.abc import Callable, Iterator
 from dataclasses import replace
-from functools import partial
 
 from raft_ray.config import RefineConfig
+from raft_ray.data.languages import is_english, likelihoods, reader_of
 from raft_ray.data.normalise import words
 from raft_ray.models.templates import fill, literals
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.judges import Case
-from raft_ray.refine.key_facts import (
-    LETTER,
-    TERSE_WORDS,
-    canonical,
-    contradicts,
-    invented_facts,
-    is_english,
-    likelihoods,
-    missing_facts,
-)
+from raft_ray.refine.key_facts import LETTER, TERSE_WORDS, canonical, contradicts, invented_facts, missing_facts
 
 _LABEL = re.compile(
     r"^[^\w\n]*(?:(?:reference|gold|short|correct|given|final|rewritten|fused|improved|draft) )?"
@@ -45,9 +36,6 @@ _LEAK_ANYWHERE = 4
 _CIRCLES = 3
 _PASSAGE = 4
 _QUESTION_MARK = re.compile("[?？؟]")
-_THOUSANDS = re.compile(r"(?<![\d.,])([1-9]\d{0,2})\.(?=\d{3}(?![.,]?\d))")
-_DECIMAL_COMMA = ("da", "de", "el", "es", "id", "it", "nl", "pt", "ro", "tr", "vi")
-"""Languages in which `1.000 mg` is a gram."""
 _STUTTER = re.compile(r"([^\W\d_]{1,4}?)\1{11,}")
 _LENGTH_WORDS = 20
 _SURE = 0.5
@@ -161,11 +149,9 @@ GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard
 
 def fired_guard(case: Case, config: RefineConfig) -> str | None:
     """Why a text, without its thinking, cannot be used: the name of the first guard that fires; none if it can."""
-    both = f"{case.gold}\n{case.candidate}"
-    if _THOUSANDS.search(both) and sum(likelihoods(both).get(name, 0.0) for name in _DECIMAL_COMMA) >= _SURE:
-        whole = partial(_THOUSANDS.sub, r"\1")
-        texts = {name: whole(getattr(case, name)) for name in ("question", "gold", "candidate", "context")}
-        case = replace(case, right=tuple(map(whole, case.right)), **texts)
+    read = reader_of(case.gold, case.candidate, *case.right)
+    texts = {name: read(getattr(case, name)) for name in ("question", "gold", "candidate", "context")}
+    case = replace(case, right=tuple(map(read, case.right)), **texts)
     return next((name for name, fires in GUARDS.items() if fires(case, config)), None)
 
 

@@ -8,12 +8,13 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Sequence
-from functools import cache, lru_cache
+from functools import lru_cache
 from itertools import pairwise, takewhile
-from typing import Any, NamedTuple
+from typing import NamedTuple
 
 import regex
 
+from raft_ray.data.languages import is_english, likelihoods
 from raft_ray.data.normalise import (
     ARTICLES,
     DENIAL,
@@ -301,7 +302,7 @@ def _numbers_and_names(text: str) -> list[tuple[int, str]]:
     every noun has a capital, only several side by side are a name."""
     german = likelihoods(text).get("de", 0.0) >= 0.5
     plain, items = _NUMBERING.subn(r"\1", text)
-    text = fold(LETTER.sub(_GAP, plain if items > 1 else text))
+    text = fold(LETTER.sub(_GAP, fold(plain if items > 1 else text)))
     facts: list[tuple[int, str]] = []
     runs: list[list[_Word]] = [[]]  # of capitalised words
     for word in _words(text):
@@ -339,21 +340,3 @@ def _name(run: list[_Word], text: str, german: bool) -> list[tuple[int, str]]:
         return []
     start = run[0].tokens[0].start
     return [(start, text[start : run[-1].tokens[-1].end])]
-
-
-def is_english(text: str) -> bool:
-    """Whether `text` is probably English, or too short to tell."""
-    return likelihoods(text).get("en", 1.0) >= 0.5
-
-
-@lru_cache(maxsize=64)
-def likelihoods(text: str) -> dict[str, float]:
-    """Languages (ISO 639) and how likely `text` is in them, together 1. None of a few words, which may all be names."""
-    return {language: float(share) for language, share in _identifier().rank(text)} if len(words(text)) >= 5 else {}
-
-
-@cache
-def _identifier() -> Any:
-    from py3langid.langid import MODEL_FILE, LanguageIdentifier
-
-    return LanguageIdentifier.from_model_file(MODEL_FILE, norm_probs=True)

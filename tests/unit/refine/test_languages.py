@@ -91,3 +91,26 @@ def test_an_answer_in_the_word_order_of_its_question_is_no_echo() -> None:
 @pytest.mark.parametrize("name", ["オーストラリア", "กรุงเทพมหานคร", "中华人民共和国"])
 def test_a_name_is_a_short_answer(name: str) -> None:
     assert count_words(name) <= TERSE_WORDS
+
+
+@pytest.mark.parametrize(
+    ("text", "right", "wrong"),
+    [
+        ("赔偿金额为5万元。", "50000", "5"),
+        ("赔偿金额为50,000元。", "5万元", "5元"),
+        ("人口约为1.5亿。", "150 million", "1.5"),
+        ("预算是2万亿。", "2 trillion", "2万"),
+        ("人口は1億2,500万人です。", "125000000", "1億"),
+        ("料金は3万5千円です。", "3万5000円", "3万"),
+        ("价格是3万5。", "3万5", "300005"),
+        ("需要二十天。", "二十天", "十天"),
+        ("需要一百五十天。", "一百五十天", "五十天"),
+        ("Die Stadt hat heute etwa 10.000 Einwohner.", "10000", "10"),
+        ("La ciudad tiene hoy unos 10000 habitantes.", "10.000", "10"),
+        ("The density of the liquid is 10.000 at this temperature.", "10", "10000"),
+    ],
+)
+def test_a_part_of_a_number_is_not_the_number(text: str, right: str, wrong: str) -> None:
+    assert (contains(text, [right]), contains(text, [wrong])) == (True, False)
+    assert fired_guard(Case("", text, text, right=(right,)), RefineConfig()) is None
+    assert missing_facts(text, text) == []

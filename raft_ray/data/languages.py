@@ -1,0 +1,40 @@
+"""Which language a text is in, and what follows from it for reading numbers."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable
+from functools import cache, lru_cache, partial
+from typing import Any
+
+from raft_ray.data.normalise import words
+
+_THOUSANDS = re.compile(r"(?<![\d.,])([1-9]\d{0,2})\.(?=\d{3}(?![.,]?\d))")
+_DECIMAL_COMMA = ("da", "de", "el", "es", "id", "it", "nl", "pt", "ro", "tr", "vi")
+"""Languages in which `1.000 mg` is a gram."""
+
+
+def reader_of(*texts: str) -> Callable[[str], str]:
+    """A function that turns `1.000` into `1000` if the language of `texts` means that, and else changes nothing."""
+    joined = "\n".join(texts)
+    if _THOUSANDS.search(joined) and sum(likelihoods(joined).get(name, 0.0) for name in _DECIMAL_COMMA) >= 0.5:
+        return partial(_THOUSANDS.sub, r"\1")
+    return str
+
+
+def is_english(text: str) -> bool:
+    """Whether `text` is probably English, or too short to tell."""
+    return likelihoods(text).get("en", 1.0) >= 0.5
+
+
+@lru_cache(maxsize=64)
+def likelihoods(text: str) -> dict[str, float]:
+    """Languages (ISO 639) and how likely `text` is in them, together 1. None of a few words, which may all be names."""
+    return {language: float(share) for language, share in _identifier().rank(text)} if len(words(text)) >= 5 else {}
+
+
+@cache
+def _identifier() -> Any:
+    from py3langid.langid import MODEL_FILE, LanguageIdentifier
+
+    return LanguageIdentifier.from_model_file(MODEL_FILE, norm_probs=True)
