@@ -17,6 +17,7 @@ def write_whole(path: Path, text: str, *, errors: str = "strict") -> None:
     `str.encode`. Raises `RaftError` where the file system does not take it."""
     new = path.with_name(f"{path.name}.new")
     with writing(path):
+        new.unlink(missing_ok=True)  # In another person's folder it may be a link to a file of this user.
         new.write_text(text, encoding="utf-8", errors=errors)
         new.replace(path)
 

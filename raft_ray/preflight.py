@@ -25,7 +25,7 @@ from raft_ray.evaluate.questions import load_questions
 from raft_ray.evaluate.validation import check_matchable, validation_rows
 from raft_ray.files import home
 from raft_ray.models.chat import Chat
-from raft_ray.models.locations import whole_path
+from raft_ray.models.locations import check_copied, whole_path
 from raft_ray.models.prompts import EncodedRows, PromptEncoder, load_teacher_template
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.notes import (
@@ -97,6 +97,8 @@ def preflight(
     config = methods[0]
     name = models.source(config.model)
     models.check_weights(name, config.model)
+    if Scope.TRAIN in scope:
+        check_copied(name)
     notes = [models.check_adapter(name, each) for each in methods if trains]
     # Of other models nothing says that they are fine-tuned.
     ours = [path for path in (config.model.path, config.teacher.path) if path and (home(path) / trained.FILE).is_file()]
@@ -360,9 +362,10 @@ def check_targets(config: Config, rows: RowTable) -> None:
     target, source = config.target, f"data.train={config.data.train}"
     if target is Target.rewrite and not rows.rewrites:
         why = "stage 1 accepted none" if config.refine.enabled else "no stage 1 runs, and no row brings one along"
+        fix = "lower refine.tau, name another refine.rewriter" if config.refine.enabled else "train on refined rows"
         raise DataError(
-            f"{source}: {config.distill.method.value} trains on accepted rewrites, and there are none ({why}); train "
-            "on refined rows, or on the gold answers with distill.target=gold"
+            f"{source}: {config.distill.method.value} trains on accepted rewrites, and there are none ({why}); "
+            f"{fix}, or train on the gold answers with distill.target=gold"
         )
     if target is Target.fused and rows.fused < len(rows):
         lacking = next(row for row in rows if row.fused is None)

@@ -25,7 +25,7 @@ from raft_ray.errors import ConfigError
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.files import writing
 from raft_ray.models.adapters import adapter_files
-from raft_ray.models.locations import copy_own_tokenizer, whole_path
+from raft_ray.models.locations import check_links, copy_own_tokenizer, whole_path
 from raft_ray.runs.trained import check_same_base, hashed, read_trained
 
 _STUDENT = "model."
@@ -50,6 +50,7 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
     source = models.settled(models.source(config.model))
     finished = adapter_beside(run / "model")
     if step is None and finished.is_dir():
+        check_links(finished.iterdir())
         files = {path.name: path.read_bytes() for path in finished.iterdir() if path.is_file()}
         kept = read_trained(finished) or read_trained(run / "model")
         said, decided = "the finished model", kept.settings if kept else {}

@@ -125,6 +125,7 @@ def named_config(
     """The config that a command names. `shows`: it is only printed."""
     if "=" in config and not Path(config).exists():
         raise ConfigError(f"{config}: name a preset or YAML file before the overrides, such as demo {config}")
+    config = os.path.expanduser(config)
     is_run = (Path(config) / "config.yaml").is_file()
     # A run may have been moved or copied, and resumed, since its config was written.
     keys = [f"run.dir={config}", "run.resume=false"] * is_run + (overrides or [])

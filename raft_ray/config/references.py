@@ -15,7 +15,7 @@ from raft_ray.hub import commit_of
 from raft_ray.printable import hide
 
 _VARIABLE = re.compile(r"\$\{oc\.env:\s*([A-Za-z_]\w*)")
-_SECRET_FIELDS = ("secret", "token", "passw", "access_key", "accesskey", "api_key", "apikey", "sig", "credential")
+_SECRET_FIELD = re.compile(r"(?i)secret|token|passw|key(?!word)|sig|credential")
 
 
 class Reference(str):
@@ -96,6 +96,10 @@ def keep_references(config: Any, raw: Mapping[str, Any]) -> None:
         # `${data.train}` stands for whatever that key has.
         if "${" in text and ("oc.env" in text or any(value in resolved for value in values)):
             owner[path[-1]] = Reference(resolved, text)
+    references: dict[str, str] = {text: text for _, _, text in texts(config) if isinstance(text, Reference)}
+    for path, owner, resolved in texts(config):
+        if path not in written and resolved in references:  # In a list or section that `${another.key}` has copied.
+            owner[path[-1]] = references[resolved]
 
 
 def check_no_credentials(values: Mapping[str, Any]) -> None:
@@ -128,5 +132,7 @@ def _secret_in(uri: str) -> str | None:
     user, at, _ = parts.netloc.rpartition("@")
     if at and (":" in user or parts.scheme in ("s3", "gs", "gcs", "http", "https")):
         return "a user or key before @"
-    asked = [name for name, _ in parse_qsl(parts.query, keep_blank_values=True)]
-    return next((name for name in asked if any(word in name.lower() for word in _SECRET_FIELDS)), None)
+    for name, value in parse_qsl(parts.query, keep_blank_values=True):
+        if _SECRET_FIELD.search(name) or _secret_in(value):
+            return name
+    return None

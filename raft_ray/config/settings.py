@@ -37,6 +37,9 @@ MISSING = "???"
 
 _KEY = re.compile(r"[A-Za-z_][\w-]{0,63}")
 
+_RESOLVER = re.compile(r"\$\{(?!\s*oc\.env\s*:|[\w.\[\] -]+\})")
+"""OmegaConf's other resolvers make sections of texts, in which no check would see an endpoint or a secret."""
+
 _NO_TEXT = {
     "\0": "a NUL character; write a text with backslashes in single quotes",
     "[\ud800-\udfff]": "bytes that are not UTF-8; write it in UTF-8, and rename a file that is called so",
@@ -157,6 +160,9 @@ def make(below: Config, layers: list[_Layer]) -> Config:
 
     resolved: Any = raw
     if "${" in str(raw):  # OmegaConf takes a while for all keys.
+        for at, value in leaves(raw):
+            if _RESOLVER.search(str(value)):
+                raise ConfigError(f"{where(at)}{'.'.join(map(str, at))}: write ${{oc.env:NAME}} or ${{another.key}}")
         try:
             resolved = OmegaConf.to_container(OmegaConf.create(raw), resolve=True)
         except OmegaConfBaseException as error:
@@ -265,6 +271,7 @@ def read(path: Path) -> dict[str, Any]:
 def _parse(override: str) -> dict[str, Any]:
     """`learner.lr=1e-4` -> `{"learner": {"lr": 1e-4}}`."""
     key, equals, value = override.partition("=")
+    override = re.sub(r"(?<=://)\S*@", "...@", override)  # For errors, which go into logs.
     if not equals or not key.strip():
         such = f"data.train={override}" if Path(override).exists() else "learner.lr=1e-4"
         raise ConfigError(f"{override}: not an override; write key=value, such as {such}")

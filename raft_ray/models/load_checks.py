@@ -18,7 +18,7 @@ from raft_ray.errors import ModelError
 from raft_ray.hub import split_revision
 from raft_ray.json_files import read_json
 from raft_ray.models.architectures import EXPRESSED_BY_MASK, JITTER_IN_USE, OUTPUT_SWITCHES
-from raft_ray.models.weight_files import stored_tensor
+from raft_ray.models.weight_files import INDEX, WHOLE, stored_tensor
 
 _SHOWN = 3
 _TOKENIZERS = {"tokenizer.json", "tokenizer.model", "tiktoken.model", "vocab.json", "spiece.model"}
@@ -56,7 +56,9 @@ def check_folder(name: str, folder: str, config: ModelConfig) -> None:
     weights = ".safetensors" in kinds or config.allow_pickle
     if "config.json" in names:
         fix = "save the model anew with save_pretrained"
-        read_json(root / "config.json", fix, key="model.path", raises=ModelError)
+        own = read_json(root / "config.json", fix, key="model.path", raises=ModelError).get("transformers_weights")
+        if own not in (None, WHOLE, INDEX):
+            raise model_error(name, f"transformers_weights in config.json names {own}, which vLLM ignores; {fix}")
     for fault, what in (
         (
             # transformers would add it, and vLLM would not.

@@ -8,6 +8,7 @@ that has one.
 from __future__ import annotations
 
 import hashlib
+import re
 import shutil
 from collections.abc import Iterable
 from contextlib import suppress
@@ -28,6 +29,7 @@ _WEIGHTS = {".safetensors"}
 _TOKENIZERS = ("tokenizer", "chat_template", "special", "added", "vocab", "merges", "spiece", "tekken", "additional")
 _OF_WEIGHTS = (".index.json", "trainer_state.json", "_results.json", "raft_ray.json")
 """Ends of the names of files that are true of one set of weights alone: their index, and records of a training."""
+_HASH = re.compile(r"[0-9a-f]{30}")
 _SAMPLE, _SAMPLES = 1 << 20, 32
 
 
@@ -123,10 +125,29 @@ def other_files(folder: str | Path) -> list[Path]:
     return [path for path in ours if not path.name.endswith(_OF_WEIGHTS)]
 
 
+def check_links(paths: Iterable[Path]) -> None:
+    """Refuse files of a model that link to the user's other files, which would be published with a trained model. Links
+    to another model's folder and to files named by their hash (the hub's cache, DVC) pass. Raises `ModelError`."""
+    for path in paths:
+        if path.is_symlink() and not _HASH.search((target := path.resolve()).name):
+            beside = [each for kind in ("*.safetensors", "tokenizer*.json") for each in target.parent.glob(kind)]
+            if not (beside or target.is_relative_to(path.parent.resolve())):
+                raise ModelError(f"{path}: a link to {target}, which is no model's; remove it, or put a copy there")
+        elif path.is_dir():
+            check_links(path.iterdir())
+
+
+def check_copied(name: str) -> None:
+    """`check_links` of the files that a model hands on to one that is trained from it."""
+    for folder in filter(Path.is_dir, {Path(base_folder(name)), Path(tokenizer_folder(name))}):
+        check_links([*other_files(folder), *tokenizer_files(folder)])
+
+
 def copy_files(paths: Iterable[Path], folder: Path) -> None:
     """Put files, and folders of them, into a folder, which is made; without modes, which SMB refuses."""
     folder.mkdir(parents=True, exist_ok=True)
     for path in paths:
+        check_links([path])
         if path.is_dir():
             copy_files(path.iterdir(), folder / path.name)
         else:

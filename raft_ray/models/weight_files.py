@@ -36,6 +36,8 @@ def weight_files(folder: str | Path) -> dict[str, str]:
         names = read_json(index, fix, raises=ModelError).get("weight_map")
         if not isinstance(names, dict) or not all(file == Path(str(file)).name for file in names.values()):
             raise ModelError(f"{index}: its weight_map does not name a file of that folder for each tensor; {fix}")
+        if other := min((file for file in names.values() if not file.endswith(".safetensors")), default=None):
+            raise ModelError(f"{index}: names {other}, which transformers would open as a pickle; {fix}")
         absent = sorted({file for file in names.values() if not (root / file).is_file()})
         if absent:
             raise ModelError(f"{folder}: {absent[0]}, which {index.name} names, is missing")
