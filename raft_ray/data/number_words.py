@@ -65,8 +65,8 @@ _PARTED = regex.compile(
 _POWERS = {"百": 2, "千": 3, "万": 4, "萬": 4, "亿": 8, "億": 8}
 # `50万`, `1億2,500万`, `3万5千`, `3万5000`; the `千` of `5千克` belongs to the unit.
 _MYRIADS = regex.compile(
-    r"""(?<![\d.]|\d,)(?:(?<count>\d{1,9}(?:,\d{3})?(?:\.\d{1,9})?)\ ?(?<scale>[百千万]?[万萬亿億])){1,2}
-      (?:(?<count>\d)(?<scale>千)(?![克米瓦])|(?<count>\d,?\d{3}|\d{3})(?!\d)(?<scale>))?""",
+    r"""(?<![\d.]|\d,)(?:(?<count>\d{1,9}(?:,\d{3}){0,2}(?:\.\d{1,9})?)\ ?(?<scale>[百千万]?[万萬亿億])){1,2}
+      (?:(?<count>\d)(?<scale>千)(?![克米瓦])|(?<count>\d,?\d{3}|\d{3})(?![\d年])(?<scale>))?(?<apart>(?=[,，.]?\d))?""",
     regex.VERBOSE,
 )
 
@@ -79,7 +79,7 @@ def in_digits(text: str) -> str:
 def _myriads_in_digits(found: regex.Match[str]) -> str:
     parts = zip(found.captures("count"), found.captures("scale"), strict=True)
     total = sum(Decimal(count.replace(",", "")).scaleb(sum(_POWERS[one] for one in scale)) for count, scale in parts)
-    return f"{total:f}{' ' * found.string[found.end() : found.end() + 1].isdigit()}"
+    return f"{total:f}{' ' * (found['apart'] is not None)}"
 
 
 def _part_in_digits(text: str) -> str:
