@@ -153,7 +153,10 @@ class Validation:
         ends = version < self._steps and stops(lines, self._asked)
         if self._asked.keep is Keep.best and chosen is not None:
             keeps = _folder(self._run_dir, version) if chosen["step"] == version and version not in self._kept else None
-            return Decision(keeps, ends, chosen["step"], reason(chosen, self._asked.max_drift))
+            said, before = reason(chosen, self._asked.max_drift), self.lines[0]["accuracy"]
+            if chosen["accuracy"] <= before:
+                said += f"; no better than the original model's {before:.1%}"
+            return Decision(keeps, ends, chosen["step"], said)
         why, most = [], self._asked.max_drift
         if ends and chosen is not None:
             since = f"no better evaluation since step {chosen['step']} (eval.patience={self._asked.patience})"

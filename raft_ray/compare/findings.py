@@ -24,6 +24,7 @@ from raft_ray.report.verdict import (
     score_label,
     sign,
     sign_of_models,
+    spoiled,
     standing,
 )
 from raft_ray.report.words import format_number, format_percent, method_label
@@ -44,6 +45,8 @@ def verdict(comparison: dict[str, Any], failed: dict[str, str] | None = None) ->
     lost = [name for name in failed if name.partition("/")[0] in compared]
     if lines and lost:
         lines[0] += f" This leaves out what failed: {', '.join(lost)}."
+        if comparison["points"]:
+            lines[0] += " A point of the grid that lacks a seed is not chosen, even the best; --resume tries again."
     elif main not in methods and failed:
         lines = [f"{method_label(main)}, which this comparison is about, could not be compared."]
     lines += frontier(comparison)
@@ -72,6 +75,7 @@ def summary(comparison: dict[str, Any]) -> str:
         return f"Nothing can be said of {name}'s promise: {what} was not measured for it and {other}."
     gained, learned = _cautious_sign(on_base) if on_base else None, _cautious_sign(against)
     behind, lost, doubt = is_behind(against), forgotten(methods[main]["scores"]), doubted(methods[main]["scores"])
+    doubt += _doubts(comparison)
     if on_base and gained == 0 and sign_of_models(on_base):
         reached = f"{format_percent(domain['mean'])} right, the base {format_percent(domain['base'])}"
         few = f"{name} was trained with too few seeds to say whether it learned the domain"
@@ -85,6 +89,21 @@ def summary(comparison: dict[str, Any]) -> str:
         said += f"; {' and '.join(better)} did at least as well in both"
     kept = "kept part of" if learned < 0 or lost else "may have kept" if behind or doubt else "kept"
     return f"{name} {'did not keep' if moved >= 0 else kept} its promise on this data: it {said}.{lost}{doubt}"
+
+
+def _doubts(comparison: dict[str, Any]) -> str:
+    """Sentences on what means hide: a rival that broke down, in all seeds or in one, and a model that fell silent."""
+    methods, other = comparison["methods"], method_label(comparison["reference"])
+    own, rival = methods[comparison["main"]], methods[comparison["reference"]]
+    said = spoiled(other, at(rival, "scores.domain.on_base"))
+    least = rival["drift"]["low"]
+    if least is not None and least <= own["drift"]["mean"] < rival["drift"]["mean"]:
+        most = format_number(rival["drift"]["high"], 2)
+        said += f" A seed of {other} drifted no further (its seeds: {format_number(least, 2)} to {most})."
+    words, before = at(own, "words.mean"), at(methods, f"{BASE}.words.mean")
+    if before and words is not None and words < before / 2:
+        said += f" Its general answers have {format_percent(words / before)} of the base's length."
+    return said
 
 
 def _at_edges(comparison: dict[str, Any]) -> list[str]:

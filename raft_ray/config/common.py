@@ -246,7 +246,7 @@ class EvalConfig:
     """Drift in nats per token up to which an evaluation can be the best. Where none is within it, the one with the
     least drift counts."""
     patience: PositiveInt | None = None
-    """Training ends after so many evaluations without a better one; null trains to the end."""
+    """Training ends after so many evaluations without a better one, once an answer is right; null trains to the end."""
 
 
 @dataclass

@@ -132,9 +132,12 @@ def best(lines: Iterable[ValidationRecord], max_drift: float | None) -> Validati
 
 
 def stops(lines: Sequence[ValidationRecord], asked: EvalConfig) -> bool:
-    """Whether `eval.patience` evaluations have come after the best one."""
+    """Whether `eval.patience` evaluations have come after the best one. New facts may take many steps to the first
+    right answer, which is waited for as long as the drift stays within `eval.max_drift`."""
     chosen = best(lines, asked.max_drift)
     if asked.patience is None or chosen is None:
+        return False
+    if not chosen["accuracy"] and (asked.max_drift is None or lines[-1]["drift"] <= asked.max_drift):
         return False
     return sum(line["step"] > chosen["step"] for line in lines) >= asked.patience
 
@@ -226,3 +229,10 @@ def validation_rows(
         raise DataError(str(error).replace(f"data.test={asked.validation}", where, 1)) from error
     train.bad += with_source(rows.bad, asked.validation)
     return train, subset(list(rows), asked.validation_rows, seed)
+
+
+def what_selects(config: Config, validation: list[Row]) -> dict[str, Any]:
+    """The questions of `eval.validation`, where they choose the step whose weights become the model."""
+    if config.eval.validation and (config.eval.keep is Keep.best or config.eval.patience):
+        return {"files of eval.validation": [(row.messages, row.answers) for row in validation]}
+    return {}

@@ -143,6 +143,12 @@ def doubted(scores: Mapping[str, Record | None]) -> str:
     return f" It may have lost {lost}; more questions would tell." if lost else ""
 
 
+def spoiled(rival: str, gained: Record | None) -> str:
+    """A sentence where the rival is significantly below the base on the domain (`gained`), else nothing."""
+    worse = gained and sign_of_models(gained) < 0
+    return f" {rival} got worse on the domain, so beating it says little." if worse else ""
+
+
 def _losses(scores: Mapping[str, Record | None], counts: Callable[[Record], bool]) -> str:
     """`24% of the base's IFEval (prompt-strict) and ..`, of the general scores that the base had and that count."""
     return " and ".join(
@@ -199,6 +205,7 @@ def verdict(main: str, methods: dict[str, Record]) -> Verdict:
     claims += [_kept(score, values) for score, values in kept.items() if score != "ifeval"]
     if missing := [text for part, text in PARTS.items() if own.get(part) is None]:
         claims.append(Claim(f"Not measured: {', '.join(missing)}."))
+    headline += spoiled(called, better_accuracy(beside, base))
     return Verdict(headline + forgotten(kept) + doubted(kept), claims)
 
 
@@ -214,13 +221,16 @@ def _domain(own: Record, others: dict[str, Record], rival: str, gained: Record |
     listed = _listed(others, "domain.accuracy", format_percent)
     text = f"Domain accuracy {format_percent(accuracy)} on {asked} questions{listed}."
     worse, test = gained is not None and sign(gained) < 0, learned or gained
+    tone = sign(test) if test else 0
     if gained and sign(gained) <= 0:
-        text += " Worse than the base." if worse else " No clear gain over the base."
+        unclear = " Below the base, though within chance." if is_behind(gained) else " No clear gain over the base."
+        text += " Worse than the base." if worse else unclear
+        tone = min(0, tone)
     if learned:
         gap = learned["difference"]["mean"] * 100
         told = f"{abs(gap):.1f} points {'above' if gap > 0 else 'below'}" if gap else "Level with"
         text += f" {told} {method_label(rival)} ({chance(learned)})."
-    return Claim(text, "bad" if worse else _tone(sign(test) if test else 0))
+    return Claim(text, "bad" if worse else _tone(tone))
 
 
 def _front(own: Record, others: dict[str, Record]) -> list[Claim]:

@@ -258,3 +258,26 @@ def test_what_the_headline_does_not_rest_on_is_said() -> None:
     assert (ONE_SEED in lines, DRIFT_ALONE in lines) == (True, False)
     without = _block(150, 0.1) | {"ifeval": None, "mmlu": None}
     assert DRIFT_ALONE in verdict(compare({name: [without] for name in ("base", "sft", "raft")}))
+
+
+@pytest.mark.parametrize(
+    ("sft", "words", "said"),
+    [
+        ([_block(0, 9)], 80, "SFT got worse on the domain, so beating it says little."),
+        ([_block(100, 0.1), _block(100, 0.1), _block(90, 9)], 80, "A seed of SFT drifted no further (its seeds: 0.1"),
+        ([_block(100, 0.5)], 0, "Its general answers have 0% of the base's length."),
+    ],
+)
+def test_a_model_that_broke_down_leaves_the_promise_in_doubt(sft: list[Any], words: int, said: str) -> None:
+    raft = _block(100, 0.2) | {"length": {"words_mean": words}}
+    headline = summary(compare(_methods(sft=sft, raft=[raft] * len(sft))))
+    assert headline.startswith("RAFT may have kept its promise")
+    assert said in headline
+
+
+def test_beating_a_broken_rival_is_no_good_news() -> None:
+    rights = {"base": 20, "sft": 0, "raft": 17}
+    domains = {name: {"correct": [i < n for i in range(40)], "accuracy": n / 40, "n": 40} for name, n in rights.items()}
+    found = report_verdict("raft", {name: {"domain": domain} for name, domain in domains.items()})
+    assert "SFT got worse on the domain" in found.headline
+    assert (found.claims[0].tone, "Below the base" in found.claims[0].text) == ("even", True)

@@ -76,7 +76,8 @@ def test_the_best_model_stays_for_every_checkpoint_that_may_be_gone_on_from_and_
     found = read_trained(tmp_path / "model")
     assert (found.weights_of, found.why) == (
         30,
-        "the most accurate: validation accuracy 100.0%, drift 0.3 nats per token",
+        "the most accurate: validation accuracy 100.0%, drift 0.3 nats per token; "
+        "no better than the original model's 100.0%",
     )
     assert not (tmp_path / "best").exists()
 
@@ -193,3 +194,13 @@ def test_a_death_at_any_point_of_replacing_a_model_leaves_no_half_or_mixed_one_a
         if survived:
             break
     assert changes > 10
+
+
+@pytest.mark.parametrize(("limit", "stops"), [("null", False), (0.5, False), (0.25, True)])
+def test_patience_waits_for_a_first_right_answer_within_the_drift_limit(
+    tmp_path: Path, limit: Any, stops: bool
+) -> None:
+    made = validation(config("eval.patience=2", f"eval.max_drift={limit}"), tmp_path)
+    for step in (0, 10, 20, 30):
+        evaluated(made, step, "no", step / 100)
+    assert made.verdict(30).stops == stops
