@@ -303,7 +303,7 @@ class Rank:
         if self.passed_over == PASSED_OVER:
             raise RaftError(
                 f"the gradients of {PASSED_OVER} steps in a row, up to step {step}, are not finite, so that nothing is "
-                "learned; lower learner.lr or, where it begins so, set another model.dtype"
+                "learned; lower learner.lr or, where it begins so, start a new run with another model.dtype"
             )
         if self.passed_over and self.rank == 0:
             text = f"step {step} has changed nothing: its gradients are not finite"

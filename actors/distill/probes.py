@@ -64,7 +64,7 @@ def may_share_prompts(
         f"{length} tokens that shares its prompt ({why})"
     )
     if wanted:
-        raise ModelError(f"learner.share_prompt=true: {found}; leave learner.share_prompt out")
+        raise ModelError(f"learner.share_prompt=true: {found}; set learner.share_prompt=false")
     if math.isinf(error) and config.learner.zero_stage == 3:
         # Its forward pass was left half-way, and ZeRO-3 holds parameters until its end.
         raise ModelError(f"learner.zero_stage=3: {found}; set learner.share_prompt=false")

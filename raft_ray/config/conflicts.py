@@ -39,8 +39,7 @@ def conflicts(config: Config) -> Iterator[str]:
                 default = attrgetter(key)(Config())
                 if attrgetter(key)(config) == default:
                     continue
-                back = f"leave {key} out" if default is None else f"set {assigned(key, default)}"
-                message = message.replace("$reset", back)
+                message = message.replace("$reset", f"set {assigned(key, default)}")
             yield re.sub(r"\$([\w.]+\w)", lambda match: assigned(match[1], attrgetter(match[1])(config)), message)
 
 

@@ -32,6 +32,7 @@ _CHECKPOINT = {
 }
 _FROM_FIRST_STEP = {"learner.beta1", "learner.beta2", "distill.ema_beta", "teacher.template"}
 """A moving average is corrected for its start with the β that made it; the teacher's prompts are part of the rows."""
+_LOSS = ("distill.target", "distill.loss", "distill.off_policy")
 _RESOURCES = {"actors", "num_cpus", "num_gpus", "threads", "tokens", "timeout", "max_restarts", "max_failures"}
 # By section; all others of its keys decide what model comes out.
 _WITHOUT_EFFECT = {
@@ -99,8 +100,8 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     # The folder of a main run holds refined rows and every other model as well.
     retrain = another if longer and folder == Path(config.run.dir) else "remove that folder to train it anew"
     saved, now = settings.flatten(settings.load(str(saved_path))), settings.flatten(config)
-    # Until the first step, another learner or rehearsal loses nothing.
-    before_steps = {key for key in _CHECKPOINT if not key.startswith(("learner.", "distill.rehearsal."))}
+    # Until the first step, another learner, loss or rehearsal loses nothing.
+    before_steps = {key for key in _CHECKPOINT if not key.startswith(("learner.", "distill.rehearsal.", *_LOSS))}
     fixed = _CHECKPOINT | _FROM_FIRST_STEP | _rehearsed(config) if begun else before_steps
     for key, (was, value) in changed(saved, now, unused(config), {}).items():
         if key.startswith(apart):
@@ -119,6 +120,11 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
         old, new = (os.path.abspath(home(str(name))) for name in (was, value))
         moves = isinstance(was, str) and os.path.exists(new) and not os.path.exists(old)
         back = f"resume with that{f' (moved? ln -s {new} {old})' if moves else ''}"
+        if key.startswith(("learner.", "distill.", "teacher.", "rollout.")):
+            if folder == Path(config.run.dir, "methods", config.distill.method.value):
+                back += f" (for this baseline alone: {assigned(f'run.overrides.{folder.name}.{key}', was)})"
+            elif anew == another and begun and (folder / "refined").is_dir():
+                anew += f" (data.train={folder / 'refined'} refine.enabled=false keeps stage 1)"
         raise ConfigError(f"{assigned(key, value)}: {what} with {typed(was)}; {back}, or {anew}")
 
 

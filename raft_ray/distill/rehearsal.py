@@ -233,7 +233,7 @@ def read_answers(folder: Path) -> list[ReplayedAnswer]:
     for where, line in read_lines(folder / FILE):
         if not isinstance(line.get("answer"), str):
             raise RaftError(
-                f"{where}: has no answer to replay (distill.rehearsal.kind); remove the file, or start anew"
+                f"{where}: has no answer to replay (distill.rehearsal.kind); put the file back, or start anew"
             )
         answers.append((line["answer"], bool(line.get("truncated"))))
     return answers

@@ -23,7 +23,7 @@ import pyarrow.parquet as pq
 from raft_ray.config import Config
 from raft_ray.data import Slice
 from raft_ray.data.sources import SUMMARY
-from raft_ray.errors import DataError, first_line
+from raft_ray.errors import DataError, ResumeError, first_line
 from raft_ray.files import write_whole, writing
 from raft_ray.models.locations import model_identity
 from raft_ray.refine.generation import Message
@@ -131,9 +131,9 @@ def write_part(table: pa.Table, part: Slice, settings: str, folder: Path) -> Non
 
 
 def sort_out(folder: Path, slices: Iterable[Slice], settings: str, *, used: bool = False) -> list[Slice]:
-    """Which slices are still to be refined; removes the part files of others or of other settings. Nothing is lost by
-    it: their texts are in the cache. Raises `DataError` for a part file of unknown origin, for one whose rows were
-    changed since they were written, and for one that would be removed although a training has `used` it."""
+    """Which slices are still to be refined; removes the part files of others or of other settings. Texts of the same
+    model and context stay in the cache. Raises `DataError` for a part file of unknown origin or with rows changed since
+    they were written, and `ResumeError` for one that would be removed although a training has `used` it."""
     pending = {part_name(part): part for part in slices}
     for file in part_files(folder):
         try:
@@ -154,9 +154,9 @@ def sort_out(folder: Path, slices: Iterable[Slice], settings: str, *, used: bool
         if part and (found[_SETTINGS], found.get(_DIGEST)) == (settings.encode(), f"{part.digest:x}".encode()):
             del pending[file.name]
         elif used:
-            raise DataError(
+            raise ResumeError(
                 f"{folder}: training has begun on these rows, and data.train, refine.*, a prompt file, a model or "
-                "model.context has changed since; put that back, or remove this folder to refine anew"
+                "model.context has changed since; put that back, or start a new run with --run-dir"
             )
         else:
             (folder / SUMMARY).unlink(missing_ok=True)

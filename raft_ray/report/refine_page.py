@@ -18,7 +18,10 @@ ACCEPTED_SAMPLES = 4
 REFUSED_SAMPLES = 8
 """Over all reasons; each reason has one at least."""
 
-UNMEASURED = "Not measured: refine.gap=false, or stage 1 has not finished (`raft-ray refine RUN --resume` measures it)."
+UNMEASURED = (
+    "Not measured: refine.gap=false, or stage 1 has not finished "
+    "(`raft-ray refine RUN --resume refine.gap=true` measures it)."
+)
 SOURCES = {"fuse": "a fusion of both", "rewrite": "the rewrite", "gold": "the gold answer"}
 """Where a refined answer comes from."""
 TEXTS = {"gold": ("Gold answers", "m-base"), "rewrite": ("Rewrites", "s-second"), "fused": ("Fused answers", "m-raft")}

@@ -103,8 +103,8 @@ def read_trained(model: Path) -> Trained | None:
     `RaftError` for a file that cannot be read."""
     if not (model / FILE).exists():
         return None
-    value: Any = read_json(model / FILE, "remove the folder, and the model is written anew by --resume")
+    value: Any = read_json(model / FILE, "put that file back as it was, and make it readable")
     try:
         return Trained(**value)
     except TypeError as error:
-        raise RaftError(f"{model / FILE}: not written by raft-ray; remove the folder") from error
+        raise RaftError(f"{model / FILE}: not written by raft-ray; put that file back as it was") from error

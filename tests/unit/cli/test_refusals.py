@@ -42,7 +42,7 @@ run smoke learner.lora.alpha=64 | learner.lora.alpha=64: learner.lora.rank=0 | s
 run smoke learner.lora.rank=2 learner.lora.dora=true learner.zero_stage=3 | dora=true: | zero_stage=2
 run smoke learner.lora.rank=2 learner.lora.target_modules=[query] | learner.lora.target_modules | q_proj
 run smoke teacher.place=learner | teacher.place=learner | learner.lora.rank=0 | set learner.lora.rank=16
-run smoke teacher.place=learner learner.lora.rank=2 teacher.path=other | teacher.path=other | leave teacher.path out
+run smoke teacher.place=learner learner.lora.rank=2 teacher.path=other | teacher.path=other | set teacher.path=null
 run smoke teacher.place=learner learner.lora.rank=2 teacher.actors=2 | teacher.actors=2 | no teacher actors
 run smoke teacher.place=learner learner.lora.rank=2 teacher.max_restarts=1 | teacher.max_restarts=1
 run smoke teacher.place=learner learner.lora.rank=2 learner.zero_stage=1 model.dtype=float16 | teacher.place=learner

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from contextlib import nullcontext
 from pathlib import Path
 
@@ -310,3 +311,21 @@ def test_a_falling_rate_jumps_to_another_length_only_on_request(tmp_path: Path, 
     (tmp_path / "run/metrics.jsonl").write_text('{"step": 0}\n')
     assert "let the learning rate jump with run.allow_changes=true" in check_folder(fine(*keys))
     check_run_dir(fine(*keys, "run.allow_changes=true"))
+
+
+def test_the_advice_for_a_finished_baseline_can_be_followed(tmp_path: Path) -> None:
+    config = started(run := tmp_path / "run", "run.baselines=[sft]")
+    (run / "methods/sft/model").mkdir(parents=True)
+    settings.save(settings.for_method(config, "sft"), run / "methods/sft/config.yaml")
+    keys = ["run.resume=true", "learner.lr=1.5e-7"]
+    (advised,) = re.findall(r"run\.overrides\S+(?=\))", check_folder(settings.load(str(run), keys)))
+    check_run_dir(settings.load(str(run), [*keys, advised]))
+
+
+@pytest.mark.parametrize("key", ["distill.target=gold", "distill.loss=dft", "distill.off_policy=true"])
+def test_another_loss_never_costs_stage_1(tmp_path: Path, key: str) -> None:
+    started(run := tmp_path / "run")
+    (run / "refined").mkdir()
+    check_run_dir(resumed := settings.load(str(run), ["run.resume=true", key]))
+    (run / "metrics.jsonl").write_text('{"step": 0}\n')
+    assert f"data.train={run}/refined refine.enabled=false keeps stage 1" in check_folder(resumed)

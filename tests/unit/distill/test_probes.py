@@ -27,7 +27,7 @@ def engine_of(**keys: Any) -> Any:
         (0.5, ["learner.zero_stage=3"], None),
         (math.inf, ["learner.zero_stage=1"], None),
         (math.nan, ["learner.zero_stage=1"], None),
-        (0.5, ["learner.share_prompt=true"], "learner.share_prompt=true: .* leave learner.share_prompt out"),
+        (0.5, ["learner.share_prompt=true"], "learner.share_prompt=true: .* set learner.share_prompt=false"),
     ],
 )
 def test_rows_share_their_prompts_only_where_that_was_measured_to_be_right(

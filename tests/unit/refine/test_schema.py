@@ -11,7 +11,7 @@ from refine_fixture import read_refined
 
 from raft_ray.config import Config, RefineConfig, RefineModelConfig, RunConfig
 from raft_ray.data import Row, Slice
-from raft_ray.errors import DataError
+from raft_ray.errors import DataError, ResumeError
 from raft_ray.refine.cache import spending
 from raft_ray.refine.refiner import unrefined
 from raft_ray.refine.schema import (
@@ -60,7 +60,7 @@ def test_what_was_made_of_the_same_is_kept(tmp_path: Path) -> None:
 def test_other_settings_and_rows_are_made_anew_and_failures_stay(tmp_path: Path) -> None:
     fill(tmp_path)
     (tmp_path / SUMMARY).touch()
-    with pytest.raises(DataError, match="training has begun on these rows"):
+    with pytest.raises(ResumeError, match="training has begun on these rows"):
         sort_out(tmp_path, SLICES, "other", used=True)
     assert sort_out(tmp_path, SLICES, "s", used=True) == []
     assert sort_out(tmp_path, SLICES[:2], "s") == []
