@@ -31,6 +31,7 @@ docker:
     # A file system that all nodes mount at this place, for data, models and the run folder.
     - --volume /mnt/shared:/mnt/shared
     - --env RAFT_RAY_CACHE=/mnt/shared/cache
+    - --env HF_HOME=/mnt/shared/huggingface
 
 # Ray's ports run code for whoever reaches them: all nodes share this machine's token.
 file_mounts:

@@ -27,7 +27,8 @@ from typing import Any
 import ray
 
 from actors.distill.evaluations import ValidationBatch
-from actors.runtime.remote import ActorLost, StartFailed, timeout_of, within
+from actors.runtime.remote import ActorLost, Hung, StartFailed, timeout_of, within
+from actors.runtime.room import lacks_nodes
 from raft_ray.config import Config
 from raft_ray.distill.trajectory import RolloutBatch
 from raft_ray.errors import RaftError
@@ -107,6 +108,7 @@ class ActorGroup:
 
     def __init__(self, role: str, config: Config, make: Callable[[str], Any]) -> None:
         self.role, self._make, self._max_restarts = role, make, getattr(config, role).max_restarts
+        self._config = config
         self.timeout = timeout_of(config, role)
         """Seconds in which one that starts, or has nothing to do, must answer."""
         self.wanted = 0
@@ -138,8 +140,17 @@ class ActorGroup:
         self._actors[name] = ActorState(name, self._make(name))
         return self._actors[name]
 
-    def serves(self, actor: ActorState, node: str) -> None:
-        """An actor's process is ready, on this host."""
+    async def comes_up(self, actor: ActorState) -> None:
+        """Returns when an actor's process is ready. Raises `ActorLost`, but not for being late while an autoscaler has
+        yet to replace a node."""
+        ready, node = actor.handle.ready.remote(), None
+        while node is None:
+            try:
+                node = await within(ready, self.timeout, actor.name, "starting")
+            except Hung:
+                if not (self._config.run.wait_for_nodes and await asyncio.to_thread(lacks_nodes, self._config)):
+                    raise
+                logging.warning("%s waits for a node (run.wait_for_nodes)", actor.name)
         actor.node, actor.ready, actor.failed_starts = node, True, []
         if not actor.leaving:
             self._placed.add(actor.name)

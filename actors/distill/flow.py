@@ -173,8 +173,7 @@ class Flow:
         while True:
             try:
                 with self._metrics.doing(actor, Activity.STARTING, self.published.version):
-                    ready = actor.handle.ready.remote()
-                    group.serves(actor, await within(ready, group.timeout, actor.name, "starting"))
+                    await group.comes_up(actor)
                 await (self._serve if group is self._rollouts else self._teach)(actor)
                 group.remove(actor)
                 self.loops.notify()

@@ -27,7 +27,7 @@ from raft_ray.announce import announce
 from raft_ray.config import Config, ModelConfig, RolloutConfig
 from raft_ray.distill.rehearsal import FIRST_TOP_K, first_tokens
 from raft_ray.errors import ModelError, RaftError
-from raft_ray.models import load_chat, model_context, model_identity, source
+from raft_ray.models import load_chat, model_context, model_identity, settled, source
 from raft_ray.models.probe import reference_probe
 from raft_ray.refine.generation import Completion, Generate, Request, Sampling, request_seed
 from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
@@ -45,6 +45,8 @@ class PoolPlan:
     name: str
     """`self`, or a key of `refine.models`."""
     model: ModelConfig
+    folder: str
+    """As the driver understands its name: other nodes have another `~`, and other caches."""
     engines: int
     resources: RolloutConfig
     """Section `rollout`, with what this model's engines ask for."""
@@ -62,12 +64,12 @@ def plan_pool(config: Config, name: str) -> PoolPlan:
         # `rollout.gpu_memory_utilization` may count on a GPU that other engines do not share.
         if own.num_gpus and (config.refine.actors > 1 or len(local_models(config.refine)) > 1):
             own = replace(own, gpu_memory_utilization=min(own.gpu_memory_utilization, USED * own.num_gpus))
-        return PoolPlan(name, model, config.refine.actors, own)
+        return PoolPlan(name, model, settled(source(model)), config.refine.actors, own)
     section = config.refine.models[name]
     own = replace(own, num_cpus=section.num_cpus, num_gpus=section.num_gpus, tensor_parallel=section.tensor_parallel)
     if section.num_gpus:
         own = replace(own, gpu_memory_utilization=USED * min(1.0, section.num_gpus))
-    return PoolPlan(name, model, section.actors, own)
+    return PoolPlan(name, model, settled(source(model)), section.actors, own)
 
 
 def light() -> dict[str, Any]:
@@ -97,7 +99,7 @@ class RefineEngine:
         self._name = name
         from actors.engine.vllm_engine import Engine
 
-        folder = source(plan.model)
+        folder = plan.folder
         self._context = model_context(folder, plan.model)
         self._chat = load_chat(folder, plan.model)
         use_threads(plan.resources.threads)

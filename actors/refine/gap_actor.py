@@ -23,13 +23,13 @@ import pyarrow.parquet as pq
 import ray
 from ray.data import ActorPoolStrategy
 
-from actors.refine.stage1 import Progress, quiet_data
+from actors.refine.stage1 import Progress, quiet_data, read_here
 from actors.runtime.cluster import log_to_file, sized_by, use_threads
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.errors import DataError, RaftError
 from raft_ray.files import write_whole
-from raft_ray.models import load_chat, load_model, model_context, source
+from raft_ray.models import load_chat, load_model, model_context, settled, source
 from raft_ray.models.locations import model_identity
 from raft_ray.models.prompts import PromptEncoder, load_teacher_template
 from raft_ray.refine.gap import COLUMNS, GAP, VALUES, VALUES_SCHEMA, measure_rows, read_gap, summarise_gap
@@ -79,13 +79,12 @@ def measure_gap(config: Config, folder: Path, progress: Progress = lambda done, 
 class GapActor:
     """A worker of Ray Data: the original model."""
 
-    def __init__(self, config: Config, run_dir: str, template: str | None) -> None:
+    def __init__(self, config: Config, folder: str, run_dir: str, template: str | None) -> None:
         from raft_ray.models.head import Head
         from raft_ray.models.likelihood import mean_log_likelihoods
 
         log_to_file(Path(run_dir), f"gap-{str(ray.get_runtime_context().get_actor_id())[:8]}")
         use_threads(config.teacher.threads)
-        folder = source(config.model)
         self._encoder = PromptEncoder(
             load_chat(folder, config.model),
             model_context(folder, config.model),
@@ -111,18 +110,11 @@ def _values(config: Config, folder: Path, files: list[Path], most: int, template
         # It fails where nothing moves any more; what moves is a whole file, which grows with the data set.
         batches = math.ceil(most / config.refine.batch)
         context.execution_no_progress_timeout_s = int((1 + batches) * teacher.timeout)
-        # On this node, where the run folder is; without a CPU of its own, since the actors may hold them all.
-        rows = ray.data.read_parquet(
-            [str(file) for file in files],
-            partitioning=None,
-            num_cpus=0,
-            label_selector={"ray.io/node-id": ray.get_runtime_context().get_node_id()},
-            override_num_blocks=max(len(files), teacher.actors),
-        ).select_columns(COLUMNS)
+        rows = read_here(partial(pq.read_table, columns=COLUMNS, partitioning=None), files, teacher.actors)
         data = rows.map_batches(
             GapActor,
-            fn_constructor_args=(config, str(folder.parent), template),
-            compute=ActorPoolStrategy(size=teacher.actors),
+            fn_constructor_args=(config, settled(source(config.model)), str(folder.parent), template),
+            compute=ActorPoolStrategy(size=min(teacher.actors, len(files))),
             batch_size=config.refine.batch,
             batch_format="pyarrow",
             **options,

@@ -16,10 +16,10 @@ from __future__ import annotations
 import logging
 import time
 import warnings
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass
-from functools import cache
+from functools import cache, partial
 from itertools import groupby
 from pathlib import Path
 from typing import Any
@@ -87,7 +87,11 @@ def refine_rows(
     settings = fingerprint(config, hashes, names)
     out.mkdir(parents=True, exist_ok=True)
     progress(0, len(rows))  # What is there takes a while to compare.
+    there = part_files(out)
     pending = sort_out(out, rows.slices(config.refine.batch), settings, used=_trained_on(out))
+    if part_files(out) != there:
+        changed = "data.train, refine.*, a prompt file, a model or model.context has changed"
+        logging.getLogger(__name__).warning("%s: %s, so rows are refined again", out, changed)
     if not pending and (out / SUMMARY).exists():
         progress(len(rows), len(rows))
         return out  # What the rows took is on record.
@@ -140,17 +144,7 @@ def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str,
         context.target_max_block_size = None  # slices stay whole
         # A slice may take hours; each call of a model has its own time limit.
         context.execution_no_progress_timeout_s = -1
-        data: Any = ray.data.from_items([{"first": first} for first in slices], override_num_blocks=len(slices))
-        data = data.map_batches(
-            read_slice,
-            fn_kwargs={"slices": slices, "rows": table},
-            # One more than workers: with as many, Ray Data reads inside the workers, which may lack the file.
-            concurrency=most + 1,
-            # On this node, where the training set is.
-            label_selector={"ray.io/node-id": ray.get_runtime_context().get_node_id()},
-            **whole,
-            **light(),
-        )
+        data = read_here(partial(read_slice, table), pending, most)
         stages = [RewriteWorker] if config.refine.fuser == NONE else [RewriteWorker, FuseWorker]
         for stage in stages if config.refine.enabled else ():
             data = data.map_batches(
@@ -256,7 +250,19 @@ class FuseWorker(_Worker):
     stage = "fuse"
 
 
-def read_slice(table: pa.Table, slices: dict[int, Slice], rows: RowTable) -> pa.Table:
-    """The slice of the training set that begins with the row `first` in `table`, not refined yet."""
-    part = slices[table["first"][0].as_py()]
+def read_slice(rows: RowTable, part: Slice) -> pa.Table:
+    """A slice of the training set, not refined yet."""
     return refined_table([unrefined(row) for row in rows.rows(part.first, part.count)])
+
+
+def read_here(read: Callable[[Any], pa.Table], parts: Sequence[Any], workers: int) -> Any:
+    """A data set of one block per part, for so many `workers`, read on this node, where the files are.
+    `ray.data.read_parquet` would start 32 actors, on any node."""
+    return ray.data.from_items(list(range(len(parts))), override_num_blocks=len(parts)).map_batches(
+        lambda numbers: read(parts[numbers["item"][0]]),
+        batch_size=None,
+        # With as many as workers, Ray Data reads inside the workers.
+        concurrency=workers + 1,
+        label_selector={"ray.io/node-id": ray.get_runtime_context().get_node_id()},
+        **light(),
+    )

@@ -5,10 +5,10 @@ from __future__ import annotations
 
 import os
 from collections.abc import Iterable, Iterator
+from functools import partial
 
-import ray
-
-from actors.runtime.cluster import is_local, on_node
+from actors.runtime.cluster import is_local
+from actors.runtime.nodes import on_each_node
 from actors.runtime.progress import Bars
 from raft_ray import models
 from raft_ray.config import Config, ModelConfig
@@ -50,12 +50,5 @@ def _fetch(name: str, model: ModelConfig, bars: Bars) -> None:
     if local:
         models.weights_folder(name, model, lambda done, total: told(done >> 20, total >> 20))
         return
-    nodes = {node["NodeID"] for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU")}
-    nodes.add(ray.get_runtime_context().get_node_id())
-    task = ray.remote(num_cpus=0)(models.weights_folder)
-    left = [task.options(**on_node(node)).remote(name, model) for node in nodes]
-    while left:
-        told(len(nodes) - len(left), len(nodes))
-        ready, left = ray.wait(left, timeout=LONGEST)
-        ray.get(ready or left, timeout=1)
-    told(len(nodes), len(nodes))
+    for done, nodes in on_each_node(partial(models.weights_folder, name, model), LONGEST):
+        told(done, nodes)

@@ -25,7 +25,8 @@ from ray._private.state import available_resources_per_node
 from ray.util.placement_group import PlacementGroup, placement_group, placement_group_table, remove_placement_group
 from tenacity import Retrying, stop_after_delay, wait_fixed
 
-from raft_ray.checks import Processes, gpus_needed, required_resources
+from raft_ray.checks import Processes, gpus_needed, required_resources, stage2
+from raft_ray.config import Config
 from raft_ray.errors import ConfigError
 
 CLAIM = "raft-ray claims"
@@ -92,6 +93,14 @@ def ask_for(bundles: list[dict[str, float]]) -> None:
             ray.wait([asked.ready()], timeout=ASKED)
         finally:
             remove_placement_group(asked)
+
+
+def lacks_nodes(config: Config) -> bool:
+    """Whether the nodes that are alive are too few for the roles of stage 2."""
+    with suppress(ConfigError):
+        check_room([stage2(config)])
+        return False
+    return True
 
 
 def check_room(needs: list[list[Processes]], nodes: list[dict[str, float]] | None = None) -> None:

@@ -9,7 +9,7 @@ import typer
 
 from raft_ray.cli.app import Overrides, command, named_config, say, there
 from raft_ray.errors import ConfigError
-from raft_ray.runs.folders import check_one_training
+from raft_ray.runs.folders import check_one_training, check_stays
 
 
 @command("export")
@@ -39,6 +39,7 @@ def export_run(
       raft-ray export runs/refined refined.jsonl
       raft-ray export runs/lora my-adapter --format adapter --step 100
     """
+    check_stays(out, f"OUT={out}")
     if form in ("adapter", "merged"):
         if not (run / "config.yaml").is_file():
             raise ConfigError(f"{run}: no config.yaml there; name the folder of a run that trained")

@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from socket import gethostname
 
 from raft_ray.config import Config, ModelConfig, RefineConfig, RefineModelConfig
 from raft_ray.config.keys import nearest
@@ -114,7 +115,10 @@ def api_key(key: str, config: RefineModelConfig) -> str:
         return "none"  # openai's client insists on a key; servers that want none ignore it
     value = os.environ.get(config.api_key_env, "").strip()
     if not value:
-        raise ConfigError(f"{key}.api_key_env: the environment variable {config.api_key_env} is not set")
+        raise ConfigError(
+            f"{key}.api_key_env: the environment variable {config.api_key_env} is not set on {gethostname()}; export "
+            "it, in a cluster on every node before `ray start`"
+        )
     if not (value.isascii() and value.isprintable() and " " not in value):
         raise ConfigError(f"{key}.api_key_env: {config.api_key_env} holds characters that no key has")
     return value

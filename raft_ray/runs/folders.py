@@ -50,11 +50,7 @@ def check_run_dir(config: Config) -> None:
     for key, place in places.items():
         if not place:
             continue
-        if _OF_JOBS in place.absolute().parts:
-            raise ConfigError(
-                f"{key}: lies among the files that came with this job, which Ray deletes; name a folder that stays by "
-                f"its whole path, such as {key.partition('=')[0]}=/mnt/shared/{place.name}"
-            )
+        check_stays(place, key)
         try:  # leaves nothing behind
             parent = next(path for path in (place, *place.absolute().parents) if path.exists())
             tempfile.TemporaryFile(dir=parent).close()
@@ -74,6 +70,15 @@ def check_run_dir(config: Config) -> None:
     for name in config.run.baselines:
         if (folder / "methods" / name / "config.yaml").is_file():
             check_same_run(settings.for_method(config, name), folder / "methods" / name)
+
+
+def check_stays(place: Path, key: str) -> None:
+    """Refuse a place for results that Ray deletes after a job. `key`: `NAME=VALUE` of it. Raises `ConfigError`."""
+    if _OF_JOBS in place.absolute().parts:
+        raise ConfigError(
+            f"{key}: lies among the files that came with this job, which Ray deletes; name a folder that stays by "
+            f"its whole path, such as {key.partition('=')[0]}=/mnt/shared/{place.name}"
+        )
 
 
 def _check_own(folder: Path) -> None:

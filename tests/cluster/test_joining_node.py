@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import threading
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -17,6 +18,8 @@ from run_files import lines
 
 from raft_ray.checks import Processes
 from raft_ray.config import Config
+from raft_ray.errors import ConfigError
+from raft_ray.runs.lock import locked
 
 MakeConfig = Callable[..., Config]
 
@@ -89,3 +92,23 @@ def test_what_a_run_has_claimed_is_no_others_though_it_is_free(
     for claim in claims:
         remove_placement_group(claim)
     assert not early
+
+
+def test_work_on_each_node_outlasts_a_node_and_finds_a_folder_that_is_not_shared(
+    full_cluster: Any, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    import ray
+
+    from actors.runtime import nodes
+
+    name = (lost := full_cluster.add_node(num_cpus=1)).node_id
+    going = nodes.on_each_node(lambda: time.sleep(600 * (ray.get_runtime_context().get_node_id() == name)), 300)
+    assert [next(going), next(going)] == [(0, 2), (1, 2)]
+    full_cluster.remove_node(lost, allow_graceful=False)
+    assert list(going) == [(2, 2)]
+
+    monkeypatch.setattr(nodes, "NFS_DELAY", 0)
+    with pytest.raises(ConfigError, match="does not see this folder"):
+        nodes.check_shared(tmp_path)
+    with locked(tmp_path, print):
+        nodes.check_shared(tmp_path)

@@ -8,6 +8,7 @@ from typing import Any
 
 import pyarrow.parquet as pq
 import pytest
+from ray._private.state import actors
 from refine_fixture import read_refined, refined_row
 from refine_runs import make_config
 
@@ -26,7 +27,9 @@ def config(run_dir: Path) -> Config:
     return make_config(run_dir, [], batch=4)
 
 
-def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(tmp_path: Path) -> None:
+def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
     from actors.refine.gap_actor import measure_gap
 
     rows = [refined_row(number) for number in range(21)]
@@ -36,7 +39,13 @@ def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(tmp_path:
         pq.write_table(refined_table(rows[start : start + 8]), folder / f"part-{start:08d}-x.parquet")
     settings = config(tmp_path)
     done: list[tuple[int, int]] = []
+    # The cluster's processes have another home folder, as other nodes may.
+    (tmp_path / "tiny").symlink_to(resolve(TINY))
+    monkeypatch.setenv("HOME", str(tmp_path))
+    settings.model.path = "~/tiny"
+    before = actors()
     gap = measure_gap(settings, folder, lambda *now: done.append(now))
+    assert len(actors()) - len(before) < 8  # Ray Data has a few of its own; its Parquet reader starts 32.
 
     chat = load_chat(resolve(TINY), settings.model)
     model: Any = load_model(resolve(TINY), settings.model).eval()

@@ -474,3 +474,23 @@ async def test_a_chunk_that_comes_while_its_actor_is_found_dead_goes_to_another(
 def test_a_wait_for_samples_looks_at_no_rollout_actor_where_weights_are_not_pushed() -> None:
     """Every rank looks after every change, and there may be hundreds of both."""
     assert not flow.Flow.stranded(SimpleNamespace(_unloadable=False), 0)  # type: ignore[arg-type]
+
+
+@pytest.mark.parametrize(("waits", "cpus", "lives"), [(True, 1, True), (False, 1, False), (True, 99, False)])
+async def test_waiting_for_a_node_is_no_failed_start(
+    start: Start, monkeypatch: pytest.MonkeyPatch, waits: bool, cpus: int, lives: bool
+) -> None:
+    looks: list[None] = []
+    nodes = [{"Alive": True, "Resources": {"CPU": cpus, "GPU": 99}}]
+    monkeypatch.setattr(ray, "nodes", lambda: looks.append(None) or nodes)
+
+    async def ready(_: Actor) -> str:
+        for _look in iter(lambda: len(looks) > 2 * MAX_FAILED_STARTS, True):
+            await asyncio.sleep(0.01)
+        running.rollouts.timeout *= 1000
+        return "new"
+
+    running = start(8, f"run.wait_for_nodes={waits}", "rollout.timeout=0.02", ready=ready)
+    with nullcontext() if lives else pytest.raises(RaftError, match="3 times in a row while it started"):
+        await running.shard(0)
+    assert len(running.made) == (1 if lives else MAX_FAILED_STARTS)

@@ -7,7 +7,7 @@ from typing import Any
 
 import pytest
 
-from actors.runtime import downloads
+from actors.runtime import downloads, nodes
 from raft_ray.config import ModelConfig
 
 
@@ -23,9 +23,9 @@ def test_nodes_that_compute_and_the_drivers_get_the_weights(monkeypatch: pytest.
         wait=lambda left, timeout: (left, []),
         get=lambda *_, **__: None,
     )
-    monkeypatch.setattr(downloads, "ray", ray)
+    monkeypatch.setattr(nodes, "ray", ray)
     monkeypatch.setattr(downloads, "is_local", lambda: False)
-    monkeypatch.setattr(downloads, "on_node", lambda node: {"node": node})
+    monkeypatch.setattr(nodes, "on_node", lambda node: {"node": node})
     told: list[Any] = []
     bars: Any = SimpleNamespace(track=lambda phase: lambda *each: told.append((phase, *each)))
     downloads.fetch_weights([("acme/tiny", ModelConfig())], bars)

@@ -1,0 +1,55 @@
+"""What is done once on each node of a cluster that may get work."""
+
+from __future__ import annotations
+
+import os
+import time
+from collections.abc import Callable, Iterator
+from functools import partial
+from pathlib import Path
+
+import ray
+
+from actors.runtime.cluster import here, on_node
+from raft_ray.errors import ConfigError
+from raft_ray.runs.lock import LOCK
+
+NFS_DELAY = 60.0
+"""Seconds for which NFS may hide a new file from other nodes."""
+
+
+def on_each_node(work: Callable[[], object], timeout: float) -> Iterator[tuple[int, int]]:
+    """Do `work` on the nodes with CPUs and on this one; yields how many are done, and of how many. A node that is lost
+    meanwhile counts as done. Raises what `work` raises, and Ray's error where none ends for `timeout` seconds."""
+    nodes = {node["NodeID"] for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU")}
+    nodes.add(ray.get_runtime_context().get_node_id())
+    task = ray.remote(num_cpus=0)(lambda: work())  # Ray takes no `partial`.
+    left = {task.options(**on_node(node)).remote(): node for node in nodes}
+    while left:
+        yield len(nodes) - len(left), len(nodes)
+        ready, late = ray.wait(list(left), timeout=timeout)
+        node = left.pop(call := (ready or late)[0])
+        try:
+            ray.get(call, timeout=1)
+        except ray.exceptions.RayError:
+            if any(each["NodeID"] == node and each["Alive"] for each in ray.nodes()):
+                raise
+    yield len(nodes), len(nodes)
+
+
+def check_shared(run_dir: Path) -> None:
+    """Refuse a locked run folder that a node does not see: evaluation would fail to load the trained model from it.
+    Raises `ConfigError`."""
+    for _ in on_each_node(partial(_see, run_dir, NFS_DELAY), 600):
+        pass
+
+
+def _see(run_dir: Path, seconds: float) -> None:
+    deadline = time.monotonic() + seconds
+    while not os.path.exists(run_dir / LOCK):
+        if time.monotonic() > deadline:
+            raise ConfigError(
+                f"run.dir={run_dir}: {here()} does not see this folder, from which evaluation loads the trained "
+                "model; name one that all nodes share, or set eval.enabled=false"
+            )
+        time.sleep(1)
