@@ -61,7 +61,7 @@ def main() -> None:
     from raft_ray.config import Dtype, ModelConfig
     from raft_ray.config.settings import of_cpu
 
-    folder = models.resolve(arguments.model)
+    folder = models.weights_folder(arguments.model, ModelConfig())
     tokenizer = models.load_tokenizer(folder, ModelConfig())  # It does not think, as in the other rows.
     tokenizer.padding_side = "left"
     template = {}
