@@ -34,6 +34,7 @@ from actors.refine.stage1 import refine_rows
 from actors.runtime import attach
 from actors.runtime.cluster import address_of, cluster, here, notices_logged, own_tmp
 from actors.runtime.downloads import fetch_weights, models_of
+from actors.runtime.nodes import check_shared
 from actors.runtime.progress import Bars
 from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
 from actors.runtime.watch import Watch
@@ -48,7 +49,7 @@ from raft_ray.distill.order import RowOrder
 from raft_ray.distill.rehearsal import encode_prompts, read_answers
 from raft_ray.errors import ConfigError, RaftError, ResumeError
 from raft_ray.evaluate.answers import remove_answers
-from raft_ray.evaluate.validation import make_validation_set
+from raft_ray.evaluate.validation import make_validation_set, what_selects
 from raft_ray.files import writing
 from raft_ray.json_files import read_json
 from raft_ray.machine import this_machine
@@ -59,7 +60,7 @@ from raft_ray.preflight import MANY, Prepared, check_targets, encode, preflight,
 from raft_ray.printable import plain
 from raft_ray.refine.schema import SUMMARY, headline
 from raft_ray.report import write_refine_report, write_report
-from raft_ray.report.details import summary_table, unscored
+from raft_ray.report.details import chosen_weights, summary_table, unscored
 from raft_ray.report.inputs import read_evaluation
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
@@ -217,6 +218,8 @@ def running(
             configs = [one for one, _ in trainings] or [config]
             with cluster(*configs, scope=scope), own_tmp(run_dir):
                 bars.update("Ray starts", 1, 1)
+                if trainings and Scope.EVALUATE in scope and config.eval.enabled and address_of(config):
+                    check_shared(run_dir)
                 fetch_weights(chain.from_iterable(models_of(each, scope) for each in configs), bars)
                 check_node(one for one, _ in trainings)
                 with saved(config, run_dir), notices_logged(run_dir):
@@ -285,7 +288,7 @@ def trained(
         order = order.with_rehearsal(len(rehearsed), rehearsal, config.distill.rehearsal.every)
     digest = rows_digest(encoded)
     decisive = what_decides(config)
-    goal = Trained(order.steps, digest, hashed(decisive))
+    goal = Trained(order.steps, digest, hashed(decisive | what_selects(config, prepared.validation)))
     is_finished = partial(goal.is_finished, folder, unused(config))
     if config.run.resume and is_finished():
         return str(folder)
@@ -357,6 +360,7 @@ def trained(
     finally:
         # Rollout and teacher actors belong to the pipeline actor and end with it.
         ray.kill(pipeline)
+    tell(chosen_weights({name or config.distill.method.value: described(str(folder))}))
     return str(folder)
 
 

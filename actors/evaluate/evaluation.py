@@ -52,6 +52,7 @@ from raft_ray.evaluate.ifeval import measure_against_base
 from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_answers, load_judge_prompts, open_part
 from raft_ray.evaluate.questions import Questions, load_questions
 from raft_ray.evaluate.subset import subset
+from raft_ray.evaluate.versions import SCORER
 from raft_ray.files import write_whole
 from raft_ray.interrupts import interrupts
 from raft_ray.json_files import read_json
@@ -132,7 +133,7 @@ def described(folder: str) -> dict[str, Any]:
     """How a model's block begins: which model it is and, where an evaluation chose them, which step's weights."""
     made = read_trained(Path(folder))
     chosen = {"weights_of": made.weights_of, "why": made.why} if made and made.weights_of is not None else {}
-    return {"model": shown(folder), "identity": sources.model_identity(folder), **chosen}
+    return {"model": shown(folder), "identity": sources.model_identity(folder), "scorer": SCORER, **chosen}
 
 
 def evaluate_models(

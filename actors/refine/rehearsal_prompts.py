@@ -32,13 +32,14 @@ from raft_ray.distill.rehearsal import (
     with_forms,
     write_prompts,
 )
-from raft_ray.errors import DataError, RaftError
+from raft_ray.errors import DataError, RaftError, ResumeError
 from raft_ray.files import writing
 from raft_ray.models.chat import Chat
 from raft_ray.refine.cache import CachedGenerate
 from raft_ray.refine.embed import make_embedder
 from raft_ray.refine.generation import Generate, Request
 from raft_ray.refine.roles import SELF
+from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import steps_done, write_event
 
 TURN_TOKENS = 256
@@ -89,6 +90,8 @@ def rehearsal_prompts(
         now = with_forms(given_prompts(config, chat, context), rehearsal.forms, seed)
         if kept != [line["messages"] for line in now]:
             told = f"{run_dir / FILE} keeps what the training began with; {shown(rehearsal.prompts)} has other prompts"
+            if is_comparison(root):  # Its other trainings would take the new ones.
+                raise ResumeError(f"distill.rehearsal.prompts: {told}; put them back, or start anew with --run-dir")
     return kept, told
 
 
@@ -123,7 +126,8 @@ def _answered(
         raise RaftError(
             f"distill.rehearsal.kind={config.distill.rehearsal.kind.value}: {silent} of {len(answered)} answers of "
             f"{config.model.path} end at distill.rehearsal.max_new_tokens={config.distill.rehearsal.max_new_tokens} "
-            "before their first word, while it thinks; set distill.rehearsal.kind=rollout"
+            "before their first word, while it thinks; "
+            + ("raise that" if config.distill.off_policy else "set distill.rehearsal.kind=rollout")
         )
     return answered
 

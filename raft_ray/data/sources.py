@@ -14,6 +14,7 @@ import re
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
+from tempfile import TemporaryDirectory
 from typing import Any
 
 from raft_ray.config import DataConfig
@@ -21,7 +22,7 @@ from raft_ray.data.domains import Split, domain_records
 from raft_ray.data.readers import Records, SourceOffset, ending, has_known_ending, read_file
 from raft_ray.errors import DataError, first_line
 from raft_ray.files import home
-from raft_ray.hub import ask_hub, split_revision
+from raft_ray.hub import COMMIT, ask_hub, split_revision
 
 Source = str | list[str]
 
@@ -193,10 +194,14 @@ def _data_set(
         if saved:
             loaded = load_from_disk(name)
             data = loaded[wanted] if isinstance(loaded, dict) else loaded
+        elif Path(name).is_dir():  # The cache goes by a folder's name and card alone, and would give old rows.
+            with TemporaryDirectory(prefix="raft-ray-", ignore_cleanup_errors=True) as cache:
+                yield from _numbered(load_dataset(name, split=wanted, streaming=config.streaming, cache_dir=cache))
+            return
         else:
-            if not Path(name).is_dir():
-                ask_hub()
+            ask_hub()
             data = load_dataset(name, configuration, split=wanted, streaming=config.streaming, revision=revision)
+            _check_commit(data, revision)
         yield from _numbered(data)
     # What the hub's client raises depends on its version and on httpx; all of it means that there is no data.
     except Exception as error:
@@ -207,3 +212,11 @@ def _data_set(
                 f"data.{split}_split ({wanted}) and the connection to the hub, or name a file ({KINDS})"
             )
         raise DataError(f"{where}: {fix} ({type(error).__name__}: {first_line(error)})") from error
+
+
+def _check_commit(data: Any, revision: str | None) -> None:
+    """Without the hub `datasets` takes the newest commit in its cache, whichever it was asked for."""
+    for file in getattr(data, "cache_files", [])[:1]:
+        found = Path(file["filename"]).parent.name
+        if found != revision and all(COMMIT.match(f"@{each}") for each in (found, revision)):
+            raise ValueError(f"the cache gave commit {found}")

@@ -118,6 +118,9 @@ def unscored(methods: Blocks) -> list[str]:
     told = [
         f"{method_label(name)} could not be evaluated: {m['failed']}." for name, m in methods.items() if "failed" in m
     ]
+    if len({block.get("scorer") for block in methods.values() if "failed" not in block}) > 1:
+        anew = "remove eval.json and go on with --resume to score all alike"
+        told.append(f"These models were scored by different versions of raft-ray or vLLM; {anew}.")
     shots = dict.fromkeys(shots for block in methods.values() for shots in block.get("mmlu") or {})
     cut = {f"mmlu.{n}.shortened": f"MMLU prompts ({n}) that were cut from the left to fit the context" for n in shots}
     for key, text in {**UNSCORED, **cut}.items():

@@ -11,12 +11,14 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
+import datasets
 import pytest
 import torch
 from refine_fixture import write_refine_run
 
 from actors.distill.checkpoint import _writing
 from actors.distill.storage import Storage
+from raft_ray.cli.export import export_run
 from raft_ray.compare.derived import derive_folder
 from raft_ray.config import DataConfig
 from raft_ray.data.sources import SUMMARY, records
@@ -128,3 +130,35 @@ def test_the_cache_takes_a_lock_only_where_there_are_any(
 def test_a_checkpoint_on_a_full_disk_names_where_to_free_space(tmp_path: Path) -> None:
     with pytest.raises(RaftError, match=r"\(in TMPDIR\): cannot be written"), _writing(tmp_path):
         torch.save(torch.zeros(10_000), "/dev/full")
+
+
+CARD = "---\nconfigs:\n- config_name: default\n  data_files:\n  - split: train\n    path: train-*\n---\n"
+
+
+@pytest.mark.parametrize("card", ["", "---\nlicense: mit\n---\n", CARD])
+@pytest.mark.parametrize("kind", ["json", "csv", "parquet"])
+def test_a_folder_gives_the_rows_that_it_has_now(tmp_path: Path, card: str, kind: str) -> None:
+    for parent, text in (("v1", "old"), ("v1", "new"), ("v2", "its")):
+        (folder := tmp_path / parent / "rows").mkdir(parents=True, exist_ok=True)
+        (folder / "README.md").write_text(card)
+        getattr(datasets.Dataset.from_list([{"of": text}] * 2), f"to_{kind}")(folder / f"train-1.{kind}")
+        assert read(folder) == [{"of": text}] * 2
+        assert [row for _, row in records(str(folder), DataConfig(train_split="train[:1]"), "train")] == [{"of": text}]
+
+
+def test_without_the_hub_no_other_commit_of_a_data_set_is_read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr(datasets.config, "HF_DATASETS_CACHE", tmp_path / "cache")
+    monkeypatch.setattr(datasets.config, "HF_HUB_OFFLINE", True)
+    monkeypatch.setattr("huggingface_hub.constants.HF_HUB_OFFLINE", True)
+    made: Any = datasets.load_dataset(str(data_folder(tmp_path / "qa")), split="train")
+    shutil.copytree(
+        Path(made.cache_files[0]["filename"]).parent, tmp_path / f"cache/acme___qa/default/0.0.0/{'a' * 40}"
+    )
+    assert read(f"acme/qa@{'a' * 40}") == [{"of": "qa"}]
+    with pytest.raises(DataError, match="the cache gave commit aaaa"):
+        read(f"acme/qa@{'b' * 40}")
+
+
+def test_nothing_is_exported_to_where_ray_deletes_it(tmp_path: Path) -> None:
+    with pytest.raises(RaftError, match="which Ray deletes"):
+        export_run(write_refine_run(tmp_path / "run", 3), tmp_path / "working_dir_files/job/rows.jsonl")

@@ -388,3 +388,20 @@ def test_a_tuned_model_that_loading_would_round_is_named(
         run.evaluate_model(config, str(tuned), base=str(tiny_model)) if named == "eval" else compare.compare(config)
     note = f"model.dtype=bfloat16: rounds away a part of what {tuned} has learned; set model.dtype=float32"
     assert notes.value.args == (note,) * (dtype == "bfloat16")
+
+
+def test_scores_of_two_versions_are_not_mixed_without_a_word() -> None:
+    block = run.described("random:tiny")
+    assert run.unscored({"base": block, "sft": block}) == []
+    (told,) = run.unscored({"base": block | {"scorer": block["scorer"][::-1]}, "sft": block})
+    assert "different versions" in told
+
+
+@pytest.mark.parametrize(("key", "selects"), [("keep=best", True), ("patience=2", True), ("keep=last", False)])
+def test_a_model_that_other_questions_selected_is_not_kept(tmp_path: Path, key: str, selects: bool) -> None:
+    config = settings.load("smoke", ["eval.every=1", "eval.validation=rows.jsonl", f"eval.{key}"])
+    old, new = (Trained(1, "rows", run.hashed(run.what_selects(config, [Row(0, 1, [], a, [a])]))) for a in "ab")
+    old.write(tmp_path)
+    assert old.is_finished(tmp_path)
+    with pytest.raises(ResumeError, match=r"files of eval\.validation") if selects else nullcontext():
+        assert new.is_finished(tmp_path)

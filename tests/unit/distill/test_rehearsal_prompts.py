@@ -29,7 +29,7 @@ from raft_ray.distill.rehearsal import (
     with_forms,
     write_prompts,
 )
-from raft_ray.errors import DataError, RaftError
+from raft_ray.errors import DataError, RaftError, ResumeError
 from raft_ray.evaluate.ifeval import load_prompts
 from raft_ray.models import TINY, load_chat, resolve
 from raft_ray.models.chat import Chat
@@ -303,6 +303,9 @@ def test_a_training_keeps_its_prompts_and_says_so_once_their_source_has_others(t
     again, told = prompts()
     assert again == first
     assert told.endswith("rehearsal.jsonl keeps what the training began with; " + f"{path} has other prompts")
+    (tmp_path / "compare.json").touch()
+    with pytest.raises(ResumeError, match="has other prompts; put them back"):
+        prompts()
 
 
 def test_a_row_of_a_source_that_cannot_be_used_is_named_or_left_out(tmp_path: Path, chat: Chat) -> None:

@@ -257,7 +257,7 @@ def test_no_answer_of_other_weights_is_taken(config: Config, tmp_path: Path, tin
 
 def test_no_answer_of_another_vllm_is_taken(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     _evaluated(config)
-    monkeypatch.setattr("actors.evaluate.eval_actor._VLLM", [])
+    monkeypatch.setattr("actors.evaluate.eval_actor.VLLM", [])
     assert _evaluated(config)[1:] == (3, 180)
 
 
