@@ -151,6 +151,9 @@ class Chat:
             hidden = f"\n{closing}\n\n{hidden}"
         # Where not even that shows it, the turn is answer + end.
         rewrites = bool(opening) or not full.startswith(prompt)
+        # Templates that trim (Llama 3, Gemma) would take the indent of the first line of code, and leave the others'.
+        if re.match(r"( {2}|\t).*\n[ \t]+\S", answer) and full.startswith(prompt + hidden.strip()):
+            full = prompt + hidden.removesuffix(hidden.lstrip()) + full[len(prompt) :]
         ids = self._encode_behind(prompt, hidden if rewrites else full[len(prompt) :])
         stop = next((place for place, id in enumerate(ids) if id in self.stop_ids), None)
         return [*ids, self.end_id] if stop is None else ids[: stop + 1]

@@ -412,3 +412,10 @@ def test_a_switch_that_a_template_only_asks_about_is_one() -> None:
     thinks = "{% if thinking %}Think first. {% endif %}"
     made = with_template(CHATML + OPENS.replace("{% endif %}", thinks + "{% endif %}"), thinking=True)
     assert "Think first." in made.tokenizer.decode(made.prompt([{"role": "user", "content": "What?"}]))
+
+
+@pytest.mark.parametrize("trims", ["", " | trim"])
+def test_code_keeps_the_indent_of_its_first_line(trims: str) -> None:
+    chat = with_template("{% for m in messages %}{{ m.content" + trims + " }}{{ eos_token }}{% endfor %}")
+    code = "    x = 1\n    return x"
+    assert chat.tokenizer.decode(chat.turn([QUESTION], code)[:-1]) == code
