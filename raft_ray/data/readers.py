@@ -83,7 +83,7 @@ def read_file(path: Path, where: str) -> Records:
                 yield SourceOffset(number), record
         else:
             with path.open("rb") as file:
-                yield from _TEXTS.get(kind, _json)(_in_utf8(file, _COMPRESSION.get(path.suffix.lower())))
+                yield from read_text(file, kind, _COMPRESSION.get(path.suffix.lower()))
     except Unusable as error:
         raise DataError(f"{where}: {path.name}: {error}") from error
     except UnicodeDecodeError as error:
@@ -94,6 +94,21 @@ def read_file(path: Path, where: str) -> Records:
         else:
             wrong = f"{getattr(error, 'strerror', None) or first_line(error)}; make the file readable"
         raise DataError(f"{where}: {wrong}") from error
+
+
+def read_text(file: io.BufferedReader, kind: str, compression: str | None = None) -> Records:
+    """The records of an open file with the `ending` `kind`. Raises `Unusable` where the whole file is."""
+    return _TEXTS.get(kind, _json)(_in_utf8(file, compression))
+
+
+def with_labels(record: dict[str, Any], labels: dict[str, list[str]]) -> dict[str, Any]:
+    """`record` with the name of each `ClassLabel` that is one of its choices: the number counts names, not choices.
+    `labels`: the names by column; single letters, as MMLU has them, stand for places."""
+    for key, names in labels.items():
+        if (number := record.get(key, -1)) in range(len(names)) and any(len(name) > 1 for name in names):
+            lists = (each for each in record.values() if isinstance(each, list))
+            record[key] = names[number] if any(names[number] in each for each in lists) else number
+    return record
 
 
 def read_all(path: Path, where: str, make: Callable[[dict[str, Any]], T], needs: str) -> Iterator[T]:
@@ -244,10 +259,16 @@ def _arrow(path: Path) -> Iterator[Any]:
 def _rows(batch: Any, count: int = BATCH) -> Iterator[dict[str, Any] | Unusable]:
     """The rows of a columnar batch, of which `count` are in memory at a time."""
     _check_once(batch.schema.names)
+    kinds = {column.name: column.type for column in batch.schema if "arrow.json" in str(column.type)}
+    info = json.loads((batch.schema.metadata or {}).get(b"huggingface", "{}")).get("info", {})
+    labels = {
+        key: each["names"] for key, each in (info.get("features") or {}).items() if "_type" in each and "names" in each
+    }
     for start in range(0, batch.num_rows, count):
         part = batch.slice(start, count)
         try:
-            yield from part.to_pylist()
+            rows = [row | {key: _decoded(row[key], kinds[key]) for key in kinds} for row in part.to_pylist()]
+            yield from (with_labels(row, labels) for row in rows)
         # Not UTF-8, a day beyond Python's, two fields of a struct with the same name, ..
         except (ValueError, OverflowError) as error:
             if count > 1:
@@ -255,6 +276,15 @@ def _rows(batch: Any, count: int = BATCH) -> Iterator[dict[str, Any] | Unusable]
             else:
                 is_text = isinstance(error, UnicodeDecodeError)
                 yield Unusable("not UTF-8" if is_text else f"has a value that cannot be read ({first_line(error)})")
+
+
+def _decoded(value: Any, kind: Any) -> Any:
+    """Of its type JSON, which `datasets` takes for mixed values, Arrow gives the text."""
+    if isinstance(value, dict) and pa.types.is_struct(kind):
+        return {each.name: _decoded(value[each.name], each.type) for each in kind}
+    if isinstance(value, list) and hasattr(kind, "value_type"):
+        return [_decoded(each, kind.value_type) for each in value]
+    return json.loads(value) if value is not None and isinstance(kind, pa.JsonType) else value
 
 
 _COLUMNAR: dict[str, Callable[[Path], Iterator[Any]]] = {".parquet": _parquet, ".arrow": _arrow}

@@ -14,15 +14,15 @@ import re
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
-from tempfile import TemporaryDirectory
 from typing import Any
 
 from raft_ray.config import DataConfig
+from raft_ray.data.data_sets import load, records_of
 from raft_ray.data.domains import Split, domain_records
 from raft_ray.data.readers import Records, SourceOffset, ending, has_known_ending, read_file
 from raft_ray.errors import DataError, first_line
 from raft_ray.files import home
-from raft_ray.hub import COMMIT, ask_hub, split_revision
+from raft_ray.hub import split_revision
 
 Source = str | list[str]
 
@@ -185,7 +185,7 @@ def _data_set(
     name: str, configuration: str | None, config: DataConfig, split: Split, where: str, revision: str | None = None
 ) -> Records:
     """Of the hub or a folder, through `datasets`: from its cache on disk, or streamed (`data.streaming`)."""
-    from datasets import load_dataset, load_from_disk
+    from datasets import load_from_disk
 
     wanted, saved = getattr(config, f"{split}_split"), _is_saved(Path(name))
     if not saved and Path(name).is_dir() and glob.has_magic(str(Path(name).resolve())):
@@ -193,16 +193,10 @@ def _data_set(
     try:
         if saved:
             loaded = load_from_disk(name)
-            data = loaded[wanted] if isinstance(loaded, dict) else loaded
-        elif Path(name).is_dir():  # The cache goes by a folder's name and card alone, and would give old rows.
-            with TemporaryDirectory(prefix="raft-ray-", ignore_cleanup_errors=True) as cache:
-                yield from _numbered(load_dataset(name, split=wanted, streaming=config.streaming, cache_dir=cache))
-            return
+            found = records_of(loaded[wanted] if isinstance(loaded, dict) else loaded)
         else:
-            ask_hub()
-            data = load_dataset(name, configuration, split=wanted, streaming=config.streaming, revision=revision)
-            _check_commit(data, revision)
-        yield from _numbered(data)
+            found = load(name, configuration, wanted, streaming=config.streaming, revision=revision)
+        yield from _numbered(found)
     # What the hub's client raises depends on its version and on httpx; all of it means that there is no data.
     except Exception as error:
         fix = f"check the folder, and data.{split}_split ({wanted})"
@@ -212,11 +206,3 @@ def _data_set(
                 f"data.{split}_split ({wanted}) and the connection to the hub, or name a file ({KINDS})"
             )
         raise DataError(f"{where}: {fix} ({type(error).__name__}: {first_line(error)})") from error
-
-
-def _check_commit(data: Any, revision: str | None) -> None:
-    """Without the hub `datasets` takes the newest commit in its cache, whichever it was asked for."""
-    for file in getattr(data, "cache_files", [])[:1]:
-        found = Path(file["filename"]).parent.name
-        if found != revision and all(COMMIT.match(f"@{each}") for each in (found, revision)):
-            raise ValueError(f"the cache gave commit {found}")

@@ -131,6 +131,8 @@ def _question(record: dict[str, Any], folder: str | None) -> MmluQuestion:
     choices = record["choices"]
     if not isinstance(choices, list) or not 2 <= len(choices) <= len(LETTERS):
         raise Unusable("choices is no list of 2 to 10 texts")
+    if any(type(choice) not in (str, int) for choice in choices):  # 1.10 would be 1.1.
+        raise Unusable("a choice is no text; write it in quotes")
     subject = record.get("subject") or folder
     if subject is None:
         raise Unusable("subject is missing")

@@ -1,0 +1,100 @@
+"""Data sets that `datasets` finds, fetches and slices: of the hub, or a folder with a card.
+
+Their CSV and JSON files are parsed by `raft_ray.data.readers`. `datasets` would guess types: `007` is 7 to it, `NA`
+nothing, and `1969-07-20` a time.
+"""
+
+from __future__ import annotations
+
+import io
+import json
+import logging
+from collections.abc import Iterable, Iterator
+from contextlib import suppress
+from functools import partial
+from itertools import islice
+from pathlib import Path
+from tempfile import TemporaryDirectory
+from typing import Any
+
+import pyarrow as pa
+
+from raft_ray.data.readers import BATCH, read_text, with_labels
+from raft_ray.hub import COMMIT, ask_hub
+from raft_ray.json_files import Unusable
+
+_RECORD = "raft_ray_record"
+"""The one column of a parsed text file, in JSON: the record, or a text that says why there is none."""
+_PLAIN = {"name", "version", "description", "data_dir", "data_files", "features", "sep", "delimiter"}
+"""Options of a card that our readers need not know; they find a table's separator themselves."""
+_TEXT = ("csv", "json")
+
+_log = logging.getLogger(__name__)
+
+
+def load(name: str, configuration: str | None, split: str, *, streaming: bool, revision: str | None) -> Iterator[Any]:
+    """The records of a split; one that could not be read is an `Unusable`. Raises whatever `datasets` does."""
+    import datasets
+
+    with TemporaryDirectory(prefix="raft-ray-", ignore_cleanup_errors=True) as temporary:
+        # The cache goes by a folder's name and card alone, and would give old rows.
+        if not (local := {"cache_dir": temporary} if Path(name).is_dir() else {}):
+            ask_hub()
+        data, cache = None, f"{temporary if local else datasets.config.HF_DATASETS_CACHE}/raft-ray"
+        with suppress(Exception):  # `datasets` reads more layouts and has a cache of its own; else it says why not.
+            builder = datasets.load_dataset_builder(name, configuration, revision=revision, cache_dir=cache)
+            data = _parsed(builder, split, streaming)
+        if data is None:
+            data = datasets.load_dataset(
+                name, configuration, split=split, streaming=streaming, revision=revision, **local
+            )
+            if getattr(data, "builder_name", None) in _TEXT:
+                _log.warning("%s: `datasets` has guessed its types (007 as 7); name its files to keep every text", name)
+        _check_commit(data, revision)
+        yield from records_of(data)
+
+
+def records_of(data: Any) -> Iterator[Any]:
+    """The records of a `Dataset` or `IterableDataset`."""
+    features = getattr(data, "features", None) or {}
+    labels = {key: kind.names for key, kind in features.items() if hasattr(kind, "names")}
+    for row in data:
+        record = json.loads(row[_RECORD]) if _RECORD in row else with_labels(row, labels)
+        yield Unusable(record) if isinstance(record, str) else record
+
+
+def _parsed(builder: Any, split: str, streaming: bool) -> Any:
+    """The split with the column `_RECORD`; none of other files than text, and where a card says how to parse them."""
+    from datasets import Features, Value
+
+    if builder.name != "cache":  # which stands in without the hub
+        usual = vars(type(builder.config)()) if builder.name in _TEXT else None
+        if usual is None or any(getattr(builder.config, key) != usual[key] for key in usual.keys() - _PLAIN):
+            return None
+        builder._generate_tables = partial(_tables, f".{builder.name}")  # What each builder has to implement.
+        builder.info.features = Features({_RECORD: Value("string")})
+    if streaming:
+        return builder.as_streaming_dataset(split=split)
+    builder.download_and_prepare()
+    return builder.as_dataset(split=split)
+
+
+def _tables(kind: str, files_iterables: Iterable[Iterable[str]], **_: Any) -> Iterator[tuple[Any, pa.Table]]:
+    from datasets.builder import Key
+    from datasets.utils.file_utils import xopen
+
+    for shard, files in enumerate(files_iterables):
+        for file in files:
+            with xopen(file, "rb") as stream:
+                found = read_text(io.BufferedReader(stream), kind)
+                while batch := list(islice(found, BATCH)):
+                    texts = [json.dumps(record, default=str) for _, record in batch]
+                    yield Key(shard, batch[0][0].line), pa.table({_RECORD: texts})
+
+
+def _check_commit(data: Any, revision: str | None) -> None:
+    """Without the hub `datasets` takes the newest commit in its cache, whichever it was asked for."""
+    for file in getattr(data, "cache_files", [])[:1]:
+        found = Path(file["filename"]).parent.name
+        if found != revision and all(COMMIT.match(f"@{each}") for each in (found, revision)):
+            raise ValueError(f"the cache gave commit {found}")
