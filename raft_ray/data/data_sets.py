@@ -25,8 +25,8 @@ from raft_ray.json_files import Unusable
 
 _RECORD = "raft_ray_record"
 """The one column of a parsed text file, in JSON: the record, or a text that says why there is none."""
-_PLAIN = {"name", "version", "description", "data_dir", "data_files", "features", "sep", "delimiter"}
-"""Options of a card that our readers need not know; they find a table's separator themselves."""
+_PLAIN = {"name", "version", "description", "data_dir", "data_files", "features", "sep"}
+"""Options of a card that our readers need not know; of separators, that is commas and tabs."""
 _TEXT = ("csv", "json")
 
 _log = logging.getLogger(__name__)
@@ -40,27 +40,35 @@ def load(name: str, configuration: str | None, split: str, *, streaming: bool, r
         # The cache goes by a folder's name and card alone, and would give old rows.
         if not (local := {"cache_dir": temporary} if Path(name).is_dir() else {}):
             ask_hub()
+        elif split.isidentifier() and split != "all":  # Only slices need a copy.
+            streaming = True
         data, cache = None, f"{temporary if local else datasets.config.HF_DATASETS_CACHE}/raft-ray"
         with suppress(Exception):  # `datasets` reads more layouts and has a cache of its own; else it says why not.
             builder = datasets.load_dataset_builder(name, configuration, revision=revision, cache_dir=cache)
-            data = _parsed(builder, split, streaming)
+            if (parsed := _parsed(builder, split, streaming)) is not None:
+                _check_commit(parsed, revision)
+                next(iter(parsed))  # A stream fails no sooner.
+                data = parsed
         if data is None:
             data = datasets.load_dataset(
                 name, configuration, split=split, streaming=streaming, revision=revision, **local
             )
             if getattr(data, "builder_name", None) in _TEXT:
                 _log.warning("%s: `datasets` has guessed its types (007 as 7); name its files to keep every text", name)
-        _check_commit(data, revision)
+            _check_commit(data, revision)
         yield from records_of(data)
 
 
 def records_of(data: Any) -> Iterator[Any]:
     """The records of a `Dataset` or `IterableDataset`."""
-    features = getattr(data, "features", None) or {}
-    labels = {key: kind.names for key, kind in features.items() if hasattr(kind, "names")}
+    labels = _labels(getattr(data, "features", None) or {})
     for row in data:
         record = json.loads(row[_RECORD]) if _RECORD in row else with_labels(row, labels)
         yield Unusable(record) if isinstance(record, str) else record
+
+
+def _labels(features: Any) -> dict[str, list[str]]:
+    return {key: kind.names for key, kind in features.items() if hasattr(kind, "names")}
 
 
 def _parsed(builder: Any, split: str, streaming: bool) -> Any:
@@ -71,7 +79,9 @@ def _parsed(builder: Any, split: str, streaming: bool) -> Any:
         usual = vars(type(builder.config)()) if builder.name in _TEXT else None
         if usual is None or any(getattr(builder.config, key) != usual[key] for key in usual.keys() - _PLAIN):
             return None
-        builder._generate_tables = partial(_tables, f".{builder.name}")  # What each builder has to implement.
+        if not (kind := {None: ".json", ",": ".csv", "\t": ".tsv"}.get(getattr(builder.config, "sep", None))):
+            return None
+        builder._generate_tables = partial(_tables, kind, builder.info.features or {})  # Each builder has its own.
         builder.info.features = Features({_RECORD: Value("string")})
     if streaming:
         return builder.as_streaming_dataset(split=split)
@@ -79,7 +89,9 @@ def _parsed(builder: Any, split: str, streaming: bool) -> Any:
     return builder.as_dataset(split=split)
 
 
-def _tables(kind: str, files_iterables: Iterable[Iterable[str]], **_: Any) -> Iterator[tuple[Any, pa.Table]]:
+def _tables(
+    kind: str, features: Any, files_iterables: Iterable[Iterable[str]], **_: Any
+) -> Iterator[tuple[Any, pa.Table]]:
     from datasets.builder import Key
     from datasets.utils.file_utils import xopen
 
@@ -88,8 +100,18 @@ def _tables(kind: str, files_iterables: Iterable[Iterable[str]], **_: Any) -> It
             with xopen(file, "rb") as stream:
                 found = read_text(io.BufferedReader(stream), kind)
                 while batch := list(islice(found, BATCH)):
-                    texts = [json.dumps(record, default=str) for _, record in batch]
+                    texts = [json.dumps(_declared(record, features)) for _, record in batch]
                     yield Key(shard, batch[0][0].line), pa.table({_RECORD: texts})
+
+
+def _declared(record: dict[str, Any] | Unusable, features: Any) -> Any:
+    """What `_RECORD` holds: with the integers and labels that a card declares, which may count choices."""
+    if isinstance(record, Unusable):
+        return str(record)
+    for key, kind in features.items():
+        if "int" in getattr(kind, "dtype", "") and str(record.get(key)).isdecimal():
+            record[key] = int(record[key])
+    return with_labels(record, _labels(features))
 
 
 def _check_commit(data: Any, revision: str | None) -> None:

@@ -94,6 +94,18 @@ def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: 
     }
 
 
+def is_numbered(record: dict[str, Any], columns: ColumnsConfig, answer: str) -> bool | None:
+    """Whether a record's answer, a digit in a text as CSV has it, became `answer` as the number of a choice. False
+    where it was taken as the text of one, and is the number of another; none for all other records."""
+    if not any(isinstance(value, str) and len(value) == 1 and value.isdecimal() for value in record.values()):
+        return None
+    record = _as_usual(record, columns)
+    said, choices = record.get(_field(record, columns, "answer") or ""), _offered(record, columns)[1]
+    if not (isinstance(choices, list) and isinstance(said, str) and said in map(str, range(len(choices)))):
+        return None
+    return said != answer if answer in choices and choices[int(said)] != said else None
+
+
 def prompt_of(record: dict[str, Any], columns: ColumnsConfig) -> Messages:
     """The chat before the answer, of a record that need not have one. Raises `Unusable`."""
     return _chat(_as_usual(record, columns), columns)[0]

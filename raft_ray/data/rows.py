@@ -20,7 +20,7 @@ from raft_ray.config.references import leaves
 from raft_ray.data.messages import Messages
 from raft_ray.data.normalise import count_words
 from raft_ray.data.readers import SourceOffset, ending
-from raft_ray.data.record import MISCOUNTED, row_fields, unread_fields
+from raft_ray.data.record import MISCOUNTED, is_numbered, row_fields, unread_fields
 from raft_ray.data.sources import DOMAIN, Source, Split, records
 from raft_ray.errors import DataError
 from raft_ray.json_files import Unusable
@@ -98,7 +98,7 @@ def iterate(
     `check`: what a good row must pass besides. `unread` counts the fields with passages that no row has. Raises
     `DataError` when the source is missing, of an unknown kind or broken."""
     limit = config.limit if split == "train" else None
-    index = 0
+    index, numbered = 0, dict[str, bool]()
     # Validation questions, which are read as test questions, may lack what these have.
     absent = _named(config.columns, split) if source == getattr(config, split) else {}
     for place, record in records(source, config, split):
@@ -125,6 +125,13 @@ def iterate(
         except (Unusable, DataError) as error:
             yield BadRow(**vars(place), reason=one_line(str(error))[:_REASON])
             continue
+        if (way := is_numbered(record, columns, row.answer)) is not None and numbered.setdefault(
+            place.file, way
+        ) != way:
+            raise DataError(
+                f"data.{split}={source}: {place}: some answers are the number of a choice, and others may be its text; "
+                "write them as letters, or as numbers in JSON"
+            )
         yield row
         index += 1
         if index == limit:

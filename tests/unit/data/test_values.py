@@ -48,12 +48,20 @@ def test_no_type_is_guessed(tmp_path: Path, ending: str, text: str) -> None:
     assert values(tmp_path) == values(tmp_path, streaming=True) == values(file)
 
 
-def test_what_only_datasets_can_parse_is_read_with_a_warning(tmp_path: Path, caplog: pytest.LogCaptureFixture) -> None:
-    (tmp_path / "train.json").write_text('{"rows": [{"prompt": "q"}]}')
-    (tmp_path / "README.md").write_text(
-        "---\nconfigs: [{config_name: default, data_files: train.json, field: rows}]\n---"
-    )
-    assert values(tmp_path) == ["{'prompt': 'q'}"]
+@pytest.mark.parametrize(
+    ("name", "text", "option"),
+    [
+        ("train.json", '{"rows": [{"a": "q", "b": "r"}]}', "field: rows"),
+        ("train.json", '{\n"a": "q",\n"b": "r"\n}', ""),
+        ("train.csv", "a~b\nq~r\n", "sep: '~'"),
+    ],
+)
+def test_what_only_datasets_can_parse_is_read_with_a_warning(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture, name: str, text: str, option: str
+) -> None:
+    (tmp_path / name).write_text(text)
+    (tmp_path / "README.md").write_text(f"---\nconfigs: [{{config_name: default, data_files: {name}, {option}}}]\n---")
+    assert values(tmp_path) == ["{'a': 'q', 'b': 'r'}"]
     assert "has guessed its types" in caplog.text
 
 
@@ -85,3 +93,13 @@ def test_no_choice_of_mmlu_is_written_as_python_would(tmp_path: Path, choice: st
     )
     with pytest.raises(DataError, match="a choice is no text"):
         load_mmlu(str(tmp_path), None, 0, [0])
+
+
+def test_digits_count_choices_in_all_rows_or_in_none(tmp_path: Path) -> None:
+    (tmp_path / "train.csv").write_text("question,A,B,answer\nFrance?,Rome,Paris,1\n1+1?,1,2,1\n")
+    with pytest.raises(DataError, match="line 3: some answers are the number of a choice"):
+        read_table(str(tmp_path), DataConfig(), split="train")
+    kinds = {"question": "string", "A": "string", "B": "string", "answer": "int64"}
+    features = [{"name": name, "dtype": kind} for name, kind in kinds.items()]
+    (tmp_path / "README.md").write_text(f"---\ndataset_info:\n  features: {features}\n---\n")
+    assert [row.answer for row in read_table(str(tmp_path), DataConfig(), split="train")] == ["Paris", "2"]
