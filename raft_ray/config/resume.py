@@ -96,6 +96,7 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     records = folder / "metrics.jsonl"
     begun = records.exists() and records.stat().st_size > 0
     falls = config.learner.schedule is not Schedule.constant
+    holds_out = config.eval.every and not config.eval.validation  # Refined rows lack those, and would lose more.
     another = "start a new run with --run-dir"
     # The folder of a main run holds refined rows and every other model as well.
     retrain = another if longer and folder == Path(config.run.dir) else "remove that folder to train it anew"
@@ -123,7 +124,7 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
         if key.startswith(("learner.", "distill.", "teacher.", "rollout.")):
             if folder == Path(config.run.dir, "methods", config.distill.method.value):
                 back += f" (for this baseline alone: {assigned(f'run.overrides.{folder.name}.{key}', was)})"
-            elif anew == another and begun and (folder / "refined").is_dir():
+            elif anew == another and begun and (folder / "refined").is_dir() and not holds_out:
                 anew += f" (data.train={folder / 'refined'} refine.enabled=false keeps stage 1)"
         raise ConfigError(f"{assigned(key, value)}: {what} with {typed(was)}; {back}, or {anew}")
 

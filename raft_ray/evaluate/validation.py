@@ -137,7 +137,8 @@ def stops(lines: Sequence[ValidationRecord], asked: EvalConfig) -> bool:
     chosen = best(lines, asked.max_drift)
     if asked.patience is None or chosen is None:
         return False
-    if not chosen["accuracy"] and (asked.max_drift is None or lines[-1]["drift"] <= asked.max_drift):
+    within = asked.max_drift is None or lines[-1]["drift"] <= asked.max_drift
+    if within and not any(line["accuracy"] for line in lines):
         return False
     return sum(line["step"] > chosen["step"] for line in lines) >= asked.patience
 

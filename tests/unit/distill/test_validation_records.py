@@ -204,3 +204,5 @@ def test_patience_waits_for_a_first_right_answer_within_the_drift_limit(
     for step in (0, 10, 20, 30):
         evaluated(made, step, "no", step / 100)
     assert made.verdict(30).stops == stops
+    made.lines[0]["accuracy"] = 0.6  # A model that has lost what it knew is not waited for.
+    assert made.verdict(30).stops
