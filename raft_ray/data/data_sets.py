@@ -32,7 +32,9 @@ _TEXT = ("csv", "json")
 _log = logging.getLogger(__name__)
 
 
-def load(name: str, configuration: str | None, split: str, *, streaming: bool, revision: str | None) -> Iterator[Any]:
+def read_split(
+    name: str, configuration: str | None, split: str, *, streaming: bool, revision: str | None
+) -> Iterator[Any]:
     """The records of a split; one that could not be read is an `Unusable`. Raises whatever `datasets` does."""
     import datasets
 

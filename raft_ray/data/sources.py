@@ -17,7 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.config import DataConfig
-from raft_ray.data.data_sets import load, records_of
+from raft_ray.data.data_sets import read_split, records_of
 from raft_ray.data.domains import Split, domain_records
 from raft_ray.data.readers import Records, SourceOffset, ending, has_known_ending, read_file
 from raft_ray.errors import DataError, first_line
@@ -195,7 +195,7 @@ def _data_set(
             loaded = load_from_disk(name)
             found = records_of(loaded[wanted] if isinstance(loaded, dict) else loaded)
         else:
-            found = load(name, configuration, wanted, streaming=config.streaming, revision=revision)
+            found = read_split(name, configuration, wanted, streaming=config.streaming, revision=revision)
         yield from _numbered(found)
     # What the hub's client raises depends on its version and on httpx; all of it means that there is no data.
     except Exception as error:
