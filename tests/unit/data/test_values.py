@@ -2,13 +2,13 @@
 
 from __future__ import annotations
 
-import gzip
 import json
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
 
 import datasets
+import pyarrow as pa
 import pytest
 
 from raft_ray.config import DataConfig
@@ -33,6 +33,7 @@ def answers(*values: Any) -> str:
         ("csv", "prompt,answer\nNA,007\nNone,1.10\nq,12345678901234567890\n"),
         ("csv", "prompt,answer\nFrance?,Paris, of course\n"),
         ("csv.gz", "prompt,answer\n" + "q,007\n" * 2500),
+        ("jsonl.zst", answers("007", "1969-07-20")),
         ("tsv", "prompt\tanswer\nq, or so\ttrue\n"),
         ("jsonl", answers("1969-07-20", "2024-03-01T10:00:00+02:00")),
         ("jsonl", answers(["a", "b"], '["red"]', '"Hi"', "42")),
@@ -42,7 +43,8 @@ def answers(*values: Any) -> str:
 )
 def test_no_type_is_guessed(tmp_path: Path, ending: str, text: str) -> None:
     file = tmp_path / f"train.{ending}"
-    file.write_bytes(gzip.compress(text.encode()) if ending.endswith("gz") else text.encode())
+    with pa.output_stream(file) as stream:  # It compresses by the ending.
+        stream.write(text.encode())
     assert values(tmp_path, train_split="train[:100%]") == values(file)
     (tmp_path / "README.md").write_text("---\nlicense: mit\n---\n")
     assert values(tmp_path) == values(tmp_path, streaming=True) == values(file)
