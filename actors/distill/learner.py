@@ -166,6 +166,8 @@ class Rank:
             weights = self._weights(step + 1)
             metrics = self._metrics(losses, [*batches, *rehearsal]) | {"lr": lr}
             self._check_update(step, metrics["grad_norm"])
+            if self.passed_over:
+                metrics["grad_norm"] = None  # JSON has no infinity.
             clock.lap("sync")
             metrics["seconds"] = clock.step_done()
             if self.rank == 0:

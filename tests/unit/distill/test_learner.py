@@ -298,6 +298,7 @@ def test_a_step_that_changes_nothing_is_told_and_several_in_a_row_end_the_run(mo
     run = Run(monkeypatch, "sft", 1)
     notices = [text for what, text in run.said if what == "notice"]
     assert notices == [f"step {step} has changed nothing: its gradients are not finite" for step in (1, 2)]
+    assert [metrics["grad_norm"] for metrics in run.published] == [None, None]
     with pytest.raises(RaftError, match=r"gradients of 3 steps in a row, up to step 2, are not finite.*learner\.lr"):
         Run(monkeypatch, "sft", 0)
 
