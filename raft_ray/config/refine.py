@@ -112,7 +112,7 @@ class RefineConfig:
     similarity_on: SimilarityOn = SimilarityOn.answer
     require_key_facts: bool = True
     """Refuse a rewrite that loses the gold answer's numbers, names, code or terse content, or that adds or drops an
-    English negation, whatever its cosine."""
+    English negation, whatever its cosine. Answers with JSON or code outside of backticks are not rewritten."""
     refuse_invented: bool = True
     """Refuse a rewrite with numbers or names that stand neither in the chat nor in the gold answer."""
     attempts: PositiveInt = 1

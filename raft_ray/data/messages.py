@@ -109,9 +109,11 @@ def _how_to_convert(value: Any) -> str:
     if isinstance(value, bool | float):
         return "; write it in quotes"
     if isinstance(value, dict):
-        return f"; data.columns can name a part of it behind a dot ({', '.join(value)})"
+        return (
+            f"; data.columns can name a part of it behind a dot ({', '.join(value)}), or write it as text (json.dumps)"
+        )
     if isinstance(value, list) and value and isinstance(value[0], dict):
-        return "; a chat belongs in data.columns.messages, its answer included"
+        return "; a chat belongs in data.columns.messages, its answer included; write other JSON as text (json.dumps)"
     if isinstance(value, list):
         return "; it must be one text" if value else "; it is empty"
     return ""

@@ -22,6 +22,7 @@ from typing import Any
 
 from raft_ray.config import ColumnsConfig
 from raft_ray.config.references import leaves
+from raft_ray.data.code import marked_results
 from raft_ray.data.messages import Messages, checked, read_chat
 from raft_ray.data.normalise import Passage, count_words, token_keys
 from raft_ray.json_files import Unusable, fields_once
@@ -41,8 +42,6 @@ _CHOICE = re.compile(r"[A-J]|(?i:(option|choice)[ _]?[a-j\d])")
 """What a field is called that has one of the choices."""
 _PYTHON_CHAT = re.compile(r"\[\{(?=.*'(role|from)': '(user|assistant|human|gpt)')(?=.*'(content|value)': )", re.DOTALL)
 """What pandas writes of a chat into a CSV file."""
-_RESULT = re.compile(r"\n#### *(\S.*)\Z")
-"""How GSM8K ends a worked solution: a response that has the result is right."""
 MISCOUNTED = "is the number of no choice"
 """In the reason why a row is refused whose data set may count from 1 on, so that its other rows are wrong."""
 _PASSAGE = 20
@@ -84,10 +83,11 @@ def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: 
     else:
         right = [said]
     right += _texts(record[others], others) if others else []
+    results = marked_results(right[0])  # One of several is no whole answer.
     return {
         "messages": messages,
         "answer": right[0],
-        "answers": list(dict.fromkeys([*right, *_RESULT.findall(right[0])])),
+        "answers": list(dict.fromkeys([*right, *(results if len(results) == 1 else ())])),
         "choices": _choices(right[0], labels, choices, question) if with_choices else None,
         "rewrite": None if _is_false(record.get("accepted")) else _optional(record, "rewrite"),
         "fused": _optional(record, "fused"),

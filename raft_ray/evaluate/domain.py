@@ -13,7 +13,7 @@ response side by side, numbers with their sign and unit. Three things need more 
 - The word or number after `not`, `isn't` or `non-` is denied, also in bold or in quotes (`not **spam**`), and the
   numbers of steps (`1.`, `Step 2`) are no results.
 
-Knows nothing about models, prompts or files: texts only.
+Answers in JSON or other code have rules of their own (`raft_ray.data.code`).
 """
 
 from __future__ import annotations
@@ -25,6 +25,7 @@ from statistics import fmean
 from typing import Any
 
 from raft_ray.config import DomainMetric
+from raft_ray.data.code import has_code
 from raft_ray.data.languages import reader_of
 from raft_ray.data.normalise import OPPOSITES, Passage, has_symbol, is_short, token_keys, tokens, visible
 from raft_ray.data.number_words import in_digits
@@ -47,15 +48,12 @@ _STEP = re.compile(r"(?im)^[ \t*#]*(?:step (\d\d?)\b|(\d\d?)[.)](?=\**[ \t]+\S))
 
 def contains(response: str, answers: Sequence[str]) -> bool:
     """Whether any of `answers` occurs in `response`, by the rules above. Raises `DataError` on a blank answer."""
-    return any(_contains(response, answer) for answer in answers)
+    return any(_is_right(response, answer, alone=False) for answer in answers)
 
 
 def exact(response: str, answers: Sequence[str]) -> bool:
     """Whether `response` is one of `answers` and nothing else, by the same rules. Raises `DataError` likewise."""
-    return any(
-        _contains(response, answer) and Passage(token_keys(answer, answer=True)).has(token_keys(response, answer=True))
-        for answer in answers
-    )
+    return any(_is_right(response, answer, alone=True) for answer in answers)
 
 
 def domain_scores(verdicts: Mapping[str, Sequence[bool]], metric: DomainMetric) -> dict[str, Any]:
@@ -72,6 +70,14 @@ def domain_scores(verdicts: Mapping[str, Sequence[bool]], metric: DomainMetric) 
         chosen = "choice" if "choice" in verdicts else "contains"
     metrics = {name: {"accuracy": fmean(rights), "correct": list(rights)} for name, rights in verdicts.items()}
     return {**metrics[chosen], "n": counts.pop(), "metric": chosen, "metrics": metrics}
+
+
+def _is_right(response: str, answer: str, *, alone: bool) -> bool:
+    if (as_code := has_code(response, answer, alone=alone)) is not None:
+        return as_code
+    return _contains(response, answer) and (
+        not alone or Passage(token_keys(answer, answer=True)).has(token_keys(response, answer=True))
+    )
 
 
 def _contains(response: str, answer: str) -> bool:

@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from raft_ray.config import RefineConfig
+from raft_ray.data.code import marked_results
 from raft_ray.data.languages import is_english, likelihoods, reader_of
 from raft_ray.data.normalise import words
 from raft_ray.models.templates import fill, literals
@@ -31,6 +32,7 @@ _PREAMBLE = re.compile(
     r"\b(?:answer|sentence|version|rewrite|rewriting|response|paraphrase|statement)\b[^\n:]{0,40}:",
     re.IGNORECASE,
 )
+_FENCE_OR_TAG = re.compile(r"```|</\w+>")
 _LEAK_AT_START = 3
 _LEAK_ANYWHERE = 4
 _CIRCLES = 3
@@ -142,7 +144,13 @@ def invented(case: Case, config: RefineConfig) -> bool:
     return config.refuse_invented and bool(invented_facts(known, case.candidate))
 
 
-_IN_ORDER = (tags, empty, leak, echo, unchanged, repetition, language, length, key_facts, opposite, invented)
+def marks(case: Case, config: RefineConfig) -> bool:
+    """Has lost or changed what a program finds the result by: `#### 7`, a box of LaTeX, a fence of code, a tag."""
+    gold, said = ({*marked_results(text), *_FENCE_OR_TAG.findall(text)} for text in (case.gold, case.candidate))
+    return config.require_key_facts and not gold <= said
+
+
+_IN_ORDER = (tags, empty, leak, echo, unchanged, repetition, language, length, key_facts, opposite, invented, marks)
 GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard for guard in _IN_ORDER}
 """The first that fires gives the reason."""
 

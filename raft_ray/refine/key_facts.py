@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import regex
 
+from raft_ray.data.code import BACKTICKED
 from raft_ray.data.languages import is_english, likelihoods
 from raft_ray.data.normalise import (
     ARTICLES,
@@ -38,7 +39,6 @@ TERSE_WORDS = 6
 """An answer of at most so many words, without numbers among more than three, is a fact as a whole. Of scripts without
 spaces two letters count as a word."""
 
-_CODE = re.compile(r"```(?:[\w+#-]*\r?\n)?(.+?)```|`([^`\n]+)`", re.DOTALL)
 _LINE_END = re.compile(r"(?<![ \t\r])[ \t\r]*\n")
 _CLAUSE = re.compile(r"(?i)[.,](?!\d)|[;:!?()\n]|\b(?:but|because|although)\b")
 _NEGATION = re.compile(r"(?i)(?:\b(?:not|no|never|cannot|neither|nor|without)|n['’]t)\b(?!\s(?:only|just)\b)")
@@ -106,7 +106,7 @@ def key_facts(answer: str) -> list[str]:
         pieces = [piece.lstrip(_PUNCTUATION).rstrip(f"{_PUNCTUATION}.") for piece in _LIST.split(rest)]
         terse = [piece for piece in pieces if {token.text.lower() for token in tokens(piece)} - idle]
         return list(dict.fromkeys([*(letter for _, letter in found), *terse]))
-    for pattern in (_CODE, _QUOTED, _ADDRESS):
+    for pattern in (BACKTICKED, _QUOTED, _ADDRESS):
         rest = _take(pattern, rest, found)
     found += _numbers_and_names(rest)
     found += [(token.start, token.text) for token in tokens(rest) if token.key in _COUNTS and not token.is_number]
@@ -132,7 +132,7 @@ def missing_facts(answer: str, text: str, right: Sequence[str] = ()) -> list[str
     if amounts := _changed_amounts(folded_answer, folded_text):
         return amounts
     said = _LINE_END.sub("\n", folded_text)
-    codes = ((fenced or inline).strip() for fenced, inline in _CODE.findall(folded_answer))
+    codes = ((fenced or inline).strip() for fenced, inline in BACKTICKED.findall(folded_answer))
     changed = [code for code in codes if _LINE_END.sub("\n", code) not in said]
     return [fact for fact in key_facts(answer) if not states(text, fact) or any(code in fact for code in changed)]
 

@@ -15,6 +15,7 @@ from functools import cached_property, partial
 
 from raft_ray.config import RefineConfig
 from raft_ray.data import Row
+from raft_ray.data.code import has_bare_code
 from raft_ray.data.normalise import count_words
 from raft_ray.models.templates import asking
 from raft_ray.models.thinking import without_thinking
@@ -23,7 +24,7 @@ from raft_ray.refine.generation import Completion, Generate, Request
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case, Judge, conversation, filter_cases, make_judges
 from raft_ray.refine.key_facts import TERSE_WORDS
-from raft_ray.refine.schema import OFF, Candidate, RefinedRow
+from raft_ray.refine.schema import CODE, OFF, Candidate, RefinedRow
 
 
 @dataclass(frozen=True)
@@ -43,8 +44,11 @@ class Refiner:
     def rewrite(self, rows: list[RefinedRow]) -> None:
         """Eqs. 1-3 in place, `refine.attempts` times at most, for rows as `unrefined` makes them; what is accepted is
         `fused` until `fuse`."""
+        for row in rows:
+            if self.config.require_key_facts and has_bare_code(row["answer"]):
+                row["refused"] = CODE
         for attempt in range(self.config.attempts):
-            if pending := [row for row in rows if not row["accepted"]]:
+            if pending := [row for row in rows if row["refused"] not in (None, CODE)]:
                 self._rewrite_once(pending, attempt)
 
     def fuse(self, rows: list[RefinedRow]) -> None:

@@ -30,6 +30,8 @@ from raft_ray.refine.generation import Message
 
 OFF = "off"
 """`refused` of rows that were never refined (`refine.enabled=false`)."""
+CODE = "code"
+"""`refused` of rows that are not rewritten: the gold answer has code outside of backticks, which no guard can check."""
 FAILED = "failed"
 """`refused` of rows whose rewriter gave no text although all retries were used up."""
 
@@ -211,6 +213,8 @@ def headline(summary: dict[str, Any], folder: Path) -> str:
         said += f"; the others keep the gold answer ({refused})"
     if 2 * summary["refused"].get("similarity", 0) > summary["rows"]:
         said += "; most are below refine.tau: of long English answers wordllama wants 0.6 (docs/refinement.md)"
+    if summary["refused"].get(CODE) == summary["rows"]:
+        said += "; code and JSON are not reworded: refine.enabled=false distill.target=gold saves this stage"
     for role, what in summary.get("mostly", {}).items():
         limit = "judge_max_new_tokens" if role.startswith("judge ") else "max_new_tokens"
         said += {
