@@ -17,7 +17,7 @@ BACKTICKED = re.compile(r"```(?:[\w+#-]*\r?\n)?(.+?)```|`([^`\n]+)`", re.DOTALL)
 
 # Five braces deep: without a limit, a model that opens box after box would take quadratic time.
 _IN_BRACES = r"(?:[^{}]|\{" * 5 + r"[^{}]*+" + r"\})*+" * 5
-_RESULT = re.compile(rf"(?:\A|\n)#### *(\S.*)\Z|\\boxed(?: (\w+)|\{{({_IN_BRACES})\}})")
+_RESULT = re.compile(rf"\n#### *(\S.*)\Z|\\boxed(?: (\w+)|\{{({_IN_BRACES})\}})")
 # A sentence begins with one capital: `Select a card from the list`.
 _SQL = re.compile(
     r"""(?![A-Z][a-z])(?i:select\s(?s:.{0,500}?)\bfrom\s(?!the\ ) | insert\ into\ \S+\s*(?:\(|values|select)
@@ -55,7 +55,7 @@ def has_bare_code(text: str) -> bool:
 
 def marked_results(text: str) -> list[str]:
     r"""What `text` marks as its result: in a last line as GSM8K does (`#### 7`), or as MATH does (`\boxed{7}`)."""
-    return list(dict.fromkeys(filter(visible, map("".join, _RESULT.findall(text.rstrip())))))
+    return list(dict.fromkeys(filter(visible, map("".join, _RESULT.findall("\n" + text.rstrip())))))
 
 
 def has_code(response: str, answer: str, *, alone: bool) -> bool | None:
