@@ -13,7 +13,8 @@ response side by side, numbers with their sign and unit. Three things need more 
 - The word or number after `not`, `isn't` or `non-` is denied, also in bold or in quotes (`not **spam**`), and the
   numbers of steps (`1.`, `Step 2`) are no results.
 
-Answers in JSON or other code have rules of their own (`raft_ray.data.code`).
+Code, JSON and formulas have rules of their own (`raft_ray.data.code`, `raft_ray.data.formulas`). A number inside a
+formula is no result, and where a response marks its result (a box, `#### 7`), no other number or formula counts.
 """
 
 from __future__ import annotations
@@ -25,7 +26,8 @@ from statistics import fmean
 from typing import Any
 
 from raft_ray.config import DomainMetric
-from raft_ray.data.code import has_code
+from raft_ray.data.code import has_code, marked_results
+from raft_ray.data.formulas import has_latex, missing_formulas, only_formulas, without_operands
 from raft_ray.data.languages import reader_of
 from raft_ray.data.normalise import OPPOSITES, Passage, has_symbol, is_short, token_keys, tokens, visible
 from raft_ray.data.number_words import in_digits
@@ -44,6 +46,12 @@ _UNDECIDED = re.compile(
     r"|是否(?=[^定\W])|是这样|(?<=[^不是为為\W])是(?!的?(?:[。，！.,!]|$)|肯定)"  # `whether`, and `is` inside a clause
 )
 _STEP = re.compile(r"(?im)^[ \t*#]*(?:step (\d\d?)\b|(\d\d?)[.)](?=\**[ \t]+\S))")
+_LATEX = re.compile(r"\\[a-z$]|[_^]\{|\d,-?\d")
+_BOX = re.compile(r"\s*\$*\\boxed\{(.+)\}[$.\s]*")
+_IMPLIED = re.compile(r"\A(?:[a-z] ?(?:=|\\in\b)|\\\$)|\^\{?\\circ\}?\Z")
+"""What a marked result may leave out, as in the MATH benchmark: `x =`, and dollars and degrees in LaTeX."""
+_NEXT_QUESTION = re.compile(r"\n(?:Q|Question|Problem):")
+_NO_RESULT = re.compile(r"(?:\d\. )?[A-Z][a-z]{2}|\(?[A-J]\)?$")
 
 
 def contains(response: str, answers: Sequence[str]) -> bool:
@@ -75,9 +83,27 @@ def domain_scores(verdicts: Mapping[str, Sequence[bool]], metric: DomainMetric) 
 def _is_right(response: str, answer: str, *, alone: bool) -> bool:
     if (as_code := has_code(response, answer, alone=alone)) is not None:
         return as_code
-    return _contains(response, answer) and (
-        not alone or Passage(token_keys(answer, answer=True)).has(token_keys(response, answer=True))
-    )
+    is_formula, is_number = only_formulas(answer), [token.is_number for token in tokens(answer)] == [True]
+    if alone:
+        response = box[1] if (box := _BOX.fullmatch(response)) and not marked_results(answer) else response
+        if is_formula and only_formulas(response):
+            return not missing_formulas(answer, response) and not missing_formulas(response, answer)
+        if not Passage(token_keys(answer, answer=True)).has(token_keys(response, answer=True)):
+            return False
+    value = _IMPLIED.sub("", answer)
+    boxes = _boxes(response) if is_formula or is_number or len(tokens(value)) == 1 < len(tokens(answer)) else ""
+    response = boxes or response
+    if (boxes or _LATEX.search(answer)) and has_latex(response, value if boxes and "=" not in boxes else answer):
+        return True
+    if missing_formulas(answer, response):
+        return False
+    return is_formula or _contains(without_operands(response) if is_number else response, answer)
+
+
+def _boxes(response: str) -> str:
+    """The results that `response` marks before it goes on to a question of its own, without headings and letters."""
+    results = (result.strip("* ") for result in marked_results(_NEXT_QUESTION.split(response)[0]))
+    return " ".join(rf"\boxed{{{result}}}" for result in results if not _NO_RESULT.match(result))
 
 
 def _contains(response: str, answer: str) -> bool:

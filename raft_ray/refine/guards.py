@@ -13,6 +13,7 @@ from dataclasses import replace
 
 from raft_ray.config import RefineConfig
 from raft_ray.data.code import marked_results
+from raft_ray.data.formulas import missing_formulas
 from raft_ray.data.languages import is_english, likelihoods, reader_of
 from raft_ray.data.normalise import words
 from raft_ray.models.templates import fill, literals
@@ -150,7 +151,15 @@ def marks(case: Case, config: RefineConfig) -> bool:
     return config.require_key_facts and not gold <= said
 
 
-_IN_ORDER = (tags, empty, leak, echo, unchanged, repetition, language, length, key_facts, opposite, invented, marks)
+def formulas(case: Case, config: RefineConfig) -> bool:
+    """Has lost or changed a formula of the gold answer; where short answers count as right, one of theirs."""
+    return config.require_key_facts and all(
+        missing_formulas(each, case.candidate) for each in case.right or [case.gold]
+    )
+
+
+_OF_FORM = (tags, empty, leak, echo, unchanged, repetition, language, length)
+_IN_ORDER = (*_OF_FORM, key_facts, opposite, invented, marks, formulas)
 GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard for guard in _IN_ORDER}
 """The first that fires gives the reason."""
 
