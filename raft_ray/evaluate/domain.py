@@ -81,6 +81,8 @@ def domain_scores(verdicts: Mapping[str, Sequence[bool]], metric: DomainMetric) 
 
 
 def _is_right(response: str, answer: str, *, alone: bool) -> bool:
+    if not visible(answer):
+        raise DataError("an answer is blank: every response would count as right; remove the row")
     if (as_code := has_code(response, answer, alone=alone)) is not None:
         return as_code
     is_formula, is_number = only_formulas(answer), [token.is_number for token in tokens(answer)] == [True]
@@ -107,8 +109,6 @@ def _boxes(response: str) -> str:
 
 
 def _contains(response: str, answer: str) -> bool:
-    if not visible(answer):
-        raise DataError("an answer is blank: every response would count as right; remove the row")
     read = reader_of(response, answer)
     response, answer = (_ISNT.sub(r"\1 not", _SI.sub("yes", read(text))) for text in (response, answer))
     wanted = tokens(answer)
