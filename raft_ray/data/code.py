@@ -16,8 +16,8 @@ BACKTICKED = re.compile(r"```(?:[\w+#-]*\r?\n)?(.+?)```|`([^`\n]+)`", re.DOTALL)
 """Group 1 is a fenced block, group 2 inline code."""
 
 # Five braces deep: without a limit, a model that opens box after box would take quadratic time.
-_IN_BRACES = r"(?:[^{}]|\{" * 5 + r"[^{}]*+" + r"\})*+" * 5
-_RESULT = re.compile(rf"\n#### *(\S.*)\Z|\\boxed(?: (\w+)|\{{({_IN_BRACES})\}})")
+IN_BRACES = r"(?:[^{}]|\{" * 5 + r"[^{}]*+" + r"\})*+" * 5
+_RESULT = re.compile(rf"\n#### *(\S.*)\Z|\\boxed(?: (\w+)|\{{({IN_BRACES})\}})")
 # A sentence begins with one capital: `Select a card from the list`.
 _SQL = re.compile(
     r"""(?![A-Z][a-z])(?i:select\s(?s:.{0,500}?)\bfrom\s(?!the\ ) | insert\ into\ \S+\s*(?:\(|values|select)

@@ -11,15 +11,17 @@ from __future__ import annotations
 import unicodedata
 from collections.abc import Iterator
 from fractions import Fraction
+from functools import lru_cache
 from html.entities import html5
 
 import regex
 
+from raft_ray.data.code import IN_BRACES
 from raft_ray.data.normalise import tokens
 from raft_ray.data.number_words import UNITS
 
 # All nesting is limited: a model that opens bracket after bracket would take quadratic time.
-_GROUP = r"\{(?:[^{}]|" * 5 + r"\{[^{}]*+\}" + r")*+\}" * 5
+_GROUP = rf"\{{{IN_BRACES}\}}"
 _BRACKETS = r"[(\[{](?:(?!\p{L}{7}|\p{Han})[^()\[\]{}\n$]|" * 5 + "(?!)" + r")++[)\]}]" * 5
 _ARGUMENT = rf" *({_GROUP}|\w)"
 _FUNCTION = r"(?:(?:arc)?(?:sin|cos|tan|cot)h?|log|ln|exp)"
@@ -73,6 +75,10 @@ _WORDS = regex.compile(rf"\\(?:text|textbf|mbox){_GROUP}(?:\^\d)?")
 _BOUND = regex.compile(rf"[a-z][<>≤≥]{_NUMBER}")
 _NUMBERS = regex.compile(rf"[(\[][-\d.,]+[)\]]|{_BOUND.pattern}")
 _TERM = regex.compile(rf"{_IS_FORMULA.pattern} | \d(?:{_VARIABLE}|[-^]\(?\d|\(\d)", regex.VERBOSE)
+_VALUE = rf"[-+]?(?:\d+ )?{_NUMBER}(?:/\d+|[eE][-+]?\d+|(?:[*×x]10)?(?<=10)\^-?\d+)?"
+_UNIT = "|".join(map(regex.escape, sorted(UNITS | {"°C", "°F", "°", "K", "L", "mL", "mol", "J", "kJ", "N", "W"})))
+_QUANTITY = regex.compile(rf"(?:{_VALUE})?(?:(?:{_UNIT})(?:\^-?\d)?(?:/(?:{_UNIT})(?:\^\d)?)*)?!?")
+"""A number, a unit, or both: `6.02×10^23`, `9.8m/s^2`."""
 _ATOM = rf"-?(?:{_NUMBER}|\p{{L}})"
 
 
@@ -109,14 +115,17 @@ def without_operands(text: str) -> str:
         if not _is_formula(found):
             return found[0]
         sides = _split(_spelled(_WORDS.sub(";", _content(found))), "=≈;")
-        kept = (side for side in sides if _is_quantity(side) or _NUMBERS.fullmatch(side) or not _TERM.search(side))
+        kept = (
+            side for side in sides if _QUANTITY.fullmatch(side) or _NUMBERS.fullmatch(side) or not _TERM.search(side)
+        )
         return "".join(f"; {side}" for side in kept) or ";"
 
     return _CANDIDATE.sub(results, _signs(text)) if any(map(_is_formula, _candidates(text))) else text
 
 
+@lru_cache(maxsize=16)
 def _signs(text: str) -> str:
-    """`text` with one character for each sign."""
+    """`text` with one character for each sign. Kept, since one verdict reads a text several times."""
     text = regex.sub("[⁺⁻⁰¹²³⁴-⁹ⁿˣ]+", r"^{\g<0>}", regex.sub(r"(?<=\d)(?=[¼-¾⅐-⅞])", " ", text))
     for written, plain in _SPELLINGS:
         text = regex.sub(written, plain, text)
@@ -148,16 +157,8 @@ def _is_formula(found: regex.Match[str]) -> bool:
     content = _WORDS.sub("", _content(found))
     if found["bare"] and (content in _ABBREVIATIONS or not _IS_FORMULA.search(content)):
         return False
-    return not regex.fullmatch(r"\s*(?:[^-/]|[a-zA-Z]{4,}|\([A-J]\))\s*", content) and not _is_quantity(
-        _spelled(content)
-    )
-
-
-def _is_quantity(spelled: str) -> bool:
-    """Whether it is a number, a unit, or both: `6.02×10^23`, `9.8m/s^2`."""
-    number = rf"[-+]?(?:\d+ )?{_NUMBER}(?:/\d+|[eE][-+]?\d+|(?:[*×x]10)?(?<=10)\^-?\d+)?"
-    unit = "|".join(map(regex.escape, sorted(UNITS | {"°C", "°F", "°", "K", "L", "mL", "mol", "J", "kJ", "N", "W"})))
-    return regex.fullmatch(rf"(?:{number})?(?:(?:{unit})(?:\^-?\d)?(?:/(?:{unit})(?:\^\d)?)*)?!?", spelled) is not None
+    is_name = regex.fullmatch(r"\s*(?:[^-/]|[a-zA-Z]{4,}|\([A-J]\))\s*", content)
+    return not is_name and not _QUANTITY.fullmatch(_spelled(content))
 
 
 def _equations(formula: str) -> list[set[str]]:
