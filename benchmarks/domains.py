@@ -150,25 +150,32 @@ def _every_point(comparison: Comparison) -> list[dict[str, Any]]:
     return comparison["points"] or [{"method": name, "point": "", **one} for name, one in methods]
 
 
-LOSSES = {"drift, nats per token": _places, "IFEval lost, share of the base's": _instructions}
-"""What accuracy is drawn against, and where methods stand then."""
-
-
 def chart(domains: dict[str, Comparison], path: Path) -> None:
-    """A column for each domain: every point's accuracy against its drift and against what is lost of IFEval, those
-    chosen filled, the fronts dashed."""
+    """A row for each domain: every point's accuracy against its drift and against what is lost of IFEval, those chosen
+    filled, the fronts dashed. Its legend has the methods by falling accuracy, as the points stand."""
     from matplotlib.figure import Figure
+    from matplotlib.ticker import PercentFormatter
 
-    figure = Figure(figsize=(max(7, 4.2 * len(domains)), 7.6), layout="constrained")
-    names = list(dict.fromkeys(name for comparison in domains.values() for name in _places(comparison)))
-    panels = figure.subplots(len(LOSSES), len(domains), sharex="row", squeeze=False)
-    for row, (axis, places) in zip(panels, LOSSES.items(), strict=True):
-        row[0].set_ylabel("domain accuracy")
-        for panel, (domain, comparison) in zip(row, domains.items(), strict=True):
-            panel.set(title=domain, xlabel=axis, ylim=(0, 1.04))
-            _draw(panel, places(comparison), comparison["chosen"], names)
-    handles = [panels[0][0].plot([], [], _mark(i), label=method_label(name))[0] for i, name in enumerate(names)]
-    figure.legend(handles=handles, loc="outside lower center", ncols=4)
+    heights = [max(3, 0.8 + 0.24 * len(comparison["methods"])) for comparison in domains.values()]
+    figure = Figure(figsize=(11, sum(heights)), layout="constrained")
+    names = list(dict.fromkeys(name for comparison in domains.values() for name in comparison["methods"]))
+    panels = figure.subplots(len(domains), 2, sharex="col", sharey=True, squeeze=False, height_ratios=heights)
+    for (left, right), (domain, comparison) in zip(panels, domains.items(), strict=True):
+        _draw(left, _places(comparison), comparison["chosen"], names)
+        _draw(right, _instructions(comparison), comparison["chosen"], names)
+        methods = comparison["methods"]
+        accuracies = {name: at(one, "scores.domain.mean") or 0 for name, one in methods.items()}
+        for name, accuracy in sorted(accuracies.items(), key=lambda item: -item[1]):
+            (mark,) = right.plot([], [], _mark(names.index(name)), label=method_label(name))
+            low, high = (at(methods[name], f"scores.ifeval.retention_{end}") for end in ("low", "high"))
+            if None not in (low, high):
+                right.hlines(accuracy, 1 - high, 1 - low, color=mark.get_color(), alpha=0.35, zorder=1)
+        right.legend(loc="upper left", bbox_to_anchor=(1, 1), frameon=False)
+        right.set_xlabel("IFEval lost of the base's, with 95% intervals")
+        left.set(xlabel="drift, nats per token", ylabel="domain accuracy", ylim=(0, 1.04))
+        left.set_title(domain, loc="left")
+        for axis in (left.yaxis, right.xaxis):
+            axis.set_major_formatter(PercentFormatter(1, decimals=0))
     figure.savefig(path, dpi=110)
 
 
@@ -182,6 +189,7 @@ def _draw(panel: Any, places: dict[str, dict[str, ParetoPoint]], chosen: dict[st
     front = [every[key] for key in pareto_front(every)]
     panel.plot([place.loss for place in front], [place.gain for place in front], "--", color="gray", linewidth=1)
     panel.grid(alpha=0.3)
+    panel.tick_params(labelbottom=True)
 
 
 def _mark(number: int) -> str:
@@ -194,7 +202,10 @@ def _read(runs: list[Path]) -> Comparison:
     files = (run / "compare.json" if run.is_dir() else run for run in runs)
     first, *others = (json.loads(file.read_text(encoding="utf-8")) for file in files)
     for run, other in zip(runs[1:], others, strict=True):
-        same = ("facts.model", "facts.precision", "facts.test questions", "methods.base.scores.domain.mean")
+        same = ["facts.model", "facts.test questions", "methods.base.scores.domain.mean"]
+        # Where one does not say its precision, the base's general answers tell.
+        says = [bool(at(one, "facts.precision")) for one in (first, other)]
+        same.append("facts.precision" if says[0] == says[1] else "methods.base.words.mean")
         if first["points"] or other["points"] or any(at(first, key) != at(other, key) for key in same):
             raise SystemExit(f"{run} cannot be joined to {runs[0]}: both need one base, precision and test, no grid")
         first["methods"] |= {name: one for name, one in other["methods"].items() if name not in first["methods"]}
@@ -205,7 +216,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("runs", nargs="+", metavar="RUN")
     parser.add_argument("--chart", type=Path)
+    parser.add_argument("--titles", nargs="+", help="of the chart's rows, one per RUN; by default their names")
     arguments = parser.parse_args()
+    if arguments.titles and not len(arguments.titles) == len(set(arguments.titles)) == len(arguments.runs):
+        parser.error("--titles: name another one for each RUN")
     domains = {}
     for joined in arguments.runs:
         run, *others = map(Path, joined.split(","))
@@ -221,7 +235,7 @@ def main() -> None:
         print(f"- not averaged, since a domain lacks them: {', '.join(sorted(left_out))}")
     print("\n".join(f"- {line}" for line in aims(domains)))
     if arguments.chart:
-        chart(domains, arguments.chart)
+        chart(dict(zip(arguments.titles or domains, domains.values(), strict=True)), arguments.chart)
 
 
 if __name__ == "__main__":

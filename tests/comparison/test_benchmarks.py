@@ -105,6 +105,12 @@ def test_comparisons_in_different_precisions_are_not_joined(tmp_path: Path) -> N
     assert _read([tmp_path / "float32"] * 2)
     with pytest.raises(SystemExit, match="cannot be joined"):
         _read([tmp_path / "float32", tmp_path / "bfloat16"])
+    unsaid = [ROOT / "docs" / "front.json", tmp_path / "bfloat16"]
+    assert _read(unsaid)
+    comparison["methods"]["base"]["words"]["mean"] += 1
+    unsaid[1].write_text(json.dumps(comparison))
+    with pytest.raises(SystemExit, match="cannot be joined"):
+        _read(unsaid)
 
 
 def test_the_table_of_the_readme_is_that_of_the_published_comparisons() -> None:
