@@ -17,6 +17,7 @@ from raft_ray import models as sources
 from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.config.references import shown
+from raft_ray.data.options import options_of
 from raft_ray.evaluate import domain, ifeval
 from raft_ray.evaluate.answers import Answer, Calls, answer_lengths, truncated_shares
 from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
@@ -127,10 +128,10 @@ class EvalActor:
             "truncated": truncated_shares(written),
         }
         if asked.domain:
-            texts = self._texts("domain")
+            texts, right = self._texts("domain"), [row.answers for row in asked.domain]
             result["domain"] = {
-                name: [right(text, row.answers) for text, row in zip(texts, asked.domain, strict=True)]
-                for name, right in (("contains", domain.contains), ("exact", domain.exact))
+                "contains": list(map(domain.contains, texts, right, options_of(asked.domain))),
+                "exact": list(map(domain.exact, texts, right)),
             }
             result["answers"] = self._shown(
                 {"prompt": row.prompt, "gold": row.answer, "answer": text}

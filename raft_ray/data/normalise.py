@@ -291,7 +291,7 @@ def is_short(found: Sequence[Token]) -> bool:
 def has_symbol(text: str, symbol: str) -> bool:
     """Whether `symbol` is a word of `text` (with a capital: in its case), other than an English one (`He wrote`)."""
     folded = fold(text)
-    return any(symbol in (token.text, token.text.lower()) and not _is_prose(folded, token) for token in tokens(text))
+    return any(symbol in (token.text, token.text.lower()) and not is_prose(folded, token) for token in tokens(text))
 
 
 def _side_by_side(words: Sequence[str]) -> str:
@@ -299,7 +299,7 @@ def _side_by_side(words: Sequence[str]) -> str:
     return "\0".join(["", *words, ""])
 
 
-def _is_prose(folded: str, token: Token) -> bool:
+def is_prose(folded: str, token: Token) -> bool:
     """Whether a token that may be a symbol is used as the English word that it spells."""
     before = folded[max(0, token.start - _WINDOW) : token.start].rstrip(" \t\"'“«*_")
     after = folded[token.end : token.end + _WINDOW]

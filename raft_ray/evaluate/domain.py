@@ -8,8 +8,9 @@ response side by side, numbers with their sign and unit. Three things need more 
 
 - An answer of one or two letters with a capital is a symbol (`Au`, `He`, `R`) and is compared with its case; where the
   symbol is an English word too (`In`, `As`, `I`), its use as that word at the start of a sentence does not count.
-- `yes` and `no` (`true` and `false`, and `yes` and `no` in some other languages) exclude each other: the first of them
-  in the response decides, unless it repeats the question (`true or false`) or is an idiom (`no doubt`).
+- `yes` and `no` (`true` and `false`, and `yes` and `no` in some other languages) exclude each other: the last that the
+  response calls its answer decides, else the first but for the question (`true or false`) and idioms (`no doubt`).
+  Other options of a question exclude each other as `raft_ray.data.options` says.
 - The word or number after `not`, `isn't` or `non-` is denied, also in bold or in quotes (`not **spam**`), and the
   numbers of steps (`1.`, `Step 2`) are no results.
 
@@ -31,6 +32,7 @@ from raft_ray.data.formulas import has_latex, missing_formulas, only_formulas, w
 from raft_ray.data.languages import reader_of
 from raft_ray.data.normalise import OPPOSITES, Passage, has_symbol, is_short, token_keys, tokens, visible
 from raft_ray.data.number_words import in_digits
+from raft_ray.data.options import Options
 from raft_ray.errors import DataError
 
 _SI = re.compile(r"(?i)\bs[íì]\b")
@@ -45,6 +47,7 @@ _UNDECIDED = re.compile(
     r"(?i)\b(?:no (?:doubt|wonder|matter (?:how|wh\w+|if))|(?:yes|true)(?:\W{1,3}or\W{1,3}| ?/ ?)(?:no|false))\b"
     r"|是否(?=[^定\W])|是这样|(?<=[^不是为為\W])是(?!的?(?:[。，！.,!]|$)|肯定)"  # `whether`, and `is` inside a clause
 )
+_STATED = re.compile(r"(?i)(?:\banswer\**(?: is\b|:|>)|\\boxed(?:\{\\text)?)\W*(\w+)\b(?! (?!because|since)\w)")
 _STEP = re.compile(r"(?im)^[ \t*#]*(?:step (\d\d?)\b|(\d\d?)[.)](?=\**[ \t]+\S))")
 _LATEX = re.compile(r"\\[a-z$]|[_^]\{|\d,-?\d")
 _BOX = re.compile(r"\s*\$*\\boxed\{(.+)\}[$.\s]*")
@@ -54,9 +57,12 @@ _NEXT_QUESTION = re.compile(r"\n(?:Q|Question|Problem):")
 _NO_RESULT = re.compile(r"(?:\d\. )?[A-Z][a-z]{2}|\(?[A-J]\)?$")
 
 
-def contains(response: str, answers: Sequence[str]) -> bool:
-    """Whether any of `answers` occurs in `response`, by the rules above. Raises `DataError` on a blank answer."""
-    return any(_is_right(response, answer, alone=False) for answer in answers)
+def contains(response: str, answers: Sequence[str], options: Options | None = None) -> bool:
+    """Whether any of `answers` occurs in `response`, by the rules above, unless the question's `options` have a
+    verdict. Raises `DataError` on a blank answer."""
+    occurs = any(_is_right(response, answer, alone=False) for answer in answers)
+    chosen = options.verdict(_NEXT_QUESTION.split(response)[0], answers) if options else None
+    return occurs if chosen is None else chosen
 
 
 def exact(response: str, answers: Sequence[str]) -> bool:
@@ -121,7 +127,9 @@ def _contains(response: str, answer: str) -> bool:
         response = _STEP.sub(lambda step: "" if int(step[1] or step[2]) <= next(numbers) else step[0], response)
     for pair in OPPOSITES:
         if len(wanted) == 1 and wanted[0].key in pair:
-            keys = token_keys(_UNDECIDED.sub("", response))
+            response = _UNDECIDED.sub("", response)
+            stated = _STATED.findall(_NEXT_QUESTION.split(response)[0])
+            keys = token_keys(" ".join([*reversed(stated), response]))
             return next((key for key in keys if key in pair), None) == wanted[0].key
     if is_short(wanted):
         return has_symbol(response, wanted[0].text)

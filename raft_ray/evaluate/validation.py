@@ -22,6 +22,7 @@ from typing import TYPE_CHECKING, Any
 from raft_ray.config import Config, DomainMetric, EvalConfig, Keep
 from raft_ray.data import Row, RowTable, length_check, read_table, with_source
 from raft_ray.data.general import general_prompts
+from raft_ray.data.options import Options, options_of
 from raft_ray.data.rows import LONG, CountTokens, too_long_to_match
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import domain, ifeval
@@ -55,13 +56,14 @@ class Question:
     """That count as right, of a domain question."""
     exact: bool = False
     """An answer that says more than these is wrong."""
+    options: Options | None = None
     ifeval: ifeval.IfevalPrompt | None = None
 
     def correct(self, text: str) -> bool:
         """Whether a domain question is answered right, or IFEval's prompt followed strictly."""
         if self.ifeval:
             return ifeval.accuracies([self.ifeval], [text])["correct"][0]
-        return (domain.exact if self.exact else domain.contains)(text, self.answers)
+        return domain.exact(text, self.answers) if self.exact else domain.contains(text, self.answers, self.options)
 
 
 @dataclass(frozen=True)
@@ -175,7 +177,10 @@ def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence
         for text in subset(general_prompts(asked.general), asked.general_rows, seed)
     ]
     exact, limit = asked.domain_metric is DomainMetric.exact, asked.domain_max_new_tokens
-    questions += [Question("domain", chat.prompt(row.messages), limit, row.answers, exact) for row in rows]
+    questions += [
+        Question("domain", chat.prompt(row.messages), limit, row.answers, exact, options)
+        for row, options in zip(rows, options_of(rows), strict=True)
+    ]
     questions.sort(key=lambda question: -question.limit)
     if all(len(question.prompt) >= context for question in questions if question.kind == "general"):
         raise DataError(f"eval.general: no prompt leaves room for an answer in a context of {context}; name others")

@@ -16,6 +16,7 @@ from raft_ray.data.code import marked_results
 from raft_ray.data.formulas import missing_formulas
 from raft_ray.data.languages import is_english, likelihoods, reader_of
 from raft_ray.data.normalise import words
+from raft_ray.data.options import offered
 from raft_ray.models.templates import fill, literals
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.judges import Case
@@ -158,8 +159,15 @@ def formulas(case: Case, config: RefineConfig) -> bool:
     )
 
 
+def choice(case: Case, config: RefineConfig) -> bool:
+    """Chooses another of the options that the chat lists, or names several and chooses none."""
+    right = case.right or [case.gold]
+    options = offered(f"{case.context}\n{case.question}", right)
+    return config.require_key_facts and options.verdict(case.candidate, right) is False
+
+
 _OF_FORM = (tags, empty, leak, echo, unchanged, repetition, language, length)
-_IN_ORDER = (*_OF_FORM, key_facts, opposite, invented, marks, formulas)
+_IN_ORDER = (*_OF_FORM, key_facts, opposite, invented, marks, formulas, choice)
 GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard for guard in _IN_ORDER}
 """The first that fires gives the reason."""
 

@@ -23,6 +23,7 @@ from raft_ray.errors import ConfigError, RaftError
 from raft_ray.evaluate.answers import SampledTokens, keep, read_kept, remove_answers
 from raft_ray.evaluate.ifeval import load_prompts, sample_seed
 from raft_ray.evaluate.questions import KINDS, OpenQuestion, Questions
+from raft_ray.evaluate.validation import make_validation_set
 from raft_ray.report.details import unscored
 
 
@@ -94,6 +95,18 @@ def test_second_turns_follow_the_own_first_answer_without_its_thinking_and_one_w
     assert (len(first), len(second)) == (3, 1)
     read = tokenizer.decode(second[0])
     assert read.index("Say hi.") < read.index("Hello.") < read.index("Again.")
+
+
+def test_one_response_is_right_for_one_label_during_and_after_a_training(
+    config: Config, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    chat, response = models.load_chat(models.resolve(models.TINY), config.model), "It is very good."
+    monkeypatch.setattr(Engine, "words", chat.tokenizer.encode(response, add_special_tokens=False))
+    rows = [Row(0, 1, [{"role": "user", "content": "How?"}], label, [label]) for label in ["good", "very good"] * 2]
+    assert _answered(config, Questions(rows, [], [])).measure()["domain"]["contains"] == [False, True] * 2
+    config.eval.validation_ifeval_rows = 0
+    questions = make_validation_set(config, chat, 1000, rows).questions
+    assert [one.correct(response) for one in questions if one.kind == "domain"] == [False, True] * 2
 
 
 def test_an_engine_is_probed_also_where_every_prompt_is_long(config: Config) -> None:

@@ -1,0 +1,239 @@
+"""The options of a question, and which of them a response chooses: one that names them all has not answered.
+
+| options are | example |
+|---|---|
+| a list in the chat that has the answer | `A. Paris B. Rome`, `one of: spam, ham`, `Tom or Jerry?`, `rate it 1 to 5` |
+| else the row's `choices` | |
+| else the answers of all rows, where they recur | 3 labels in 100 rows |
+
+An option inside a longer one is not named: `very positive` is not `positive`. Where a response names several, those
+in an enumeration or behind a denial are passed over. Of the others it chooses the last that it calls its answer, else
+one that stands alone at its start, else the last of a conclusion, else the first. The words for all this are English.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+from raft_ray.data.normalise import ARTICLES, OPPOSITES, Token, fold, is_prose, is_short, tokens
+from raft_ray.data.rows import Row
+
+# Of a chat.
+_LETTERED = re.compile(r"""(?<!\S)[(\[{*"]{0,3}([A-Z]|[a-z](?=[.)] ))[*"]{0,2}(?:[.):\]、]| - )""")
+_OFFERS = (
+    r"\b(?:options|choices|answers|labels|categories|classes|one of(?= the following| these|\W*[:(\[]))\b"
+    r"|\b(?:classify|categori[sz]e|(?:answer|reply|respond)(?: only)? with)\b|^(?:choose|select|label|decide)\b"
+)
+_BULLETS = re.compile(rf"(?im)(?:{_OFFERS}|\?$).{{0,200}}\n+((?:[ \t]*(?:[-*•]|\d+[.)]) .+(?:\n+|\Z)){{2,}})")
+_BULLET = re.compile(r"(?m)^[ \t]*\S+ (.+?)(?:(?::| -) .*)?$")
+_SENTENCE = re.compile(r"(?<=[.?!])\s+(?=[A-Z])|(?<!:)\n")
+_OFFERING = re.compile(rf"(?i){_OFFERS}|\bor\b[^?]{{0,100}}\?")
+_LEAD = re.compile(r"(?i)(:(?!\d)|[(\[{}\])]|\b(?:as|either|(?:answer|reply|respond) with)\b)")
+_SEPARATOR = re.compile(r"(?i),? or |, and |[,/](?!\d)|[;|]")
+_ITEM_WORDS = 6  # at most; more between two commas are a clause
+_SCALE = re.compile(
+    r"(?i)\b(?:scale|rate(?! of)|rating|score)\b[^.\n]{0,60}?\b([01])(?: to | ?- ?| and )([2-9]|10)\b(?!\.\d)"
+)
+
+# Of a response: the text between two options, before one, and behind one.
+_MARKS = r"""[ *"'`“”()]*+"""
+_BETWEEN = re.compile(rf"(?i)-|{_MARKS}(?:,? ?(?:n?or|and|to)|\n[-*•]?|[,/|、]){_MARKS}(?:(?:an?|the) )?")
+_DENIES = re.compile(
+    r"(?i)(?:\b(?:no[tnr]?|nothing|cannot|neither|than|unlike|instead of|out of)|n't)"
+    rf"(?: be)?(?: an?| the| option)?[-_]?{_MARKS}\Z"
+)
+_ANSWERS = re.compile(
+    r"(?i)(?:\b(?:answer|verdict|label|(?:correct|right|best) (?:option|choice))\b"
+    r"(?:[^.\n]{0,60}?(?:\b(?:is|be)\b|:)|[>\n])|\\boxed|####|\bI choose)"
+    r"\W*(?:(?:an?|the|option|choice|most|\w+ly)\W+){0,3}\Z"
+)
+_CONCLUDES = re.compile(r"(?i)\b(?:therefore|thus|hence|so|overall|in conclusion|classif(?:y|ied))\b[^.\n]*+\W*\Z")
+_ENDS = re.compile(rf"(?:[:=\n是]|\bis){_MARKS}\Z")
+_IS = r"(?i)\.?[^.\n]{0,60}?(?:\bis|[-:]) \**"
+_CONFIRMED = re.compile(rf"{_IS}(?:the )?(?:correct|right|best|answer)\b")
+_REJECTED = re.compile(rf"{_IS}(?:incorrect|wrong|not (?:the )?(?:correct|right))\b| does not fit")
+_WINDOW = 200  # characters before an option in which these are looked for
+
+Keys = tuple[str, ...]
+
+
+class _Mention(NamedTuple):
+    """An option in a text, with the text back to the previous one and on to the next."""
+
+    option: Keys
+    before: str
+    behind: str
+
+
+class Options:
+    """What a question may be answered with: `Options(["spam", "ham"]).verdict("Spam or ham.", ["spam"])` is false.
+
+    Args:
+        exclusive: a response chooses one. Otherwise it may name several, and only those inside a longer one are lost.
+        lettered: `texts` by their letters, of which a response may call one its answer instead.
+    """
+
+    def __init__(self, texts: Iterable[str], *, exclusive: bool = True, lettered: Mapping[str, str] = {}) -> None:
+        self._texts = {keys: text for text in texts if (keys := _keys(text))}
+        if any(self._texts.keys() <= {(word,) for word in pair} for pair in OPPOSITES):
+            self._texts = {}  # Yes and no have a rule of their own, which knows their idioms.
+        self._lengths = sorted({*map(len, self._texts)}, reverse=True)
+        self._exclusive, self._lettered = exclusive, lettered
+
+    def __bool__(self) -> bool:
+        return bool(self._texts)
+
+    def verdict(self, response: str, answers: Sequence[str]) -> bool | None:
+        """False where `response` names another option and does not choose one of the right `answers` over it, true
+        where it gives the letter of their text. Otherwise the options say nothing of it."""
+        if not self:
+            return None
+        mentions, right = self._mentions(response), {*map(_keys, answers)}
+        own = {_keys(letter) for letter, text in self._lettered.items() if _keys(text) in right}
+        if own and not _answers(mentions):  # `The answer is E. coli` names no letter.
+            letters = Options(self._lettered)._mentions(response)
+            if _answers(letters) or (letters and not mentions and len(tokens(response)) == 1):
+                return _chosen(letters, own) in own
+        named = {mention.option for mention in mentions}
+        if self._exclusive:
+            wrong = bool(named - right) and _chosen(mentions, right) not in right
+        else:
+            wrong = not named & right and any(set(one) < set(other) for one in right for other in named)
+        return False if wrong else None
+
+    def _mentions(self, text: str) -> list[_Mention]:
+        """In order; of options that begin at the same word, the longest."""
+        folded, found = fold(text), _tokens(text)
+        keys, spans, place = tuple(token.key for token in found), [], 0
+        while place < len(found):
+            first, runs = found[place], (keys[place : place + length] for length in self._lengths)
+            option = next((run for run in runs if run in self._texts), ())
+            place += len(option) or 1
+            if len(option) > 1 or (option and _names(folded, first, self._texts[option])):
+                spans.append((option, first.start, found[place - 1].end))
+        edges = [0, *(edge for _, *both in spans for edge in both), len(folded)]
+        gaps = [folded[start:end] for start, end in zip(edges[::2], edges[1::2], strict=True)]
+        return [_Mention(span[0], gaps[i][-_WINDOW:], gaps[i + 1]) for i, span in enumerate(spans)]
+
+
+def options_of(rows: Sequence[Row]) -> list[Options]:
+    """The options of each row, by the table above. Of n rows, at most n / 2 different answers recur, and at most √n
+    are `exclusive`, as choices are that the chat shows. Numbers are no labels: a working has others."""
+    count = len({row.answer for row in rows})
+    answers = dict.fromkeys(answer for row in rows for answer in row.answers) if 2 * count <= len(rows) else {}
+    labels, found = Options((one for one in answers if not _is_number(one)), exclusive=count**2 <= len(rows)), []
+    for row in rows:
+        chat = "\n".join(message["content"] for message in row.messages)
+        own = row.choices and Options([*row.choices, *row.answers], exclusive=all(one in chat for one in row.choices))
+        found.append(offered(chat, row.answers) or own or labels)
+    return found
+
+
+def offered(chat: str, answers: Sequence[str]) -> Options:
+    """The options of the lists in the text of a `chat` that have one of `answers`; none where there is no such list."""
+    chat, right = fold(chat), {*map(_keys, answers)}
+    lettered = _lettered(chat)
+    lists = [[*lettered], [*lettered.values()], [f"({letter}) {text}" for letter, text in lettered.items()]]
+    lists += _lists(chat, min(len(answer.split()) for answer in answers))
+    items = [item for items in lists if len(items) > 1 and right & {*map(_keys, items)} for item in items]
+    return Options([*items, *answers] if items else (), lettered=lettered)
+
+
+def _lettered(chat: str) -> dict[str, str]:
+    """The last list of a chat whose items have letters, by these."""
+    lists: list[list[re.Match[str]]] = [[]]
+    for mark in _LETTERED.finditer(chat):
+        if lists[-1] and mark.start() == lists[-1][-1].end() + 1:
+            continue  # the item's own text, as in `B. C. elegans`
+        if mark[1] in "Aa":
+            lists.append([])
+        if ord(mark[1].upper()) - ord("A") == len(lists[-1]):
+            lists[-1].append(mark)
+    marks = next((found for found in reversed(lists) if len(found) > 1), [])
+    ends = [*(mark.start() for mark in marks), len(chat)][1:]
+    return {mark[1]: chat[mark.end() : end].strip().partition("\n")[0] for mark, end in zip(marks, ends, strict=True)}
+
+
+def _lists(chat: str, words: int) -> Iterator[list[str]]:
+    """What may be other lists of options. `words`: of an item that nothing sets apart from its sentence."""
+    yield from map(_BULLET.findall, _BULLETS.findall(chat))
+    yield from ([*map(str, range(int(low), int(high) + 1))] for low, high in _SCALE.findall(chat))
+    for sentence in filter(_OFFERING.search, _SENTENCE.split(chat)):
+        parts = ["", *_LEAD.split(sentence)]
+        for lead, text in zip(parts[::2], parts[1::2], strict=True):
+            items = _SEPARATOR.split(text)
+            if not lead:  # `Who is older, Tom or Jerry?`, `Is it spam or ham?`
+                items = items[1:] if re.match("(?i)wh", text) and len(items) > 2 else items
+                items[0] = " ".join(items[0].split()[-words:])
+            if " or " in text or (lead and not _is_number(text)):
+                yield [item for item in items if len(item.split()) <= _ITEM_WORDS]
+
+
+def _chosen(mentions: list[_Mention], right: set[Keys]) -> Keys | None:
+    """None where all are passed over. Two spellings that are `right` make no enumeration."""
+    denied = {place for place, one in enumerate(mentions) if _DENIES.search(one.before)}
+    listed = set[int]()
+    for place, (one, other) in enumerate(pairwise(mentions)):
+        # `Not spam, ham`, and `of Tom and Jerry, Tom is older`
+        new_clause = "," in one.behind and "or" not in one.behind and other.behind.startswith(" is ")
+        new_clause |= place in denied and _ends(other) and "," in one.behind
+        same = one.option == other.option or {one.option, other.option} <= right
+        if not same and not new_clause and _BETWEEN.fullmatch(one.behind):
+            listed |= {place + 1} if "\n" in one.behind and _answers([one]) else {place, place + 1}
+    left = [one for place, one in enumerate(mentions) if place not in denied and place not in listed]
+    answers = _answers(left)
+    # One that goes through the options line by line begins with the first of them.
+    by_line = any(re.search(r"\n\W*\Z", one.before) for one in mentions[1:])
+    opening = [one for one in left[:1] if one is mentions[0] and not by_line and _opens(one)]
+    left = [one for one in left if not _REJECTED.match(one.behind)]
+    conclusions = [
+        one
+        for one in left
+        if _CONCLUDES.search(one.before)
+        or _CONFIRMED.match(one.behind)
+        or (one is mentions[-1] and _ends(one) and _ENDS.search(one.before))
+    ]
+    return next((one.option for one in (*answers[-1:], *opening, *conclusions[-1:], *left)), None)
+
+
+def _answers(mentions: list[_Mention]) -> list[_Mention]:
+    return [one for one in mentions if _ANSWERS.search(one.before)]
+
+
+def _opens(mention: _Mention) -> bool:
+    return not any(map(str.isalnum, mention.before)) and bool(re.match(rf"{_MARKS}[.,!\n]|\)| - ", mention.behind))
+
+
+def _ends(mention: _Mention) -> bool:
+    return not re.search(r"[\w,]", mention.behind)
+
+
+def _names(folded: str, token: Token, option: str) -> bool:
+    """Whether a word with the key of an `option` stands for it: `no doubt` and the `I` of `I think` do not."""
+    if token.key == "no":
+        return not re.match(r" [a-z]", folded[token.end : token.end + 2])
+    symbol = tokens(option)
+    return not is_short(symbol) or (symbol[0].text in (token.text, token.text.lower()) and not is_prose(folded, token))
+
+
+def _is_number(text: str) -> bool:
+    return any(token.is_number for token in tokens(text)[:1])
+
+
+def _tokens(text: str) -> list[Token]:
+    """Those of `text` but for articles; `A` and `a)` may be letters."""
+    folded = fold(text)
+
+    def is_article(token: Token) -> bool:
+        if token.text == "A":
+            return is_prose(folded, token)
+        return token.key in ARTICLES and folded[token.end : token.end + 1] == " "
+
+    return [token for token in tokens(text) if not is_article(token)]
+
+
+def _keys(text: str) -> Keys:
+    return tuple(token.key for token in _tokens(text))
