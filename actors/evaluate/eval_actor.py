@@ -46,6 +46,7 @@ class EvalActor:
             ifeval.verifiers()  # A package may be missing on this node.
         folder, model = self.folder, self.config.model
         self.token_limits = self.asked.token_limits(self.config.eval)
+        self.domain_options = options_of(self.asked.domain)
         self._read(sources.load_chat(folder, model))
         # No longer than needed: the KV cache must hold one whole context. A first answer, decoded and read again, may
         # have more tokens than it was written in: twice as much room.
@@ -130,7 +131,7 @@ class EvalActor:
         if asked.domain:
             texts, right = self._texts("domain"), [row.answers for row in asked.domain]
             result["domain"] = {
-                "contains": list(map(domain.contains, texts, right, options_of(asked.domain))),
+                "contains": list(map(domain.contains, texts, right, self.domain_options)),
                 "exact": list(map(domain.exact, texts, right)),
             }
             result["answers"] = self._shown(

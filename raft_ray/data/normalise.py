@@ -291,7 +291,12 @@ def is_short(found: Sequence[Token]) -> bool:
 def has_symbol(text: str, symbol: str) -> bool:
     """Whether `symbol` is a word of `text` (with a capital: in its case), other than an English one (`He wrote`)."""
     folded = fold(text)
-    return any(symbol in (token.text, token.text.lower()) and not is_prose(folded, token) for token in tokens(text))
+    return any(spells_symbol(folded, token, symbol) for token in tokens(text))
+
+
+def spells_symbol(folded: str, token: Token, symbol: str) -> bool:
+    """Whether a `token` of the `folded` text is `symbol`, by the rule of `has_symbol`."""
+    return symbol in (token.text, token.text.lower()) and not is_prose(folded, token)
 
 
 def _side_by_side(words: Sequence[str]) -> str:

@@ -18,7 +18,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
 from typing import NamedTuple
 
-from raft_ray.data.normalise import ARTICLES, OPPOSITES, Token, fold, is_prose, is_short, tokens
+from raft_ray.data.normalise import ARTICLES, OPPOSITES, Token, fold, is_prose, is_short, spells_symbol, tokens
 from raft_ray.data.rows import Row
 
 # Of a chat.
@@ -106,7 +106,8 @@ class Options:
 
     def _mentions(self, text: str) -> list[_Mention]:
         """In order; of options that begin at the same word, the longest."""
-        folded, found = fold(text), _tokens(text)
+        folded = fold(text)
+        found = _tokens(text, folded)
         keys, spans, place = tuple(token.key for token in found), [], 0
         while place < len(found):
             first, runs = found[place], (keys[place : place + length] for length in self._lengths)
@@ -216,16 +217,15 @@ def _names(folded: str, token: Token, option: str) -> bool:
     if token.key == "no":
         return not re.match(r" [a-z]", folded[token.end : token.end + 2])
     symbol = tokens(option)
-    return not is_short(symbol) or (symbol[0].text in (token.text, token.text.lower()) and not is_prose(folded, token))
+    return not is_short(symbol) or spells_symbol(folded, token, symbol[0].text)
 
 
 def _is_number(text: str) -> bool:
     return any(token.is_number for token in tokens(text)[:1])
 
 
-def _tokens(text: str) -> list[Token]:
+def _tokens(text: str, folded: str) -> list[Token]:
     """Those of `text` but for articles; `A` and `a)` may be letters."""
-    folded = fold(text)
 
     def is_article(token: Token) -> bool:
         if token.text == "A":
@@ -236,4 +236,4 @@ def _tokens(text: str) -> list[Token]:
 
 
 def _keys(text: str) -> Keys:
-    return tuple(token.key for token in _tokens(text))
+    return tuple(token.key for token in _tokens(text, fold(text)))

@@ -161,9 +161,8 @@ def formulas(case: Case, config: RefineConfig) -> bool:
 
 def choice(case: Case, config: RefineConfig) -> bool:
     """Chooses another of the options that the chat lists, or names several and chooses none."""
-    right = case.right or [case.gold]
-    options = offered(f"{case.context}\n{case.question}", right)
-    return config.require_key_facts and options.verdict(case.candidate, right) is False
+    chat, right = f"{case.context}\n{case.question}", case.right or [case.gold]
+    return config.require_key_facts and offered(chat, right).verdict(case.candidate, right) is False
 
 
 _OF_FORM = (tags, empty, leak, echo, unchanged, repetition, language, length)
