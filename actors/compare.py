@@ -29,9 +29,8 @@ from actors.run import console, prepare, refined_rows, running, tell, trained
 from actors.runtime.cluster import actor_options, use_threads
 from actors.runtime.progress import Bars
 from actors.runtime.remote import get_task, timeout_of
-from raft_ray.compare.comparison import summarise_methods
 from raft_ray.compare.derived import derive_folder, interpolate, prune
-from raft_ray.compare.findings import verdict
+from raft_ray.compare.findings import findings
 from raft_ray.compare.output import write_comparison
 from raft_ray.compare.plan import (
     DERIVED,
@@ -46,13 +45,14 @@ from raft_ray.compare.plan import (
     not_inherited,
     plan,
 )
-from raft_ray.compare.points import ONLY, Block, Grid, choose_points, reported, split_questions
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.config.resume import check_same_run
 from raft_ray.config.scope import Scope
 from raft_ray.data import RowTable
 from raft_ray.errors import RaftError
+from raft_ray.evaluate.comparison import BASE, summarise_methods
+from raft_ray.evaluate.points import ONLY, Block, Grid, choose_points, reported, split_questions
 from raft_ray.evaluate.subset import subset
 from raft_ray.files import writing
 from raft_ray.models import source, weights_folder
@@ -61,7 +61,6 @@ from raft_ray.preflight import Prepared
 from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights, unscored
 from raft_ray.report.inputs import Run, at, read_metrics
-from raft_ray.report.verdict import BASE
 from raft_ray.report.words import in_order, method_label
 from raft_ray.runs.records import steps_done
 
@@ -116,7 +115,7 @@ def compare(config: Config) -> Path:
     comparison = summarise_methods(grid, chosen, main=main, validation=len(validation))
     run = _first_trainings(main, [each for each in trainings if each.name in work.evaluated], grid, chosen, run_dir)
     page = write_comparison(run, comparison, work.failed, facts, work.evaluated)
-    for line in [*verdict(comparison, work.failed), *chosen_weights(work.evaluated), *unscored(work.evaluated)]:
+    for line in [*findings(comparison, work.failed), *chosen_weights(work.evaluated), *unscored(work.evaluated)]:
         console.print(plain(line), highlight=False)
     if main not in grid:
         raise RaftError(f"{main} failed, which this comparison is about; {page} has the others, and why")

@@ -58,7 +58,7 @@ from raft_ray.models.prompts import EncodedRow, rows_digest
 from raft_ray.notes import rounded_models, rounded_serving
 from raft_ray.preflight import MANY, Prepared, check_targets, encode, preflight, teacher_folder
 from raft_ray.printable import plain
-from raft_ray.refine.schema import SUMMARY, headline
+from raft_ray.refine.schema import SUMMARY, describe_summary
 from raft_ray.report import write_refine_report, write_report
 from raft_ray.report.details import chosen_weights, summary_table, unscored
 from raft_ray.report.inputs import read_evaluation
@@ -259,7 +259,7 @@ def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: st
     """Refine all rows into the folder `out`, and measure their compatibility gap for the report."""
     phase = f"Stage 1: {phase}"
     refine_rows(prepared.train, config, out, bars.track(phase), partial(bars.meanwhile, phase))
-    console.print(plain(headline(read_json(out / SUMMARY), out)), highlight=False)
+    console.print(plain(describe_summary(read_json(out / SUMMARY), out)), highlight=False)
     if config.refine.gap:
         measure_gap(config, out, bars.track("Stage 1: compatibility gap"))
 

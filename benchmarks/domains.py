@@ -19,10 +19,9 @@ from pathlib import Path
 from statistics import mean
 from typing import Any
 
-from raft_ray.compare.points import gain_at_loss, points_by_method
+from raft_ray.evaluate.points import ParetoPoint, gain_at_loss, pareto_front, points_by_method
 from raft_ray.evaluate.statistics import Estimate
 from raft_ray.report.inputs import at
-from raft_ray.report.verdict import ParetoPoint, pareto_front
 from raft_ray.report.words import method_label
 
 Comparison = dict[str, Any]

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from typing import Any
 
-from raft_ray.compare.comparison import summarise_methods
-from raft_ray.compare.points import ONLY
+from raft_ray.evaluate.comparison import summarise_methods
+from raft_ray.evaluate.points import ONLY
 
 
 def compare(methods: dict[str, list[dict[str, Any]]], main: str = "raft") -> dict[str, Any]:

@@ -1,6 +1,6 @@
-"""A comparison of methods: its trainings, the choice of a point, intervals and paired tests, a verdict, and its files.
+"""A comparison of methods: its trainings, its findings in words, and its files.
 
-    plan.py -> points.py -> comparison.py -> findings.py -> output.py       derived.py
+    plan.py -> evaluate/points.py -> evaluate/comparison.py -> findings.py -> output.py       derived.py
 
 Knows nothing about Ray or how anything was measured; `actors/compare.py` drives it.
 """

@@ -1,32 +1,16 @@
-"""The comparison in plain words: what each method gained and kept, and whether RAFT kept its promise on this data.
-
-Says no more than the numbers hold: a difference counts only where the paired test finds it, and what was not measured
-is named as such. Few seeds leave much open, which must not flatter the main method: a gain counts once the seeds bear
-it out, a loss as soon as the trained models show it.
-"""
+"""What a comparison says beneath its headline (`raft_ray.report.verdict`): each method's figures, what the points of
+the grid show, and what is left open or failed."""
 
 from __future__ import annotations
 
 import re
 from typing import Any
 
-from raft_ray.compare.points import ONLY, ParetoPoint, gain_at_loss, points_by_method
+from raft_ray.evaluate.comparison import BASE
+from raft_ray.evaluate.points import ONLY, ParetoPoint, gain_at_loss, points_by_method
 from raft_ray.evaluate.statistics import describe_retention
 from raft_ray.report.inputs import at
-from raft_ray.report.verdict import (
-    BASE,
-    chance,
-    describe_drift,
-    doubted,
-    drift_sign,
-    forgotten,
-    is_behind,
-    score_label,
-    sign,
-    sign_of_models,
-    spoiled,
-    standing,
-)
+from raft_ray.report.verdict import chance, describe_drift, headline, score_label
 from raft_ray.report.words import format_number, format_percent, method_label
 
 OPD = "opd"
@@ -36,12 +20,12 @@ _NUMBER = re.compile(r"([\w.]+)=(\d+(?:\.\d+)?(?:e[-+]\d+)?)(?:,|$)")
 """A key and its number in the name of a point."""
 
 
-def verdict(comparison: dict[str, Any], failed: dict[str, str] | None = None) -> list[str]:
-    """Sentences, the first of which is the headline: the summary, where there is what it compares, the grid's points, a
-    line per method, what is left open, what failed (`{training: reason}`)."""
+def findings(comparison: dict[str, Any], failed: dict[str, str] | None = None) -> list[str]:
+    """Sentences: the headline, where the main method was evaluated, the grid's points, a line per method, what is left
+    open, what failed (`{training: reason}`)."""
     methods, main, failed = comparison["methods"], comparison["main"], failed or {}
     compared = dict.fromkeys((main, comparison["reference"]))
-    lines = [summary(comparison)] if compared.keys() <= methods.keys() else []
+    lines = [headline(comparison, promise=True)] if main in methods else []
     lost = [name for name in failed if name.partition("/")[0] in compared]
     if lines and lost:
         lines[0] += f" This leaves out what failed: {', '.join(lost)}."
@@ -60,52 +44,6 @@ def verdict(comparison: dict[str, Any], failed: dict[str, str] | None = None) ->
     return lines + [f"{method_label(name)} failed: {reason}" for name, reason in failed.items()]
 
 
-def summary(comparison: dict[str, Any]) -> str:
-    """Whether the main method learned at least as much as the reference while staying closer to the base, and
-    without a clear loss of a general score; both were evaluated."""
-    methods, reference, main = comparison["methods"], comparison["reference"], comparison["main"]
-    name, other = method_label(main), method_label(reference)
-    if main == reference:
-        return f"{name} is what this comparison is about, and what its other methods are tested against."
-    domain = methods[main]["scores"].get("domain") or {}
-    against, on_base = domain.get("against"), domain.get("on_base")
-    moved = drift_sign(*((methods[one]["drift"] or {}).get("mean") for one in (main, reference)))
-    if against is None or moved is None:
-        what = "domain accuracy" if against is None else "drift"
-        return f"Nothing can be said of {name}'s promise: {what} was not measured for it and {other}."
-    gained, learned = _cautious_sign(on_base) if on_base else None, _cautious_sign(against)
-    behind, lost, doubt = is_behind(against), forgotten(methods[main]["scores"]), doubted(methods[main]["scores"])
-    doubt += _doubts(comparison)
-    if on_base and gained == 0 and sign_of_models(on_base):
-        reached = f"{format_percent(domain['mean'])} right, the base {format_percent(domain['base'])}"
-        few = f"{name} was trained with too few seeds to say whether it learned the domain"
-        worse = f" It {standing(other, None, learned, moved, behind=behind)}." * (learned < 0 or behind or moved >= 0)
-        return f"{few} ({reached}); name more in compare.seeds.{worse}{lost}{doubt}"
-    said = standing(other, gained, learned, moved, behind=behind)
-    if gained is not None and gained <= 0:
-        return f"{name} {said}.{lost}{doubt}"
-    rivals = set(methods[main]["dominated_by"] or []) - {BASE, reference}
-    if better := sorted(map(method_label, rivals)):
-        said += f"; {' and '.join(better)} did at least as well in both"
-    kept = "kept part of" if learned < 0 or lost else "may have kept" if behind or doubt else "kept"
-    return f"{name} {'did not keep' if moved >= 0 else kept} its promise on this data: it {said}.{lost}{doubt}"
-
-
-def _doubts(comparison: dict[str, Any]) -> str:
-    """Sentences on what means hide: a rival that broke down, in all seeds or in one, and a model that fell silent."""
-    methods, other = comparison["methods"], method_label(comparison["reference"])
-    own, rival = methods[comparison["main"]], methods[comparison["reference"]]
-    said = spoiled(other, at(rival, "scores.domain.on_base"))
-    least = rival["drift"]["low"]
-    if least is not None and least <= own["drift"]["mean"] < rival["drift"]["mean"]:
-        most = format_number(rival["drift"]["high"], 2)
-        said += f" A seed of {other} drifted no further (its seeds: {format_number(least, 2)} to {most})."
-    words, before = at(own, "words.mean"), at(methods, f"{BASE}.words.mean")
-    if before and words is not None and words < before / 2:
-        said += f" Its general answers have {format_percent(words / before)} of the base's length."
-    return said
-
-
 def _at_edges(comparison: dict[str, Any]) -> list[str]:
     """`SFT at lr=0.0002` for each chosen number that is the least or greatest of three or more; of two either is."""
     found = []
@@ -119,10 +57,6 @@ def _at_edges(comparison: dict[str, Any]) -> list[str]:
             if len(tried) > 2 and float(value) in (min(tried), max(tried)) and not is_limit:
                 found.append(f"{method_label(name)} at {key}={value}")
     return found
-
-
-def _cautious_sign(test: dict[str, Any]) -> int:
-    return min(sign(test), sign_of_models(test))
 
 
 def frontier(comparison: dict[str, Any]) -> list[str]:

@@ -12,7 +12,8 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from raft_ray.compare.findings import verdict
+from raft_ray.compare.findings import findings
+from raft_ray.evaluate.comparison import BASE
 from raft_ray.evaluate.statistics import NUMBERS, describe_retention
 from raft_ray.files import write_whole
 from raft_ray.printable import printable
@@ -21,7 +22,7 @@ from raft_ray.report.details import answers, chosen_weights, details, kinds_tabl
 from raft_ray.report.figures import distance_figure, tradeoff_figures, training_figures
 from raft_ray.report.inputs import Blocks, Run, at
 from raft_ray.report.parts import Part, Section, Table, TableRow, drawn
-from raft_ray.report.verdict import BASE, Claim, Verdict, score_label
+from raft_ray.report.verdict import Claim, Verdict, score_label
 from raft_ray.report.words import format_number, format_percent, labelled, method_label
 
 SCORES = (
@@ -54,7 +55,7 @@ def write_comparison(
     """Write all four files into the run folder; returns the path of the page. `run`: of each method the metrics and the
     evaluation of one training, for curves and samples. `failed`: reason by training that failed. `facts`: what was
     compared (model, data, steps), in the order shown. `evaluated`: by model, all evaluations."""
-    lines, chosen = verdict(comparison, failed), chosen_weights(evaluated)
+    lines, chosen = findings(comparison, failed), chosen_weights(evaluated)
     content = {"facts": facts, "verdict": lines, "failed": failed, **comparison}
     texts = {
         "json": json.dumps(content, indent=1, ensure_ascii=False, allow_nan=False),

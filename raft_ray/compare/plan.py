@@ -16,15 +16,14 @@ from typing import Any
 
 from raft_ray import models
 from raft_ray.checks import SHARED, check
-from raft_ray.compare.comparison import REFERENCE
-from raft_ray.compare.points import ONLY
 from raft_ray.config import Balance, CompareConfig, Config, Method, settings
 from raft_ray.config.keys import assigned
 from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError, ModelError
+from raft_ray.evaluate.comparison import BASE, REFERENCE
+from raft_ray.evaluate.points import ONLY
 from raft_ray.models.weight_files import matched_files
 from raft_ray.report.inputs import at
-from raft_ray.report.verdict import BASE
 
 FAPM, WISE = "fapm", "wise"
 DERIVED = {FAPM: "prunes", WISE: "interpolates"}

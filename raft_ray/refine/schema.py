@@ -205,7 +205,7 @@ def summarise(rows: Iterable[RefinedRow]) -> dict[str, Any]:
     return {"rows": number, "accepted": accepted, **{name: dict(of.most_common()) for name, of in counts.items()}}
 
 
-def headline(summary: dict[str, Any], folder: Path) -> str:
+def describe_summary(summary: dict[str, Any], folder: Path) -> str:
     """How many rows have a refined answer, what the others were refused for, which roles did not work, and how to
     have models asked again that gave no text. `folder`: of the refined rows."""
     said = f"{summary['accepted']:,} of {summary['rows']:,} rows have a refined answer"

@@ -7,10 +7,11 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+from raft_ray.evaluate.points import ParetoPoint, pareto_front
 from raft_ray.report.charts import Format, Point, Series, line_chart, scatter
 from raft_ray.report.inputs import Record, Run, at
 from raft_ray.report.parts import Figure
-from raft_ray.report.verdict import ParetoPoint, pareto_front, score_label
+from raft_ray.report.verdict import score_label
 from raft_ray.report.words import exact_percent, format_number, labelled, method_label, whole_percent
 
 

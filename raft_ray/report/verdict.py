@@ -1,17 +1,18 @@
-"""The verdict on a run in plain words, computed from eval.json and nothing else.
+"""The verdict on a run or a comparison in plain words. A run is judged as a comparison with one seed.
 
-It says what the main method won and what it lost, and never more than the numbers hold: two accuracies count as
-different only if a paired exact test (McNemar) over the same questions finds them so, and what was not measured
-is named as such. `raft_ray.compare.findings` judges by the same rules and in the same words (`standing`).
+It says what the main method won and what it lost, and no more than the numbers hold: a difference counts only where
+the paired test finds it, and what was not measured is named as such. Few seeds leave much open, which must not flatter
+the main method: a gain counts once the seeds bear it out, a loss as soon as the trained models show it.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
-from dataclasses import asdict, dataclass
-from typing import TypeVar
+from dataclasses import dataclass
 
-from raft_ray.evaluate.statistics import describe_retention, on_base, paired, verdicts_of
+from raft_ray.evaluate.comparison import BASE, REFERENCE, summarise_methods
+from raft_ray.evaluate.points import ONLY
+from raft_ray.evaluate.statistics import describe_retention
 from raft_ray.report.inputs import Record, at
 from raft_ray.report.words import format_number, format_p, format_percent, method_label
 
@@ -21,10 +22,6 @@ SAME_DRIFT = 1.25
 FAR_BEHIND, LITTLE_KEPT = 0.05, 0.8
 """A domain accuracy that far below the rival's, or no more of a general score than this share of the base's, does not
 pass for equal where the questions are too few to tell it from chance."""
-
-BASE = "base"
-
-Name = TypeVar("Name")
 
 
 @dataclass(frozen=True)
@@ -39,26 +36,6 @@ class Claim:
 class Verdict:
     headline: str
     claims: Sequence[Claim] = ()
-
-
-@dataclass(frozen=True)
-class ParetoPoint:
-    """Where a method stands."""
-
-    gain: float
-    """The more the better, such as domain accuracy."""
-    loss: float
-    """The less the better, such as drift or what was lost of a general score."""
-
-    def dominates(self, other: ParetoPoint) -> bool:
-        """At least as good in both, and better in one."""
-        return self.gain >= other.gain and self.loss <= other.loss and self != other
-
-
-def pareto_front(points: Mapping[Name, ParetoPoint]) -> list[Name]:
-    """The methods that no other dominates, by falling gain; methods at the same point are all on it."""
-    free = [name for name, point in points.items() if not any(one.dominates(point) for one in points.values())]
-    return sorted(free, key=lambda name: (-points[name].gain, points[name].loss))
 
 
 def score_label(score: str) -> str:
@@ -109,7 +86,50 @@ def is_behind(test: Record | None) -> bool:
     return bool(test and round(test["difference"]["mean"], 9) <= -FAR_BEHIND and not sign_of_models(test))
 
 
-def standing(rival: str, gained: int | None, learned: int | None, moved: int | None, *, behind: bool) -> str:
+def headline(comparison: Record, *, promise: bool = False) -> str:
+    """How the main method stands beside the reference and the base, then what it lost and what is in doubt.
+    `comparison`: as `compare.json`. `promise`: also say whether it learned at least as much as the reference while
+    staying closer to the base, and without a clear loss of a general score."""
+    methods, main, reference = comparison["methods"], comparison["main"], comparison["reference"]
+    own, rival = methods[main], methods.get(reference) if reference != main else None
+    name, other = method_label(main), method_label(reference) if rival else ""
+    on_base, against = at(own, "scores.domain.on_base"), at(own, "scores.domain.against")
+    gained, learned = (min(sign(test), sign_of_models(test)) if test else None for test in (on_base, against))
+    moved, behind = drift_sign(at(own, "drift.mean"), at(rival, "drift.mean")), is_behind(against)
+    said = _standing(other, gained, learned, moved, behind=behind)
+    # A small drift does not rule out such a loss.
+    lost = _losses(own["scores"], lambda kept: sign_of_models(kept["on_base"]) < 0)
+    doubts = _doubts(own, methods.get(BASE), rival, other)
+    if main == reference:
+        text = f"{name} is what this comparison is about, and what its other methods are tested against."
+    elif promise and rival and None in (learned, moved):
+        what = "domain accuracy" if learned is None else "drift"
+        text = f"Nothing can be said of {name}'s promise: {what} was not measured for it and {other}."
+    elif gained == 0 and sign_of_models(on_base):
+        right, before = (format_percent(own["scores"]["domain"][key]) for key in ("mean", "base"))
+        text = f"{name} was trained with too few seeds to say whether it learned the domain "
+        text += f"({right} right, the base {before}); name more in compare.seeds."
+        if learned == -1 or behind or moved in (0, 1):
+            text += f" It {_standing(other, None, learned, moved, behind=behind)}."
+    elif not rival and said:
+        absent = f"row named {reference}" if reference else "other trained method"
+        text = f"{name} {said}, measured against the base model; no {absent} to compare with."
+    elif not rival:
+        absent = f"a row named {reference}" if reference else "another method"
+        text = f"{name} was evaluated without {absent} to compare it with."
+    elif not said:
+        text = f"Neither domain accuracy nor drift was measured for {name} and {other}."
+    elif not promise or gained in (0, -1):
+        text = f"{name} {said}."
+    else:
+        if better := sorted(map(method_label, set(own["dominated_by"]) - {BASE, reference})):
+            said += f"; {' and '.join(better)} did at least as well in both"
+        kept = "kept part of" if learned == -1 or lost else "may have kept" if behind or doubts else "kept"
+        text = f"{name} {kept if moved == -1 else 'did not keep'} its promise on this data: it {said}."
+    return " ".join([text, *([f"It lost {lost}."] if lost else []), *doubts])
+
+
+def _standing(rival: str, gained: int | None, learned: int | None, moved: int | None, *, behind: bool) -> str:
     """`learned less than SFT but stayed closer to the base model`; empty where nothing was measured. `rival`: empty
     without one. `gained`, `learned`: the `sign` of the domain accuracy's difference to the base and to the rival;
     `moved`: the `drift_sign` beside the rival; `behind`: see `is_behind`."""
@@ -129,24 +149,23 @@ def standing(rival: str, gained: int | None, learned: int | None, moved: int | N
     return (" but " if learned and learned == moved else " and ").join(said)
 
 
-def forgotten(scores: Mapping[str, Record | None]) -> str:
-    """` It lost 24% of the base's IFEval (prompt-strict).`, of all general scores in which the trained models are
-    significantly below the base, which a small drift does not rule out; else nothing. `scores`: by their keys in
-    `compare.json`, each as `on_base` returns it."""
-    lost = _losses(scores, lambda kept: sign_of_models(kept["on_base"]) < 0)
-    return f" It lost {lost}." if lost else ""
-
-
-def doubted(scores: Mapping[str, Record | None]) -> str:
-    """As `forgotten`, of the scores of which `LITTLE_KEPT` is left, but on too few questions to tell."""
-    lost = _losses(scores, lambda kept: kept["retention"] <= LITTLE_KEPT and not sign_of_models(kept["on_base"]))
-    return f" It may have lost {lost}; more questions would tell." if lost else ""
-
-
-def spoiled(rival: str, gained: Record | None) -> str:
-    """A sentence where the rival is significantly below the base on the domain (`gained`), else nothing."""
-    worse = gained and sign_of_models(gained) < 0
-    return f" {rival} got worse on the domain, so beating it says little." if worse else ""
+def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) -> list[str]:
+    """Sentences on what tests and means hide: a large loss on few questions, a rival (called `other`) that broke down,
+    in all seeds or in one, and a model that fell silent."""
+    said = []
+    lost = _losses(own["scores"], lambda kept: kept["retention"] <= LITTLE_KEPT and not sign_of_models(kept["on_base"]))
+    if lost:
+        said.append(f"It may have lost {lost}; more questions would tell.")
+    if (gained := at(rival, "scores.domain.on_base")) and sign_of_models(gained) < 0:
+        said.append(f"{other} got worse on the domain, so beating it says little.")
+    drift, seeds = at(own, "drift.mean"), at(rival, "drift")
+    if None not in (drift, at(seeds, "low")) and seeds["low"] <= drift < seeds["mean"]:
+        least, most = (format_number(seeds[end], 2) for end in ("low", "high"))
+        said.append(f"A seed of {other} drifted no further (its seeds: {least} to {most}).")
+    words, before = at(own, "words.mean"), at(base, "words.mean")
+    if before and words is not None and words < before / 2:
+        said.append(f"Its general answers have {format_percent(words / before)} of the base's length.")
+    return said
 
 
 def _losses(scores: Mapping[str, Record | None], counts: Callable[[Record], bool]) -> str:
@@ -174,46 +193,26 @@ def verdict(main: str, methods: dict[str, Record]) -> Verdict:
         return Verdict(f"{name} could not be evaluated: {own['failed']}.")
     others = {other: method for other, method in methods.items() if other != main and "failed" not in method}
     trained = {other: method for other, method in others.items() if other != BASE}
-    rival = "sft" if "sft" in trained else next(iter(trained), "")
-    base, beside, called = others.get(BASE, {}), trained.get(rival, {}), method_label(rival)
-    gained, learned = better_accuracy(own, base), better_accuracy(own, beside)
-    drift, other_drift = at(own, "drift.kl"), at(beside, "drift.kl")
-    moved = drift_sign(drift, other_drift)
-    signs = (sign(gained) if gained else None), (sign(learned) if learned else None)
-    said = standing(called, *signs, moved, behind=is_behind(learned))
-    if rival:
-        headline = (
-            f"{name} {said}." if said else f"Neither domain accuracy nor drift was measured for {name} and {called}."
-        )
-    elif said:
-        headline = f"{name} {said}, measured against the base model; no other trained method to compare with."
-    else:
-        headline = f"{name} was evaluated without another method to compare it with."
-    claims = []
-    if own.get("domain"):
-        claims.append(_domain(own, others, rival, gained, learned))
-    if drift is not None:
+    rival = REFERENCE if REFERENCE in trained else next(iter(trained), "")
+    grid = {method: {ONLY: [block]} for method, block in {main: own, **others}.items()}
+    comparison = summarise_methods(grid, dict.fromkeys(grid, ONLY), main=main, reference=rival)
+    scores, claims = comparison["methods"][main]["scores"], []
+    if domain := scores.get("domain"):
+        claims.append(_domain(own, others, rival, domain["on_base"], domain["against"]))
+    if (drift := at(own, "drift.kl")) is not None:
+        other = at(trained.get(rival), "drift.kl")
+        text = describe_drift(drift, other, method_label(rival))
         listed = _listed(trained, "drift.kl", lambda value: format_number(value, 2))
-        claims.append(Claim(f"D{describe_drift(drift, other_drift, called)[1:]}{listed}.", _tone(-(moved or 0))))
-    claims += _front(own, others)
+        claims.append(Claim(f"D{text[1:]}{listed}.", _tone(-(drift_sign(drift, other) or 0))))
+    claims += _front(main, comparison["methods"])
     if own.get("length") and main != BASE:
-        claims.append(_length(own["length"]["words_mean"], at(base, "length.words_mean"), trained))
+        claims.append(_length(own["length"]["words_mean"], at(others.get(BASE), "length.words_mean"), trained))
     if own.get("ifeval"):
         claims.append(_ifeval(own["ifeval"], others))
-    before = verdicts_of([{**base, "domain": None}])  # The domain's test is `gained`.
-    kept = {score: on_base(one, before[score]) for score, one in verdicts_of([own]).items() if score in before}
-    claims += [_kept(score, values) for score, values in kept.items() if score != "ifeval"]
+    claims += [_kept(key, one) for key, one in scores.items() if key not in ("domain", "ifeval") and at(one, "on_base")]
     if missing := [text for part, text in PARTS.items() if own.get(part) is None]:
         claims.append(Claim(f"Not measured: {', '.join(missing)}."))
-    headline += spoiled(called, better_accuracy(beside, base))
-    return Verdict(headline + forgotten(kept) + doubted(kept), claims)
-
-
-def better_accuracy(a: Record, b: Record) -> Record | None:
-    """The difference a − b of two domain accuracies, by McNemar's exact test on the questions that only one of them got
-    right (`Paired`); None where one was not measured."""
-    first, second = a.get("domain"), b.get("domain")
-    return asdict(paired([first["correct"]], [second["correct"]])) if first and second else None
+    return Verdict(headline(comparison), claims)
 
 
 def _domain(own: Record, others: dict[str, Record], rival: str, gained: Record | None, learned: Record | None) -> Claim:
@@ -233,20 +232,17 @@ def _domain(own: Record, others: dict[str, Record], rival: str, gained: Record |
     return Claim(text, "bad" if worse else _tone(tone))
 
 
-def _front(own: Record, others: dict[str, Record]) -> list[Claim]:
-    """Whether another method is at least as good in both accuracy and drift, and better in one."""
-    placed = {name: (at(one, "domain.accuracy"), at(one, "drift.kl")) for name, one in {"": own, **others}.items()}
-    places = {name: ParetoPoint(*place) for name, place in placed.items() if None not in place}
-    ours = places.pop("", None)
-    if ours is None or not places:
-        return []
-    if above := [name for name, place in places.items() if place.dominates(ours)]:
+def _front(main: str, methods: Record) -> list[Claim]:
+    """Whether another method of the comparison is at least as good in both accuracy and drift, and better in one."""
+    if above := methods[main]["dominated_by"]:
         text = f"{_and(above)} {'reaches' if len(above) == 1 else 'reach'} at least its accuracy with no more drift."
         return [Claim(text[0].upper() + text[1:] if above[0] == BASE else text, "bad")]
-    places.pop(BASE, None)
-    if below := [name for name, place in places.items() if ours.dominates(place)]:
+    rivals = [name for name, one in methods.items() if name not in (main, BASE) and one["dominated_by"] is not None]
+    if above is None or not rivals:
+        return []
+    if below := [name for name in rivals if main in methods[name]["dominated_by"]]:
         return [Claim(f"At least as accurate as {_and(below)}, with no more drift.", "good")]
-    return [Claim("No other method here is at least as accurate with less drift.")] if places else []
+    return [Claim("No other method here is at least as accurate with less drift.")]
 
 
 def _length(words: float, base: float | None, trained: dict[str, Record]) -> Claim:

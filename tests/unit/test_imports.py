@@ -147,7 +147,7 @@ def test_the_name_of_a_type_or_public_function_has_one_meaning() -> None:
     assert {"EmaBalancer", "topk_kl"} <= defined.keys()
     twice = {name: len(modules) for name, modules in defined.items() if len(modules) > 1}
     # A command and what it drives; the same part of two reports; a guard, whose name is the reason that it gives.
-    same = ["run", "refine", "train", "compare", "title", "sections", "facts", "verdict", "key_facts"]
+    same = ["run", "refine", "train", "compare", "title", "sections", "facts", "key_facts"]
     assert twice == dict.fromkeys(same, 2)
 
 

@@ -3,13 +3,14 @@
 from __future__ import annotations
 
 import json
+from statistics import fmean
 from typing import Any
 
 import pytest
 from plain_comparison import compare, evaluation
 
-from raft_ray.compare.findings import DRIFT_ALONE, ONE_SEED, summary, verdict
-from raft_ray.report.verdict import verdict as report_verdict
+from raft_ray.compare.findings import DRIFT_ALONE, ONE_SEED, findings
+from raft_ray.report.verdict import verdict
 
 QUESTIONS = 200
 
@@ -22,6 +23,10 @@ def _block(right: int, drift: float, ifeval: int = 20) -> dict[str, Any]:
         ifeval={"correct": [place < ifeval for place in range(100)]},
         mmlu={"5-shot": {"correct": [place < 30 for place in range(60)]}},
     )
+
+
+def summary(comparison: dict[str, Any]) -> str:
+    return findings(comparison)[0]
 
 
 def _methods(**others: Any) -> dict[str, Any]:
@@ -57,7 +62,7 @@ def test_what_was_not_measured_is_none_and_not_0() -> None:
     assert (raft["drift"], raft["weight_distance"], raft["dominated_by"]) == (None, None, None)
     assert result["front"] == ["sft", "base"]
     assert summary(result) == "Nothing can be said of RAFT's promise: domain accuracy was not measured for it and SFT."
-    assert "RAFT: domain accuracy not measured." in verdict(result)
+    assert "RAFT: domain accuracy not measured." in findings(result)
 
 
 @pytest.mark.parametrize(
@@ -96,11 +101,25 @@ def test_a_clear_loss_of_any_general_score_is_in_both_headlines_however_small_th
         said = f"learned more than SFT and stayed closer to the base model.{lost}"
         compared = compare({name: [one] for name, one in blocks.items()})
         assert summary(compared) == f"RAFT {promise} promise on this data: it {said}"
-        of_run = report_verdict("raft", blocks)
+        of_run = verdict("raft", blocks)
         assert of_run.headline == f"RAFT {said}"
         assert part == "ifeval" or [one.tone for one in of_run.claims if label in one.text] == [
             "bad" if lost else "even"
         ]
+
+
+@pytest.mark.parametrize("unmeasured", [(), ("domain",), ("drift",), ("domain", "drift")])
+@pytest.mark.parametrize(("main", "rivals"), [("raft", ["sft"]), ("raft", ["opd"]), ("raft", []), ("sft", ["opd"])])
+def test_every_headline_tells_what_was_lost(main: str, rivals: list[str], unmeasured: tuple[str, ...]) -> None:
+    harmed = _block(150, 0.1, ifeval=5) | {"length": {"words_mean": 8.0}}
+    blocks = {"base": _block(20, 0.0), **{name: _block(100, 0.5) for name in rivals}, main: harmed}
+    for block in blocks.values():
+        block["domain"]["accuracy"] = fmean(block["domain"]["correct"])
+        block["ifeval"]["prompt_strict"] = fmean(block["ifeval"]["correct"])
+        block.update(dict.fromkeys(unmeasured))
+    lost = ". It lost 75% of the base's IFEval (prompt-strict). Its general answers have 10% of the base's length."
+    assert verdict(main, blocks).headline.endswith(lost)
+    assert summary(compare({name: [one] for name, one in blocks.items()}, main)).endswith(lost)
 
 
 def test_two_seeds_that_are_worlds_apart_are_called_too_few() -> None:
@@ -138,7 +157,7 @@ def test_seeds_that_are_too_few_for_the_domain_hide_no_loss() -> None:
     ],
 )
 def test_too_few_seeds_hide_no_loss_and_prove_no_gain(seeds: list[tuple[int, int]], said: str) -> None:
-    lines = verdict(compare(_methods(raft=[_block(right, 0.1, ifeval) for right, ifeval in seeds])))
+    lines = findings(compare(_methods(raft=[_block(right, 0.1, ifeval) for right, ifeval in seeds])))
     assert lines[0] == said
     assert "clear for these models, but too few seeds, p = " in lines[-1]
 
@@ -158,7 +177,7 @@ def test_who_learned_nothing_keeps_no_promise(sft: int, raft: int, words: str) -
 
 def test_a_difference_to_the_base_within_chance_is_called_so() -> None:
     result = compare(_methods(raft=[_block(24, 0.1, ifeval=22)]))
-    line = next(line for line in verdict(result) if line.startswith("RAFT:"))
+    line = next(line for line in findings(result) if line.startswith("RAFT:"))
     assert "+2.0 points on the base (within chance, p = 0.12), -38.0 points on SFT (p < 0.001)" in line
     assert "keeps 110% [96% to 126%] of IFEval (prompt-strict), within chance, p = 0.5;" in line
     assert "keeps 100% of MMLU 5-shot;" in line
@@ -174,7 +193,7 @@ def test_a_promise_that_another_method_keeps_better_is_told() -> None:
 
 def test_the_lines_of_a_verdict() -> None:
     result = compare(_methods(raft=[_block(150, 0.1, ifeval=19)]))
-    lines = verdict(result, {"fapm": "no room on the disk"})
+    lines = findings(result, {"fapm": "no room on the disk"})
     assert len(lines) == 5
     assert lines[1].startswith("SFT: domain accuracy 50% [")
     assert (
@@ -188,14 +207,14 @@ def test_the_lines_of_a_verdict() -> None:
     )
     assert lines[2].endswith("drift 0.1 nats per token, 5 times less than SFT.")
     assert lines[3:] == [ONE_SEED, "FAPM failed: no room on the disk"]
-    assert ONE_SEED not in verdict(compare(_methods(raft=[_block(150, 0.1)] * 2)))
+    assert ONE_SEED not in findings(compare(_methods(raft=[_block(150, 0.1)] * 2)))
 
 
 def test_the_headline_tells_of_trainings_that_it_lacks() -> None:
     failed = dict.fromkeys(("raft/seed1", "opd/seed1", "sft/seed1"), "no memory")
-    headline = verdict(compare(_methods(raft=[_block(150, 0.1)])), failed)[0]
+    headline = findings(compare(_methods(raft=[_block(150, 0.1)])), failed)[0]
     assert headline.endswith("the base model. This leaves out what failed: raft/seed1, sft/seed1.")
-    assert verdict(compare(_methods()), failed)[0] == "RAFT, which this comparison is about, could not be compared."
+    assert findings(compare(_methods()), failed)[0] == "RAFT, which this comparison is about, could not be compared."
 
 
 @pytest.mark.parametrize(
@@ -220,7 +239,7 @@ def test_too_few_questions_keep_no_promise(right: int, ifeval: int, said: str) -
     blocks = {"base": block(0, 0.0, 5), "sft": block(19, 0.5, 5), "raft": block(right, 0.1, ifeval)}
     compared = compare({name: [one] for name, one in blocks.items()})
     assert summary(compared) == f"RAFT may have kept its promise on this data: it {said}"
-    assert report_verdict("raft", blocks).headline == f"RAFT {said}"
+    assert verdict("raft", blocks).headline == f"RAFT {said}"
 
 
 def test_a_base_that_scored_0_is_said() -> None:
@@ -229,13 +248,13 @@ def test_a_base_that_scored_0_is_said() -> None:
     result = compare(methods)
     ifeval = result["methods"]["raft"]["scores"]["ifeval"]
     assert (ifeval["base"], ifeval["retention"]) == (0.0, None)
-    line = next(line for line in verdict(result) if line.startswith("RAFT:"))
+    line = next(line for line in findings(result) if line.startswith("RAFT:"))
     assert "IFEval (prompt-strict) 20%, of which the base had none" in line
 
 
 def test_of_a_promise_only_what_was_evaluated_tells() -> None:
     for methods in (_methods(), {"base": [_block(20, 0.0)], "raft": [_block(90, 0.1)]}):
-        assert "promise" not in " ".join(verdict(compare(methods)))
+        assert "promise" not in " ".join(findings(compare(methods)))
     with pytest.raises(ValueError, match="needs methods"):
         compare({"raft": []})
 
@@ -243,21 +262,21 @@ def test_of_a_promise_only_what_was_evaluated_tells() -> None:
 def test_a_comparison_without_raft_is_about_its_own_main_method() -> None:
     result = compare(_methods(opd=[_block(110, 0.1)]), main="opd")
     assert result["main"] == "opd"
-    lines = verdict(result)
+    lines = findings(result)
     assert lines[0].startswith("OPD kept its promise on this data")
     assert not any("RAFT" in line for line in lines)
 
 
 def test_a_comparison_about_the_reference_itself_says_so() -> None:
-    lines = verdict(compare(_methods(opd=[_block(110, 0.1)]), main="sft"))
+    lines = findings(compare(_methods(sft=[_block(100, 0.5)], opd=[_block(110, 0.1)]), main="sft"))
     assert lines[0] == "SFT is what this comparison is about, and what its other methods are tested against."
 
 
 def test_what_the_headline_does_not_rest_on_is_said() -> None:
-    lines = verdict(compare(_methods(raft=[_block(150, 0.1)], given=[_block(90, 0.2)] * 2)))
+    lines = findings(compare(_methods(raft=[_block(150, 0.1)], given=[_block(90, 0.2)] * 2)))
     assert (ONE_SEED in lines, DRIFT_ALONE in lines) == (True, False)
     without = _block(150, 0.1) | {"ifeval": None, "mmlu": None}
-    assert DRIFT_ALONE in verdict(compare({name: [without] for name in ("base", "sft", "raft")}))
+    assert DRIFT_ALONE in findings(compare({name: [without] for name in ("base", "sft", "raft")}))
 
 
 @pytest.mark.parametrize(
@@ -278,6 +297,6 @@ def test_a_model_that_broke_down_leaves_the_promise_in_doubt(sft: list[Any], wor
 def test_beating_a_broken_rival_is_no_good_news() -> None:
     rights = {"base": 20, "sft": 0, "raft": 17}
     domains = {name: {"correct": [i < n for i in range(40)], "accuracy": n / 40, "n": 40} for name, n in rights.items()}
-    found = report_verdict("raft", {name: {"domain": domain} for name, domain in domains.items()})
+    found = verdict("raft", {name: {"domain": domain} for name, domain in domains.items()})
     assert "SFT got worse on the domain" in found.headline
     assert (found.claims[0].tone, "Below the base" in found.claims[0].text) == ("even", True)

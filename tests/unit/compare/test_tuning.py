@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from plain_comparison import evaluation
 
-from raft_ray.compare.comparison import summarise_methods
-from raft_ray.compare.findings import frontier, verdict
+from raft_ray.compare.findings import findings, frontier
 from raft_ray.compare.output import points_table, write_comparison
-from raft_ray.compare.points import ONLY, choose_points, reported, split_questions
 from raft_ray.errors import ConfigError
+from raft_ray.evaluate.comparison import summarise_methods
+from raft_ray.evaluate.points import ONLY, choose_points, reported, split_questions
 from raft_ray.report.inputs import Run
 
 QUESTIONS = 100
@@ -79,7 +79,7 @@ def test_points_are_chosen_on_validation_and_reported_on_the_rest() -> None:
 )
 def test_a_choice_at_an_end_of_the_grid_is_named(chosen: str, others: list[str], edge: str | None) -> None:
     points = {point: [_block(0.9 if point == chosen else 0.5, 0.5, 0.4)] for point in (chosen, *others)}
-    said = [line.partition(": ")[2] for line in verdict(_compared(_grid() | {"sft": points})) if "an end of" in line]
+    said = [line.partition(": ")[2] for line in findings(_compared(_grid() | {"sft": points})) if "an end of" in line]
     assert said == ([f"SFT at {edge}."] if edge else [])
 
 
@@ -140,7 +140,7 @@ def test_what_the_points_say_in_words() -> None:
         "At the drift of OPD's points RAFT is more accurate in 1 of 1; 1 more drifts less than any of RAFT's.",
         "These points are picked on the reported questions, without a test; the base has 10%.",
     ]
-    assert any(line.startswith("SFT at lr=2, chosen on 40 other questions: ") for line in verdict(comparison))
+    assert any(line.startswith("SFT at lr=2, chosen on 40 other questions: ") for line in findings(comparison))
     tied = _grid() | {"sft": {"lr=2": [_block(0.6, 0.8, 0.6)], "lr=1": [_block(0.5, 0.8, 0.4)]}}
     assert "SFT's best point (lr=1: 80%, drift 0.4)" in frontier(_compared(tied))[0]
     far = _grid()
@@ -177,7 +177,7 @@ def test_a_point_is_named_also_where_the_others_of_its_row_have_failed() -> None
     grid = {name: dict([*points.items()][:1]) for name, points in _grid().items()}
     comparison = _compared(grid)
     assert comparison["chosen"] == {name: point for name, (point,) in grid.items() if name != "base"}
-    assert any(line.startswith("RAFT at lr=1:") for line in verdict(comparison))
+    assert any(line.startswith("RAFT at lr=1:") for line in findings(comparison))
 
 
 def test_files_show_every_point_the_front_and_the_curves(tmp_path: Path) -> None:

@@ -14,7 +14,7 @@ from raft_ray.evaluate.domain import contains, exact
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case
 from raft_ray.refine.refiner import Refiner, unrefined
-from raft_ray.refine.schema import headline, summarise
+from raft_ray.refine.schema import describe_summary, summarise
 
 # An answer, a part of it, and what makes it wrong in that part's place.
 CODE = [
@@ -91,7 +91,7 @@ def test_stage_1_asks_no_model_to_reword_code(tmp_path: Path) -> None:
     refiner.rewrite(rows)
     refiner.fuse(rows)
     assert [row["fused"] for row in rows] == [answer for answer, *_ in CODE]
-    assert f"(code {len(CODE)}); code and JSON are not reworded" in headline(summarise(rows), tmp_path)
+    assert f"(code {len(CODE)}); code and JSON are not reworded" in describe_summary(summarise(rows), tmp_path)
 
 
 @pytest.mark.parametrize(

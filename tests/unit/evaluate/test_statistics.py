@@ -9,9 +9,8 @@ from hypothesis import given, settings
 from scipy import stats
 
 from benchmarks.domains import average
-from raft_ray.compare.points import dominated_by, gain_at_loss
+from raft_ray.evaluate.points import ParetoPoint, dominated_by, gain_at_loss, pareto_front
 from raft_ray.evaluate.statistics import Estimate, estimate, estimate_of, mcnemar, on_base, paired, ratio, wilson
-from raft_ray.report.verdict import ParetoPoint, pareto_front
 
 
 def test_mcnemar_by_hand() -> None:

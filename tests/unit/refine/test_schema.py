@@ -18,8 +18,8 @@ from raft_ray.refine.schema import (
     FAILED,
     REFINED_SCHEMA,
     SUMMARY,
+    describe_summary,
     fingerprint,
-    headline,
     part_files,
     part_name,
     refined_table,
@@ -135,18 +135,20 @@ def test_rows_are_filtered_anew_once_the_embedders_folder_has_other_files(tmp_pa
 def test_the_summary_has_reasons_by_frequency(tmp_path: Path) -> None:
     found = summarise(row for part in SLICES for row in table(part, "similarity").to_pylist())
     assert found["refused"] == {"off": 4, "similarity": 3}
-    assert headline(found, tmp_path).endswith("the others keep the gold answer (off 4, similarity 3)")
-    said = headline(found | {"refused": {"similarity": 4}}, tmp_path)
+    assert describe_summary(found, tmp_path).endswith("the others keep the gold answer (off 4, similarity 3)")
+    said = describe_summary(found | {"refused": {"similarity": 4}}, tmp_path)
     assert said.endswith(
         "; most are below refine.tau: of long English answers wordllama wants 0.6 (docs/refinement.md)"
     )
     before = {("rewriter self", "misses"): 4.0, ("rewriter self", "truncated"): 4.0}
     before |= {("fuser big", "misses"): 9.0, ("fuser big", "truncated"): 5.0}
     # The rewriter's limit was raised since.
-    said = headline(found | spending(before | {("rewriter self", "misses"): 6.0}, before, RefineConfig()), tmp_path)
+    said = describe_summary(
+        found | spending(before | {("rewriter self", "misses"): 6.0}, before, RefineConfig()), tmp_path
+    )
     assert "rewriter" not in said
     assert said.endswith("; most texts of fuser big were cut off, thinking included: raise refine.max_new_tokens")
-    failed = headline(found | {"refused": {FAILED: 3}}, tmp_path)
+    failed = describe_summary(found | {"refused": {FAILED: 3}}, tmp_path)
     assert failed.endswith(f"if you remove {tmp_path} and go on with --resume before anything trains")
 
 
@@ -176,8 +178,8 @@ def test_the_spending_is_by_model_and_role_over_all_runs_and_by_stage_of_this_on
 
 def test_a_fuser_or_judge_that_does_not_work_is_named_though_every_row_has_an_answer(tmp_path: Path) -> None:
     found = {"rows": 3, "accepted": 3, "refused": {}, "judge_failures": {"strong": 6}}
-    assert headline(found, tmp_path).endswith("judge strong gave no score to 6 of the candidates")
+    assert describe_summary(found, tmp_path).endswith("judge strong gave no score to 6 of the candidates")
     for what, said in (("too_long", "prompts of fuser self did not fit"), ("failed", "requests to fuser self failed")):
         for count in (1, 2):
             spent = spending({("fuser self", "misses"): 3, ("fuser self", what): count}, {}, RefineConfig())
-            assert (said in headline(found | spent, tmp_path)) == (count == 2)
+            assert (said in describe_summary(found | spent, tmp_path)) == (count == 2)

@@ -9,7 +9,7 @@ import pytest
 
 from raft_ray.report import timing
 from raft_ray.report.inputs import Run
-from raft_ray.report.verdict import better_accuracy, sign, verdict
+from raft_ray.report.verdict import verdict
 
 
 def measured(accuracy: float, drift: float, words: float = 100.0, n: int = 200) -> dict[str, Any]:
@@ -25,7 +25,10 @@ def measured(accuracy: float, drift: float, words: float = 100.0, n: int = 200) 
 def test_a_loss_is_called_a_loss() -> None:
     methods = {"base": measured(0.2, 0), "sft": measured(0.6, 0.1), "raft": measured(0.3, 0.4, words=20)}
     found = verdict("raft", methods)
-    assert found.headline == "RAFT learned less than SFT and drifted further from the base model."
+    assert found.headline == (
+        "RAFT learned less than SFT and drifted further from the base model. Its general answers have 20% of the "
+        "base's length."
+    )
     assert [claim.tone for claim in found.claims] == ["bad", "bad", "bad", "bad", "even"]
     assert "4 times more than SFT" in found.claims[1].text
     assert "SFT reaches at least its accuracy with no more drift." in found.claims[2].text
@@ -53,11 +56,14 @@ def test_training_that_only_hurt_is_worse_than_the_base() -> None:
 
 
 def test_a_difference_within_chance_is_no_difference() -> None:
-    assert sign(better_accuracy(measured(0.5, 0), measured(0.4, 0))) == 1
+    def claim(accuracy: float, sft: dict[str, Any]) -> tuple[str, str]:
+        first = verdict("raft", {"sft": sft, "raft": measured(accuracy, 0)}).claims[0]
+        return first.tone, first.text.rpartition(". ")[2]
+
+    assert claim(0.5, measured(0.4, 0)) == ("good", "10.0 points above SFT (p < 0.001).")
     # Two of 200 questions answered by one alone: p = 0.5 by the sign test.
-    test = better_accuracy(measured(0.41, 0), measured(0.40, 0))
-    assert (sign(test), test["p"]) == (0, 0.5)
-    assert better_accuracy(measured(0.5, 0), {"domain": None}) is None
+    assert claim(0.41, measured(0.4, 0)) == ("even", "1.0 points above SFT (within chance, p = 0.5).")
+    assert claim(0.5, {"domain": None}) == ("even", "Domain accuracy 50% on 200 questions.")
 
 
 def trained(seconds: dict[str, float], **config: Any) -> Run:

@@ -10,17 +10,38 @@ from __future__ import annotations
 
 import random
 from collections.abc import Iterable, Mapping, Sequence
-from typing import Any
+from dataclasses import dataclass
+from typing import Any, TypeVar
 
 from raft_ray.errors import ConfigError
-from raft_ray.report.verdict import ParetoPoint
 
+Name = TypeVar("Name")
 Block = dict[str, Any]
 Grid = Mapping[str, Mapping[str, Sequence[Block]]]
 """By method and point, the evaluation of every seed."""
 
 ONLY = ""
 """The point of a method that has no other."""
+
+
+@dataclass(frozen=True)
+class ParetoPoint:
+    """Where a method stands."""
+
+    gain: float
+    """The more the better, such as domain accuracy."""
+    loss: float
+    """The less the better, such as drift or what was lost of a general score."""
+
+    def dominates(self, other: ParetoPoint) -> bool:
+        """At least as good in both, and better in one."""
+        return self.gain >= other.gain and self.loss <= other.loss and self != other
+
+
+def pareto_front(points: Mapping[Name, ParetoPoint]) -> list[Name]:
+    """The methods that no other dominates, by falling gain; methods at the same point are all on it."""
+    free = [name for name, point in points.items() if not any(one.dominates(point) for one in points.values())]
+    return sorted(free, key=lambda name: (-points[name].gain, points[name].loss))
 
 
 def split_questions(questions: int, share: float, seed: int) -> tuple[list[int], list[int]]:

@@ -12,21 +12,22 @@ from typing import Any
 
 import numpy as np
 
-from raft_ray.compare.points import Block, Grid, dominated_by, pareto_point
 from raft_ray.evaluate.ifeval import joined
+from raft_ray.evaluate.points import Block, Grid, dominated_by, pareto_front, pareto_point
 from raft_ray.evaluate.statistics import Verdicts, estimate, measured, on_base, paired, verdicts_of
-from raft_ray.report.verdict import BASE, pareto_front
 
+BASE = "base"
 REFERENCE = "sft"
 """The method that the others are tested against on the same questions."""
 
 
 def summarise_methods(
-    grid: Grid, chosen: Mapping[str, str], *, main: str = "raft", validation: int = 0
+    grid: Grid, chosen: Mapping[str, str], *, main: str = "raft", reference: str = REFERENCE, validation: int = 0
 ) -> dict[str, Any]:
     """The comparison of methods, each with its evaluation of every seed: `compare.json` of `docs/design.md`. `grid`:
     its `base` (one evaluation) is what retention is measured against. `chosen`: the point that stands for each method.
-    `main`: what the comparison is about. `validation`: how many other questions the points were chosen on."""
+    `main`: what the comparison is about. `reference`: what the others are tested against. `validation`: how many other
+    questions the points were chosen on."""
     methods = {name: points[chosen[name]] for name, points in grid.items()}
     if not methods or not all(methods.values()):
         raise ValueError("a comparison needs methods, and each at least one evaluation")
@@ -36,7 +37,7 @@ def summarise_methods(
         name: {
             "seeds": len(blocks),
             **measured(blocks),
-            "scores": {score: _score(score, name, verdicts) for score in scores},
+            "scores": {score: _score(score, name, reference, verdicts) for score in scores},
             "ifeval_kinds": _kinds(blocks),
         }
         for name, blocks in methods.items()
@@ -48,7 +49,7 @@ def summarise_methods(
     several = {name: point for name, point in chosen.items() if len(grid[name]) > 1 or (point and validation)}
     return {
         "main": main,
-        "reference": REFERENCE,
+        "reference": reference,
         "methods": results,
         "front": pareto_front(where),
         "chosen": several,
@@ -69,8 +70,10 @@ def _points(grid: Grid, chosen: Mapping[str, str], scores: list[str]) -> list[di
     return [{**point, "front": number in front} for number, point in enumerate(found)]
 
 
-def _score(score: str, name: str, verdicts: Mapping[str, Mapping[str, Verdicts]]) -> dict[str, Any] | None:
-    own, base, rival = (verdicts.get(method, {}).get(score, []) for method in (name, BASE, REFERENCE))
+def _score(
+    score: str, name: str, reference: str, verdicts: Mapping[str, Mapping[str, Verdicts]]
+) -> dict[str, Any] | None:
+    own, base, rival = (verdicts.get(method, {}).get(score, []) for method in (name, BASE, reference))
     if not own:
         return None
     return {
@@ -78,7 +81,7 @@ def _score(score: str, name: str, verdicts: Mapping[str, Mapping[str, Verdicts]]
         # A base that scored 0 had nothing to retain; this tells it from one that was not measured.
         "base": float(np.mean(base)) if base else None,
         **on_base(own, base if name != BASE else []),
-        "against": asdict(paired(own, rival, both_trained=name != BASE)) if rival and name != REFERENCE else None,
+        "against": asdict(paired(own, rival, both_trained=name != BASE)) if rival and name != reference else None,
     }
 
 
