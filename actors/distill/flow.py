@@ -146,7 +146,7 @@ class Flow:
         """Whether there is work for `step`, and no rollout actor has the weights nor gets them before the next push."""
         if not self._unloadable:
             return False
-        works = self.evaluation is not None or (self._config.uses_rollouts and self.ledger.needs_rollouts(step))
+        works = self.evaluation is not None or (self._config.samples and self.ledger.needs_rollouts(step))
         held = self._held is not None or any(actor.version == self.published.version for actor in self._rollouts)
         return works and not held
 
@@ -339,7 +339,7 @@ class Flow:
         """What comes next. Rollouts wait for the end of an evaluation, and find their engines as they would without."""
         if self.evaluation is not None:
             return self.evaluation.take() if self._phase in (None, Phase.evaluating) else None
-        if not self._config.uses_rollouts or self._phase not in (None, Phase.sampling):
+        if not self._config.samples or self._phase not in (None, Phase.sampling):
             return None
         return self.ledger.take(self._rollouts.placed, self._config.rollout.batch_rows)
 

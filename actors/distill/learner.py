@@ -265,7 +265,7 @@ class Rank:
     def _weights(self, version: int) -> WeightVersion:
         """The model's weights, where rollout actors sample or answer an evaluation with them."""
         steps = self.task.order.steps
-        if self.config.uses_rollouts and self.config.uses_engines and version < steps:
+        if self.config.samples and version < steps:
             weights = self.publisher.publish(version)
         elif self.config.evaluates(version, steps):
             weights = self.publisher.offer(version)

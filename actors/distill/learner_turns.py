@@ -51,7 +51,7 @@ class LearnerTurns:
         self._rank, self._pass_turn = rank, pass_turn
         self._phases = set[Phase]()
         if config.takes_turns:
-            self._phases = {Phase.evaluating, *([Phase.sampling] if config.uses_rollouts else [])}
+            self._phases = {Phase.evaluating, *([Phase.sampling] if config.samples else [])}
             self._pass(Phase.training)
 
     @contextmanager

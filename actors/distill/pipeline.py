@@ -219,8 +219,7 @@ class PipelineActor:
         quarantined = self._flow.ledger.quarantined_of(step)
         record["object_store_peak"] = self._flow.ledger.nbytes
         infos = self._flow.ledger.done(step)
-        loaded = self._sampled and self._config.uses_engines
-        if loaded:
+        if self._config.samples:
             # All versions have one size, and the last is not packed where no engine takes it up.
             before = self._flow.published
             record["object_store_peak"] += 2 * before.nbytes + (before.base.nbytes if before.base else 0)
@@ -231,7 +230,7 @@ class PipelineActor:
         self._metrics.step_done(line)
         self._gauges.set(line)
         self._tell_failures()
-        if loaded and infos:  # Between two steps that rehearse, all actors may look idle.
+        if self._config.samples and infos:  # Between two steps that rehearse, all actors may look idle.
             await self._resize()
 
     def known_base(self) -> list[Pair] | None:

@@ -106,10 +106,15 @@ class Config:
         return self.uses_rollouts and self.distill.rehearsal.kind is RehearsalKind.replay_kl
 
     @property
+    def samples(self) -> bool:
+        """Rollout actors write what the teacher scores."""
+        return self.uses_rollouts and not self.uses_given_trajectories
+
+    @property
     def uses_engines(self) -> bool:
         """There are rollout actors, which take up the learners' weights: for rollouts, or for evaluations while it
         trains."""
-        return self.eval.every > 0 or (self.uses_rollouts and not self.uses_given_trajectories)
+        return self.eval.every > 0 or self.samples
 
     @property
     def takes_turns(self) -> bool:

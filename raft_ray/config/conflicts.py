@@ -79,7 +79,6 @@ def _evaluations(config: Config) -> Mapping[str, bool]:
         return {f"$eval.{key}: {nothing}": True for key in ("validation", "keep", "max_drift", "patience")}
     generated = (DomainMetric.auto, DomainMetric.contains, DomainMetric.exact)
     return {
-        f"$eval.every: there are no engines to ask {_GIVEN}; set eval.every=0": config.uses_given_trajectories,
         "$eval.max_drift: decides nothing; set eval.keep=best or eval.patience, or $reset": (
             asked.keep is Keep.last and asked.patience is None
         ),
@@ -183,6 +182,7 @@ def _answers(config: Config) -> Mapping[str, bool]:
         "(with distill.rehearsal.kind=rollout), or distill.balance=ema": (
             distill.balance is Balance.budget and (not rehearses or replays)
         ),
+        "$distill.top_k: the KL over one token is always 0; raise it": config.uses_rollouts and distill.top_k == 1,
         "$learner.dropout: $distill.balance would count its noise as drift; set distill.balance=ema, or $reset": (
             distill.balance is Balance.budget
         ),
@@ -242,7 +242,7 @@ def _engines(config: Config) -> Mapping[str, bool]:
             turns and most > 0
         ),
         **{
-            f"$sync.{key}: no engine takes up weights {_GIVEN}; $reset": config.uses_given_trajectories
+            f"$sync.{key}: no engine takes up weights {_GIVEN}; $reset": not config.uses_engines
             for key in ("adapter", "in_flight", "backend")
         },
         "$sync.adapter: $learner.lora.rank has no adapter; set learner.lora.rank=16, or $reset": lora.rank == 0,

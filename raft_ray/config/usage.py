@@ -41,7 +41,6 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
     method_has_kl, uses_kl = distill.method in (Method.opd, Method.raft), config.uses_distillation
     rehearses, ema = distill.rehearsal.rows > 0, uses_kl and distill.balance is Balance.ema
     budget = rehearses and distill.balance is Balance.budget
-    samples = config.uses_rollouts and not config.uses_given_trajectories
     stage1 = "stage 1 (refine.enabled=true), which methods that train on gold answers do not have"
     teacher, sampling = "a teacher, as with distill.method=raft", "rollouts, as with distill.method=raft"
     of_rows = "rollouts of the training rows, as with distill.method=raft"
@@ -58,8 +57,8 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
             "refine.fuse_ refine.judge refine.candidate refine.rounds refine.stop_score",
         ),
         (config.uses_engines, sampling, "rollout. sync."),
-        (samples, sampling, "rollout.top_p rollout.batch_rows sync.max_staleness sync.in_flight"),
-        (samples or config.keeps_answers, sampling, "rollout.temperature"),
+        (config.samples, sampling, "rollout.top_p rollout.batch_rows sync.max_staleness sync.in_flight"),
+        (config.samples or config.keeps_answers, sampling, "rollout.temperature"),
         (uses_kl, of_rows, "rollout.max_new_tokens"),
         (config.uses_rollouts, teacher, "teacher. distill.temperature distill.top_k"),
         (

@@ -246,7 +246,7 @@ def _keeps_graphs(config: Config) -> bool:
 
 def _pushed(config: Config, model: Any) -> int:
     """Bytes that are on their way from a learner to engines at once: of two parts by NCCL, of one by IPC."""
-    if not config.uses_rollouts:  # What evaluates comes by the object store.
+    if not config.samples:  # What evaluates comes by the object store.
         return 0
     parts = {SyncBackend.nccl: 2, SyncBackend.ipc: 1}.get(config.sync.backend, 0)
     sizes = [parameter.numel() * training_dtype(config).itemsize for parameter in model.parameters()]

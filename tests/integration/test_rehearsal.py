@@ -33,6 +33,14 @@ def run(config: Config) -> Path:
     return train(config).parent
 
 
+def watching(folder: Path) -> list[str]:
+    """Keys for a small evaluation at every step."""
+    questions = folder / "validation.jsonl"
+    questions.write_text('{"prompt": "What do cows give?", "answer": "Milk"}\n')
+    keys = ["eval.every=1", "eval.validation_ifeval_rows=0", f"eval.validation={questions}"]
+    return [*keys, "eval.general_rows=3", "eval.general_max_new_tokens=12", "eval.domain_max_new_tokens=8"]
+
+
 def written_anew(config: Config) -> bytes:
     """The `rehearsal.jsonl` that a new run begins with, without its training."""
     from actors.refine.rehearsal_prompts import rehearsal_prompts
@@ -119,7 +127,7 @@ def test_the_original_models_answers_are_replayed_without_rollouts_and_resumed_b
     assert outcome(parts) == outcome(whole)
 
 
-def test_the_kl_on_given_answers_needs_no_engine_and_is_resumed_bit_for_bit(
+def test_the_kl_on_given_answers_needs_no_engine_and_is_the_same_when_resumed_or_watched(
     tmp_path: Path, make_config: MakeConfig, prompts: Path
 ) -> None:
     asft = ["distill.method=opd", "distill.off_policy=true", "distill.loss=dft", "distill.temperature=1.0"]
@@ -140,17 +148,17 @@ def test_the_kl_on_given_answers_needs_no_engine_and_is_resumed_bit_for_bit(
     parts = cut_back(whole, tmp_path / "parts", 1)
     run(with_unused_changed(make_config(parts, *keys, "run.resume=true")))
     assert outcome(parts) == outcome(whole)
+    watched = run(make_config(tmp_path / "watched", *keys, *watching(tmp_path), "eval.every=2"))
+    assert outcome(watched) == outcome(whole)
+    found = [(line["step"], line["drift"] > 0) for line in lines(watched / "evaluations.jsonl")]
+    assert found == [(0, False), (2, True)]
 
 
 def test_plain_fine_tuning_rehearses_now_and_then_and_two_sharded_ranks_do_and_measure_what_one_does(
     tmp_path: Path, make_config: MakeConfig, prompts: Path
 ) -> None:
-    questions = tmp_path / "validation.jsonl"
-    questions.write_text('{"prompt": "What do cows give?", "answer": "Milk"}\n')
     keys = [*OWN, "distill.method=sft", "learner.max_steps=3", f"distill.rehearsal.prompts={prompts}"]
-    keys += ["distill.rehearsal.every=2"]
-    keys += ["eval.every=1", "eval.validation_ifeval_rows=0", f"eval.validation={questions}"]
-    keys += ["eval.general_rows=3", "eval.general_max_new_tokens=12", "eval.domain_max_new_tokens=8"]
+    keys += ["distill.rehearsal.every=2", *watching(tmp_path)]
     one = run(make_config(tmp_path / "one", *keys, "learner.max_tokens_per_microbatch=80"))
     sharded = make_config(tmp_path / "two", *keys, "learner.num_workers=2", "learner.zero_stage=3")
     two = run(with_unused_changed(sharded))

@@ -180,8 +180,7 @@ run smoke eval.patience=2 | eval.patience=2: nothing is evaluated
 run smoke eval.max_drift=0.1 | eval.max_drift=0.1: nothing is evaluated
 run smoke eval.validation=a.jsonl | eval.validation=a.jsonl: nothing is evaluated
 run smoke eval.every=5 eval.max_drift=0.1 | eval.max_drift=0.1: decides nothing; set eval.keep=best
-run smoke eval.every=5 distill.method=opd distill.off_policy=true
-    | eval.every=5: there are no engines to ask where trajectories are given
+run smoke distill.top_k=1 | distill.top_k=1: the KL over one token is always 0
 run smoke eval.every=5 eval.domain_metric=letter | eval.domain_metric=letter: is not taken while
 run smoke eval.every=5 data.train=q.jsonl eval.validation=q.jsonl | eval.validation=q.jsonl: these are the training rows
 run smoke eval.every=5 data.test=q.jsonl eval.validation=q.jsonl | eval.validation=q.jsonl: these are the test
