@@ -40,10 +40,12 @@ from raft_ray.compare.plan import (
     at_points,
     by_seeds,
     check_given,
+    inherited,
     left_out,
     main_row,
     not_inherited,
     plan,
+    same_trainings,
 )
 from raft_ray.config import Config
 from raft_ray.config.references import shown
@@ -62,7 +64,7 @@ from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights, unscored
 from raft_ray.report.inputs import Run, at, read_metrics
 from raft_ray.report.words import in_order, method_label
-from raft_ray.runs.records import steps_done
+from raft_ray.runs.records import read_evaluations, steps_done
 
 TOGETHER = 8
 """Models that are evaluated together."""
@@ -97,6 +99,8 @@ def compare(config: Config) -> Path:
             console.print(f"not in compare.methods, so not trained: {plain(', '.join(rest))}", highlight=False)
         if lost := not_inherited(config, configs):
             console.print(plain(lost), highlight=False)
+        shared = inherited(config, trainings)
+        tell([*(f"{what}: {names}" for what, names in shared.items()), *same_trainings(trainings)])
         refines = any(one.config and not one.refines and one.config.refine.enabled for one in trainings)
         rows = refined_rows(config, prepared, bars, run_dir) if refines else prepared.train
         work = _Work(config, prepared, bars, run_dir, rows, known)
@@ -111,7 +115,7 @@ def compare(config: Config) -> Path:
         tell(track_evaluations(own, work.evaluated, run_dir))
     if validation:
         grid = reported(grid, others)
-    main, facts = main_row(config), _facts(config, asked, len(validation))
+    main, facts = main_row(config), _facts(config, asked, len(validation)) | shared
     comparison = summarise_methods(grid, chosen, main=main, validation=len(validation))
     run = _first_trainings(main, [each for each in trainings if each.name in work.evaluated], grid, chosen, run_dir)
     page = write_comparison(run, comparison, work.failed, facts, work.evaluated)
@@ -257,14 +261,12 @@ def _time_of(training: Training) -> dict[str, float] | None:
 
 
 def _first_trainings(main: str, trainings: list[Training], grid: Grid, chosen: dict[str, str], run_dir: Path) -> Run:
-    """Of each method the metrics of its first seed at its point, and its evaluation. `trainings`: those evaluated."""
-    metrics: dict[str, list[dict[str, Any]]] = {}
-    for training in trainings:
-        path = training.folder / "metrics.jsonl"
-        if chosen[training.row] == training.point and training.row not in metrics and path.exists():
-            metrics[training.row] = read_metrics(path)
+    """Of each method the records of its first seed at its point, and its evaluation. `trainings`: those evaluated."""
+    folders = {each.row: each.folder for each in reversed(trainings) if chosen[each.row] == each.point}
+    metrics = {name: found for name in in_order(folders) if (found := read_metrics(folders[name] / "metrics.jsonl"))}
+    meanwhile = {name: found for name in metrics if (found := read_evaluations(folders[name]))}
     blocks = {name: grid[name][chosen[name]][0] for name in in_order(grid)}
-    return Run(run_dir, main, None, {name: metrics[name] for name in in_order(metrics)}, evaluation=blocks)
+    return Run(run_dir, main, None, metrics, evaluations=meanwhile, evaluation=blocks)
 
 
 def _derive(base: str, config: Config, tuned: str, out: str, rule: Any) -> None:

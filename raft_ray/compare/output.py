@@ -19,7 +19,7 @@ from raft_ray.files import write_whole
 from raft_ray.printable import printable
 from raft_ray.report import write_page
 from raft_ray.report.details import answers, chosen_weights, details, kinds_table, unscored
-from raft_ray.report.figures import distance_figure, tradeoff_figures, training_figures
+from raft_ray.report.figures import distance_figure, evaluation_figures, tradeoff_figures, training_figures
 from raft_ray.report.inputs import Blocks, Run, at
 from raft_ray.report.parts import Part, Section, Table, TableRow, drawn
 from raft_ray.report.verdict import Claim, Verdict, score_label
@@ -38,6 +38,7 @@ CURVES = (
     "KL loss",
     "Rehearsal KL",
     "Rehearsal loss",
+    "Drift",
     "CE/KL ratio",
     "Weight λ of the KL",
     "Response length",
@@ -74,6 +75,7 @@ def write_comparison(
         ("What was lost, by kind of instruction", _kinds(comparison)),
         ("All points", [("quiet", POINTS), ("table", points)] if points.lines else []),
         ("How they got there", drawn(*curves, distance_figure(run.evaluation))),
+        ("Gained and lost while they trained", drawn(*evaluation_figures(run))),
         ("Every model, on all questions", [*details(evaluated), *(("quiet", text) for text in chosen)]),
         ("Answers to open questions", [("quiet", "Of each method's first seed."), *samples] if samples else []),
     ]

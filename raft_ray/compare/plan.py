@@ -198,6 +198,30 @@ def not_inherited(config: Config, rows: Sequence[Config]) -> str | None:
     return f"{lost}: of distill.method={method} alone, which no row is; others take compare.overrides" if lost else None
 
 
+def inherited(config: Config, trainings: Sequence[Training]) -> dict[str, str]:
+    """`{"rows with distill.rehearsal.rows=4": "sft, dft"}`: what makes another method of the config's own goes to all
+    rows of that method, though their names do not say so."""
+    own, named = (settings.flatten(one) for one in (config, replace(config, distill=settings.as_named(config.distill))))
+    rows = [(one.row, settings.flatten(one.config)) for one in trainings if one.config]
+    return {
+        f"rows with {assigned(key, value)}": ", ".join(having)
+        for key, value in own.items()
+        if value != named[key] and (having := dict.fromkeys(row for row, values in rows if values[key] == value))
+    }
+
+
+def same_trainings(trainings: Sequence[Training]) -> list[str]:
+    """A note on each group of rows that differ in nothing that they use."""
+    groups: dict[str, list[str]] = {}
+    for one in trainings:
+        if one.config:
+            idle = {"run.dir", *unused(one.config)}
+            used = {key: value for key, value in settings.flatten(one.config).items() if key not in idle}
+            groups.setdefault(repr(used), []).append(one.row)
+    alike = dict.fromkeys(", ".join(rows) for rows in groups.values() if len(rows) > 1)
+    return [f"{rows}: these rows are the same training; set what one alone has in compare.overrides" for rows in alike]
+
+
 def grid_points(grid: dict[str, Any]) -> dict[str, dict[str, Any]]:
     """Every combination of the grid's values, by the name of its point; `ONLY` without a grid. Raises `ConfigError`."""
     for key, values in grid.items():

@@ -112,10 +112,10 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
         if learned == -1 or behind or moved in (0, 1):
             text += f" It {_standing(other, None, learned, moved, behind=behind)}."
     elif not rival and said:
-        absent = f"row named {reference}" if reference else "other trained method"
+        absent = f"result of row {reference}" if reference else "other trained method"
         text = f"{name} {said}, measured against the base model; no {absent} to compare with."
     elif not rival:
-        absent = f"a row named {reference}" if reference else "another method"
+        absent = f"a result of row {reference}" if reference else "another method"
         text = f"{name} was evaluated without {absent} to compare it with."
     elif not said:
         text = f"Neither domain accuracy nor drift was measured for {name} and {other}."
@@ -150,21 +150,21 @@ def _standing(rival: str, gained: int | None, learned: int | None, moved: int | 
 
 
 def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) -> list[str]:
-    """Sentences on what tests and means hide: a large loss on few questions, a rival (called `other`) that broke down,
-    in all seeds or in one, and a model that fell silent."""
+    """Sentences on what tests and means hide: a large loss on few questions, a model that fell silent, and a rival
+    (called `other`) that broke down, in all seeds or in one."""
     said = []
     lost = _losses(own["scores"], lambda kept: kept["retention"] <= LITTLE_KEPT and not sign_of_models(kept["on_base"]))
     if lost:
         said.append(f"It may have lost {lost}; more questions would tell.")
+    words, before = at(own, "words.mean"), at(base, "words.mean")
+    if before and words is not None and words < before / 2:
+        said.append(f"Its general answers have {format_percent(words / before)} of the base's length.")
     if (gained := at(rival, "scores.domain.on_base")) and sign_of_models(gained) < 0:
         said.append(f"{other} got worse on the domain, so beating it says little.")
     drift, seeds = at(own, "drift.mean"), at(rival, "drift")
     if None not in (drift, at(seeds, "low")) and seeds["low"] <= drift < seeds["mean"]:
         least, most = (format_number(seeds[end], 2) for end in ("low", "high"))
         said.append(f"A seed of {other} drifted no further (its seeds: {least} to {most}).")
-    words, before = at(own, "words.mean"), at(base, "words.mean")
-    if before and words is not None and words < before / 2:
-        said.append(f"Its general answers have {format_percent(words / before)} of the base's length.")
     return said
 
 

@@ -10,7 +10,9 @@ from typing import Any
 import pytest
 from plain_comparison import compare, evaluation
 
+from actors.compare import _first_trainings
 from raft_ray.compare.output import write_comparison
+from raft_ray.compare.plan import Training
 from raft_ray.report.inputs import Run
 
 
@@ -119,3 +121,17 @@ def test_no_cell_of_the_csv_is_a_formula(tmp_path: Path) -> None:
         rows = list(csv.DictReader(file))
     assert {row["method"] for row in rows} == {"base", *(f"'{name}" for name in formulas)}
     assert all(float(row["mean"]) or row["mean"] for row in rows)
+
+
+def test_what_was_watched_in_the_first_seeds_is_drawn(tmp_path: Path) -> None:
+    trainings, blocks = [Training(tmp_path, "raft", "", seed) for seed in (3, 4)], [_block(60, 0.1)] * 2
+    for one in trainings:
+        one.folder.mkdir(parents=True)
+        lines = [{"step": step, "drift": step / 10, "accuracy": one.seed / 10} for step in range(3)]
+        for name in ("metrics.jsonl", "evaluations.jsonl"):
+            (one.folder / name).write_text("".join(json.dumps(line) + "\n" for line in lines))
+    run = _first_trainings("raft", trainings, {"raft": {"": blocks}}, {"raft": ""}, tmp_path)
+    assert run.evaluations["raft"][0]["accuracy"] == 0.3
+    html = write_comparison(run, compare({"raft": blocks}), {}, {}, {}).read_text()
+    assert "Validation accuracy" in html
+    assert "KL on the answers to general prompts at temperature 1" in html

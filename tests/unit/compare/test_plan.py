@@ -13,7 +13,17 @@ import torch
 from adapter_fixture import save_adapter
 from safetensors.torch import load_file, save_file
 
-from raft_ray.compare.plan import at_points, by_seeds, check_given, left_out, main_row, not_inherited, plan
+from raft_ray.compare.plan import (
+    at_points,
+    by_seeds,
+    check_given,
+    inherited,
+    left_out,
+    main_row,
+    not_inherited,
+    plan,
+    same_trainings,
+)
 from raft_ray.config import Config, Method, Target, settings
 from raft_ray.errors import ConfigError, ModelError
 
@@ -114,6 +124,21 @@ def test_what_belongs_to_a_method_that_is_no_row_is_told() -> None:
     assert note("compare.methods=[sft,raft]", "distill.rehearsal.rows=4") is None
     told = note("compare.methods=[sft,opd]", "distill.rehearsal.rows=4")
     assert told.startswith("distill.rehearsal.rows=4: of distill.method=raft alone")
+
+
+def test_rows_that_are_not_what_their_names_say_are_told() -> None:
+    keys = ["distill.method=sft", "distill.rehearsal.rows=4", "distill.rehearsal.kind=replay_kl"]
+    config = settings.load("baselines", [*keys, "compare.methods=[sft,dft,asft,replay_kl,raft]"])
+    trainings = plan(config, RUN)
+    assert inherited(config, trainings) == {"rows with distill.rehearsal.rows=4": "sft, dft, replay_kl"}
+    (note,) = same_trainings(trainings)
+    assert note.startswith("sft, replay_kl: these rows are the same training")
+
+
+def test_all_baselines_differ_and_can_be_watched() -> None:
+    config = settings.load("baselines", ["eval.every=5"])
+    trainings = plan(config, RUN)
+    assert (inherited(config, trainings), same_trainings(trainings)) == ({}, [])
 
 
 def test_another_source_than_sft_is_named_in_the_points_made_of_it() -> None:
