@@ -2,7 +2,8 @@
 
 `RUN/trackers/NAME.json`: `run` folder, `id` of the run in the tracker, `last` step that it has, `names` of what it has
 of that step (null for all), `evaluation` that it has. A tracker that was away, or is new to a run, gets the steps that
-it lacks from `metrics.jsonl`; nothing is logged twice.
+it lacks from `metrics.jsonl`; nothing is logged twice. So one that cannot forget keeps the first values of steps that a
+resumed run repeats, which differ by chance where a run is not reproducible (`sync.max_staleness`, GPUs).
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from pathlib import Path
 from queue import SimpleQueue
 from typing import Any
 
-from raft_ray.config import Config, Tracker
+from raft_ray.config import Config, Schedule, Tracker
 from raft_ray.config.resume import deciding
 from raft_ray.errors import RaftError, first_line
 from raft_ray.files import write_whole
@@ -142,7 +143,10 @@ class Follower:
 
     def _rewind(self, step: int) -> None:
         kept = self._kind.keeps(step, self._state["last"])
-        now = hashed(deciding(self._config))
+        settings, learner = deciding(self._config), self._config.learner
+        if learner.schedule is not Schedule.constant:  # A step's rate depends on where the training ends.
+            settings["length"] = [learner.epochs, learner.max_steps]
+        now = hashed(settings)
         if kept >= step and self._state.get("settings", now) != now:  # It cannot forget steps that will differ.
             kept, self._state["id"] = -1, uuid.uuid4().hex[:12]
         self._state["settings"] = now

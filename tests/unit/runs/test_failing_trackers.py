@@ -13,7 +13,7 @@ from typing import Any
 
 import pytest
 
-from raft_ray.config import Config, Tracker
+from raft_ray.config import Config, LearnerConfig, Schedule, Tracker
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import ConfigError
 from raft_ray.runs.records import RunRecords, track_evaluation
@@ -51,10 +51,10 @@ def fake(monkeypatch: pytest.MonkeyPatch) -> type[Fake]:
     return kind
 
 
-def trained(run: Path, first: int = 0, others: Sequence[Tracker] = (Tracker.tensorboard,), lr: float = 0.1) -> Trackers:
+def trained(run: Path, first: int = 0, others: Sequence[Tracker] = (Tracker.tensorboard,), **learner: Any) -> Trackers:
     """A training's steps, with the fake and others."""
-    config = Config()
-    config.run.trackers, config.learner.lr = [Tracker.wandb, *others], lr
+    config = Config(learner=LearnerConfig(**learner))
+    config.run.trackers = [Tracker.wandb, *others]
     trackers = Trackers(config, run)
     records = RunRecords(run, RowOrder(2 * STEPS, 2, 1, 0), trackers)
     records.rewind(first)
@@ -98,12 +98,13 @@ def test_a_tracker_that_raises_is_off_and_the_others_go_on(
     assert fake.logged == list(range(STEPS))
 
 
+@pytest.mark.parametrize("other", [{"lr": 0.01}, {"epochs": 9}, {"max_steps": 9}])
 def test_steps_that_are_repeated_with_other_settings_go_into_a_new_run_of_a_tracker_that_cannot_forget(
-    fake: type[Fake], tmp_path: Path
+    fake: type[Fake], tmp_path: Path, other: dict[str, Any]
 ) -> None:
     ids = []
-    for first, lr in ((0, 0.1), (2, 0.1), (2, 0.01)):
-        assert trained(tmp_path, first, lr=lr).failures() == []
+    for first, keys in ((0, {}), (2, {}), (2, other)):
+        assert trained(tmp_path, first, schedule=Schedule.linear, **keys).failures() == []
         ids.append(json.loads((tmp_path / "trackers/wandb.json").read_text())["id"])
     assert ids[0] == ids[1] != ids[2]
     assert fake.logged == 2 * list(range(STEPS))
