@@ -7,7 +7,7 @@ Each row trains on the first domain, and its model, which is also the teacher th
 name, `{sft: {distill.method: sft}, ...}`; by default plain fine-tuning, RAFT, and RAFT with rehearsal. All models are
 then compared with the original one on either domain's test questions: `OUT/on_first/compare.html` and `OUT/on_second/`,
 which has IFEval as well.
-What is there already is not trained again.
+What is there already is not trained again, and is refused if it was trained with other keys.
 """
 
 from __future__ import annotations
@@ -52,13 +52,13 @@ def main() -> None:
         before: list[str] = []
         for place, domain in (("first", arguments.first), ("second", arguments.second)):
             folder = (arguments.out / row / place).absolute()
-            if not (folder / "model").exists():
-                keys = [f"{key}={json.dumps(value)}" for key, value in own.items()]
-                keys += [f"data.train={domain}", "run.baselines=[]", "eval.enabled=false", *before]
-                resume = ["--resume"] if folder.exists() else []
-                raft_ray("run", arguments.config, *arguments.keys, *keys, "--run-dir", str(folder), *resume)
-            models[f"{row}_{place}"] = [str(folder / "model")]
-            before = [f"model.path={folder / 'model'}"]
+            keys = [f"{key}={json.dumps(value)}" for key, value in own.items()]
+            keys += [f"data.train={domain}", "run.baselines=[]", "eval.enabled=false", *before]
+            resume = ["--resume"] if folder.exists() else []
+            raft_ray("run", arguments.config, *arguments.keys, *keys, "--run-dir", str(folder), *resume)
+            # A comparison is about its first row.
+            models = {f"{row}_{place}": [str(folder / "model")], **models}
+            before = [f"model.path={folder / 'model'}", "model.adapter=null", "model.revision=null"]
     for place, domain in (("first", arguments.first), ("second", arguments.second)):
         keys = [
             f"data.test={domain}",

@@ -12,9 +12,10 @@ import pytest
 from interrupting import SERVER
 from safetensors.torch import load_file
 
+from benchmarks import sequence
 from benchmarks.domains import _read, aims, averages, chart
 from raft_ray import models
-from raft_ray.compare.plan import check_given
+from raft_ray.compare.plan import check_given, main_row
 from raft_ray.config import settings
 from raft_ray.report.words import method_label
 
@@ -148,3 +149,19 @@ def test_every_published_comparison_can_be_averaged() -> None:
     for name, comparison in comparisons.items():
         assert [row[0] for row in averages({name: comparison})] == [*map(method_label, comparison["methods"])]
         assert aims({name: comparison})[0].startswith(name)
+
+
+def test_a_second_domain_starts_from_the_first_model_alone_and_what_is_there_is_resumed(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    (tmp_path / "sft/first/model").mkdir(parents=True)
+    commands: list[tuple[str, ...]] = []
+    monkeypatch.setattr(sequence, "raft_ray", lambda *words: commands.append(words))
+    domains = ["--first", "domain:chemistry", "--second", "domain:geography"]
+    monkeypatch.setattr(sys, "argv", ["sequence", "demo", *domains, "--out", str(tmp_path), "model.adapter=tuned"])
+    sequence.main()
+    assert ["--resume" in words for words in commands] == [True] + [False] * 7
+    first, second, *_, compared = (settings.load("demo", [w for w in words if "=" in w]) for words in commands)
+    assert first.model.adapter == compared.model.adapter == "tuned"
+    assert (second.model.path, second.model.adapter) == (str(tmp_path / "sft/first/model"), None)
+    assert main_row(compared) == "rehearsal_second"
