@@ -101,6 +101,21 @@ def test_both_forms_of_the_kl_equal_its_definition_in_value_and_gradient(
         assert torch.allclose(grad_w.double(), want_w, rtol=1e-3, atol=1e-5)
 
 
+@pytest.mark.parametrize("anchor", [0.0, 0.1])
+def test_dft_and_asft_equal_their_closed_forms(anchor: float) -> None:
+    """`-sg(p) log p` of the label, for ASFT with the KL from the original model on the same tokens."""
+    torch.manual_seed(0)
+    hidden, head, original = torch.randn(12, 5, requires_grad=True), torch.randn(30, 5), torch.randn(12, 30)
+    labels, weight = torch.randint(0, 30, (12,)), torch.full((12,), 1 / 12)
+    log_p, log_q = (hidden.double() @ head.double().T).log_softmax(-1), original.double().log_softmax(-1)
+    chosen = log_p[range(12), labels]
+    want = (-chosen.exp().detach() * chosen + anchor * (log_q.exp() * (log_q - log_p)).sum(-1)).mean()
+    kl = topk_kl_from_hidden(hidden, head, torch.arange(30).expand(12, 30), log_q.float(), weight, 1.0, chunk_size=5)
+    found = sft_loss(hidden, head, labels, weight, 5, loss=Loss.dft) + anchor * kl
+    assert found.item() == pytest.approx(want.item(), abs=1e-6)
+    torch.testing.assert_close(*(torch.autograd.grad(one, hidden) for one in (found, want)), rtol=0, atol=1e-6)
+
+
 def test_no_rounding_makes_the_kl_of_a_student_that_equals_its_teacher_negative_and_turns_lambda_round() -> None:
     seeded = torch.Generator().manual_seed(0)
     for _ in range(200):
