@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterator, Sized
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 
 import numpy as np
 
@@ -12,8 +12,10 @@ from raft_ray.config.keys import assigned
 from raft_ray.config.settings import as_written, flatten, presets
 from raft_ray.config.usage import unread
 from raft_ray.data import Row, RowTable
+from raft_ray.data.messages import Messages
 from raft_ray.data.rows import LONG, LOOKED_AT, too_long_to_match
 from raft_ray.distill.order import RowOrder
+from raft_ray.distill.rehearsal import GivenPrompts
 from raft_ray.files import home
 from raft_ray.models.loading import stretched_context
 from raft_ray.models.weight_files import stored_config
@@ -68,23 +70,26 @@ def _sample(rows: RowTable) -> list[Row]:
     return [rows[index] for index in range(0, len(rows), -(-len(rows) // _SAMPLE))]
 
 
-def unread_passages(name: str, rows: RowTable) -> str | None:
+def unread_passages(name: str, rows: RowTable | GivenPrompts) -> str | None:
     """A note on fields of most rows with texts that are neither in the questions nor in the answers. `name`: of
     the rows' source, and its key."""
     fields = [field for field, count in rows.unread.items() if 2 * count >= min(len(rows), LOOKED_AT)]
     if not fields:
         return None
-    return (
-        f"{name}: nothing reads the texts in {', '.join(fields)}; if questions need them, name a field that has "
-        f"them all, such as data.columns.input={fields[0]}"
-    )
+    fix = f"name a field that has them all, such as data.columns.input={fields[0]}"
+    if isinstance(rows, GivenPrompts):
+        fix = "put them into a field called input"
+    return f"{name}: nothing reads the texts in {', '.join(fields)}; if questions need them, {fix}"
 
 
-def known_questions(name: str, asked: int, known: int) -> str | None:
-    """A note on `known` of `asked` questions, which are trained on as well. `name`: of their source, and its key."""
-    if not known:
-        return None
-    return f"{name}: {known:,} of {asked:,} questions are training rows, too, and say nothing of new ones"
+def known_questions(asked: Mapping[str, set[str]], chats: Iterable[Messages], what: str) -> Iterator[str]:
+    """A note on each source of `asked_questions` of which some are among the `chats` that are trained on, which are
+    called `what`. These are read once, and not kept."""
+    every = set().union(*asked.values())
+    seen = every.intersection(map(str, chats)) if every else every
+    for name, questions in asked.items():
+        if known := len(questions & seen):
+            yield f"{name}: {known:,} of {len(questions):,} questions are {what}, too, and say nothing of new ones"
 
 
 def long_answers(config: Config, test: list[Row]) -> str | None:
@@ -119,10 +124,12 @@ def idle_keys(methods: list[Config]) -> Iterator[str]:
 
 
 def few_steps(config: Config, rows: int) -> Iterator[str]:
-    """Notes on steps that few rows or epochs keep a training from reaching: the warm-up's end, and `learner.max_steps`,
-    which in transformers' trainers takes the place of the epochs."""
+    """Notes on steps that few rows or epochs keep a training from reaching: the warm-up's end, a second
+    rehearsal, and `learner.max_steps`, which in transformers' trainers takes the place of the epochs."""
     learner = config.learner
     steps = RowOrder(rows, learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
+    if config.distill.rehearsal.rows and (every := config.distill.rehearsal.every) >= steps > 1:
+        yield f"distill.rehearsal.every={every}: of {steps} steps only the first rehearses, before any drift; lower it"
     if learner.warmup_steps >= steps:
         yield (
             f"learner.warmup_steps={learner.warmup_steps}: the training ends before the warm-up, after {steps} steps, "

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from operator import attrgetter
 
@@ -18,10 +18,10 @@ from raft_ray.config.scope import Scope
 from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_source
 from raft_ray.data.general import general_prompts
 from raft_ray.data.messages import Messages
-from raft_ray.distill.rehearsal import given_prompts
+from raft_ray.distill.rehearsal import GivenPrompts, given_prompts
 from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.evaluate.mmlu import LETTERS
-from raft_ray.evaluate.questions import load_questions
+from raft_ray.evaluate.questions import Questions, asked_questions, load_questions
 from raft_ray.evaluate.validation import check_matchable, validation_rows
 from raft_ray.files import home
 from raft_ray.models.chat import Chat
@@ -63,7 +63,7 @@ class Prepared:
     notes: list[str] = field(default_factory=list)
     """What one should know of the model before it trains, a line each."""
     validation: list[Row] = field(default_factory=list)
-    """Questions of the evaluations while it trains, none of them in `train`; empty without `eval.every`."""
+    """Questions of the evaluations while it trains, held out of `train` or of a file; empty without `eval.every`."""
     scope: Scope = Scope.ALL
     """The parts of the run that were checked, and may start."""
 
@@ -113,37 +113,41 @@ def preflight(
             _check_teacher(each, folder, chat)
         check_lengths(each, context, trains=trains)
     if config.eval.enabled:
-        _check_evaluation(config)
-    elif trains and config.eval.every:
-        general_prompts(config.eval.general)
+        measured = _check_evaluation(config)
+    else:
+        measured = Questions([], [], general_prompts(config.eval.general) if trains and config.eval.every else [])
     test, unfit = None, list[BadRow]()
     if tests and config.data.test is not None:
         questions = _test_rows(config, chat, context)
         test, unfit = list(questions), with_source(questions.bad, config.data.test)
         notes += [unread_passages(f"data.test={config.data.test}", questions), long_answers(config, test)]
         notes.append(short_responses(config, questions, chat.content))
-    train, validation = RowTable(), list[Row]()
+    train, validation, rehearsed = RowTable(), list[Row](), dict[str, GivenPrompts]()
+    asked = asked_questions(config, replace(measured, domain=test or []))
     if scope.reads_rows:
         encoders = [_make_encoder(each, chat) for each in methods]
         embedder = cache(make_embedder)  # Of this call alone: one may take gigabytes.
         rewriters = _check_stage1(methods, embedder)
         if trains:
-            _check_rehearsal(methods, chat, context, embedder)
-        new = {str(row.messages) for row in test or ()}
-        asked = len(new)
-        train = _training_rows(methods, encoders, rewriters, checked, new)
+            rehearsed = _check_rehearsal(methods, chat, context, embedder)
+        train = _training_rows(methods, encoders, rewriters, checked)
         notes += [unread_passages(f"data.train={config.data.train}", train), *blind_filters(methods, train, embedder)]
         notes += [short_rewrites(each, train, chat.content) for each in methods]
-        notes.append(known_questions(f"data.test={config.data.test}", asked, asked - len(new)))
     if trains:
         if config.eval.every:
             train, validation = validation_rows(config, train, partial(_count, chat), test or ())
+            notes += known_questions(asked, (row.messages for row in validation), "validation rows")
+            asked["eval.validation"] = {str(row.messages) for row in validation}
             notes += [check_matchable(each.eval, validation) for each in methods]
             notes.append(unlike_measures(config, test or []))
         for each in methods:
             if not each.refine.enabled:
                 check_targets(each, train)
             notes += few_steps(each, len(train))
+    notes += known_questions(asked, train.chats(), "training rows")
+    for source, given in rehearsed.items():
+        notes += [unread_passages(source, given), *known_questions(asked, given.prompts, "rehearsed")]
+        unfit += given.bad
     train.bad += unfit
     told = [note for note in dict.fromkeys([models.other_base(name), *notes, *idle_keys(whole)]) if note]
     return Prepared(whole_path(folder), context, train, test, told, validation, scope)
@@ -226,21 +230,28 @@ def _check_stage1(methods: list[Config], embedder: Callable[[str], Embed]) -> li
     return rewriters
 
 
-def _check_rehearsal(methods: list[Config], chat: Chat, context: int, embedder: Callable[[str], Embed]) -> None:
-    """Every method's rehearsal has prompts, or what the model needs to write them, and room for answers."""
+def _check_rehearsal(
+    methods: list[Config], chat: Chat, context: int, embedder: Callable[[str], Embed]
+) -> dict[str, GivenPrompts]:
+    """Every method's rehearsal has prompts, or what the model needs to write them, and room for answers. Returns the
+    most that is read of each source, by its name."""
+    found: dict[str, GivenPrompts] = {}
     for each in {str(each.distill.rehearsal): each for each in methods if each.distill.rehearsal.rows}.values():
-        if each.distill.rehearsal.prompts != SELF:
-            given_prompts(each, chat, context)
+        if (source := each.distill.rehearsal.prompts) != SELF:
+            name, given = f"distill.rehearsal.prompts={source}", given_prompts(each, chat, context)
+            found[name] = max(given, found.get(name, given), key=len)
         elif chat.user_turn:
             embedder(each.refine.embedder)
+    return found
 
 
-def _check_evaluation(config: Config) -> None:
-    """The evaluation's questions and judges can be loaded."""
-    load_questions(config, None)
+def _check_evaluation(config: Config) -> Questions:
+    """The evaluation's judges can be loaded, and its questions; returns these, but for the domain's."""
+    questions = load_questions(config, None)
     for name in config.eval.judges:
         if name != SELF and is_local_model(config.refine, name):
             _check_refine_model(config, name)
+    return questions
 
 
 def _check_refine_model(config: Config, name: str) -> Chat:
@@ -263,14 +274,10 @@ def _named(section: str, *keys: str) -> Iterator[None]:
 
 
 def _training_rows(
-    methods: list[Config],
-    encoders: list[PromptEncoder],
-    rewriters: list[Chat],
-    checked: Callable[[int], None],
-    new: set[str],
+    methods: list[Config], encoders: list[PromptEncoder], rewriters: list[Chat], checked: Callable[[int], None]
 ) -> RowTable:
     """The training set, every row of which fits `data`'s limits, the context with each method's target, and the
-    templates of stage 1. Takes its questions out of `new`, while each row is in hand."""
+    templates of stage 1."""
     data = methods[0].data
     refuse_long = length_check(data, partial(_count, encoders[0].chat))
     wanted: list[tuple[PromptEncoder, Target]] = []
@@ -287,8 +294,6 @@ def _training_rows(
         for encoder, target in wanted:
             # What stage 1 will write is not known; `encode` looks at it.
             encoder.row(row.index, row.messages, _answer(row, target))
-        if new:
-            new.discard(str(row.messages))
         if (row.index + 1) % MANY == 0:
             checked(row.index + 1)
 

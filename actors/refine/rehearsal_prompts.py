@@ -74,7 +74,7 @@ def rehearsal_prompts(
                 prompts = [[{"role": "user", "content": text}] for text in texts]
                 told = f"{len(prompts)} prompts that the model wrote, {refused}"
             else:
-                prompts = given_prompts(config, chat, context)
+                prompts = given_prompts(config, chat, context).prompts
                 told = f"{len(prompts)} prompts of {shown(rehearsal.prompts)}"
             lines = with_forms(prompts, rehearsal.forms, seed)
             told += f"; {sum(line['form'] is not None for line in lines)} end with a form"
@@ -87,7 +87,7 @@ def rehearsal_prompts(
         write_event(run_dir, "rehearsal", "driver", here(), told)
     kept = read_prompts(run_dir, rehearsal.count)
     if not told and rehearsal.prompts != SELF:
-        now = with_forms(given_prompts(config, chat, context), rehearsal.forms, seed)
+        now = with_forms(given_prompts(config, chat, context).prompts, rehearsal.forms, seed)
         if kept != [line["messages"] for line in now]:
             told = f"{run_dir / FILE} keeps what the training began with; {shown(rehearsal.prompts)} has other prompts"
             if is_comparison(root):  # Its other trainings would take the new ones.

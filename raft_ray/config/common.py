@@ -237,7 +237,7 @@ class EvalConfig:
     validation: str | None = None
     """Validation questions: a source as `data.test` is; null holds out rows of the training set."""
     validation_rows: PositiveInt = 64
-    """Validation questions (a seeded subset). What the training set gives is not trained on."""
+    """Validation questions (a seeded subset). What the training set gives is not trained on, nor its repeats."""
     validation_ifeval_rows: NonNegativeInt = 64
     """IFEval prompts that are asked while a method trains (a seeded subset); 0 leaves them out."""
     keep: Keep = Keep.last

@@ -126,6 +126,13 @@ def unread_fields(record: dict[str, Any], fields: dict[str, Any]) -> list[str]:
     return found
 
 
+def unread_beside_prompt(record: dict[str, Any], messages: Messages) -> list[str]:
+    """`unread_fields` of a record of which the prompt alone is taken, without its answers."""
+    answers = (*_USUAL["answer"], "answers", "chosen", "rejected")
+    others = {name: value for name, value in record.items() if name.lower() not in answers}
+    return unread_fields(others, {"messages": messages, "answers": []})
+
+
 def _as_usual(record: dict[str, Any], columns: ColumnsConfig) -> dict[str, Any]:
     """The record with the usual names as they are looked for, where spreadsheets have `Question`. What the config names
     stays. Raises `Unusable` for one that offers tools, has images or a completion that is marked as bad."""

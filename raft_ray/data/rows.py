@@ -81,6 +81,10 @@ class BadRow(SourceOffset):
     reason: str = ""
     """What is wrong with it, in one line."""
 
+    @classmethod
+    def of(cls, place: SourceOffset, error: Exception) -> BadRow:
+        return cls(**vars(place), reason=one_line(str(error))[:_REASON])
+
 
 Check = Callable[[Row], None]
 """Raises `DataError` for a row that cannot be used although it is one, such as for its length."""
@@ -123,7 +127,7 @@ def iterate(
             if check:
                 check(row)
         except (Unusable, DataError) as error:
-            yield BadRow(**vars(place), reason=one_line(str(error))[:_REASON])
+            yield BadRow.of(place, error)
             continue
         if (way := is_numbered(record, columns, row.answer)) is not None and numbered.setdefault(
             place.file, way

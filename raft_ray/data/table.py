@@ -21,6 +21,7 @@ from typing import Any
 import pyarrow as pa
 
 from raft_ray.config import DataConfig
+from raft_ray.data.messages import Messages
 from raft_ray.data.rows import BadRow, Check, Row, check_rows, iterate
 from raft_ray.data.sources import Source, Split
 from raft_ray.files import writing
@@ -97,6 +98,11 @@ class RowTable:
                 yield Row(index=place, **record)
                 place += 1
 
+    def chats(self) -> Iterator[Messages]:
+        """The `messages` of all rows, without the work of making the rows."""
+        for first in range(0, self._count, _BATCH):
+            yield from self._file.get_batch(first // _BATCH).column("messages").to_pylist()
+
     def slices(self, batch: int, most: int = MOST) -> list[Slice]:
         """All rows in slices of `batch`, or twice as many, or four times, .., so that there are `most` at most."""
         size = batch
@@ -116,12 +122,12 @@ class RowTable:
             self.rewrites += row.rewrite is not None
             yield row
 
-    def held_out(self, indices: Collection[int]) -> tuple[RowTable, list[Row]]:
-        """A table of the other rows, numbered anew without a gap, and the rows at `indices`."""
+    def without(self, indices: Collection[int]) -> RowTable:
+        """A table of the other rows, numbered anew without a gap."""
         rest = RowTable()
         rest.bad = self.bad
         rest.write(row for row in self if row.index not in indices)
-        return rest, [self[index] for index in sorted(indices)]
+        return rest
 
     def write(self, found: Iterable[Row | BadRow]) -> None:
         """Fill the table's file."""

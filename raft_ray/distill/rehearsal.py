@@ -16,7 +16,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from dataclasses import replace
+from dataclasses import dataclass, field, replace
 from itertools import pairwise, product
 from pathlib import Path
 from typing import Any
@@ -28,7 +28,8 @@ import yaml
 from raft_ray.config import ColumnsConfig, Config, OnBadRow
 from raft_ray.data.messages import Messages, checked, read_chat
 from raft_ray.data.normalise import token_keys, visible
-from raft_ray.data.record import prompt_of
+from raft_ray.data.record import prompt_of, unread_beside_prompt
+from raft_ray.data.rows import LOOKED_AT, BadRow, with_source
 from raft_ray.data.sources import records
 from raft_ray.errors import DataError, RaftError
 from raft_ray.files import write_whole
@@ -55,6 +56,18 @@ ReplayedAnswer = tuple[str, bool]
 """A text, and whether the token limit ended it."""
 
 
+@dataclass
+class GivenPrompts:
+    """What was read of a source; `bad` and `unread` as of a `RowTable`."""
+
+    prompts: list[Messages] = field(default_factory=list)
+    bad: list[BadRow] = field(default_factory=list)
+    unread: Counter[str] = field(default_factory=Counter)
+
+    def __len__(self) -> int:
+        return len(self.prompts)
+
+
 def room(config: Config, chat: Chat, context: int) -> Callable[[Messages], bool]:
     """Whether a prompt leaves room for an answer in the context, and for any form that it may end with."""
     rehearsal = config.distill.rehearsal
@@ -65,14 +78,13 @@ def room(config: Config, chat: Chat, context: int) -> Callable[[Messages], bool]
     return lambda messages: len(chat.prompt(messages)) <= most
 
 
-def given_prompts(config: Config, chat: Chat, context: int) -> list[Messages]:
+def given_prompts(config: Config, chat: Chat, context: int) -> GivenPrompts:
     """The prompts of the source that `distill.rehearsal.prompts` names: of its first `count` rows that can be used.
     Raises `DataError` for a source that cannot be read, a row that cannot be used (`data.on_bad_row`), and too few."""
     rehearsal = config.distill.rehearsal
     where = f"distill.rehearsal.prompts={rehearsal.prompts}"
     fits = room(config, chat, context)
-    found: list[Messages] = []
-    bad = 0
+    found = GivenPrompts()
     try:
         for place, record in records(rehearsal.prompts, replace(config.data, train_split=rehearsal.split), "train"):
             try:
@@ -89,14 +101,17 @@ def given_prompts(config: Config, chat: Chat, context: int) -> list[Messages]:
                     raise DataError(
                         f"{where}: {place}: {error}; repair it, or leave it out with data.on_bad_row=skip"
                     ) from error
-                bad += 1
+                found.bad += with_source([BadRow.of(place, error)], rehearsal.prompts)
                 continue
-            found.append(messages)
+            found.prompts.append(messages)
+            if len(found) <= LOOKED_AT:
+                found.unread.update(unread_beside_prompt(record, messages))
             if len(found) == rehearsal.count:
                 return found
     except DataError as error:
         said = str(error).replace(f"data.train={rehearsal.prompts}", where, 1)
         raise DataError(said.replace("data.train_split", "distill.rehearsal.split")) from error
+    bad = len(found.bad)
     raise DataError(
         f"{where}: has {len(found)} prompts that can be used{f' and {bad} that cannot' if bad else ''}, fewer than "
         f"distill.rehearsal.count={rehearsal.count}; lower that, or name a larger source"

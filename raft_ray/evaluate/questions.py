@@ -116,6 +116,20 @@ def load_questions(config: Config, test_rows: list[Row] | None) -> Questions:
     )
 
 
+def asked_questions(config: Config, questions: Questions) -> dict[str, set[str]]:
+    """The chats, as `str` writes them, that models are measured on, by the name of their source."""
+    names = {
+        "domain": f"data.test={config.data.test}",
+        "general": "eval.general",
+        "ifeval": "IFEval",
+        "open": f"eval.open={config.eval.open}",
+    }
+    return {
+        name: {str(questions.chat(AnswerId(kind, index, 0, 0), [])) for index in range(len(getattr(questions, kind)))}
+        for kind, name in names.items()
+    }
+
+
 def load_open_questions(path: str) -> list[OpenQuestion]:
     """The questions of the file `path` (`eval.open`), in its order. Raises `DataError`, naming file and line, for a
     file that is unreadable or empty, or has a line that is no question."""

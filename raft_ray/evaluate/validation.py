@@ -208,19 +208,24 @@ def validation_rows(
     config: Config, train: RowTable, count_tokens: CountTokens, test: Iterable[Row] = ()
 ) -> tuple[RowTable, list[Row]]:
     """The rows that are trained on, and the validation questions: those of `eval.validation`, or rows held out. The
-    rows held out are drawn with `run.seed`, and the others are numbered anew. Raises `ConfigError` or `DataError` where
-    there are too few, one of `eval.validation` is a `test` question, or what else the evaluations need is missing."""
+    rows held out are drawn with `run.seed`; all rows with their questions go, and the others are numbered anew. Raises
+    `ConfigError` or `DataError` where there are too few, one of `eval.validation` is a `test` question, or what else
+    the evaluations need is missing."""
     asked, seed = config.eval, config.run.seed
     ifeval.load_prompts(asked.validation_ifeval_rows, seed, IFEVAL)
     general_prompts(asked.general)
     if asked.validation is None:
-        if 2 * asked.validation_rows > len(train):
+        chosen = random.Random(f"validation {seed}").sample(range(len(train)), min(asked.validation_rows, len(train)))
+        held = [train[index] for index in sorted(chosen)]
+        questions = {str(row.messages) for row in held}
+        alike = {index for index, chat in enumerate(train.chats()) if str(chat) in questions}
+        if 2 * len(alike) > len(train):
+            repeats = ", with those that repeat its questions" if len(alike) > len(held) else ""
             raise ConfigError(
                 f"eval.validation_rows={asked.validation_rows}: would hold out more than half of the {len(train)} "
-                "training rows; lower it, or name other rows in eval.validation"
+                f"training rows{repeats}; lower it, or name other rows in eval.validation"
             )
-        chosen = random.Random(f"validation {seed}").sample(range(len(train)), asked.validation_rows)
-        return train.held_out(set(chosen))
+        return train.without(alike), held
     where = f"eval.validation={asked.validation}"
     refuse_long, reported = length_check(config.data, count_tokens), {str(row.messages) for row in test}
 

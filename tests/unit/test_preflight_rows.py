@@ -19,6 +19,7 @@ from raft_ray.config import Config, DomainMetric, ModelConfig, settings
 from raft_ray.config.scope import Scope
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, DataError
+from raft_ray.evaluate.ifeval import load_prompts
 from raft_ray.evaluate.questions import Questions
 from raft_ray.models.chat import Chat
 from raft_ray.models.likelihood import Chosen
@@ -359,3 +360,54 @@ def test_ids_that_a_caller_changes_are_not_those_of_the_next() -> None:
     chat = models.load_chat(models.resolve("random:tiny"), ModelConfig())
     chat.content("Riddle").clear()
     assert chat.content("Riddle")
+
+
+def _written(path: Path, *rows: dict[str, object]) -> Path:
+    path.write_text("".join(json.dumps(row) + "\n" for row in rows))
+    return path
+
+
+def _rehearsing(folder: Path, *rows: dict[str, object]) -> list[str]:
+    source = _written(folder / "rehearsed.jsonl", *rows)
+    return [f"distill.rehearsal.{key}" for key in (f"prompts={source}", "rows=1", "count=1", "max_new_tokens=8")]
+
+
+@pytest.mark.parametrize("what", ["training rows", "rehearsed"])
+@pytest.mark.parametrize("name", ["data.test", "eval.validation", "eval.general", "eval.open", "IFEval"])
+def test_any_question_that_is_both_trained_and_measured_on_is_told(tmp_path: Path, name: str, what: str) -> None:
+    row = PLAIN | {"prompt": load_prompts(1, 0)[0].prompt} if name == "IFEval" else PLAIN
+    source = _written(tmp_path / "asked.jsonl", {"turns": [row["prompt"]]} if name == "eval.open" else row)
+    keys = ["eval.ifeval_rows=1" if name == "IFEval" else f"{name}={source}"]
+    keys += ["eval.every=1", "eval.validation_ifeval_rows=0"] * (name == "eval.validation")
+    keys += ["eval.open_max_new_tokens=8"] * (name == "eval.open")
+    trained, rehearsed = (OTHER, row) if what == "rehearsed" else (row, OTHER)
+    (note,) = preflight(on_rows(tmp_path, [trained], *keys, *_rehearsing(tmp_path, rehearsed))).notes
+    assert re.match(rf"{name}\S*: 1 of 1 questions are {what}, too", note)
+
+
+def test_no_repeat_of_a_question_that_is_held_out_is_trained_on(tmp_path: Path) -> None:
+    rows = [{"prompt": f"What is {number % 20}?", "answer": f"Answer {number}."} for number in range(60)]
+    keys = ["eval.every=1", "eval.validation_ifeval_rows=0", "data.limit=null"]
+    prepared = preflight(on_rows(tmp_path, rows, *keys, "eval.validation_rows=5"))
+    held = {row.prompt for row in prepared.validation}
+    assert len(prepared.validation) == 5
+    assert [row.prompt for row in prepared.train] == [row["prompt"] for row in rows if row["prompt"] not in held]
+    with pytest.raises(ConfigError, match="more than half of the 60 training rows, with those that repeat"):
+        preflight(on_rows(tmp_path, rows, *keys, "eval.validation_rows=30"))
+
+
+def test_what_rehearsal_leaves_out_of_its_source_is_told(tmp_path: Path) -> None:
+    told: dict[str, object] = {"question": "Who wins?", "story": "A hare ran. " * 30, "output": "The hare. " * 30}
+    prepared = preflight(
+        on_rows(tmp_path, [PLAIN], *_rehearsing(tmp_path, {"prompt": 4}, told), "data.on_bad_row=skip")
+    )
+    assert [(Path(row.file).name, row.line) for row in prepared.train.bad] == [("rehearsed.jsonl", 1)]
+    (note,) = prepared.notes
+    assert re.match(r"distill\.rehearsal\.prompts=\S+: nothing reads the texts in story;", note)
+
+
+def test_a_rehearsal_that_comes_before_any_drift_alone_is_told(tmp_path: Path) -> None:
+    keys = [*_rehearsing(tmp_path, OTHER), "learner.epochs=99", "learner.max_steps=3"]
+    assert not preflight(on_rows(tmp_path, [PLAIN], *keys, "distill.rehearsal.every=2")).notes
+    (note,) = preflight(on_rows(tmp_path, [PLAIN], *keys, "distill.rehearsal.every=3")).notes
+    assert note.startswith("distill.rehearsal.every=3: of 3 steps only the first rehearses")

@@ -264,7 +264,7 @@ def source(folder: Path, *more: str) -> Path:
 
 def test_of_a_source_the_prompts_alone_are_taken_with_or_without_answers(tmp_path: Path, chat: Chat) -> None:
     made = config(f"distill.rehearsal.prompts={source(tmp_path)}", "distill.rehearsal.count=5")
-    found = given_prompts(made, chat, 512)
+    found = given_prompts(made, chat, 512).prompts
     assert [messages[-1]["content"] for messages in found] == [
         "What is rain?",
         "Name a bird.",
@@ -275,7 +275,7 @@ def test_of_a_source_the_prompts_alone_are_taken_with_or_without_answers(tmp_pat
     assert all(messages[-1]["role"] == "user" for messages in found)
     assert found[4][0] == {"role": "system", "content": "Be brief."}
     fewer = config(f"distill.rehearsal.prompts={source(tmp_path, 'not JSON')}", "distill.rehearsal.count=2")
-    assert given_prompts(fewer, chat, 512) == found[:2]
+    assert given_prompts(fewer, chat, 512).prompts == found[:2]
 
 
 def test_a_source_of_prompts_has_a_split_of_its_own(tmp_path: Path, chat: Chat) -> None:
@@ -283,7 +283,7 @@ def test_a_source_of_prompts_has_a_split_of_its_own(tmp_path: Path, chat: Chat) 
         (tmp_path / f"{split}.jsonl").write_text(json.dumps({"prompt": split}))
     keys = [f"distill.rehearsal.prompts={tmp_path}", "distill.rehearsal.count=1", "data.train_split=validation"]
     for more, split in (([], "train"), (["distill.rehearsal.split=test"], "test")):
-        assert given_prompts(config(*keys, *more), chat, 512) == [[{"role": "user", "content": split}]]
+        assert given_prompts(config(*keys, *more), chat, 512).prompts == [[{"role": "user", "content": split}]]
 
 
 def test_a_training_keeps_its_prompts_and_says_so_once_their_source_has_others(tmp_path: Path, chat: Chat) -> None:
