@@ -22,9 +22,9 @@ def training_figures(run: Run) -> list[Figure]:
     sft = "Cross-entropy on the answers trained on, nats per token; weighted by token with distill.loss=dft or eaft."
     rehearsal = "Original model to student on answers to general prompts, with T²."
     replay = "Cross-entropy on the original model's answers to general prompts, nats per token."
-    drift = "KL on the answers to general prompts at temperature 1, nats per token; dashed: the budget, if there is "
-    drift += "one (distill.drift_budget)."
     budget = run.setting("distill.drift_budget") if run.setting("distill.balance") == "budget" else None
+    drift = "KL on the answers to general prompts at temperature 1, nats per token"
+    drift += "; dashed: the budget (distill.drift_budget)." if budget else "."
     ratio = "L_SFT over λ · L_KL; at 1 (dashed) the two weigh the same in the sum."
     weight = "L = L_SFT + λ · L_KL; a drift budget's λ weighs rehearsal, too."
     cut = "Share cut at rollout.max_new_tokens."
@@ -56,7 +56,7 @@ def evaluation_figures(run: Run) -> list[Figure | None]:
     words = "Mean, of the original model's; level with it (dashed) is better."
     followed = "IFEval prompts followed strictly, of the original model's."
     return [
-        share("Validation accuracy", "accuracy", accuracy),
+        share("Validation accuracy", "accuracy", accuracy, zero=True),
         curve("Drift", "drift", "From the original model on its own answers, nats per token.", zero=True),
         share("Words of general answers", "of_base.words", words, reference=1.0),
         share("Instruction following", "of_base.ifeval", followed, reference=1.0),
