@@ -41,7 +41,7 @@ from actors.distill.student_engine import bind_device, make_engine
 from actors.engine.weight_sync import Publisher, WeightVersion
 from actors.engine.weights import adapter_tensors
 from actors.runtime.cluster import here, log_to_file, on_node, use_threads
-from actors.runtime.remote import ActorLost, DataLost, Hung, root_cause, timeout_of, waited
+from actors.runtime.remote import ActorLost, DataLost, Hung, across_restarts, root_cause, timeout_of, waited
 from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import Graphs, Keep
@@ -65,7 +65,7 @@ def train_loop(arguments: dict[str, Any]) -> None:
     context = ray.train.get_context()
     log_to_file(Path(task.run_dir), f"learner-{context.get_world_rank()}")
     timeout = task.config.learner.timeout
-    if ray.get(task.pipeline.stopped.remote(), timeout=timeout):
+    if across_restarts(task.pipeline.stopped.remote, timeout):
         return
     try:
         bind_device()
@@ -80,7 +80,7 @@ def train_loop(arguments: dict[str, Any]) -> None:
         # An actor, a task or this rank has refused something: starting the learners again would not mend it. The driver
         # asks for the cause.
         logging.exception("the run stops")
-        ray.get(task.pipeline.stop.remote(str(cause)), timeout=timeout)
+        across_restarts(partial(task.pipeline.stop.remote, str(cause)), timeout)
         if context.get_world_size() > 1:
             # Other ranks may wait for this one in a collective. Ray Train ends them, and the next group sees `stopped`.
             raise

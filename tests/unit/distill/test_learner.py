@@ -371,6 +371,22 @@ def test_what_a_task_or_the_rank_itself_refuses_is_the_runs_error(
     assert pipeline.reason == "model/: cannot be written"
 
 
+@pytest.mark.parametrize("method", ["stopped", "stop"])
+def test_a_pipeline_that_is_still_restarting_is_asked_again(method: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    pipeline = Pipeline()
+    handle = getattr(pipeline, method)
+    answer, errors = handle.remote, [ray.exceptions.ActorUnavailableError("The actor is restarting.", None)]
+
+    def restarting(*arguments: Any) -> Any:
+        if errors:
+            raise errors.pop()
+        return answer(*arguments)
+
+    handle.remote = restarting
+    assert run_rank(monkeypatch, pipeline, 1, REFUSED) == 1
+    assert pipeline.reason == str(REFUSED)
+
+
 def test_a_rank_that_others_may_wait_for_takes_its_group_with_it_and_the_next_group_ends_at_once(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
