@@ -39,8 +39,13 @@ KNOWN_ROLES = TEMPLATE % ("{% if m.role in ['system', 'user', 'assistant'] %}", 
 STRICT = TEMPLATE % ("{% if m.role == 'developer' %}{{ raise_exception('unknown role') }}{% endif %}", "")
 
 
+def _written(path: Path, *rows: dict[str, object]) -> Path:
+    path.write_text("".join(json.dumps(row) + "\n" for row in rows))
+    return path
+
+
 def _tested(folder: Path, questions: list[dict[str, object]], *overrides: str) -> Config:
-    (folder / "test.jsonl").write_text("".join(json.dumps(each) + "\n" for each in questions))
+    _written(folder / "test.jsonl", *questions)
     return on_rows(folder, [OTHER], f"data.test={folder}/test.jsonl", *overrides)
 
 
@@ -241,7 +246,7 @@ def test_questions_that_are_in_another_set_as_well_are_known_by_their_rows(tmp_p
     """Whatever the files are called."""
     (note,) = preflight(_tested(tmp_path, [PLAIN, OTHER])).notes
     assert re.match(r"data\.test=\S+: 1 of 2 questions are training rows, too", note)
-    (tmp_path / "validation.jsonl").write_text("".join(json.dumps(row) + "\n" for row in (QUESTION, PLAIN)))
+    _written(tmp_path / "validation.jsonl", QUESTION, PLAIN)
     keys = ["eval.every=1", "eval.validation_ifeval_rows=0", f"eval.validation={tmp_path}/validation.jsonl"]
     with pytest.raises(DataError, match=r"eval\.validation=\S+: 1 of 2 rows .* \(line 2: a test question \(data\.test"):
         preflight(_tested(tmp_path, [PLAIN], *keys))
@@ -360,11 +365,6 @@ def test_ids_that_a_caller_changes_are_not_those_of_the_next() -> None:
     chat = models.load_chat(models.resolve("random:tiny"), ModelConfig())
     chat.content("Riddle").clear()
     assert chat.content("Riddle")
-
-
-def _written(path: Path, *rows: dict[str, object]) -> Path:
-    path.write_text("".join(json.dumps(row) + "\n" for row in rows))
-    return path
 
 
 def _rehearsing(folder: Path, *rows: dict[str, object]) -> list[str]:

@@ -270,6 +270,8 @@ def test_a_comparison_without_raft_is_about_its_own_main_method() -> None:
 def test_a_comparison_about_the_reference_itself_says_so() -> None:
     lines = findings(compare(_methods(sft=[_block(100, 0.5)], opd=[_block(110, 0.1)]), main="sft"))
     assert lines[0] == "SFT is what this comparison is about, and what its other methods are tested against."
+    doubt = " It may have lost 25% of the base's IFEval (prompt-strict); more questions would tell."
+    assert summary(compare(_methods(opd=[_block(110, 0.1)]), main="sft")) == lines[0] + doubt
 
 
 def test_what_the_headline_does_not_rest_on_is_said() -> None:
