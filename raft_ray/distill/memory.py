@@ -23,6 +23,7 @@ from collections import defaultdict
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, field, replace
+from functools import partial
 from typing import Any
 
 import torch
@@ -108,8 +109,10 @@ class Plan:
     """Key -> the largest value of it that fits beside all else; 0 where none does."""
 
 
-LinearFit = tuple[float, float]
-"""Bytes of a pass by its tokens: start and slope."""
+Peaks = list[tuple[int, int]]
+"""Tokens and bytes of some passes, in rising order."""
+_LARGE = 2**15
+"""Tokens of a pass whose peak is that of the layers. A small one's is that of the logits, and tells nothing of it."""
 
 
 def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, passes: bool = True) -> Plan:
@@ -133,18 +136,18 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
     buffers = max(held.reduction, heads, _pushed(config, model))
     held = replace(held, host_weights=held.host_weights + head, reduction=buffers)
     tokens = {"learner": microbatch_tokens(config, length), "teacher": max(config.teacher.tokens, length)}
-    lines: dict[str, LinearFit | None] = {}
+    lines: dict[str, Peaks | None] = {}
     waiting = 0
     if passes:
         if other is not model:
             _settle(other)
-        lines["learner"] = _line(lambda tokens: _training(config, model, tokens, length, held)[0], length)
+        lines["learner"] = _peaks(lambda n: _training(config, model, n, length, held)[0], length, tokens["learner"])
         if config.uses_rollouts:
-            top_k = config.distill.top_k
-            lines["teacher"] = _line(lambda tokens: scoring_bytes(other, tokens, length=length, top_k=top_k), length)
+            scores = partial(scoring_bytes, other, length=length, top_k=config.distill.top_k)
+            lines["teacher"] = _peaks(scores, length, tokens["teacher"])
         if lines["learner"] and Offload.activations in config.learner.offload:
             waiting = _training(config, model, tokens["learner"], length, held)[1]
-    activations = {role: line and round(line[0] + line[1] * tokens[role]) for role, line in lines.items()}
+    activations = {role: _interpolate(line, tokens[role]) if line else None for role, line in lines.items()}
     training, scoring = activations.get("learner", 0), activations.get("teacher", 0)
     if config.learners_score and training and scoring:
         training = max(training, scoring)
@@ -269,14 +272,21 @@ def _training(config: Config, model: Any, tokens: int, length: int, held: Learne
     return max(0, found - held.left) + held.beside, host.bytes if host else 0
 
 
-def _line(measure: Callable[[int], int], length: int) -> LinearFit | None:
-    """Through a pass of one row and one of two; none where the model's passes need values."""
+def _peaks(measure: Callable[[int], int], length: int, tokens: int) -> Peaks | None:
+    """Of one row, of the rows of `tokens`, and of two large passes; none where the model's passes need values."""
+    large = max(1, _LARGE // length)
+    rows = sorted({1, min(-(-tokens // length), large), large, large + 1})
     try:
-        one, two = measure(length), measure(2 * length)
+        return [(count * length, measure(count * length)) for count in rows]
     except _NEEDS_VALUES:
         return None
-    slope = (two - one) / length
-    return one - slope * length, slope
+
+
+def _interpolate(points: list[tuple[int, int]], x: float) -> int:
+    """On the line between the two points around `x`; beyond the ends, on that of the nearest two."""
+    after = next((at for at in range(1, len(points)) if points[at][0] > x), -1)
+    (x0, y0), (x1, y1) = points[after - 1], points[after]
+    return int(y0 + (y1 - y0) * (x - x0) / max(1, x1 - x0))
 
 
 def _learner(config: Config, held: LearnerBytes, activations: int | None) -> Need:
@@ -346,7 +356,7 @@ def _asleep(config: Config, need: Need) -> int:
     return need.weights if need.awake and config.swaps_adapters else 0
 
 
-def _most(devices: list[Device], role: str, line: LinearFit) -> int | None:
+def _most(devices: list[Device], role: str, line: Peaks) -> int | None:
     """The most tokens with which a role's processes fit at each of their devices; none if no size is known."""
     found = []
     for device in devices:
@@ -355,7 +365,7 @@ def _most(devices: list[Device], role: str, line: LinearFit) -> int | None:
             count = sum(need.count for need in ours)
             left = (device.capacity - device.sum(ours[0].awake)) / count + (ours[0].passes or 0)
             fits = left >= ours[0].buffers
-            found.append(max(0, int((left - line[0]) / line[1])) if fits else 0)
+            found.append(max(0, _interpolate([(size, tokens) for tokens, size in line], left)) if fits else 0)
     return min(found, default=None)
 
 

@@ -49,6 +49,12 @@ LLAMA_8B: dict[str, Any] = {
 SHARE = "rollout.gpu_memory_utilization"
 
 
+@pytest.fixture
+def small_passes(monkeypatch: pytest.MonkeyPatch) -> None:
+    """For tests of who holds what: large passes take seconds each."""
+    monkeypatch.setattr(memory, "_LARGE", 0)
+
+
 def config(*overrides: str) -> Config:
     return settings.load("smoke", ["model.dtype=bfloat16", "learner.zero_stage=1", *overrides])
 
@@ -221,6 +227,7 @@ def test_only_the_roles_of_a_method_are_counted(tiny_model: Path) -> None:
     assert roles("distill.method=opd", "distill.off_policy=true") == ["learner rank", "teacher"]
 
 
+@pytest.mark.usefixtures("small_passes")
 def test_learners_that_score_hold_no_teacher_and_have_memory_for_its_passes(tiny_model: Path) -> None:
     keys = ["learner.lora.rank=4", "teacher.tokens=65536"]
     folder, machine = str(tiny_model), Machine(GIB)
@@ -320,6 +327,7 @@ def test_learners_that_have_saved_what_they_can_are_not_told_to_be_fewer(big: st
         check_memory(config(f"model.path={big}", *keys), big, big, Machine(4 * GIB))
 
 
+@pytest.mark.usefixtures("small_passes")
 def test_who_sleeps_leaves_the_gpu_and_keeps_what_it_needs_in_the_machines_memory(few: str) -> None:
     def plan(*keys: str) -> memory.Plan:
         run = settings.load("gpu_24gb", ["data.train=rows.jsonl", f"model.path={few}", *keys])
@@ -352,6 +360,7 @@ def test_a_base_in_fewer_bits_is_counted_so_where_the_learners_hold_it(big: str,
     assert others == same
 
 
+@pytest.mark.usefixtures("small_passes")
 def test_what_learners_offload_moves_from_the_gpu_to_the_machine(tmp_path: Path) -> None:
     folder = shape(tmp_path / "3b", QWEN_3B | {"num_hidden_layers": 4})
     gpu = ["learner.num_gpus=1", "learner.zero_stage=3", "learner.gradient_checkpointing=true", "distill.method=sft"]
@@ -382,6 +391,14 @@ def test_the_most_tokens_that_fit_do_fit_and_more_do_not(few: str) -> None:
     run.learner.max_tokens_per_microbatch = make_plan(run, few, few, machine).most[key]
 
     assert make_plan(run, few, few, machine).devices[0].sum() == pytest.approx(40 * GIB, rel=0.01)
+
+
+@pytest.mark.parametrize("length", [128, 1024])
+def test_a_large_pass_is_planned_as_it_is_measured(few: str, length: int) -> None:
+    run = config("learner.lora.rank=4", f"model.context={length}", "data.max_prompt=1024", "teacher.tokens=65536")
+    needs = {need.role: need for need in make_plan(run, few, few, Machine(GIB)).devices[0].needs}
+    measured = scoring_bytes(memory.student(config(), few), 65536, length=length, top_k=run.distill.top_k)
+    assert needs["teacher"].activations == pytest.approx(measured, rel=0.01)
 
 
 @pytest.mark.parametrize(
