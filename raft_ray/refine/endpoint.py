@@ -33,6 +33,8 @@ _MOST_CHARACTERS = 300
 _HELLO = Request([{"role": "user", "content": "Say hello."}])
 _PATIENCE, _AWAY = 80, 600.0
 """Tries to reach a server that has answered before, with pauses of up to 8 s, and seconds that it may be away."""
+_OUTAGES = 3
+"""How often one call waits for it: one of its requests may be what brings it down."""
 _REFUSALS = 32
 """So many chats refused in a row, by a server that answers a greeting, have a common cause, which ends the call."""
 _BROKEN_OFF = ("abort", "error", "insufficient_system_resource")
@@ -59,7 +61,7 @@ class Endpoint:
         """See `Generate`. Sampling is as reproducible as the server makes it: it is told a seed for each request. A
         request whose retries are used up, or that the server refuses for what it says, comes back `failed`. Raises
         `ConfigError` where the server refuses what trying again cannot mend (401, 404, 400), and `RaftError` where it
-        answers nobody: at once if it never did, else after ten minutes."""
+        answers nobody: after the retries of the first requests if it never did, else ten minutes later."""
         return asyncio.run(self._all(requests, sampling)) if requests else []
 
     async def _all(self, requests: Sequence[Request], sampling: Sampling) -> list[Completion]:
@@ -73,7 +75,11 @@ class Endpoint:
         )
         async with client:
             found = await self._each(client, requests, sampling)
-            if lost := [number for number, one in enumerate(found) if one.failed in self._spent]:
+            for outage in range(_OUTAGES):
+                if not (lost := [number for number, one in enumerate(found) if one.failed in self._spent]):
+                    break
+                if outage and (await self._each(client, [_HELLO], sampling))[0].failed not in self._spent:
+                    break  # The server is there, so the fault is with these requests.
                 why = (
                     f"{self._key}: {self._address} answered none of {len(lost)} requests "
                     f"in {self._config.retries + 1} tries each; the first failed with: {found[lost[0]].failed}"
@@ -106,6 +112,8 @@ class Endpoint:
     ) -> Completion:
         """One request; the client's pauses keep its slot, so that a busy server gets fewer requests."""
         async with slots:
+            if self._spent and not self._has_answered and request is not _HELLO:
+                return Completion("", failed=min(self._spent))  # It is sent once a greeting is answered.
             while True:
                 sent = self._parameters(request, sampling)
                 try:
@@ -245,7 +253,7 @@ def _completion(response: httpx2.Response) -> Completion:
 def _may_be_the_chat(error: openai.APIError) -> bool:
     """Whether a refusal of no known kind may be of this chat alone: each provider has its own codes for moderation."""
     known = _is_too_long(error) or error.code == "content_filter"
-    return getattr(error, "status_code", None) in (400, 413, 422) and not known
+    return getattr(error, "status_code", None) in (400, 403, 413, 422) and not known
 
 
 def _is_too_long(error: openai.APIError) -> bool:

@@ -136,7 +136,7 @@ def test_a_server_that_asks_for_an_hour_is_not_waited_for() -> None:
         first, second = call(endpoint(server), "a", "b")
     assert first.failed == "HTTP 429: come back later"
     assert second.text == "b"
-    assert len(server.requests) == 4  # Once more after another one was answered.
+    assert len(server.requests) == 5  # Once more, between two greetings.
 
 
 def test_an_ask_whose_retries_are_used_up_has_failed_and_neither_the_others_nor_a_run_that_asks_it_alone() -> None:
@@ -147,7 +147,7 @@ def test_an_ask_whose_retries_are_used_up_has_failed_and_neither_the_others_nor_
         good, bad, fine = call(endpoint(server), "good", "bad", "fine")
     assert (good.text, fine.text) == ("GOOD", "FINE")
     assert bad == Completion("", failed="HTTP 500: no luck")
-    assert len(server.requests) == 9
+    assert len(server.requests) == 10
     with faulty_server(script) as server:
         assert call(endpoint(server), "bad") == [bad]
 
@@ -190,6 +190,19 @@ def test_a_server_that_has_fallen_silent_is_waited_for_no_longer_than_one_that_i
     assert len(server.requests) <= 4
 
 
+def test_a_server_that_goes_away_again_is_waited_for_again() -> None:
+    with faulty_server(echo, *[fails(503)] * 2, echo, *[fails(503)] * 5, echo) as server:
+        assert [one.text for one in call(endpoint(server, retries=0, concurrency=1), *"abc")] == [*"ABC"]
+
+
+def test_a_server_that_has_never_answered_is_greeted_before_it_gets_more_requests() -> None:
+    with faulty_server(fails(503)) as server, pytest.raises(RaftError, match="answered none of 8"):
+        call(endpoint(server, retries=1, concurrency=1), *"abcdefgh")
+    assert len(server.requests) == 3
+    with faulty_server(fails(503), echo) as server:
+        assert [one.text for one in call(endpoint(server, retries=0, concurrency=1), *"abc")] == [*"ABC"]
+
+
 def test_where_nobody_listens_the_call_fails() -> None:
     with faulty_server(echo) as server:
         pass
@@ -215,7 +228,7 @@ def test_what_trying_again_cannot_mend_fails_at_once_without_the_key(
     caplog.set_level(logging.DEBUG)
     with faulty_server(fault) as server, pytest.raises(ConfigError, match=message) as caught:
         call(endpoint(server, concurrency=1), *"abcdefgh")
-    assert len(server.requests) == (2 if fault.status == 400 else 1)  # then a greeting is tried
+    assert len(server.requests) == (2 if fault.status in (400, 403) else 1)  # then a greeting is tried
     assert "\n" not in str(caught.value)
     assert KEY not in str(caught.value) + caplog.text
 
@@ -241,7 +254,7 @@ def test_what_a_content_filter_refuses_is_a_failure_of_that_ask_alone() -> None:
     assert (first.text, second.text) == ("", "")
 
 
-@pytest.mark.parametrize("status", [400, 413, 422])
+@pytest.mark.parametrize("status", [400, 403, 413, 422])
 def test_a_chat_that_a_server_refuses_fails_alone_unless_all_do(status: int) -> None:
     def moderates(number: int, asked: dict[str, Any]) -> Reply:
         return fails(status, "inspected") if asked["messages"][-1]["content"] == "x" else echo(number, asked)
