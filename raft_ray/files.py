@@ -3,12 +3,13 @@
 from __future__ import annotations
 
 import os
+import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from urllib.parse import SplitResult, urlsplit
 
-from raft_ray.errors import RaftError, first_line
+from raft_ray.errors import ConfigError, RaftError, first_line
 
 
 def write_whole(path: Path, text: str, *, errors: str = "strict") -> None:
@@ -20,6 +21,16 @@ def write_whole(path: Path, text: str, *, errors: str = "strict") -> None:
         new.unlink(missing_ok=True)  # In another person's folder it may be a link to a file of this user.
         new.write_text(text, encoding="utf-8", errors=errors)
         new.replace(path)
+
+
+def check_writable(place: Path, where: str) -> None:
+    """Refuse a folder, or a new file, that could not be written; leaves nothing behind. Raises `ConfigError`, beginning
+    with `where`."""
+    try:
+        parent = next(path for path in (place, *place.absolute().parents) if path.exists())
+        tempfile.TemporaryFile(dir=parent).close()
+    except OSError as error:
+        raise ConfigError(f"{where}: cannot write there ({error.strerror}); choose another folder") from error
 
 
 def home(path: str) -> Path:

@@ -21,6 +21,7 @@ import pyarrow as pa
 
 from raft_ray.data.sources import check_refined
 from raft_ray.errors import ConfigError, DataError
+from raft_ray.files import check_writable
 from raft_ray.refine.schema import REFINED_SCHEMA, part_files, read_refined
 
 _COLUMNS = {"messages": "messages", "question": "prompt"} | {
@@ -51,6 +52,7 @@ def check_export(form: str, out: Path) -> None:
     # The ending decides how raft-ray, datasets and others read a file.
     if form != "hf" and out.suffix != f".{form}":
         raise ConfigError(f"{out}: an export in the format {form} must be named *.{form}")
+    check_writable(out, str(out))
 
 
 def export(refined: Path, form: str, out: Path) -> int:

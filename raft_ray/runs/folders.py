@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -12,7 +11,7 @@ from raft_ray.config import Config, settings
 from raft_ray.config.keys import hints
 from raft_ray.config.resume import check_same_run
 from raft_ray.errors import ConfigError, ResumeError
-from raft_ray.files import home, write_whole
+from raft_ray.files import check_writable, home, write_whole
 from raft_ray.runs.lock import LOCK
 from raft_ray.runs.trained import FILE
 
@@ -51,11 +50,7 @@ def check_run_dir(config: Config) -> None:
         if not place:
             continue
         check_stays(place, key)
-        try:  # leaves nothing behind
-            parent = next(path for path in (place, *place.absolute().parents) if path.exists())
-            tempfile.TemporaryFile(dir=parent).close()
-        except OSError as error:
-            raise ConfigError(f"{key}: cannot write there ({error.strerror}); choose another folder") from error
+        check_writable(place, key)
     if is_new(folder):
         return
     _check_own(folder)

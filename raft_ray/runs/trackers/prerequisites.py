@@ -19,12 +19,6 @@ SECRETS = (
     *("MLFLOW_TRACKING_PASSWORD", "MLFLOW_TRACKING_TOKEN", "MLFLOW_TRACKING_URI"),
 )
 """Environment variables whose values no line shows; the URIs may hold a password."""
-_LOGINS = {
-    "WANDB_API_KEY": ("~/.netrc", "wandb"),
-    "SWANLAB_API_KEY": ("~/.swanlab/.netrc", ""),
-    "HF_TOKEN": ("~/.cache/huggingface/token", ""),
-}
-"""Where `wandb login`, `swanlab login` and `hf auth login` keep a key, and what stands there beside it."""
 _SQL = ("sqlite", "mysql", "postgresql", "mssql")
 
 
@@ -59,11 +53,21 @@ def _wrong(tracker: Tracker) -> Iterator[str]:
             yield from _missing("TRACKIO_WRITE_TOKEN", ", or unset TRACKIO_SERVER_URL")
 
 
+def _logins() -> dict[str, tuple[str, str]]:
+    """Where `wandb login`, `swanlab login` and `hf auth login` keep a key, and what stands there beside it."""
+    hub = environ.get("HF_HOME", f"{environ.get('XDG_CACHE_HOME', '~/.cache')}/huggingface")
+    return {
+        "WANDB_API_KEY": (environ.get("NETRC", "~/.netrc"), "wandb"),
+        "SWANLAB_API_KEY": ("~/.swanlab/.netrc", ""),
+        "HF_TOKEN": (environ.get("HF_TOKEN_PATH", f"{hub}/token"), ""),
+    }
+
+
 def _missing(name: str, instead: str) -> Iterator[str]:
     if environ.get(name, "").strip():
         return
     with suppress(OSError, KeyError, RaftError):
-        path, beside = _LOGINS[name]
+        path, beside = _logins()[name]
         if beside in home(path).read_text(errors="replace"):
             return
     yield f"{name} is not set; set it in the environment{instead}"

@@ -21,7 +21,7 @@ from raft_ray.config import DataConfig, settings
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.preflight import encode, preflight
-from raft_ray.refine.export import export, exported_rows
+from raft_ray.refine.export import check_export, export, exported_rows
 from raft_ray.refine.gap import GAP, VALUES
 from raft_ray.refine.schema import SUMMARY, refined_table
 
@@ -161,3 +161,9 @@ def test_the_command_line_exports_a_run_and_refuses_before_it_refines(refined: P
     assert refused.exit_code == 2
     assert "exists already" in refused.output
     assert not (tmp_path / "run").exists()
+
+
+def test_a_place_that_cannot_be_written_is_refused_before_stage_1(tmp_path: Path) -> None:
+    (tmp_path / "file").touch()
+    with pytest.raises(ConfigError, match="cannot write there"):
+        check_export("jsonl", tmp_path / "file" / "rows.jsonl")

@@ -259,7 +259,8 @@ def no_keys(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
     for name in ("WANDB", "SWANLAB", "MLFLOW", "TRACKIO"):
         for end in ("API_KEY", "MODE", "TRACKING_URI", "SPACE_ID", "SERVER_URL", "WRITE_TOKEN"):
             monkeypatch.delenv(f"{name}_{end}", raising=False)
-    monkeypatch.delenv("HF_TOKEN", raising=False)
+    for name in ("HF_TOKEN", "HF_TOKEN_PATH", "HF_HOME", "XDG_CACHE_HOME", "NETRC"):
+        monkeypatch.delenv(name, raising=False)
     monkeypatch.setenv("HOME", str(tmp_path))
 
 
@@ -316,4 +317,19 @@ def test_a_login_counts_as_a_key(monkeypatch: pytest.MonkeyPatch, tmp_path: Path
         check_trackers([Tracker(tracker)])
     (tmp_path / file).parent.mkdir(parents=True, exist_ok=True)
     (tmp_path / file).write_text(f"machine api.wandb.ai login user password {KEY}")
+    check_trackers([Tracker(tracker)])
+
+
+@pytest.mark.parametrize(
+    ("tracker", "name", "value"),
+    [("trackio", "HF_HOME", "."), ("trackio", "HF_TOKEN_PATH", "token"), ("wandb", "NETRC", "token")],
+)
+@pytest.mark.usefixtures("no_keys")
+def test_a_login_is_found_where_the_environment_has_put_it(
+    monkeypatch: pytest.MonkeyPatch, tmp_path: Path, tracker: str, name: str, value: str
+) -> None:
+    monkeypatch.setenv("TRACKIO_SPACE_ID", "me/space")
+    monkeypatch.setenv(name, str(tmp_path / value))
+    monkeypatch.setattr("raft_ray.runs.trackers.prerequisites.find_spec", lambda name: name)
+    (tmp_path / "token").write_text(f"machine api.wandb.ai login user password {KEY}")
     check_trackers([Tracker(tracker)])
