@@ -7,7 +7,8 @@
 #   cluster/submit.sh cluster data.train=/mnt/shared/train.jsonl run.wait_for_nodes=true
 #   ray down cluster/ray-cluster-launcher.yaml
 #
-# For machines of your own, replace `provider` by {type: local, head_ip: ..., worker_ips: [...]}.
+# For machines of your own, replace `provider` by {type: local, head_ip: ..., worker_ips: [...]}, and delete
+# `max_workers`, `available_node_types` and `head_node_type`.
 cluster_name: raft-ray
 max_workers: 2
 idle_timeout_minutes: 30
@@ -42,6 +43,8 @@ available_node_types:
     node_config:
       # The finished model is written here: take one whose memory holds it.
       InstanceType: m5.2xlarge
+      # GB, for the image; node types of one's own do not get Ray's default.
+      BlockDeviceMappings: [{DeviceName: /dev/sda1, Ebs: {VolumeSize: 256}}]
     resources: {}
   gpu:
     min_workers: 2
@@ -49,6 +52,7 @@ available_node_types:
     node_config:
       # Add an ImageId of your region whose NVIDIA driver runs the image's CUDA; Ray's default is of Ubuntu 18.04.
       InstanceType: p4d.24xlarge
+      BlockDeviceMappings: [{DeviceName: /dev/sda1, Ebs: {VolumeSize: 256}}]
     resources: {}
 head_node_type: head
 

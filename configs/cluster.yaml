@@ -12,6 +12,11 @@ run:
   # Join the Ray cluster that this machine belongs to.
   ray_address: auto
 
+refine:
+  # Stage 1 has the GPUs to itself.
+  actors: 8
+  workers: 16
+
 rollout:
   actors: 4
   num_gpus: 1

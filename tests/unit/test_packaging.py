@@ -272,6 +272,16 @@ def test_the_launcher_file_is_what_ray_up_accepts() -> None:
     assert all("RAY_AUTH_MODE=token ray start" in command for command in starts)
 
 
+def test_the_launcher_file_says_what_to_change_for_machines_of_ones_own() -> None:
+    from ray.autoscaler._private.util import prepare_config, validate_config
+
+    text = (CLUSTER / "ray-cluster-launcher.yaml").read_text()
+    config = {key: value for key, value in manifest("ray-cluster-launcher.yaml").items() if f"`{key}`" not in text}
+    config["provider"] = {"type": "local", "head_ip": "a", "worker_ips": ["b", "c", "d"]}
+    validate_config(prepared := prepare_config(config))
+    assert prepared["max_workers"] == 3
+
+
 def test_every_package_is_required_once() -> None:
     names = [canonicalize_name(Requirement(one).name) for one in PROJECT["project"]["dependencies"]]
     assert sorted(names) == sorted(set(names))
