@@ -20,15 +20,13 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import ray
-
 from actors.distill.storage import locate
 from actors.distill.trackers import track_evaluations
 from actors.evaluate.evaluation import check_inputs, measure, measured_before, recorded, write_evaluation
 from actors.run import console, prepare, refined_rows, running, tell, trained
 from actors.runtime.cluster import actor_options, use_threads
 from actors.runtime.progress import Bars
-from actors.runtime.remote import get_task, timeout_of
+from actors.runtime.remote import run_task, timeout_of
 from raft_ray.compare.derived import derive_folder, interpolate, prune
 from raft_ray.compare.findings import findings
 from raft_ray.compare.output import write_comparison
@@ -209,12 +207,11 @@ class _Work:
         self.bars.update(f"{training.name}: {does}", 0, 1)
         training.folder.mkdir(parents=True, exist_ok=True)
         options = actor_options(num_cpus=config.teacher.num_cpus, num_gpus=0, threads=config.teacher.threads)
-        task = ray.remote(_derive).options(**options)
         rule: Any = partial(prune, sparsity=config.compare.sparsity)
         if training.alpha is not None:
             rule = partial(interpolate, alpha=training.alpha)
-        ref = task.remote(self.prepared.folder, config, str(source.model), str(out), rule)
-        get_task(ref, timeout_of(config, "teacher"), f"{training.name} (a Ray task)")
+        work = partial(_derive, self.prepared.folder, config, str(source.model), str(out), rule)
+        run_task(work, options, timeout_of(config, "teacher"), f"{training.name} (a Ray task)")
         self.bars.update(f"{training.name}: {does}", 1, 1)
         return str(out)
 

@@ -276,8 +276,7 @@ def trained(
     """Train one method in its place in the run folder `root`; returns the folder of its model. `name` tells it from
     others of its method."""
     run_dir = root / place
-    folder = run_dir / "model"
-    learner = config.learner
+    folder, learner = run_dir / "model", config.learner
     phase = f"Stage 2: {name or config.distill.method.value}"
     order = RowOrder(len(rows), learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps)
     check_targets(config, rows)
@@ -354,7 +353,7 @@ def trained(
         with suppress(ray.exceptions.RayError):  # A learner may have said why it ended the run.
             cause = ray.get(pipeline.stopped.remote(), timeout=30) or cause
         why = f"{'; '.join([*watch.trouble, cause])}; see {run_dir / 'logs'}"
-        if not (isinstance(error, ray.exceptions.RayActorError) and is_finished()):
+        if not is_finished():
             raise RaftError(f"{phase}: {why}") from error
         tell([f"{phase}: the model is complete, but trackers may lack its last steps: {why}"])
     finally:

@@ -113,6 +113,8 @@ class ActorGroup:
         """Seconds in which one that starts, or has nothing to do, must answer."""
         self.wanted = 0
         """Actors, with those for which there is no slot yet."""
+        self.error: RaftError | None = None
+        """Why its last actor was given up."""
         self._actors: dict[str, ActorState] = {}
         self._placed: set[str] = set()
 
@@ -165,6 +167,7 @@ class ActorGroup:
             return None
         self.remove(actor)
         if not len(self):
+            self.error = final
             raise final
         self.wanted -= 1
         return final

@@ -6,7 +6,7 @@
                <── Decision: keep these weights, end here ─────────────────────────────────────────────────────┘
 ```
 
-Who waits for whom: no rollout is dispatched while parts are open, and the learners publish nothing before the verdict.
+Who waits for whom: no rollout is dispatched while parts are open, and the learners publish nothing before the decision.
 So all answers are of version v, and rollouts are what they would be without. A part whose actor dies is asked again.
 
 Version 0, the original model, comes first: its answers to general prompts, on which drift is measured, lie in
@@ -146,7 +146,7 @@ class Validation:
         self._records.add_evaluation(line)
         self.lines[going.version] = line
 
-    def verdict(self, version: int) -> Decision:
+    def decision(self, version: int) -> Decision:
         """What follows from the evaluations up to `version`."""
         lines = [line for step, line in self.lines.items() if step <= version]
         chosen = best(lines, self._asked.max_drift)

@@ -281,6 +281,8 @@ class Flow:
             weights, handle, begun = self.published, actor.handle, self._metrics.now()
             if actor.version == weights.version:
                 return
+            if weights.packed is None:  # Another actor has found that out since this one got its batch.
+                raise DataLost(f"{actor.who}: the weights of version {weights.version} are lost")
             limit = self._limits.of("load", timeout_of(self._config, "sync"))
             doing = f"loading weights of version {weights.version}"
             try:

@@ -181,11 +181,11 @@ class Rank:
                 saved = monotonic()
                 clock.lap("checkpoint")
         if self.rank == 0 and isinstance(self.balancer, BudgetBalancer) and (text := self.balancer.overrun()):
-            self._call(self.task.pipeline.notice.remote(text))
+            self._tell(self.task.pipeline.notice, text)
         if self.config.eval.keep is not Keep.best:
             self._export(done, str(Path(self.task.run_dir) / "model"))
         elif self.rank == 0:
-            self._call(self.task.pipeline.adopt.remote(self.trained))
+            self._tell(self.task.pipeline.adopt, self.trained)
 
     def _checkpoint_due(self, step: int, seconds: float) -> bool:
         """The same on all ranks, although the `seconds` since their last checkpoint differ."""
@@ -218,7 +218,7 @@ class Rank:
             found = self._fetch(list({ref for _, ref in batch}))
             if not (lost := [info.sample_id for info, ref in batch if ref not in found]):
                 return [(info, found[ref]) for info, ref in batch]
-            self._call(self.task.pipeline.lost.remote(step, lost))
+            self._call(self.task.pipeline.regenerate.remote(step, lost))
 
     def _fetch(self, refs: list[Any]) -> dict[Any, Any]:
         """The objects by reference, all at once; without those that are lost."""
@@ -309,7 +309,7 @@ class Rank:
             )
         if self.passed_over and self.rank == 0:
             text = f"step {step} has changed nothing: its gradients are not finite"
-            self._call(self.task.pipeline.notice.remote(text))
+            self._tell(self.task.pipeline.notice, text)
 
     def _evaluate(self, version: int) -> bool:
         """Wait for the evaluation of the engine's weights, if it is due, and keep them where they are the best so far.
@@ -324,13 +324,13 @@ class Rank:
             self.drift = DriftMeter(self.engine, self.config, self._call(pipeline.known_base.remote()))
         drift = self.drift.measure()
         self._wait_for_answers(version)
-        verdict: Decision = self._call(pipeline.evaluated.remote(version, self.rank, drift if self.rank == 0 else None))
-        self.trained = replace(self.trained, weights_of=verdict.weights_of, why=verdict.why)
-        if verdict.keeps is not None:
-            self._export(version, verdict.keeps)
+        decision: Decision = self._call(pipeline.evaluated.remote(version, self.rank, None if self.rank else drift))
+        self.trained = replace(self.trained, weights_of=decision.weights_of, why=decision.why)
+        if decision.keeps is not None:
+            self._export(version, decision.keeps)
             if self.rank == 0:
-                self._call(pipeline.prune.remote(version, self.task.storage.steps()))
-        return verdict.stops
+                self._tell(pipeline.prune, version, self.task.storage.steps())
+        return decision.stops
 
     def _wait_for_answers(self, version: int) -> None:
         while not self._call(self.task.pipeline.answered.remote(version, self.rank)):
@@ -359,7 +359,7 @@ class Rank:
             self.engine, self.config, self.table, lambda error: self._sum([error])[0] / self.ranks
         )
         if notice and self.rank == 0:
-            self._call(self.task.pipeline.notice.remote(notice))
+            self._tell(self.task.pipeline.notice, notice)
         return may
 
     def _call(self, ref: Any, what: str = "the pipeline actor", patience: float = PATIENCE) -> Any:
@@ -369,6 +369,10 @@ class Rank:
             return ray.get(ref, timeout=limit)
         except ray.exceptions.GetTimeoutError as error:
             raise Hung(f"{self.name} on {here()}: {what} has not answered for {waited(limit)}") from error
+
+    def _tell(self, method: Any, *arguments: Any) -> None:
+        """A call that a restarted pipeline actor can take as well, so that learners need not start again for it."""
+        across_restarts(partial(method.remote, *arguments), self.config.learner.timeout * PATIENCE)
 
     def most(self, count: int) -> int:
         found = torch.tensor(count, device=self.device)

@@ -22,7 +22,7 @@ from raft_ray.models.weight_files import finish_weights
 from raft_ray.runs.trained import Trained
 
 
-@ray.remote
+@ray.remote(max_retries=0)  # Kills for memory would be retried without end; the learners' restarts are counted.
 def export_model(
     config: ModelConfig,
     original: str,

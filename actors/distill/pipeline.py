@@ -51,7 +51,6 @@ if TYPE_CHECKING:
 
 WORK = ("scores", "trains")
 """What a learner rank does without the pipeline."""
-STARTING_AGAIN = "the pipeline actor and the learners are starting again; ask in a minute"
 
 
 class BeginAnewError(RuntimeError):
@@ -143,6 +142,8 @@ class PipelineActor:
         async with self._preparing:
             await self._flow.loops.end()
             await asyncio.to_thread(self._records.rewind, step)  # It may take longer than this actor may be silent.
+        if error := self._rollouts.error or self._teachers.error:  # It came while no learner was there to hear of it.
+            raise error
         if self._has_begun:
             start = f"the checkpoint of step {step}" if step else "step 0 (see learner.checkpoint_minutes)"
             self.notice(f"{self._cause or 'an actor was lost'}; the learners start again from {start}")
@@ -197,7 +198,7 @@ class PipelineActor:
             self._metrics.limits.took("train", now - since)
         self._ranks[rank] = what, now
 
-    async def lost(self, step: int, samples: list[SampleId]) -> None:
+    async def regenerate(self, step: int, samples: list[SampleId]) -> None:
         """Samples of `step` cannot be fetched, their node is gone: make them again; then ask `next_batch` again."""
         logging.warning("samples of step %d are lost and made again: rows %s", step, [each.row for each in samples])
         self._flow.regenerate(step, samples)
@@ -248,12 +249,12 @@ class PipelineActor:
             self._flow.loops.notify()
         await self._wait(lambda: version in lines, f"the evaluation of version {version}", version)
         self._does(rank, f"goes on from version {version}")
-        verdict = self._validation.verdict(version)
-        if verdict.stops and rank == 0:
+        decision = self._validation.decision(version)
+        if decision.stops and rank == 0:
             self.notice(
                 f"training ends after step {version}: {self._config.eval.patience} evaluations without a better one"
             )
-        return verdict
+        return decision
 
     def prune(self, version: int, checkpoints: list[int]) -> None:
         """The best model so far, of `version`, is there: those that none of the `checkpoints` needs are deleted."""
@@ -306,7 +307,7 @@ class PipelineActor:
     def status(self) -> dict[str, Any]:
         """Who does what, for `raft_ray.runs.status`. Raises `RaftError` while this actor starts again."""
         if self._going is None:
-            raise RaftError(STARTING_AGAIN)
+            raise RaftError(attach.STARTING_AGAIN)
         capacity = self._flow.ledger.capacity
         return {
             **self.progress(),
@@ -346,7 +347,7 @@ class PipelineActor:
         are `now`, and what the others wait for (`waits`; none if all fit). Those start when there is room. Raises
         `RaftError` for a number that the run cannot have, and while the pipeline actor starts again."""
         if self._going is None:
-            raise RaftError(STARTING_AGAIN)
+            raise RaftError(attach.STARTING_AGAIN)
         if not self._config.uses_engines:
             raise RaftError(f"distill.method={self._config.distill.method.value} has no rollout actors to scale")
         if self._config.takes_turns:
@@ -377,8 +378,8 @@ class PipelineActor:
         """Let the policy look at the steps since its last change."""
         if self._elastic.fixed or any(not actor.ready for actor in self._rollouts):
             return
-        have = len(self._rollouts)
-        wanted = self._elastic.target(have, self._metrics.loads(self._looked))
+        have, overlap = len(self._rollouts), self._config.sync.max_staleness > 0
+        wanted = self._elastic.target(have, self._metrics.loads(self._looked), overlap=overlap)
         # One that finds no room is waited for; meanwhile others may turn out to be too many.
         if wanted < have or (wanted > have and not self._flow.growth.missing):
             self._looked = self._metrics.now()

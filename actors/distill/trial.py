@@ -24,7 +24,8 @@ def try_model(config: Config, folder: str, run_dir: Path) -> None:
         trials.append(("rollout", _swap, config.learner.timeout + config.rollout.timeout + config.sync.timeout))
     for role, trial, limit in trials:
         who = f"a {role}'s trial ({run_dir / 'logs' / 'trial.log'})"
-        task = ray.remote(max_calls=1)(trial).options(**role_options(config, role)).remote(config, folder, run_dir)
+        once = ray.remote(max_calls=1, max_retries=0)(trial)  # Else kills for memory are retried without end.
+        task = once.options(**role_options(config, role)).remote(config, folder, run_dir)
         try:
             ray.get(task, timeout=limit)
         except ray.exceptions.GetTimeoutError as error:

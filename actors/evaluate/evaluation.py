@@ -30,8 +30,6 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
-import ray
-
 from actors.evaluate.eval_actor import EvalActor
 from actors.evaluate.process import process
 from actors.evaluate.score_actor import ScoreActor
@@ -39,7 +37,7 @@ from actors.refine.engines import identity, single_model
 from actors.refine.shared_cache import cache_actor
 from actors.runtime.cluster import actor_options, enter_folder, sized_by, use_threads
 from actors.runtime.progress import Bars
-from actors.runtime.remote import Limits, get_task, last_line, root_cause, timeout_of, understood
+from actors.runtime.remote import Limits, last_line, root_cause, run_task, timeout_of, understood
 from raft_ray import models as sources
 from raft_ray.config import Config, ModelConfig
 from raft_ray.config.references import shown
@@ -203,11 +201,10 @@ class Evaluation:
             return
         teacher, timeout = self.config.teacher, timeout_of(self.config, "teacher")
         options = actor_options(num_cpus=teacher.num_cpus, num_gpus=0, threads=teacher.threads)
-        task = ray.remote(_distance).options(**options)
         for done, (name, block) in enumerate(self.measured.items()):
             self.report("weight distance", done, len(self.measured))
-            ref = task.remote(self.models["base"], self.models[name], self.config.model, teacher.threads)
-            block["weight_distance"] = get_task(ref, timeout, f"weight distance of {name} (a Ray task)")
+            work = partial(_distance, self.models["base"], self.models[name], self.config.model, teacher.threads)
+            block["weight_distance"] = run_task(work, options, timeout, f"weight distance of {name} (a Ray task)")
         self.report("weight distance", len(self.measured), len(self.measured))
 
     def answer(self) -> tuple[list[Pair] | None, dict[str, Answered]]:

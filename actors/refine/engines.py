@@ -168,6 +168,8 @@ class _Engine:
     who: str
     """Name and node, for messages."""
     handle: Any
+    start: float
+    """Seconds that its start took."""
 
 
 class EnginePool:
@@ -208,7 +210,8 @@ class EnginePool:
         # `rollout.timeout` is meant for answers of `rollout.max_new_tokens`. Votes say nothing of how long texts take.
         tokens = options["max_new_tokens"]
         kind, most = f"generate {tokens}", own.timeout * max(1.0, tokens / own.max_new_tokens)
-        limit = self._limits.of(kind, most, len(requests))
+        # After a crash Ray starts it again within the call, unseen from here.
+        limit = self._limits.of(kind, most, len(requests)) + engine.start
         for attempt in count():
             begun = time.monotonic()
             try:
@@ -239,7 +242,7 @@ class EnginePool:
         except ValueError:
             # An engine of before has the name until it has ended.
             handle = actor.options(**options).remote(*arguments)
-        who = f"RefineEngine {name} on "
+        who, begun = f"RefineEngine {name} on ", time.monotonic()
         try:
             limit = Timeout(own.timeout, "rollout.timeout") * (1 + checked)  # The model is loaded twice.
             node: str = await within(handle.ready.remote(), limit, f"{who}a node unknown", "starting")
@@ -248,7 +251,7 @@ class EnginePool:
         except RaftError as error:
             self._free.put_nowait(error)
             return error
-        self._free.put_nowait(_Engine(who + node, handle))
+        self._free.put_nowait(_Engine(who + node, handle, round(time.monotonic() - begun)))
         return None
 
 

@@ -124,18 +124,19 @@ def keep_beating(actor: Any, name: str) -> None:
 def hung_workers_killed(cache: Any) -> Iterator[None]:
     """For the block a worker that has not been heard of for `SILENCE` seconds is killed, with a warning that names it.
     `cache`: handle of the `CacheActor` that they tell."""
-    # Handle, and seconds of silence while the actor listened. Kept here: the actor forgets when it is started again.
-    known: dict[str, tuple[Any, float]] = {}
+    # Name, and seconds of silence while the actor listened. Kept here: the actor forgets when it is started again.
+    # By handle, since a worker that starts again on another host has another name.
+    known: dict[Any, tuple[str, float]] = {}
 
     def look() -> None:
         try:
             heard = ray.get(cache.heard.remote(), timeout=SILENCE)
         except ray.exceptions.RayError:
             return  # those who need the cache meet the same error
-        known.update({name: (worker, seconds + SILENCE / 4) for name, (worker, seconds) in known.items()})
-        known.update({name: (worker, 0.0) for name, (worker,) in heard.items()})
-        for name in [name for name, (_, seconds) in known.items() if seconds >= SILENCE]:
-            worker, seconds = known.pop(name)
+        known.update({worker: (name, seconds + SILENCE / 4) for worker, (name, seconds) in known.items()})
+        known.update({worker: (name, 0.0) for name, (worker,) in heard.items()})
+        for worker in [worker for worker, (_, seconds) in known.items() if seconds >= SILENCE]:
+            name, seconds = known.pop(worker)
             # One that has ended answers a call with an error, at once.
             if not ray.wait([worker.__ray_ready__.remote()], timeout=5)[0]:
                 _log.warning("%s has been silent for %.0f s: killed, Ray Data starts it again", name, seconds)

@@ -24,6 +24,7 @@ from raft_ray.files import write_whole
 from raft_ray.json_files import read_json
 
 NAMESPACE = "raft-ray"
+STARTING_AGAIN = "the pipeline actor and the learners are starting again; ask in a minute"
 _FILE = "cluster.json"
 _TIMEOUT = 60.0
 
@@ -111,8 +112,12 @@ def ask(run: Path, method: str, *arguments: Any, address: str | None = None) -> 
                 f"{run}: its Ray cluster at {where} does not answer, or the run has ended; see {found}"
             ) from error
         else:
-            answer: dict[str, Any] = get(getattr(pipeline, method).remote(*arguments), _TIMEOUT, f"{run}: its pipeline")
-            return answer
+            try:
+                return dict(get(getattr(pipeline, method).remote(*arguments), _TIMEOUT, f"{run}: its pipeline"))
+            except RaftError as error:
+                if isinstance(error.__cause__, ray.exceptions.ActorUnavailableError):
+                    raise RaftError(STARTING_AGAIN) from error
+                raise
         finally:
             if ours:
                 ray.shutdown()

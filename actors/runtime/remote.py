@@ -143,6 +143,17 @@ def get_task(ref: Any, timeout: float, who: str) -> Any:
         raise
 
 
+def run_task(work: Callable[[], Any], options: dict[str, Any], timeout: float, who: str, retries: int = 3) -> Any:
+    """As `get_task`, of `work` in a new task with Ray's `options`; it is repeated if its process dies. Ray's own
+    `max_retries` does not count kills for memory, so that what is too large would be tried until its time is over."""
+    try:
+        return get_task(ray.remote(lambda: work()).options(**options, max_retries=0).remote(), timeout, who)
+    except RaftError as error:
+        if not retries or isinstance(error.__cause__, ray.exceptions.RayTaskError | ray.exceptions.GetTimeoutError):
+            raise
+    return run_task(work, options, timeout, who, retries - 1)
+
+
 def paced(limits: Limits, kind: str, ref: Any, most: float, who: str) -> Any:
     """As `get`, within the limit of the calls of this kind so far, at most `most` seconds."""
     begun = time.monotonic()
@@ -167,9 +178,9 @@ def across_restarts(call: Callable[[], Any], timeout: float) -> Any:
     while True:
         try:
             return ray.get(call(), timeout=max(deadline - time.monotonic(), 0))
-        except ray.exceptions.RayActorError as error:
+        except (ray.exceptions.RayActorError, ray.exceptions.OutOfMemoryError) as error:
             # The call that an actor dies in does not tell whether it comes back; the next one does.
-            before, died = died, isinstance(error, ray.exceptions.ActorDiedError)
+            before, died = died, isinstance(error, ray.exceptions.ActorDiedError | ray.exceptions.OutOfMemoryError)
             if (before and died) or time.monotonic() > deadline:
                 raise
         time.sleep(0.2)

@@ -29,7 +29,8 @@ from raft_ray.printable import plain
 SILENCE = 60.0
 """Seconds without an answer after which the pipeline actor hangs; at most `learner.timeout`."""
 CONTROLLER_SILENCE = 300.0
-"""The same of Ray Train's controller, which answers nothing while it places and starts the learners."""
+"""The same of Ray Train's controller, which answers nothing while it places and starts the learners. Where there is
+no room it stays silent over all its tries, each of which is a sign of life."""
 
 
 @contextmanager
@@ -85,16 +86,22 @@ class Watch:
             self._draw(progress)
 
     def _look_at_controller(self) -> None:
-        if self._controller is not None:
-            self._ask(self._controller, "get_state", CONTROLLER_SILENCE, "Ray Train's controller", no_restart=True)
+        if self._controller is None or ray.wait([self._controller.get_state.remote()], timeout=5)[0]:
+            return
+        who, tries = "Ray Train's controller", _placements()
+        self._ask(self._controller, "get_state", CONTROLLER_SILENCE, who, no_restart=True, tries=tries)
 
-    def _ask(self, actor: Any, method: str, limit: float, who: str, *, no_restart: bool) -> Any:
+    def _ask(
+        self, actor: Any, method: str, limit: float, who: str, *, no_restart: bool, tries: set[str] | None = None
+    ) -> Any:
         """What an actor answers; none where that is an error, which others mend, or where it is silent for `limit`
-        seconds, and is killed."""
+        seconds. It is killed then, unless it has added to its `tries` of placing learners."""
         since = time.strftime("%H:%M:%S")
         try:
             return ray.get(getattr(actor, method).remote(), timeout=limit)
         except ray.exceptions.GetTimeoutError:
+            if tries is not None and _placements() - tries:
+                return None
             what = "killed" if no_restart else "killed, so that Ray starts it again"
             line = f"{who} on {here()} has not answered since {since} ({limit:.0f} s): {what}"
             self.trouble.append(line)
@@ -119,6 +126,12 @@ class Watch:
         if going:
             self._bars.update(phase, going["done"], going["total"], f"step {going['step']}")
         self._evaluating = going
+
+
+def _placements() -> set[str]:
+    """The ids of this job's placement groups, which end with the job's; also of those that were given up."""
+    job = ray.get_runtime_context().get_job_id()
+    return {group for group in ray.util.placement_group_table() if group.endswith(job)}
 
 
 def _note(last: dict[str, Any] | None) -> str:

@@ -107,16 +107,16 @@ class ElasticPolicy:
         """Whether there is nothing to decide."""
         return self.least == self.most
 
-    def target(self, actors: int, loads: Mapping[str, Load]) -> int:
+    def target(self, actors: int, loads: Mapping[str, Load], *, overlap: bool = True) -> int:
         """Actors wanted after a step; at most one more or less than `actors`, and within the bounds at once. `loads`:
-        of the roles, since the last change."""
+        of the roles, since the last change. `overlap`: as for `bottleneck`."""
         wanted = min(max(actors, self.least), self.most)
         self._watched += 1
         found = bottleneck(loads)
         if wanted == actors and self._watched >= self.patience and found is not None:
             if found.role == "rollout":
                 wanted = min(actors + 1, self.most)
-            elif found.role == "learner" and "rollout" in loads and loads["rollout"].enough < actors:
+            elif overlap and found.role == "learner" and "rollout" in loads and loads["rollout"].enough < actors:
                 wanted = max(actors - 1, self.least)
         if wanted != actors:
             self._watched = 0

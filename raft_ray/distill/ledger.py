@@ -181,7 +181,10 @@ class Ledger:
         if record.quarantined and not self.order.first:
             own = [each for each in record.sample_ids if self.order.owns(each)]
             if record.quarantined.issuperset(own):
-                raise RaftError(f"step {step}: engines died on each of its {len(own)} rows; see quarantined.jsonl")
+                raise RaftError(
+                    f"step {step}: engines died on each of its {len(own)} rows; see quarantined.jsonl, delete their "
+                    "lines there to try them again, and go on with --resume"
+                )
         if len(record.shards) != ranks:
             record.cut(ranks)
         shard = record.shards[rank]

@@ -130,9 +130,12 @@ def test_a_row_that_kills_every_engine_is_quarantined_and_the_run_goes_on(
     assert trained == expected
 
 
-def test_learners_that_find_no_room_end_the_run(
+def test_learners_that_find_no_room_end_the_run_and_their_controller_is_not_taken_for_hung(
     ray_cluster: None, make_config: MakeConfig, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
+    # Its 41 tries of a second each take longer than it may be silent.
+    monkeypatch.setattr(watch, "CONTROLLER_SILENCE", 30.0)
+    monkeypatch.setattr(start, "PLACING", 1.5)
     monkeypatch.setenv("RAY_TRAIN_WORKER_GROUP_START_TIMEOUT_S", "1")
     monkeypatch.setattr(start, "ScalingConfig", lambda **_: ScalingConfig(resources_per_worker={"lost node": 1}))
     with pytest.raises(RaftError, match=r"no room for learner\.num_workers=1, for over learner\.timeout=60 s in all"):

@@ -10,14 +10,11 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-import ray
 from listener import Listener, Said, first_of, once
 from run_files import lines, outcome
 from tracker_stores import read_tensorboard
 
 from actors.run import train
-from actors.runtime import attach
-from actors.runtime.remote import across_restarts
 from raft_ray.config import Config
 from raft_ray.runs.trained import read_trained
 
@@ -91,15 +88,18 @@ def test_deaths_before_the_first_step_and_after_the_last_leave_model_and_tracker
 def test_a_restart_while_the_best_model_is_written_does_not_delete_it(
     make_config: MakeConfig, tmp_path: Path, socket_path: Path
 ) -> None:
-    def restart(_: Said) -> None:
-        pipeline = ray.get_actor(attach.actor_name(tmp_path / "run"), attach.NAMESPACE)
-        os.kill(listener.pids["pipeline"], signal.SIGKILL)
-        across_restarts(pipeline.stopped.remote, 300)
+    def restart(said: Said) -> None:
+        if said["who"] == "export":
+            os.kill(listener.pids["pipeline"], signal.SIGKILL)
+        else:
+            time.sleep(SLOW_START)
 
     keys = (*EVALUATED, "eval.keep=best", "learner.max_steps=1")
-    with Listener(socket_path, once("export", "writing"), restart, side_by_side=True) as listener:
+    rules = first_of([once("export", "writing"), once("pipeline", "starting", count=2)])
+    with Listener(socket_path, rules, restart, side_by_side=True) as listener:
         made = read_trained(train(make_config(tmp_path / "run", *keys)))
-    assert len(listener.killed) == 1
+    assert len(listener.killed) == 2
+    assert not [text for text in notices(tmp_path / "run") if "the learners start again" in text]
     assert made is not None
     assert made.weights_of == 1
 

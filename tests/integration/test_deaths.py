@@ -8,12 +8,14 @@ import signal
 import sys
 import time
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any
 
 import pytest
 import ray
 
-from actors.runtime.remote import across_restarts, failure, understood
+from actors.runtime.remote import across_restarts, failure, run_task, understood
+from raft_ray.errors import RaftError
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 ray.cloudpickle.register_pickle_by_value(sys.modules[__name__])
@@ -99,3 +101,19 @@ def test_an_object_that_went_with_its_owner_is_told_without_ids() -> None:
         fetch_until_lost(ref)
     found = failure(caught.value, "rollout-0", "loading")
     assert str(found) == "rollout-0: an object was lost while loading: The object's owner has exited"
+
+
+@pytest.mark.parametrize(("dies", "tries", "words"), [(True, 4, "^a task: the process died"), (False, 1, "^refused$")])
+def test_a_task_is_repeated_a_few_times_if_it_dies_and_not_if_it_refuses(
+    dies: bool, tries: int, words: str, tmp_path: Path
+) -> None:
+    def work() -> None:
+        with (tmp_path / "tries").open("a") as file:
+            file.write(".")
+        if dies:
+            os.kill(os.getpid(), signal.SIGKILL)
+        raise RaftError("refused")
+
+    with pytest.raises(RaftError, match=words):
+        run_task(work, {"num_cpus": 0}, 300, "a task")
+    assert len((tmp_path / "tries").read_text()) == tries

@@ -69,13 +69,13 @@ def test_it_grows_while_learners_wait_and_shrinks_while_rollouts_wait_and_watche
     assert steps(ElasticPolicy(1, 8, patience=3), 1, work=8, learner=1, count=7) == [1, 1, 2, 2, 2, 3, 3]
 
 
-@given(st.integers(2, 9), st.floats(0, 1), st.floats(0, 1), st.floats(0, 1))
+@given(st.integers(2, 9), st.floats(0, 1), st.floats(0, 1), st.floats(0, 1), st.booleans())
 def test_it_does_what_the_advice_says(
-    actors: int, learner_wait: float, rollout_busy: float, teacher_busy: float
+    actors: int, learner_wait: float, rollout_busy: float, teacher_busy: float, overlap: bool
 ) -> None:
     loads = roles(actors, learner_wait, rollout_busy, teacher_busy)
-    found = bottleneck(loads)
-    change = ElasticPolicy(1, 10, patience=1).target(actors, loads) - actors
+    found = bottleneck(loads, overlap=overlap)
+    change = ElasticPolicy(1, 10, patience=1).target(actors, loads, overlap=overlap) - actors
     assert (change > 0) == (found.role == "rollout")
     assert (change < 0) == (found.role == "learner" and "rollouts wait" in found.advice)
 

@@ -58,9 +58,8 @@ class Run:
         )
         pipeline = {
             name: SimpleNamespace(remote=getattr(self, f"_{name}"))
-            for name in ("begin", "next_batch", "publish", "regenerated", "scored", "notice")
+            for name in ("begin", "next_batch", "publish", "regenerate", "scored", "notice")
         }
-        pipeline["lost"] = pipeline.pop("regenerated")
         pipeline["adopt"] = SimpleNamespace(remote=lambda _: None)
         pipeline["checkpoint_key"] = SimpleNamespace(remote=lambda: bytes(32))
         checkpoints = SimpleNamespace(
@@ -135,7 +134,7 @@ class Run:
     def _scored(self, step: int, rank: int, infos: list[Any]) -> None:
         self.said.append(("scored", step, [info.teacher_mass for info in infos]))
 
-    def _regenerated(self, step: int, samples: list[SampleId]) -> None:
+    def _regenerate(self, step: int, samples: list[SampleId]) -> None:
         self.lost = False
         self.said.append(("lost", step, samples))
 

@@ -17,7 +17,7 @@ from flow_fakes import PACKED, Actor
 from actors.distill import pipeline as module
 from actors.distill.pipeline import BeginAnewError, PipelineActor
 from actors.engine.weight_sync import WeightVersion
-from actors.runtime.remote import ActorLost, StartFailed
+from actors.runtime.remote import ActorLost, DataLost, StartFailed
 from raft_ray.config import DomainMetric, settings
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo
@@ -93,6 +93,38 @@ async def test_teachers_come_to_a_shared_gpu_when_its_engine_has_measured_what_i
     await begins
     assert list(pipeline.made) == ["rollout-0", "teacher-0"]
     assert len(await pipeline.shard(0)) == 4
+
+
+@pytest.mark.parametrize("role", ["rollout", "teacher"])
+async def test_new_learners_hear_that_a_role_was_given_up_meanwhile(start: Callable[..., Started], role: str) -> None:
+    async def dies(*_: Any) -> None:
+        raise ActorLost("it died")
+
+    pipeline = start(f"{role}.max_restarts=0")
+    pipeline._make = lambda kind, _, name: Actor(name, ready=dies) if kind == role else Actor(name)
+    await pipeline.begins()
+    for call in (pipeline.shard, pipeline.begins):
+        with pytest.raises(RaftError, match=f"it died .*{role}.max_restarts=0"):
+            await call(0)
+
+
+async def test_no_actor_is_sent_weights_that_another_has_found_lost(start: Callable[..., Started]) -> None:
+    sent = []
+
+    async def ready(actor: Actor) -> str:
+        while actor.name == "rollout-1" and actor.name in pipeline._flow._working() and pipeline._flow.published.packed:
+            await asyncio.sleep(0.01)
+        return "here"
+
+    async def load_weights(_: Actor, weights: WeightVersion) -> None:
+        sent.append(weights.packed)
+        raise DataLost("gone")
+
+    pipeline = start("rollout.actors=2", ready=ready, load_weights=load_weights)
+    await pipeline.begins()
+    while not sent or pipeline._flow._working():
+        await asyncio.sleep(0.01)
+    assert sent == [PACKED]
 
 
 async def test_no_engine_starts_for_a_run_whose_model_is_only_to_be_exported(start: Callable[..., Started]) -> None:
@@ -219,7 +251,7 @@ async def test_samples_that_a_learner_cannot_fetch_are_made_again(start: Callabl
     pipeline = start()
     await pipeline.begins()
     before = await pipeline.shard(0)
-    await pipeline.lost(0, [before[1].sample_id])
+    await pipeline.regenerate(0, [before[1].sample_id])
     assert [info.sample_id for info in await pipeline.shard(0)] == [info.sample_id for info in before]
     status = pipeline.status()
     assert status["queue"] == {"in_flight": 0, "ready": 4, "limit": 4, "came_back": 0, "quarantined": 0}
@@ -395,7 +427,7 @@ async def test_actors_that_are_too_many_leave_also_while_another_waits_for_room(
     await pipeline.begins()
     seen = []
     for step, change in enumerate((1, 1, -1)):
-        monkeypatch.setattr(pipeline._elastic, "target", lambda have, _, change=change: have + change)
+        monkeypatch.setattr(pipeline._elastic, "target", lambda have, _, overlap, change=change: have + change)
         await pipeline.shard(step)
         await pipeline.publishes(step + 1)
         seen.append(pipeline._rollouts.wanted)

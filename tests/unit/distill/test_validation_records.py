@@ -59,20 +59,20 @@ def test_the_best_model_stays_for_every_checkpoint_that_may_be_gone_on_from_and_
     made = validation(config("eval.keep=best"), tmp_path)
     assert made.evaluation_of(5) is None
     evaluated(made, 0, "yes", 0.0)
-    assert made.verdict(0).keeps is None
+    assert made.decision(0).keeps is None
     for step, text, drift in ((10, "no", 0.1), (20, "no", 0.2), (30, "yes", 0.3)):
         evaluated(made, step, text, drift)
         if step != 20:
-            keep_model(made.verdict(step).keeps)
+            keep_model(made.decision(step).keeps)
             made.prune(step, [20] if step > 20 else [])
     # A run that goes on from the checkpoint of step 20 finds its best, that of step 10.
     assert {path.name for path in (tmp_path / "best").iterdir()} == {"step-10", "step-30"}
-    assert made.verdict(20).keeps is None
+    assert made.decision(20).keeps is None
     evaluated(made, 40, "yes", 0.4)
-    verdict = made.verdict(40)
-    assert (verdict.keeps, verdict.stops, verdict.weights_of) == (None, False, 30)
-    assert validation(config("eval.keep=best"), tmp_path).verdict(40) == verdict
-    made.adopt(Trained(40, "rows", {}, weights_of=verdict.weights_of, why=verdict.why))
+    decision = made.decision(40)
+    assert (decision.keeps, decision.stops, decision.weights_of) == (None, False, 30)
+    assert validation(config("eval.keep=best"), tmp_path).decision(40) == decision
+    made.adopt(Trained(40, "rows", {}, weights_of=decision.weights_of, why=decision.why))
     found = read_trained(tmp_path / "model")
     assert (found.weights_of, found.why) == (
         30,
@@ -88,7 +88,7 @@ def test_a_best_model_goes_with_the_last_checkpoint_that_needs_it_at_whatever_st
     evaluated(made, 0, "no", 0.0)
     for step in (10, 20, 30):
         evaluated(made, step, "no", 1 / step)
-        keep_model(made.verdict(step).keeps)
+        keep_model(made.decision(step).keeps)
     made.prune(30, [13, 27])
     for step in (13, 27, 30):
         check_continues(best, tmp_path, ASKED, step)
@@ -100,12 +100,12 @@ def test_patience_ends_training_and_says_why(tmp_path: Path) -> None:
     made = validation(config("eval.patience=2"), tmp_path)
     for step in (0, 10, 20, 30):
         evaluated(made, step, "yes", step / 100)
-    assert [made.verdict(step).stops for step in (0, 10, 20, 30)] == [False, False, False, True]
-    assert made.verdict(30).weights_of == 30
-    assert made.verdict(30).why == "training stopped: no better evaluation since step 10 (eval.patience=2)"
-    assert made.verdict(10).weights_of is None
+    assert [made.decision(step).stops for step in (0, 10, 20, 30)] == [False, False, False, True]
+    assert made.decision(30).weights_of == 30
+    assert made.decision(30).why == "training stopped: no better evaluation since step 10 (eval.patience=2)"
+    assert made.decision(10).weights_of is None
     limited = validation(config("eval.patience=2", "eval.max_drift=0.25"), tmp_path)
-    assert "these weights are beyond eval.max_drift=0.25" in limited.verdict(30).why
+    assert "these weights are beyond eval.max_drift=0.25" in limited.decision(30).why
 
 
 @pytest.mark.parametrize(("drift", "said"), [(0.2, False), (0.3, True)])
@@ -113,9 +113,9 @@ def test_last_weights_beyond_the_drift_limit_say_so(tmp_path: Path, drift: float
     made = validation(config("eval.patience=9", "eval.max_drift=0.25"), tmp_path)
     for step in (0, 10, 20, 30, 40):
         evaluated(made, step, "yes", drift)
-    assert made.verdict(30).why is None
-    assert ("beyond eval.max_drift=0.25" in (made.verdict(40).why or "")) == said
-    assert made.verdict(40).weights_of == (40 if said else None)
+    assert made.decision(30).why is None
+    assert ("beyond eval.max_drift=0.25" in (made.decision(40).why or "")) == said
+    assert made.decision(40).weights_of == (40 if said else None)
 
 
 def test_a_resumed_run_must_find_the_originals_answers_the_same_questions_and_its_best_model(tmp_path: Path) -> None:
@@ -129,7 +129,7 @@ def test_a_resumed_run_must_find_the_originals_answers_the_same_questions_and_it
     check_continues(config(), tmp_path, ASKED, 20)
     with pytest.raises(RaftError, match=r"best/step-10: the best model so far is not there"):
         check_continues(best, tmp_path, ASKED, 20)
-    keep_model(made.verdict(10).keeps)
+    keep_model(made.decision(10).keeps)
     check_continues(best, tmp_path, ASKED, 20)
     other = ValidationSet(ASKED.questions[:1], DomainMetric.contains, 10)
     with pytest.raises(RaftError, match=r"evaluations_base\.json: the questions asked while it trains are others"):
@@ -145,8 +145,8 @@ def test_the_best_model_is_neither_written_again_after_a_restart_nor_deleted_wit
     made = validation(best, tmp_path)
     for step in (0, 10):
         evaluated(made, step, "no", step / 100)
-    keep_model(validation(best, tmp_path).verdict(10).keeps)
-    assert validation(best, tmp_path).verdict(10).keeps is None
+    keep_model(validation(best, tmp_path).decision(10).keeps)
+    assert validation(best, tmp_path).decision(10).keeps is None
     (tmp_path / "evaluations.jsonl").unlink()
     made.prune(10, [])
     assert (tmp_path / "best" / "step-10").exists()
@@ -203,6 +203,6 @@ def test_patience_waits_for_a_first_right_answer_within_the_drift_limit(
     made = validation(config("eval.patience=2", f"eval.max_drift={limit}"), tmp_path)
     for step in (0, 10, 20, 30):
         evaluated(made, step, "no", step / 100)
-    assert made.verdict(30).stops == stops
+    assert made.decision(30).stops == stops
     made.lines[0]["accuracy"] = 0.6  # A model that has lost what it knew is not waited for.
-    assert made.verdict(30).stops
+    assert made.decision(30).stops

@@ -9,6 +9,7 @@ import threading
 from io import StringIO
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import Mock
 
 import pytest
 import ray
@@ -53,7 +54,7 @@ class FakeRay:
 
 def actor(who: str, **answer: Any) -> Any:
     call = SimpleNamespace(remote=lambda *_: {"who": who, **answer})
-    return SimpleNamespace(who=who, progress=call, get_state=call, __ray_ready__=call)
+    return Mock(who=who, progress=call, get_state=call, __ray_ready__=call)
 
 
 @pytest.mark.parametrize(
@@ -72,6 +73,7 @@ def test_what_the_driver_looks_after_is_killed_and_named_when_it_hangs(
 ) -> None:
     fake = FakeRay(monkeypatch)
     monkeypatch.setattr(watch, "CONTROLLER_SILENCE", 0.2)
+    monkeypatch.setattr(watch, "_placements", lambda: {"the learners'"})
     console = Console(file=StringIO(), width=300)
     looked = Watch(actor("pipeline", step=1, steps=3, last=None, notices=[], pid=1), Bars(console), "Stage 2", 0.2)
     looked.controlled_by(actor("controller"))
@@ -107,9 +109,12 @@ def test_a_silent_worker_of_stage_1_is_killed_if_it_is_still_there(
 ) -> None:
     fake = FakeRay(monkeypatch)
     monkeypatch.setattr(shared_cache, "SILENCE", 0.2)
-    first = iter([{name: [actor(name)] for name in ("busy", "ended", "hangs")}])
+    workers = {name: [actor(name)] for name in ("busy", "ended", "hangs")}
+    first = iter([workers])
     fake.hung |= {"hangs", "busy"}
-    cache = SimpleNamespace(heard=SimpleNamespace(remote=lambda: next(first, {"busy": [actor("busy")]})))
+    cache = SimpleNamespace(
+        heard=SimpleNamespace(remote=lambda: next(first, {"busy, on another host": workers["busy"]}))
+    )
     with caplog.at_level(logging.WARNING), shared_cache.hung_workers_killed(cache):
         assert fake.changed.wait(30)
     assert fake.killed == [("hangs", False)]
@@ -136,7 +141,7 @@ async def test_an_engine_of_stage_1_that_hangs_is_started_again_before_another_c
     call = SimpleNamespace(remote=lambda *_, **__: asyncio.ensure_future(generate()))
     engine = SimpleNamespace(who="engine", generate=call)
     pool: Any = EnginePool(plan_pool(config, "self"), {}, "run")
-    named = SimpleNamespace(who="RefineEngine refine-self-0 on a", handle=engine)
+    named = SimpleNamespace(who="RefineEngine refine-self-0 on a", handle=engine, start=0)
     if hangs == 1:
         assert await pool._generated(named, ["ask"], {"max_new_tokens": 1}) == ["text"]
         assert fake.killed == [("engine", False)]
@@ -146,7 +151,7 @@ async def test_an_engine_of_stage_1_that_hangs_is_started_again_before_another_c
     assert asked == 1, "Ray repeats the call by itself"
 
 
-async def test_an_engine_of_stage_1_has_more_time_for_longer_texts(monkeypatch: pytest.MonkeyPatch) -> None:
+async def test_an_engine_of_stage_1_has_time_for_longer_texts_and_a_restart(monkeypatch: pytest.MonkeyPatch) -> None:
     limits = []
 
     async def noted(call: Any, limit: float, *_: str) -> None:
@@ -155,10 +160,10 @@ async def test_an_engine_of_stage_1_has_more_time_for_longer_texts(monkeypatch: 
     monkeypatch.setattr("actors.refine.engines.within", noted)
     config = Config()
     pool: Any = EnginePool(plan_pool(config, "self"), {}, "run")
-    engine = SimpleNamespace(who="", handle=SimpleNamespace(generate=SimpleNamespace(remote=lambda *_, **__: None)))
+    engine = SimpleNamespace(who="", handle=Mock(), start=200)
     for tokens in (1, 1, 3 * config.rollout.max_new_tokens):
         await pool._generated(engine, ["ask"], {"max_new_tokens": tokens})
-    assert limits == [config.rollout.timeout, FLOOR, 3 * config.rollout.timeout]
+    assert limits == [each + 200 for each in (config.rollout.timeout, FLOOR, 3 * config.rollout.timeout)]
 
 
 async def test_the_first_error_of_loops_is_the_one_that_is_raised() -> None:

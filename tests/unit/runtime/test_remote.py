@@ -296,3 +296,11 @@ def test_an_address_that_is_no_cluster_is_refused_before_ray_waits_for_it(monkey
     with pytest.raises(ConfigError, match="RAY_ADDRESS=http://head:8265: that is a dashboard, for `ray job submit`"):
         cluster.check_address("http://head:8265", "RAY_ADDRESS")
     cluster.check_address("auto", "RAY_ADDRESS")
+
+
+def test_a_call_outlasts_a_kill_for_memory_unless_the_actor_stays_dead(monkeypatch: pytest.MonkeyPatch) -> None:
+    killed = remote.ray.exceptions.OutOfMemoryError(FULL_MEMORY)
+    monkeypatch.setattr(remote.ray, "get", MagicMock(side_effect=[killed, "answer", killed, killed]))
+    assert remote.across_restarts(object, 60) == "answer"
+    with pytest.raises(type(killed)):
+        remote.across_restarts(object, 60)
