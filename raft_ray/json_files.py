@@ -43,7 +43,7 @@ def parse_object(line: bytes) -> dict[str, Any] | Unusable:
     except json.JSONDecodeError as error:
         if b"\r" in line.rstrip():
             return Unusable("not JSON: a carriage return inside the line; end lines with a newline")
-        hint = "; a comma stands behind the object" if line.rstrip().endswith(b",") else ""
+        hint = "; a comma stands after the object" if line.rstrip().endswith(b",") else ""
         return Unusable(f"not JSON: {fault(error)} at column {error.colno}{hint}")
     except (ValueError, RecursionError) as error:  # nestings beyond Python's limits
         return Unusable(f"not JSON: {error}")

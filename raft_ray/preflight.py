@@ -315,19 +315,19 @@ def _test_rows(config: Config, chat: Chat, context: int) -> RowTable:
         for number, choice in enumerate(row.choices or [], start=1):
             if (tokens := len(chat.content(choice))) >= context:
                 raise DataError(
-                    f"{name}: row {row.line}: choice {number} has {tokens} tokens, which leaves no room for the "
+                    f"{name}: {row.where}: choice {number} has {tokens} tokens, which leaves no room for the "
                     f"question in a context of {context}; shorten it, or lower data.max_answer and set "
                     "data.on_bad_row=skip"
                 )
         if metric in (DomainMetric.choice, DomainMetric.letter) and row.choices is None:
             raise ConfigError(
-                f"eval.domain_metric={metric.value}: row {row.line} of {name} names no choices "
+                f"eval.domain_metric={metric.value}: {row.where} of {name} names no choices "
                 f"(data.columns.choices={config.data.columns.choices}); every test row must, or set "
                 "eval.domain_metric=contains"
             )
         if metric is DomainMetric.letter and len(row.choices or []) > len(LETTERS):
             raise ConfigError(
-                f"eval.domain_metric=letter: row {row.line} of {name} names more than {len(LETTERS)} choices, for "
+                f"eval.domain_metric=letter: {row.where} of {name} names more than {len(LETTERS)} choices, for "
                 "which there are no letters; set eval.domain_metric=choice"
             )
     return test
@@ -354,7 +354,7 @@ def encode(config: Config, folder: str, rows: Iterable[Row]) -> tuple[EncodedRow
                     ) from error
                 found = encoder.row(row.index, row.messages, row.answer)
                 said = f"{target.value} answer: {error}; trained on its gold answer"
-                unfit.append(BadRow(row.line, file=row.file, reason=said))
+                unfit.append(BadRow(row.line, row.unit, row.file, said))
         except DataError as error:
             raise DataError(f"data.train={config.data.train}: {row.where}: {error}") from error
         encoded.extend([found])

@@ -27,7 +27,7 @@ sys.path.insert(0, str(PACKAGES))
 def read_rows(file: Path) -> list[dict[str, Any]]:
     """Rows as TRL's trainer takes them: a chat up to the question, and what the teacher is shown."""
     rows = []
-    for line in file.read_text(encoding="utf-8").splitlines():
+    for line in file.read_bytes().splitlines():  # A text would be split at U+2028 too.
         row = json.loads(line)
         chat = row.get("messages") or [
             {"role": "user", "content": row["prompt"]},

@@ -13,7 +13,7 @@ from pathlib import Path
 from typing import Annotated, Any
 
 import typer
-from typer.core import TyperGroup
+from typer.core import TyperCommand, TyperGroup
 
 from raft_ray import __version__
 from raft_ray.checks import check, check_values, needs_stage1
@@ -34,8 +34,24 @@ WORK, BEFORE, DURING = "Commands that do the work", "Before a run", "While a run
 """Where `--help` lists a command."""
 
 
+def _bare_flags(params: list[Any]) -> list[Any]:
+    """Typer's help has `--resume <bool>`, as if a flag took a value."""
+    for each in params:
+        if getattr(each, "is_flag", False):
+            each.metavar = ""
+    return params
+
+
+class _Command(TyperCommand):
+    def get_params(self, ctx: Any) -> list[Any]:
+        return _bare_flags(super().get_params(ctx))
+
+
 class _Commands(TyperGroup):
     """Turns the errors that a user meets into one line and an exit code."""
+
+    def get_params(self, ctx: Any) -> list[Any]:
+        return _bare_flags(super().get_params(ctx))
 
     def invoke(self, ctx: Any) -> Any:
         if isinstance(sys.stdout, TextIOWrapper):
@@ -76,7 +92,7 @@ app = typer.Typer(
         "  raft-ray doctor       is everything installed that a run needs?\n"
         "  raft-ray run smoke    every part once, in about a minute\n"
         "  raft-ray run demo     a real model, a real domain, and a report\n\n"
-        "[bold]Configs[/bold] are presets, YAML files or folders of runs. Keys are set behind them:\n"
+        "[bold]Configs[/bold] are presets, YAML files or folders of runs. Keys are set after them:\n"
         "  raft-ray run raft data.train=train.jsonl learner.lr=1e-5\n"
         "  raft-ray show-config raft --explain    all keys and what they mean"
     ),
@@ -85,7 +101,7 @@ app = typer.Typer(
 
 def command(name: str, panel: str = WORK) -> Callable[[Callable[..., None]], Callable[..., None]]:
     """Adds a function to the program as the command `name`; its docstring is the help."""
-    return app.command(name, rich_help_panel=panel)
+    return app.command(name, cls=_Command, rich_help_panel=panel)
 
 
 ConfigArgument = Annotated[

@@ -110,7 +110,7 @@ def _how_to_convert(value: Any) -> str:
         return "; write it in quotes"
     if isinstance(value, dict):
         return (
-            f"; data.columns can name a part of it behind a dot ({', '.join(value)}), or write it as text (json.dumps)"
+            f"; data.columns can name a part of it after a dot ({', '.join(value)}), or write it as text (json.dumps)"
         )
     if isinstance(value, list) and value and isinstance(value[0], dict):
         return "; a chat belongs in data.columns.messages, its answer included; write other JSON as text (json.dumps)"

@@ -5,12 +5,12 @@
 | `.jsonl`, `.ndjson`, `.json` | an object on each line, or an array of objects: the first character decides |
 | `.csv`, `.tsv` | a header and records of as many fields; an empty field is none |
 | `.parquet`, `.arrow` | Parquet; Arrow's file or stream format |
-| `.gz` and `.zst` behind one of the text ones | the same, compressed |
+| `.gz` and `.zst` after one of the text ones | the same, compressed |
 
 Texts are in UTF-8, or in UTF-16 with its mark. Endings may be in capitals.
 
 A table whose first line lacks its ending's separator has another, such as the semicolons of many spreadsheets. These
-may name it in a line of its own (`sep=;`). A space behind every separator of the header is one behind all of them.
+may name it in a line of its own (`sep=;`). A space after every separator of the header is one after all of them.
 Holds no more than a batch of a file at a time.
 """
 
@@ -24,7 +24,7 @@ import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
-from itertools import chain
+from itertools import chain, islice, tee
 from pathlib import Path
 from typing import Any, TypeVar
 
@@ -193,7 +193,7 @@ def _array(stream: io.BufferedReader) -> Records:
     if not mark:
         raise broken("the array is not closed")
     if after(1):
-        raise broken("something stands behind the array")
+        raise broken("something stands after the array")
 
 
 def _table(delimiter: str, stream: io.BufferedReader) -> Records:
@@ -204,19 +204,22 @@ def _table(delimiter: str, stream: io.BufferedReader) -> Records:
     header = header if first.startswith("sep=") else first
     spaced = 0 < header.count(separator) == header.count(f"{separator} ")
     text = io.TextIOWrapper(stream, encoding="utf-8-sig", errors="surrogateescape", newline="")
-    lines = csv.reader(text, delimiter=separator, skipinitialspace=spaced, strict=True)
+    parsed, raw = tee(text)
+    lines = csv.reader(parsed, delimiter=separator, skipinitialspace=spaced, strict=True)
     names: list[str] = []
     while True:
         place = SourceOffset(lines.line_num + 1, "line")
+        fields, broken = [], ""
         try:
             fields = next(lines)
         except StopIteration:
             return
         except csv.Error as error:
-            if "unexpected end" in str(error) or "field larger" in str(error):
-                raise Unusable(f"{place}: a quotation mark opens there and is not closed") from error
-            yield place, Unusable(f"not CSV: {error}")
-            continue
+            broken = str(error).replace("'\t'", "a tab")
+        own = list(islice(raw, lines.line_num - place.line + 1))
+        _check_bounds(own, broken, len(names) if separator == "\t" else 0, place)
+        if broken:
+            yield place, Unusable(f"not CSV: {broken}")
         if not any(map(str.strip, fields)) or (not names and fields[0].startswith("sep=")):
             continue
         if not names:
@@ -230,6 +233,21 @@ def _table(delimiter: str, stream: io.BufferedReader) -> Records:
             yield place, Unusable("not UTF-8")
         else:
             yield place, {name: value or None for name, value in zip(names, fields, strict=True)}
+
+
+def _check_bounds(lines: list[str], broken: str, tabbed: int, place: SourceOffset) -> None:
+    """Refuse a table where it is not certain that these `lines` are one record: skipping it would lose other rows, or
+    take its rest for rows. `broken`: the parser's error. `tabbed`: columns, if tabs separate them; such files are often
+    written without quoting. Raises `Unusable`."""
+    if "unexpected end" in broken or "field larger" in broken:
+        raise Unusable(f"{place}: a quotation mark opens there and is not closed")
+    cells = (line.split("\t") for line in lines if line.strip())
+    joined = len(lines) > 1 and tabbed > 1 and all(len(each) == tabbed and each[0].strip() for each in cells)
+    if joined or (broken and (len(lines) > 1 or lines[0].count('"') % 2)):
+        raise Unusable(
+            f"{place}: its quotation marks leave open where the row ends; put a field that has some in quotation marks "
+            "and double its own, or use JSONL"
+        )
 
 
 def _check_once(names: list[str]) -> None:

@@ -287,7 +287,7 @@ def _lists(question: str, label: str, text: Any) -> bool:
 
 def _chosen(answer: Any, labels: list[str], choices: Any, question: str) -> Any:
     """The text of the choice that `answer` names by its label, or by number from 0 on. Any other answer stays as it is,
-    and a label where the question lists the choices behind theirs."""
+    and a label where the question lists the choices after theirs."""
     lists = isinstance(choices, str) and re.search(r"[,;|\n)]", choices)
     if lists and isinstance(answer, str) and len(answer) == 1 and choices not in question:
         raise Unusable(f"'{answer}' may name a choice, but 'choices' is not a list of two or more texts in JSON")
@@ -321,7 +321,7 @@ def _choices(answer: str, labels: list[str], choices: Any, question: str) -> lis
         raise Unusable("field 'choices' names a choice twice")
     if answer not in texts and (answer not in labels or _chosen(answer, labels, choices, question) != answer):
         raise Unusable("the answer is none of the texts in 'choices'")
-    return texts if answer in texts else labels  # behind which the question lists the choices
+    return texts if answer in texts else labels  # after which the question lists the choices
 
 
 def _texts(value: Any, field: str) -> list[str]:

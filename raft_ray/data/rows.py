@@ -11,7 +11,7 @@ from __future__ import annotations
 import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sized
-from dataclasses import dataclass, replace
+from dataclasses import dataclass, field, replace
 from itertools import islice
 from pathlib import Path
 
@@ -62,6 +62,8 @@ class Row:
     """ŷ of a refined file, or of a file made elsewhere with a `fused` field (Eq. 4); none elsewhere."""
     file: str = ""
     """Where it stands, if the source has several files."""
+    unit: str = field(default="row", compare=False)
+    """What `line` counts: `line` or `row`."""
 
     @property
     def prompt(self) -> str:
@@ -71,7 +73,7 @@ class Row:
     @property
     def where(self) -> str:
         """Such as `row 3`, in words that follow the source."""
-        return str(SourceOffset(self.line, "row", self.file))
+        return str(SourceOffset(self.line, self.unit, self.file))
 
 
 @dataclass(frozen=True)
@@ -123,7 +125,7 @@ def iterate(
                     unread.update(unread_fields(record, fields))
             else:
                 absent = {}
-            row = Row(index=index, line=place.line, file=place.file, **fields)
+            row = Row(index=index, **vars(place), **fields)
             if check:
                 check(row)
         except (Unusable, DataError) as error:

@@ -35,6 +35,13 @@ _SPLIT = re.compile(r"(train|test|val(id(ation)?)?)(?![a-z])|(training|testing|e
 _HUB_NAME = re.compile(r"(?P<name>[\w.-]+(/[\w.-]+)?)(:(?P<configuration>[\w.-]+))?")
 _UNREAD = re.compile(r"\.(xls[xmb]?|ods|zip|7z|tar(\.\w+)?|tgz|bz2|xz|lz4)\Z", re.IGNORECASE)
 """Endings of files that hold rows, in a form that is not read."""
+_PART = re.compile(r"part[-.]\d+\b(?!.*(train|test|val))", re.IGNORECASE)
+"""Spark, Arrow and Dask write one table as such files."""
+_NOT_ITS_FILES = {
+    "_delta_log": "a Delta table, whose files hold deleted rows too",
+    ".hoodie": "a Hudi table, whose files hold deleted rows too",
+    "_temporary": "a table that Spark has not finished writing",
+}
 _NO_HUB_NAMES = {".txt", ".gz", ".zst", ".xlsx", ".yaml"}
 _log = logging.getLogger(__name__)
 
@@ -98,12 +105,20 @@ def _files(paths: list[Path], where: str) -> list[tuple[str, Records]]:
 
 
 def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tuple[str, Records]]:
-    """A refined folder, whose rows are numbered through, a data set saved to disk, or files named by their split."""
-    if refined := sorted(path.glob("part-*.parquet")):
+    """A refined folder, whose rows are numbered through, the parts of one table, a data set saved to disk, or files
+    named by their split."""
+    for name, what in _NOT_ITS_FILES.items():
+        if (path / name).is_dir():
+            raise DataError(f"{where}: {name} shows {what}; write its rows to a new folder, or name the files")
+    if refined := sorted(path.glob(f"part-{'[0-9]' * 8}*.parquet")):
         check_refined(path, where)
         return [(str(path), _numbered(record for _, found in _files(refined, where) for _, record in found))]
     if any((path / "refined").glob("part-*.parquet")):
         raise DataError(f"{where}: this is a run folder; its rows are in {path / 'refined'}")
+    visible = sorted(path.glob("[!._]*"))
+    if visible and all(_PART.match(each.name) and has_known_ending(each) for each in visible):
+        _check_links(visible, where)
+        return _files(visible, where)
     inside = (file.relative_to(path) for file in path.rglob("*") if file.is_symlink())
     links = (each for each in inside if not any(part.startswith((".", "__")) for part in each.parts))
     trains = getattr(config, f"{split}_split") == "train"

@@ -42,6 +42,7 @@ _SCHEMA = pa.schema(
         "rewrite": pa.large_string(),
         "fused": pa.large_string(),
         "file": pa.string(),
+        "unit": pa.string(),
     }
 )
 

@@ -63,12 +63,12 @@ class EncodedRows(Mapping[int, EncodedRow]):
         self.extend(rows)
 
     def extend(self, rows: Iterable[EncodedRow]) -> None:
-        """Add rows behind the others; not to what was pickled."""
+        """Add rows after the others; not to what was pickled."""
         for row in rows:
             if not self:
                 self._first = row.row
             if row.row != self._first + len(self):
-                raise ValueError(f"row {row.row} comes behind row {self._first + len(self) - 1}")
+                raise ValueError(f"row {row.row} comes after row {self._first + len(self) - 1}")
             for part in (row.prompt, row.answer, row.teacher_prompt, row.response):
                 self._ids.extend(part)
                 self._ends.append(len(self._ids))

@@ -35,7 +35,7 @@ CONDITIONED = "conditioned"
 VALUES_SCHEMA = pa.schema(
     [("row", pa.int64()), ("accepted", pa.bool_()), *((kind, pa.float64()) for kind in (*KINDS, CONDITIONED))]
 )
-"""A row's mean log-likelihoods a token; null where the row has no such text, or where it does not fit the context."""
+"""A row's mean log-likelihoods per token; null where the row has no such text, or where it does not fit the context."""
 
 GAP = "_gap.json"
 VALUES = "_gap.pq"
@@ -128,7 +128,7 @@ def describe(gap: dict[str, Any]) -> str:
 
 def describe_reference(gap: dict[str, Any]) -> str:
     """Whether the teacher uses the reference, in one sentence; empty where it was not measured. Likelihoods are said as
-    probabilities a token (geometric means), which need no logarithms to be understood."""
+    probabilities per token (geometric means), which need no logarithms to be understood."""
     rise, shown = gap["all"]["conditioned_minus_fused"], gap["all"][CONDITIONED]
     if not rise["n"]:
         return ""

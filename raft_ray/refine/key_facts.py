@@ -86,7 +86,7 @@ _FUNCTION_WORDS = ARTICLES.union(
         """,
     )
 )
-# Say nothing new behind a number that was given.
+# Say nothing new after a number that was given.
 _IDLE = _FUNCTION_WORDS.union(("st", "nd", "rd", "th", ":"), filter(str.isalpha, UNITS))
 # Between capitalised words they belong to the name: `University of Vienna`, `Carl Wilhelm von Scheele`.
 _LINKS = frozenset({"of", "the", "de", "del", "della", "der", "den", "di", "du", "da", "le", "van", "von", "zu"})
@@ -183,7 +183,7 @@ def _bounds(text: str) -> set[tuple[str, bool]]:
 
 
 def _denials(text: str) -> tuple[set[str], set[str], set[str]]:
-    """The words that come first behind a negation, all words of clauses that have one, and the words that stand before
+    """The words that come first after a negation, all words of clauses that have one, and the words that stand before
     it or in other clauses. Function words are left out."""
     denied, doubted, said = set[str](), set[str](), set[str]()
     for clause in _CLAUSE.split(fold(text)):
@@ -309,7 +309,7 @@ def _numbers_and_names(text: str) -> list[tuple[int, str]]:
         if not word.follows:
             runs.append([])
         if any(map(str.isdigit, word.said)):
-            # `1538` and `10-20 kg` are numbers, each with the units behind it; `H2O` is a word.
+            # `1538` and `10-20 kg` are numbers, each with the units after it; `H2O` is a word.
             parts = [
                 (token.start, max(part.end for part in (token, *takewhile(_is_unit, word.tokens[place:]))))
                 for place, token in enumerate(word.tokens, start=1)

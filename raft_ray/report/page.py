@@ -160,7 +160,7 @@ def _training(run: Run) -> list[Part]:
     notes = []
     steps = (row for rows in run.metrics.values() for row in rows)
     if all(row.get("kl_loss") is None and row.get("rehearsal_kl") is None for row in steps):
-        notes.append("No method of this run distils, so there are no curves of KL, λ and teacher.")
+        notes.append("No method of this run uses distillation, so there are no curves of KL, λ and teacher.")
     for name, counts in run.aside.items():
         told = "; ".join(f"{count:,} {ASIDE[file]} ({file})" for file, count in counts.items())
         notes.append(f"Rows of {method_label(name)}: {told}.")

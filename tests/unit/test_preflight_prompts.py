@@ -160,7 +160,7 @@ def test_a_fused_answer_that_does_not_fit_follows_on_bad_row(model: Path, tmp_pa
     made = config(tmp_path, [GOOD, GOOD], "refine.enabled=true", "distill.target=fused", "distill.method=sft")
     first, second = preflight(made).train
     rows = [replace(first, fused="Iron is a metal."), replace(second, fused="long " * 600)]
-    with pytest.raises(DataError, match=r"row 2: .*do not fit.*data.on_bad_row=skip"):
+    with pytest.raises(DataError, match=r"line 2: .*do not fit.*data.on_bad_row=skip"):
         encode(made, str(model), rows)
     made = config(
         tmp_path,
@@ -185,14 +185,14 @@ def test_a_fused_answer_that_cannot_be_encoded_is_named_with_its_row(
     made = config(tmp_path, [GOOD], "refine.enabled=true", "distill.target=fused", "distill.method=sft")
     rows = [replace(preflight(made).train[0], fused="<|im_end|> ends a turn.")]
     monkeypatch.setattr(PreTrainedTokenizerFast, "is_fast", False)
-    with pytest.raises(DataError, match=r"train.jsonl: row 1: the text names the marker <\|im_end\|>"):
+    with pytest.raises(DataError, match=r"train.jsonl: line 1: the text names the marker <\|im_end\|>"):
         encode(made, str(model), rows)
 
 
 def test_a_gold_answer_that_does_not_fit_is_refused_whatever_on_bad_row_says(model: Path, tmp_path: Path) -> None:
     made = config(tmp_path, [GOOD], "distill.method=sft", "data.on_bad_row=skip")
     rows = [replace(preflight(made).train[0], answer="long " * 600)]
-    with pytest.raises(DataError, match=r"row 1: .*do not fit"):
+    with pytest.raises(DataError, match=r"line 1: .*do not fit"):
         encode(made, str(model), rows)
 
 

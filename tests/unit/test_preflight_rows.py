@@ -57,14 +57,14 @@ def test_choices_reach_the_evaluation(tmp_path: Path) -> None:
 @pytest.mark.parametrize("metric", ["choice", "letter"])
 def test_a_row_without_choices_is_named(tmp_path: Path, metric: str) -> None:
     rows = [QUESTION, PLAIN]
-    with pytest.raises(ConfigError, match=rf"eval\.domain_metric={metric}: row 2 of .* names no choices"):
+    with pytest.raises(ConfigError, match=rf"eval\.domain_metric={metric}: line 2 of .* names no choices"):
         preflight(_tested(tmp_path, rows, f"eval.domain_metric={metric}"))
     assert preflight(_tested(tmp_path, rows, "eval.domain_metric=exact")).test is not None
 
 
 def test_more_choices_than_letters_are_refused_where_the_letter_counts(tmp_path: Path) -> None:
     row = {**QUESTION, "choices": ["green", *(f"colour {number}" for number in range(10))]}
-    with pytest.raises(ConfigError, match=r"domain_metric=letter: row 2 of .* more than 10 choices"):
+    with pytest.raises(ConfigError, match=r"domain_metric=letter: line 2 of .* more than 10 choices"):
         preflight(_tested(tmp_path, [QUESTION, row], "eval.domain_metric=letter"))
     assert preflight(_tested(tmp_path, [QUESTION, row], "eval.domain_metric=choice")).test is not None
 
@@ -257,7 +257,7 @@ def test_questions_that_are_in_another_set_as_well_are_known_by_their_rows(tmp_p
 def test_a_choice_that_fills_the_context_is_refused(tmp_path: Path) -> None:
     row = {**QUESTION, "choices": ["green", "red " * 400]}
     keys = ("data.max_prompt=4096", "data.max_answer=4096")
-    with pytest.raises(DataError, match=r"row 1: choice 2 has \d+ tokens, .* in a context of 512"):
+    with pytest.raises(DataError, match=r"line 1: choice 2 has \d+ tokens, .* in a context of 512"):
         preflight(_tested(tmp_path, [row], *keys))
 
 

@@ -13,7 +13,7 @@ def test_the_gpu_environment_alone_is_asked_for_headers_and_nvcc(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def verdicts() -> list[str]:
-        return [each.verdict for each in doctor.examine() if each.what in ("Python headers", "nvcc")]
+        return [each.status for each in doctor.examine() if each.what in ("Python headers", "nvcc")]
 
     monkeypatch.setattr(doctor, "_version", {}.get)
     assert verdicts() == []

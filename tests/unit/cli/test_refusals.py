@@ -20,6 +20,9 @@ run smoke distil.temp=2 | unknown key distil.temp | did you mean distill.tempera
 run smoke learner.batch=8 | unknown key learner.batch | did you mean learner.global_batch_size?
 run smoke rollout.tries=2 | unknown key rollout.tries | did you mean rollout.max_failures?
 run smoke distill.rehearsal.share=4 | unknown key distill.rehearsal.share | did you mean distill.rehearsal.rows?
+run smoke eval.batch_size=1 | unknown key eval.batch_size | did you mean eval.batch?
+run smoke teacher.model_name=1 | unknown key teacher.model_name | did you mean teacher.path?
+run smoke rollout.num_workers=1 | unknown key rollout.num_workers | did you mean rollout.actors?
 run smoke learning_rate=1 | unknown key learning_rate | did you mean learner.lr?
 run smoke learner.learning_rate=1 | unknown key learner.learning_rate | did you mean learner.lr?
 run smoke data.max_response_length=9 | unknown key data.max_response_length | did you mean rollout.max_new_tokens?
@@ -245,8 +248,8 @@ train smoke distill.rehearsal.rows=1 distill.rehearsal.prompts=good.jsonl | dist
     | prompts that can be used, fewer than distill.rehearsal.count=1000; lower that
 train smoke distill.rehearsal.rows=1 distill.rehearsal.prompts=broken.jsonl | distill.rehearsal.prompts=broken.jsonl
     | line 2 | data.on_bad_row=skip
-train smoke data.train=good.jsonl | row 1: no fused answer; have `raft-ray run` | distill.target=gold
-run smoke data.train=good.jsonl data.test=null refine.enabled=false | row 1: no fused answer | refine.enabled=true
+train smoke data.train=good.jsonl | line 1: no fused answer; have `raft-ray run` | distill.target=gold
+run smoke data.train=good.jsonl data.test=null refine.enabled=false | line 1: no fused answer | refine.enabled=true
 train smoke data.train=good.jsonl model.path=random:huge | random:huge | random:tiny
 run smoke rollout.max_new_tokens=512 | rollout.max_new_tokens=512: leaves no room | a context of 512; lower it
 doctor smoke rollout.max_new_tokens=512 | rollout.max_new_tokens=512: leaves no room
@@ -323,7 +326,7 @@ def test_engines_on_the_cpu_are_refused_without_libnuma(monkeypatch: pytest.Monk
     load = ctypes.CDLL
     monkeypatch.setattr("ctypes.CDLL", lambda name, *a, **k: load(name and name.replace("numa", "none"), *a, **k))
     assert_refused("run smoke", ["rollout: vLLM cannot start without libnuma", "install libnuma1"])
-    assert doctor._vllm().verdict == "fail"
+    assert doctor._vllm().status == "fail"
 
 
 @pytest.mark.parametrize(("command", "pieces"), cases(BAD_INPUTS))

@@ -184,7 +184,7 @@ def write_refined(folder: Path) -> list[dict[str, Any]]:
     ]
     folder.mkdir(parents=True)
     for part, rows in enumerate((records[:2], records[2:])):
-        pq.write_table(pa.Table.from_pylist(rows), folder / f"part-{part:05d}.parquet")
+        pq.write_table(pa.Table.from_pylist(rows), folder / f"part-{part:08d}.parquet")
     return records
 
 

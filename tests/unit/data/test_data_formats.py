@@ -106,7 +106,7 @@ def test_a_file_that_people_have_gives_its_rows(tmp_path: Path, content: Any, ro
 
 
 BAD_LINES = [
-    (LINE[:-1] + b"," + b"\n", "not JSON: Extra data at column 31; a comma stands behind the object"),
+    (LINE[:-1] + b"," + b"\n", "not JSON: Extra data at column 31; a comma stands after the object"),
     (LINE.replace(b"\n", b"\r") * 2, "not JSON: a carriage return inside the line"),
     (b'{"prompt": "Gr\xf6\xdfe", "answer": "a"}', "not UTF-8"),
     (b'{"prompt": "q", "prompt": "r", "answer": "a"}', "field 'prompt' stands twice"),
@@ -230,7 +230,7 @@ def test_what_no_row_can_honour_is_one_line_with_file_line_and_field(tmp_path: P
         ("data.json", b"[" + LINE + LINE + b"]", "data.json: line 2: not JSON: no comma between two elements of the"),
         ("data.json", b"[" + LINE + b",\n]", "data.json: line 3: not JSON: Expecting value"),
         ("data.json", b"[" + LINE, "data.json: line 2: not JSON: the array is not closed"),
-        ("data.json", b"[" + LINE + b"]\n\n]", "data.json: line 4: not JSON: something stands behind the array"),
+        ("data.json", b"[" + LINE + b"]\n\n]", "data.json: line 4: not JSON: something stands after the array"),
         ("data.json", b'[\n{"prompt": "q\n', "data.json: line 2: not JSON: Invalid control character"),
         ("data.json", b"[" * 100_000, "data.json: line 1: not JSON: nested too deeply"),
         ("data.json", b"[]", "the data set is empty"),

@@ -180,7 +180,7 @@ def test_several_files_are_read_one_after_the_other_and_bad_rows_name_theirs(tmp
         *((0, "1", 1, names[0]), (1, "2", 4, names[0]), (2, "3", 2, names[1]), (3, "4", 3, names[1])),
         (4, "6", 1, names[2]),
     ]
-    assert rows[3].where == f"row 3 of {names[1]}"
+    assert rows[3].where == f"line 3 of {names[1]}"
     with pytest.raises(DataError) as caught:
         read_table(source, DataConfig(), split="train")
     for told in (

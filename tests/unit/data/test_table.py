@@ -91,7 +91,7 @@ def test_all_that_a_row_says_is_kept(tmp_path: Path) -> None:
 def test_refined_parts_are_numbered_through(tmp_path: Path) -> None:
     for part, first in enumerate((0, 11)):
         rows = [{"prompt": f"q{n}", "answer": None if n % 5 == 3 else f"a{n}"} for n in range(first, first + 11)]
-        pq.write_table(pa.Table.from_pylist(rows), tmp_path / f"part-{part:05d}.parquet", row_group_size=4)
+        pq.write_table(pa.Table.from_pylist(rows), tmp_path / f"part-{part:08d}.parquet", row_group_size=4)
     table = table_of(tmp_path)
     assert [row.line for row in table] == [line for line in range(1, 23) if line % 5 != 4]
     assert table.bad == [

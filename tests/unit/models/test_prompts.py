@@ -128,5 +128,5 @@ def test_a_process_that_is_given_the_encoded_rows_holds_none_of_their_tokens() -
         assert [read.nearest(tokens).row for tokens in (0, 102, 120, sys.maxsize)] == [8, 8, 27, 46]
         assert 6 not in read
         assert 47 not in read
-    with pytest.raises(ValueError, match="row 48 comes behind row 46"):
+    with pytest.raises(ValueError, match="row 48 comes after row 46"):
         table.extend([EncodedRow(48, [], [], [])])
