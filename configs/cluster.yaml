@@ -13,9 +13,9 @@ run:
   ray_address: auto
 
 refine:
-  # Stage 1 has the GPUs to itself.
-  actors: 8
-  workers: 16
+  # Stage 1 may have all GPUs, one per engine; a fuser or judge with a `path` takes more.
+  actors: 4
+  workers: 8
 
 rollout:
   actors: 4

@@ -93,7 +93,7 @@ def write_refine_run(folder: Path, rows: int = ROWS) -> Path:
     (folder / "config.yaml").write_text(CONFIG)
     made = [refined_row(number) for number in range(rows)]
     for start in range(0, rows, 128):
-        pq.write_table(refined_table(made[start : start + 128]), refined / f"part-{start:08d}-x.parquet")
+        pq.write_table(refined_table(made[start : start + 128]), refined / f"part-{start:08d}.parquet")
     noise = random.Random(1)
     values = []
     for row in made:

@@ -181,11 +181,11 @@ class Rank:
                 saved = monotonic()
                 clock.lap("checkpoint")
         if self.rank == 0 and isinstance(self.balancer, BudgetBalancer) and (text := self.balancer.overrun()):
-            self._tell(self.task.pipeline.notice, text)
+            self._call(partial(self.task.pipeline.notice.remote, text))
         if self.config.eval.keep is not Keep.best:
             self._export(done, str(Path(self.task.run_dir) / "model"))
         elif self.rank == 0:
-            self._tell(self.task.pipeline.adopt, self.trained)
+            self._call(partial(self.task.pipeline.adopt.remote, self.trained))
 
     def _checkpoint_due(self, step: int, seconds: float) -> bool:
         """The same on all ranks, although the `seconds` since their last checkpoint differ."""
@@ -309,7 +309,7 @@ class Rank:
             )
         if self.passed_over and self.rank == 0:
             text = f"step {step} has changed nothing: its gradients are not finite"
-            self._tell(self.task.pipeline.notice, text)
+            self._call(partial(self.task.pipeline.notice.remote, text))
 
     def _evaluate(self, version: int) -> bool:
         """Wait for the evaluation of the engine's weights, if it is due, and keep them where they are the best so far.
@@ -329,7 +329,7 @@ class Rank:
         if decision.keeps is not None:
             self._export(version, decision.keeps)
             if self.rank == 0:
-                self._tell(pipeline.prune, version, self.task.storage.steps())
+                self._call(partial(pipeline.prune.remote, version, self.task.storage.steps()))
         return decision.stops
 
     def _wait_for_answers(self, version: int) -> None:
@@ -359,20 +359,17 @@ class Rank:
             self.engine, self.config, self.table, lambda error: self._sum([error])[0] / self.ranks
         )
         if notice and self.rank == 0:
-            self._tell(self.task.pipeline.notice, notice)
+            self._call(partial(self.task.pipeline.notice.remote, notice))
         return may
 
     def _call(self, ref: Any, what: str = "the pipeline actor", patience: float = PATIENCE) -> Any:
-        """The value of a remote call. The pipeline's own limit is `learner.timeout`, and its message says more."""
+        """The value of a remote call. The pipeline's own limit is `learner.timeout`, and its message says more.
+        `ref`: or a `partial` that makes the call, where a restarted pipeline actor can take it as well."""
         limit = timeout_of(self.config, "learner") * patience
         try:
-            return ray.get(ref, timeout=limit)
+            return across_restarts(ref, limit) if isinstance(ref, partial) else ray.get(ref, timeout=limit)
         except ray.exceptions.GetTimeoutError as error:
             raise Hung(f"{self.name} on {here()}: {what} has not answered for {waited(limit)}") from error
-
-    def _tell(self, method: Any, *arguments: Any) -> None:
-        """A call that a restarted pipeline actor can take as well, so that learners need not start again for it."""
-        across_restarts(partial(method.remote, *arguments), self.config.learner.timeout * PATIENCE)
 
     def most(self, count: int) -> int:
         found = torch.tensor(count, device=self.device)

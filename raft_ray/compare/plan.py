@@ -272,7 +272,10 @@ def _row_configs(config: Config) -> dict[tuple[str, str], Config | None]:
     for values, row in product(grid_points(config.compare.grid).values(), config.compare.methods):
         if row in _METHODS and row != main_row(config):  # It stays what its name says, as in `settings.as_named`.
             values = {key: value for key, value in values.items() if key not in _VARIANTS}
-            values |= {key: Balance.ema.value for key, value in values.items() if value == Balance.budget}
+            if values.get(key := "distill.balance") == Balance.budget:
+                if len(config.compare.grid[key]) > 1:  # It has its points at the other values.
+                    continue
+                del values[key]
         made = _row_config(config, row, values)
         others = unused(made) if made else values
         used = {key: [value] for key, value in values.items() if key not in others}

@@ -244,10 +244,8 @@ def _check_bounds(lines: list[str], broken: str, tabbed: int, place: SourceOffse
     cells = (line.split("\t") for line in lines if line.strip())
     joined = len(lines) > 1 and tabbed > 1 and all(len(each) == tabbed and each[0].strip() for each in cells)
     if joined or (broken and (len(lines) > 1 or lines[0].count('"') % 2)):
-        raise Unusable(
-            f"{place}: its quotation marks leave open where the row ends; put a field that has some in quotation marks "
-            "and double its own, or use JSONL"
-        )
+        fix = "put a field that has some in quotation marks and double its own" if broken else "separate by commas"
+        raise Unusable(f"{place}: its quotation marks leave open where the row ends; {fix}, or use JSONL")
 
 
 def _check_once(names: list[str]) -> None:

@@ -35,7 +35,7 @@ _SPLIT = re.compile(r"(train|test|val(id(ation)?)?)(?![a-z])|(training|testing|e
 _HUB_NAME = re.compile(r"(?P<name>[\w.-]+(/[\w.-]+)?)(:(?P<configuration>[\w.-]+))?")
 _UNREAD = re.compile(r"\.(xls[xmb]?|ods|zip|7z|tar(\.\w+)?|tgz|bz2|xz|lz4)\Z", re.IGNORECASE)
 """Endings of files that hold rows, in a form that is not read."""
-_PART = re.compile(r"part[-.]\d+\b(?!.*(train|test|val))", re.IGNORECASE)
+_PART = re.compile(r"part[-.]([mr]-)?[\da-f]+\b(?!.*(train|test|val|dev))", re.IGNORECASE)
 """Spark, Arrow and Dask write one table as such files."""
 _NOT_ITS_FILES = {
     "_delta_log": "a Delta table, whose files hold deleted rows too",
@@ -110,12 +110,15 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
     for name, what in _NOT_ITS_FILES.items():
         if (path / name).is_dir():
             raise DataError(f"{where}: {name} shows {what}; write its rows to a new folder, or name the files")
-    if refined := sorted(path.glob(f"part-{'[0-9]' * 8}*.parquet")):
+    refined = sorted(path.glob("part-*.parquet"))
+    if refined and all(re.fullmatch(r"part-\d{8}", file.stem) for file in refined):
         check_refined(path, where)
         return [(str(path), _numbered(record for _, found in _files(refined, where) for _, record in found))]
     if any((path / "refined").glob("part-*.parquet")):
         raise DataError(f"{where}: this is a run folder; its rows are in {path / 'refined'}")
-    visible = sorted(path.glob("[!._]*"))
+    # The head of a data set card may say which files belong to which split.
+    has_card = (path / "README.md").is_file() and (path / "README.md").read_bytes().lstrip().startswith(b"---")
+    visible = sorted(each for each in path.glob("[!._]*") if has_card or each.name != "README.md")
     if visible and all(_PART.match(each.name) and has_known_ending(each) for each in visible):
         _check_links(visible, where)
         return _files(visible, where)
@@ -124,8 +127,6 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
     trains = getattr(config, f"{split}_split") == "train"
     _check_links((path / each for each in links if not (trains and _is_held_out(each))), where)
     pattern = glob.escape(str(path.absolute()))
-    # The head of a data set card may say which files belong to which split.
-    has_card = (path / "README.md").is_file() and (path / "README.md").read_bytes().lstrip().startswith(b"---")
     if not has_card and not _is_saved(path):
         from datasets.data_files import DataFilesDict, get_data_patterns
 

@@ -36,7 +36,7 @@ def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(
     folder = tmp_path / "refined"
     folder.mkdir()
     for start in range(0, 21, 8):
-        pq.write_table(refined_table(rows[start : start + 8]), folder / f"part-{start:08d}-x.parquet")
+        pq.write_table(refined_table(rows[start : start + 8]), folder / f"part-{start:08d}.parquet")
     settings = config(tmp_path)
     done: list[tuple[int, int]] = []
     # The cluster's processes have another home folder, as other nodes may.
@@ -92,7 +92,7 @@ def test_what_cannot_be_measured_is_said(tmp_path: Path) -> None:
     folder.mkdir()
     with pytest.raises(DataError, match="no refined rows there"):
         measure_gap(config(tmp_path), folder)
-    pq.write_table(refined_table([refined_row(0)]), folder / "part-00000000-x.parquet")
+    pq.write_table(refined_table([refined_row(0)]), folder / "part-00000000.parquet")
     settings = config(tmp_path)
     settings.model.path = str(tmp_path)
     with pytest.raises(RaftError, match=r"no config\.json there"):

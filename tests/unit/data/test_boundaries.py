@@ -26,12 +26,12 @@ def write(folder: Path, *names: str) -> None:
 
 
 @pytest.mark.parametrize("split", ["train", "test"])
-@pytest.mark.parametrize("name", ["part-0000{}-3f2a-c000.snappy.parquet", "part-{}.parquet", "part.{}.parquet"])
+@pytest.mark.parametrize("name", ["part-0000{}-3f-c000.snappy", "part-{}", "part.{}", "part-r-0{}", "part-{}1234567"])
 def test_parts_of_a_table_are_read_as_any_split_and_rows_are_named_by_file(
     name: str, split: Split, tmp_path: Path, caplog: pytest.LogCaptureFixture
 ) -> None:
-    names = [name.format(number) for number in range(2)]
-    write(tmp_path, *names, "_SUCCESS", "._SUCCESS.crc")
+    names = [f"{name.format(digit)}.parquet" for digit in "0a"]
+    write(tmp_path, *names, "_SUCCESS", "._SUCCESS.crc", "README.md")
     assert [row.where for row in rows(tmp_path, split)] == [f"row 1 of {tmp_path / name}" for name in names]
     assert not caplog.text
 
@@ -47,6 +47,13 @@ def test_parts_that_are_named_by_split_stay_apart(name: str, tmp_path: Path) -> 
     write(tmp_path, name.format("train"), name.format("test"))
     for split in ("train", "test"):
         assert [row.prompt for row in rows(tmp_path, split)] == [name.format(split)]
+
+
+@pytest.mark.parametrize("held_out", ["test", "val", "dev", "eval"])
+def test_a_part_that_is_held_out_is_not_trained_on(held_out: str, tmp_path: Path) -> None:
+    write(tmp_path, "part-0.parquet", f"part-0-{held_out}.parquet")
+    with pytest.raises(DataError, match="train"):
+        rows(tmp_path)
 
 
 @pytest.mark.parametrize("name", ["_delta_log", ".hoodie", "_temporary"])

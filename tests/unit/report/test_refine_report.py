@@ -140,7 +140,7 @@ def test_rows_that_nobody_rewrote_or_judged_leave_their_sections_out(run: Path) 
 def test_rows_without_a_rewrite_are_counted_apart(run: Path) -> None:
     failed: Any = {**refined_row(0), "rewrite": None, "similarity": None, "accepted": False, "refused": "failed"}
     failed |= {"candidates": [], "fused": failed["answer"]}
-    part = run / "refined" / "part-00000400-x.parquet"
+    part = run / "refined" / "part-00000400.parquet"
     pq.write_table(refined_table([failed]), part)
     assert "rows 401 100% no rewrite: failed 1 0% rewritten 400 100%" in report(run).sections["From rows to answers"]
     for other in (run / "refined").glob("part-*"):
