@@ -278,6 +278,7 @@ def _model(model: str) -> Iterator[Finding]:
     try:
         models.check_trainable(model, config)
         chat = models.load_chat(model, config)
+        models.check_weights(model, config)
         context, rows = models.model_context(model, config), models.vocabulary_size(model, config)
     except ModelError as error:
         yield Finding("fail", "model", model, str(error))

@@ -25,14 +25,13 @@ import torch
 from safetensors import safe_open
 
 from raft_ray.errors import ModelError
-from raft_ray.models.architectures import BESIDE_TEXT
+from raft_ray.models.architectures import LAYER
 from raft_ray.models.head import Head, Pair, response_hidden
-from raft_ray.models.weight_files import matched_files, stored_config, ties_head, weight_files
+from raft_ray.models.weight_files import matched_files, ties_head, unused_tensors, weight_files
 
 if TYPE_CHECKING:
     from transformers import PreTrainedModel
 
-_LAYER = re.compile(r"\.(?:layers|h|blocks|block)\.(\d+)\.")
 _EMBEDDING = re.compile(r"(?:embed_tokens|wte|word_embeddings|tok_embeddings|embed_in|backbone\.embeddings)\.weight$")
 _PART = 2**18
 """Weights that are in float64 at one time: a large model's embeddings would take tens of gigabytes."""
@@ -121,11 +120,11 @@ def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
     text passes, such as a vision tower, does not count. Raises `ModelError` where names or shapes differ, a weight is
     not finite, or a folder has no readable safetensors file."""
     base, tuned = matched_files(base_folder, tuned_folder)
-    origins = {name: name for name in sorted(base) if not re.search(BESIDE_TEXT, name)}
+    origins = {name: name for name in sorted(base.keys() - unused_tensors(base_folder, base))}
     if not ties_head(tuned_folder):  # A head that the training has untied began as the embeddings.
         tuned = weight_files(tuned_folder)
-        origins |= zip(tuned.keys() - base.keys(), filter(_EMBEDDING.search, list(origins)), strict=False)
-    depth = stored_config(base_folder).get("num_hidden_layers") or math.inf
+        heads = tuned.keys() - base.keys() - unused_tensors(base_folder, tuned)
+        origins |= zip(heads, filter(_EMBEDDING.search, list(origins)), strict=False)
     moved: defaultdict[str, float] = defaultdict(float)
     size: defaultdict[str, float] = defaultdict(float)
     with torch.inference_mode():
@@ -136,10 +135,8 @@ def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
                 raise ModelError(f"{tuned_folder}: {name} is {tuple(new.shape)}, in {base_folder} {tuple(old.shape)}")
             if not old.is_floating_point():
                 continue
-            number = _LAYER.search(f".{name}")
+            number = re.search(LAYER, name)
             layer = number[1] if number else "embed" if _EMBEDDING.search(name) else "other"
-            if number and int(number[1]) >= depth:  # GLM's and DeepSeek's layer that guesses further tokens
-                continue
             for before, after in zip(old.flatten().split(_PART), new.flatten().split(_PART), strict=True):
                 change, weight = after.double() - before, before.double()
                 moved[layer] += float(change @ change)

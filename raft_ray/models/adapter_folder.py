@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from raft_ray.errors import ModelError, first_line
 from raft_ray.files import home
+from raft_ray.hub import COMMIT
 from raft_ray.json_files import read_json
 from raft_ray.models.load_checks import tensor_faults
 
@@ -46,7 +47,7 @@ _ALLOWED: dict[str, tuple[Any, ...]] = {
     "bias": ("none",),
     # Other ways to begin change the base's weights as well, and the adapter is the difference from those.
     "init_lora_weights": (True, False, "gaussian", "orthogonal"),
-    # Another commit of the base than the one that would be loaded.
+    # Or a commit, which `base_name` has; another branch would not be the one that is loaded.
     "revision": (None, "main"),
 }
 BY_PEFT = "peft's merge_and_unload (in float32 and with model.dtype=float32, or a part of it is lost)"
@@ -70,9 +71,13 @@ def adapter_folder(path: str | Path) -> Path:
 
 
 def base_name(path: str | Path) -> str | None:
-    """The base that an adapter says it was trained on. Raises `ModelError` for settings that cannot be read."""
-    name = _object(home(str(path))).get("base_model_name_or_path")
-    return name if isinstance(name, str) and name else None
+    """The base that an adapter says it was trained on, as `NAME@COMMIT` if it names a commit. Raises `ModelError` for
+    settings that cannot be read."""
+    values = _object(home(str(path)))
+    if not (isinstance(name := values.get("base_model_name_or_path"), str) and name):
+        return None
+    pinned = f"{name}@{values.get('revision')}"
+    return pinned if COMMIT.search(pinned) and not home(name).is_dir() else name
 
 
 def read_settings(path: str | Path) -> Any:
@@ -89,6 +94,7 @@ def read_settings(path: str | Path) -> Any:
     for name, value in values.items():
         if name in _ALLOWED:
             fits = any(value is each or (isinstance(each, str) and value == each) for each in _ALLOWED[name])
+            fits |= name == "revision" and bool(COMMIT.match(f"@{value}"))
         elif name in _COMPUTED:
             fits = isinstance(value, _COMPUTED[name]) or (value is None and not defaults[name])
         else:

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 
 from raft_ray.config import LoraConfig
 from raft_ray.errors import ModelError, first_line
-from raft_ray.hub import split_revision
+from raft_ray.hub import COMMIT, split_revision
 from raft_ray.models import adapter_folder
 from raft_ray.models.architectures import NOT_LINEAR
 from raft_ray.models.rounding import Noise, dither
@@ -178,6 +178,7 @@ def _inject(settings: Any, model: Any, seed: int, where: str) -> None:
     import peft
     import torch
 
+    fix = f"name other layers, or merge a given adapter with {adapter_folder.BY_PEFT}"
     head = model.get_output_embeddings()
     on_meta = next(model.parameters()).is_meta
     with torch.random.fork_rng(devices=[]), warnings.catch_warnings():
@@ -186,14 +187,13 @@ def _inject(settings: Any, model: Any, seed: int, where: str) -> None:
         try:
             peft.inject_adapter_in_model(settings, model, adapter_name=_NAME, low_cpu_mem_usage=on_meta)
         except (ValueError, TypeError, NotImplementedError) as error:
-            raise ModelError(f"{where}: {first_line(error)}; name other layers") from error
+            raise ModelError(f"{where}: {first_line(error)}; {fix}") from error
     # By the end of its name peft finds layers of any kind.
     layers = adapted_layers(model)
     uses = Counter(id(getattr(layer.base_layer, "weight", None)) for layer in layers.values())
     for name, layer in layers.items():
         base = layer.base_layer
         if hasattr(layer, "parameter_name"):  # peft's layer around experts that are packed into one tensor
-            fix = f"name other layers, or merge a given adapter with {adapter_folder.BY_PEFT}"
             raise ModelError(f"{where}: {name} holds experts, which have no adapters here; {fix}")
         if not isinstance(base, torch.nn.Linear) or base is head or uses[id(base.weight)] > 1:
             raise ModelError(f"{where}: {name} cannot have an adapter; name other layers")
@@ -279,8 +279,9 @@ def adapter_files(model: Any, tensors: Mapping[str, Tensor], base: str) -> dict[
     from safetensors.torch import save
 
     state = {name: tensor.detach().cpu().contiguous() for name, tensor in peft_names(model, tensors).items()}
-    base, _ = split_revision(base)
-    settings = model.peft_config[_NAME].to_dict() | {"base_model_name_or_path": base, "inference_mode": True}
+    named, revision = split_revision(base)
+    settings = model.peft_config[_NAME].to_dict() | {"base_model_name_or_path": named, "inference_mode": True}
+    settings["revision"] = revision if COMMIT.search(base) else None
     settings = {key: sorted(value) if isinstance(value, set) else value for key, value in settings.items()}
     return {
         "adapter_model.safetensors": save(state, metadata={"format": "pt"}),

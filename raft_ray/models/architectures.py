@@ -29,6 +29,8 @@ TRANSPOSED_EXPERTS = ("qwen3_vl_moe_text",)
 """Values of a text config's `model_type` whose experts transformers transposes when it loads, and not when it saves."""
 TAKEN_WHOLE = ("llama4",)
 """Values of `model_type` whose causal model does not pass over the vision tower of a checkpoint."""
+LAYER = r"(?:^|\.)(?:layers|h|blocks|block)\.(\d+)\."
+"""Finds a layer's number in a tensor's name."""
 BESIDE_TEXT = r"(?:^|\.)(?:(?:vision|audio)_(?:tower|model)|visual|multi_modal_projector|embed_(?:vision|audio)|mtp)\."
 """Names of parameters that no text passes: towers, and layers that guess further tokens."""
 JITTER_IN_USE = ("phimoe",)

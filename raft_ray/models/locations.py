@@ -50,7 +50,7 @@ def split(name: str) -> tuple[str, str | None]:
         if not is_here(base):
             raise ModelError(
                 f"model.path={name}: holds an adapter (adapter_config.json), whose base {base} is not on this machine; "
-                f"set model.path={base} model.adapter={name}"
+                f"set model.path={base} model.adapter={name} (for eval: --base {base})"
             )
         return base, name
     if _AND not in name or home(name).exists():
@@ -65,8 +65,12 @@ def source(config: ModelConfig) -> str:
 
 
 def given(name: str, config: ModelConfig) -> str:
-    """The name of a model to measure: an adapter's folder means it on `model.path`."""
-    return adapted(config.path, name) if is_adapter(name) and name != config.path else name
+    """The name of a model to measure: an adapter's folder means it on `model.path`, or in its place where both are
+    adapters of one base."""
+    if not is_adapter(name) or name == config.path:
+        return name
+    siblings = is_adapter(config.path) and base_name(name) == base_name(config.path)
+    return adapted(split(config.path)[0] if siblings else config.path, name)
 
 
 def settled(name: str) -> str:
@@ -201,7 +205,8 @@ def other_base(name: str) -> str | None:
                 "same model"
             )
         return None
-    if Path(said).name.lower() == Path(split_revision(base)[0]).name.lower():
+    (trained_on, commit), (named, revision) = split_revision(said), split_revision(base)
+    if Path(trained_on).name.lower() == Path(named).name.lower() and len({commit, revision} - {None}) <= 1:
         return None
     return f"the adapter {adapter} says that it was trained on {said} (base_model_name_or_path), not on {base}"
 
@@ -213,5 +218,6 @@ def is_here(name: str) -> bool:
     if name.startswith(BUILT_IN) or home(name).is_dir():
         return True
     with suppress(ValueError):  # of what can be no name there
-        return isinstance(try_to_load_from_cache(name, "config.json"), str)
+        name, revision = split_revision(name)
+        return isinstance(try_to_load_from_cache(name, "config.json", revision=revision), str)
     return False

@@ -16,7 +16,7 @@ from typing import TYPE_CHECKING, Any
 
 from raft_ray.errors import ModelError
 from raft_ray.json_files import read_json
-from raft_ray.models.architectures import TIED_AS_TEXT, TIED_HEADS, TRANSPOSED_EXPERTS
+from raft_ray.models.architectures import BESIDE_TEXT, LAYER, TIED_AS_TEXT, TIED_HEADS, TRANSPOSED_EXPERTS
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -180,14 +180,29 @@ def ties_head(folder: str | Path) -> bool:
     return _ties(settings) and (not as_text or _ties(settings.get("text_config", {})))
 
 
+def unused_tensors(folder: str | Path, names: Iterable[str]) -> set[str]:
+    """Those `names` of a folder's tensors that no text passes: a vision tower, stored rotary frequencies, and GLM's and
+    DeepSeek's layer that guesses further tokens."""
+    depth = stored_config(folder).get("num_hidden_layers")
+    return {
+        name
+        for name in names
+        if re.search(rf"{BESIDE_TEXT}|rotary_emb\.inv_freq", name)
+        or (depth and (layer := re.search(LAYER, name)) and int(layer[1]) >= depth)
+    }
+
+
 def matched_files(base_folder: str | Path, tuned_folder: str | Path) -> tuple[dict[str, str], dict[str, str]]:
     """The files of two models with the same parameters. Where the base ties its head, that is left out of both: saving
-    may or may not write it, and it is no parameter of its own. Raises `ModelError` where the names differ."""
+    may or may not write it, and it is no parameter of its own. So are `unused_tensors` that one lacks. Raises
+    `ModelError` where other names differ."""
     base, tuned = weight_files(base_folder), weight_files(tuned_folder)
     if ties_head(base_folder):
         for files in (base, tuned):
             for name in [name for name in files if re.search(TIED_HEADS, name)]:
                 del files[name]
+    for name in unused_tensors(base_folder, base.keys() ^ tuned.keys()):
+        del (base if name in base else tuned)[name]
     if base.keys() != tuned.keys():
         odd = sorted(base.keys() ^ tuned.keys())
         raise ModelError(
