@@ -99,7 +99,7 @@ def test_a_restart_while_the_best_model_is_written_does_not_delete_it(
     with Listener(socket_path, rules, restart, side_by_side=True) as listener:
         made = read_trained(train(make_config(tmp_path / "run", *keys)))
     assert len(listener.killed) == 2
-    assert not [text for text in notices(tmp_path / "run") if "the learners start again" in text]
+    assert [said["state"] for said in listener.heard].count("begin") == 1, "the learners did not start again"
     assert made is not None
     assert made.weights_of == 1
 

@@ -151,7 +151,8 @@ def test_an_adapter_alone_is_the_model_of_the_base_that_it_names(adapter: Path, 
     assert models.resolve(str(adapter)) == models.resolve(f"{tiny_model} + {adapter}")
     settings = json.loads((adapter / "adapter_config.json").read_text())
     (adapter / "adapter_config.json").write_text(json.dumps(settings | {"base_model_name_or_path": "nobody/nothing"}))
-    with pytest.raises(ModelError, match=rf"set model\.path=nobody/nothing model\.adapter={adapter}$"):
+    fix = rf"set model\.path=nobody/nothing model\.adapter={adapter} \(for eval: --base nobody/nothing\)$"
+    with pytest.raises(ModelError, match=fix):
         models.load_chat(str(adapter), FLOAT32)
 
 
