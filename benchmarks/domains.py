@@ -149,9 +149,10 @@ def _every_point(comparison: Comparison) -> list[dict[str, Any]]:
     return comparison["points"] or [{"method": name, "point": "", **one} for name, one in methods]
 
 
-def chart(domains: dict[str, Comparison], path: Path) -> None:
+def chart(domains: dict[str, Comparison], path: Path, series: Sequence[Sequence[str]] = ()) -> None:
     """A row for each domain: every point's accuracy against its drift and against what is lost of IFEval, those chosen
-    filled, the fronts dashed. Its legend has the methods by falling accuracy, as the points stand."""
+    filled, the fronts dashed. Its legend has the methods by falling accuracy, as the points stand. A line joins
+    the rows of each of `series`, which are one method at several settings."""
     from matplotlib.figure import Figure
     from matplotlib.ticker import PercentFormatter
 
@@ -162,6 +163,10 @@ def chart(domains: dict[str, Comparison], path: Path) -> None:
     for (left, right), (domain, comparison) in zip(panels, domains.items(), strict=True):
         _draw(left, _places(comparison), comparison["chosen"], names)
         _draw(right, _instructions(comparison), comparison["chosen"], names)
+        for panel, places in ((left, _places(comparison)), (right, _instructions(comparison))):
+            for rows in series:
+                line = [place for row in rows for place in places.get(row, {}).values()]
+                panel.plot([one.loss for one in line], [one.gain for one in line], "k", linewidth=0.8, zorder=1)
         methods = comparison["methods"]
         accuracies = {name: at(one, "scores.domain.mean") or 0 for name, one in methods.items()}
         for name, accuracy in sorted(accuracies.items(), key=lambda item: -item[1]):
@@ -216,6 +221,7 @@ def main() -> None:
     parser.add_argument("runs", nargs="+", metavar="RUN")
     parser.add_argument("--chart", type=Path)
     parser.add_argument("--titles", nargs="+", help="of the chart's rows, one per RUN; by default their names")
+    parser.add_argument("--series", nargs="+", default=[], metavar="A,B", help="rows that a line joins, in this order")
     arguments = parser.parse_args()
     if arguments.titles and not len(arguments.titles) == len(set(arguments.titles)) == len(arguments.runs):
         parser.error("--titles: name another one for each RUN")
@@ -233,8 +239,11 @@ def main() -> None:
     if left_out := set.union(*methods) - set.intersection(*methods):
         print(f"- not averaged, since a domain lacks them: {', '.join(sorted(left_out))}")
     print("\n".join(f"- {line}" for line in aims(domains)))
+    series = [rows.split(",") for rows in arguments.series]
+    if unknown := set().union(*series).difference(*methods):
+        parser.error(f"--series: no RUN has a row {min(unknown)}")
     if arguments.chart:
-        chart(dict(zip(arguments.titles or domains, domains.values(), strict=True)), arguments.chart)
+        chart(dict(zip(arguments.titles or domains, domains.values(), strict=True)), arguments.chart, series)
 
 
 if __name__ == "__main__":

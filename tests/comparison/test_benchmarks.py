@@ -83,6 +83,7 @@ def test_comparisons_are_joined_by_the_names_of_their_folders_whatever_rows_they
         file.parent.mkdir()
         file.write_bytes((ROOT / "docs" / f"{file.parent.name}.json").read_bytes())
     command = [sys.executable, ROOT / "benchmarks/domains.py", *files, "--chart", tmp_path / "front.png"]
+    command += ["--series", "budget_02,budget_05"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
     assert "| SFT | 83.1% |" in done.stdout  # Of 86.25% and 80%.
     assert "baselines lacks RAFT or SFT" in done.stdout
