@@ -161,9 +161,8 @@ def chart(domains: dict[str, Comparison], path: Path, series: Sequence[Sequence[
     names = list(dict.fromkeys(name for comparison in domains.values() for name in comparison["methods"]))
     panels = figure.subplots(len(domains), 2, sharex="col", sharey=True, squeeze=False, height_ratios=heights)
     for (left, right), (domain, comparison) in zip(panels, domains.items(), strict=True):
-        _draw(left, _places(comparison), comparison["chosen"], names)
-        _draw(right, _instructions(comparison), comparison["chosen"], names)
         for panel, places in ((left, _places(comparison)), (right, _instructions(comparison))):
+            _draw(panel, places, comparison["chosen"], names)
             for rows in series:
                 line = [place for row in rows for place in places.get(row, {}).values()]
                 panel.plot([one.loss for one in line], [one.gain for one in line], "k", linewidth=0.8, zorder=1)

@@ -220,6 +220,7 @@ def _table(delimiter: str, stream: io.BufferedReader) -> Records:
         _check_bounds(own, broken, len(names) if separator == "\t" else 0, place)
         if broken:
             yield place, Unusable(f"not CSV: {broken}")
+            continue
         if not any(map(str.strip, fields)) or (not names and fields[0].startswith("sep=")):
             continue
         if not names:
