@@ -1,7 +1,7 @@
 """A process with the trackers' packages: writes a run's steps as the pipeline actor does, or reads a tracker's store.
 
-    PYTHONPATH=.venv/trackers:tests python -m tracker_stores TRACKER RUN write:FIRST:LAST:close|kill
-    PYTHONPATH=.venv/trackers:tests python -m tracker_stores TRACKER RUN evaluate read
+    PYTHONPATH=.venv/extras:tests python -m tracker_stores TRACKER RUN write:FIRST:LAST:close|kill
+    PYTHONPATH=.venv/extras:tests python -m tracker_stores TRACKER RUN evaluate read
 
 `read` prints `{"points": [[key, step, value], ...], "config": {...}, "names": [of the runs that are there]}`.
 """
@@ -13,6 +13,7 @@ import os
 import signal
 import sys
 import time
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +22,7 @@ from raft_ray.distill.order import RowOrder
 from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.runs.records import RunRecords, track_evaluation
 from raft_ray.runs.trackers import Trackers
+from raft_ray.runs.trackers.clients import CLIENTS, TrackedRun
 
 BLOCKS: list[dict[str, Any]] = [
     {"domain": {"accuracy": 0.75, "n": 4}, "mmlu": {"5-shot": {"accuracy": 1 / 3}}, "drift": None},
@@ -67,7 +69,15 @@ def write(tracker: str, run: Path, first: int, last: int, end: str) -> None:
             os.kill(os.getpid(), signal.SIGKILL)
         time.sleep(0.05)
     records.close()
-    assert trackers.failures() == []
+    assert (failures := trackers.failures()) == [], failures
+
+
+def abandon(tracker: str, run: Path) -> None:
+    """Leave a client unfinished, as a tracker does that has failed."""
+    run.mkdir()
+    earlier = TrackedRun.of(config_of(tracker, run), run, "abandoned")
+    with ThreadPoolExecutor() as thread:  # As a follower does: in the main thread SwanLab takes over signals.
+        thread.submit(lambda: CLIENTS[Tracker(tracker)](earlier, 0).log(0, {"loss": 9.0})).result()
 
 
 def evaluate(tracker: str, run: Path) -> None:
@@ -99,6 +109,7 @@ def read_wandb(run: Path) -> dict[str, Any]:
                 for item in record.run.config.update:
                     config[item.key] = json.loads(item.value_json)
                 if record.HasField("run"):
+                    assert record.run.host == "raft-ray"
                     names.append([record.run.display_name, record.run.run_group])
                 values = {item.nested_key[0]: json.loads(item.value_json) for item in record.history.item}
                 step = values.pop("step", step)
@@ -126,8 +137,10 @@ def read_mlflow(run: Path) -> dict[str, Any]:
 
 
 def read_trackio(run: Path) -> dict[str, Any]:
+    from trackio.fragments import import_inbox_dir
     from trackio.sqlite_storage import SQLiteStorage
 
+    import_inbox_dir()  # As its dashboard does.
     (name,) = SQLiteStorage.get_runs("raft-ray")
     config = SQLiteStorage.get_run_config("raft-ray", name)
     points = [
@@ -166,6 +179,8 @@ if __name__ == "__main__":
         what, *rest = action.split(":")
         if what == "read":
             print(json.dumps(globals()[f"read_{tracker}"](Path(folder))))
+        elif what == "abandon":
+            abandon(tracker, Path(folder).with_name("earlier"))
         elif what == "evaluate":
             evaluate(tracker, Path(folder))
         else:

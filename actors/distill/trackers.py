@@ -65,4 +65,5 @@ def _track(run_dir: Path, tracked: list[tuple[Config, Path, Any, Any]]) -> list[
 
 def _task(work: Any) -> Any:
     options = actor_options(num_cpus=0, num_gpus=0, threads=1)
-    return ray.remote(work).options(**options, **on_node(), max_retries=0)
+    # Its process ends with it, and so does a client that hangs.
+    return ray.remote(max_calls=1)(work).options(**options, **on_node(), max_retries=0)

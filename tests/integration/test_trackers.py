@@ -44,9 +44,9 @@ def done(run: Path, tracker: str, *actions: str) -> str:
     return found.stdout
 
 
-def stored(run: Path, tracker: str, action: str) -> tuple[dict[tuple[str, int], float], dict[str, Any]]:
-    """After the action `(key, step)` -> number, and what else the store says; no point may be there twice."""
-    found = json.loads(done(run, tracker, action, "read").splitlines()[-1])
+def stored(run: Path, tracker: str, *actions: str) -> tuple[dict[tuple[str, int], float], dict[str, Any]]:
+    """After the actions `(key, step)` -> number, and what else the store says; no point may be there twice."""
+    found = json.loads(done(run, tracker, *actions, "read").splitlines()[-1])
     counts = Counter((key, step) for key, step, _ in found["points"])
     assert [point for point, count in counts.items() if count > 1] == []
     return {(key, step): value for key, step, value in found["points"]}, found
@@ -105,3 +105,25 @@ def test_a_tracker_that_is_new_to_a_run_gets_the_steps_before_it(tmp_path: Path)
     done(run, "tensorboard", "write:0:2:close")
     points, _ = stored(run, "mlflow", "write:3:4:close")
     assert points == expected(run, "mlflow")
+
+
+@pytest.mark.parametrize("tracker", ["wandb", "swanlab"])
+def test_a_training_has_a_run_of_its_own_after_one_whose_tracker_failed(tracker: str, tmp_path: Path) -> None:
+    """These clients have one run per process unless they are told otherwise."""
+    run = tmp_path / "study"
+    points, _ = stored(run, tracker, "abandon", "write:0:2:close")
+    assert points == expected(run, tracker)
+
+
+def test_trackio_doubles_no_run_on_a_network_file_system(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TRACKIO_STORAGE_MODE", "jsonl")
+    run = tmp_path / "study"
+    points, _ = stored(run, "trackio", "write:0:2:close", "write:3:4:close")
+    assert points == expected(run, "trackio")
+
+
+def test_a_trackio_server_that_takes_nothing_is_told_of(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("TRACKIO_SERVER_URL", f"http://127.0.0.1:1/?write_token={KEY}")
+    found = process(tmp_path / "study", "trackio", "write:0:2:close")
+    assert "of this training: ConnectionError: its server has not taken all metrics" in found.stderr
+    assert KEY not in found.stdout + found.stderr

@@ -5,6 +5,7 @@ A tracker's package is imported when its client is opened, and heeds variables o
 
 from __future__ import annotations
 
+import re
 import shutil
 import time
 from collections.abc import Mapping
@@ -61,6 +62,15 @@ class TrackerClient:
     """One tracker's client. Every method may raise whatever the package raises. `run`: opened anew, or gone on with
     where the tracker has its id. `first`: the first step that will be logged."""
 
+    DESTINATION: tuple[str, ...] = ()
+    """The environment variables that say where its runs go."""
+
+    @classmethod
+    def destination(cls) -> dict[str, str]:
+        """Their values, without the credentials of URLs: a new password leads to the same place."""
+        same = r"(?<=//).*@|\?.*|^(online|cloud)$"  # These modes are the default.
+        return {name: re.sub(same, "", environ.get(name, "")) for name in cls.DESTINATION}
+
     @classmethod
     def keeps(cls, step: int, last: int) -> int:
         """Of the steps up to `last`, the last that stays when a run goes on at `step`: opened with the one after it as
@@ -116,6 +126,8 @@ class WandB(TrackerClient):
     """Weights & Biases. Offline it leaves one folder in `RUN/wandb`, which `wandb sync` uploads. Steps are a metric,
     the axis of the others: for a step of its own it takes nothing more once a run goes on, without a word."""
 
+    DESTINATION = ("WANDB_MODE", "WANDB_BASE_URL", "WANDB_ENTITY", "WANDB_PROJECT")
+
     @classmethod
     def keeps(cls, step: int, last: int) -> int:
         return -1 if environ.get("WANDB_MODE") in ("offline", "dryrun") else last
@@ -128,7 +140,8 @@ class WandB(TrackerClient):
         # Metrics alone: no commands, hosts, packages, code or terminals of the user's.
         without = ("disable_git", "x_disable_meta", "x_disable_machine_info", "x_disable_stats", "silent")
         own: dict[str, Any] = dict.fromkeys(without, True) | {"save_code": False, "x_save_requirements": False}
-        quiet = wandb.Settings(console="off", **own)
+        # By default it would return the run of an earlier training of this process, whose tracker failed unfinished.
+        quiet = wandb.Settings(console="off", host=PROJECT, reinit="create_new", **own)
         self._run = wandb.init(**run.opening("WANDB_PROJECT", id=run.id, dir=str(run.folder), settings=quiet))
         self._run.define_metric("*", step_metric="step")
 
@@ -141,6 +154,8 @@ class WandB(TrackerClient):
 
 class SwanLab(TrackerClient):
     """Offline it leaves one folder in `RUN/swanlab`, which `swanlab sync` uploads."""
+
+    DESTINATION = ("SWANLAB_MODE", "SWANLAB_API_HOST", "SWANLAB_WORKSPACE", "SWANLAB_PROJ_NAME")
 
     @classmethod
     def keeps(cls, step: int, last: int) -> int:
@@ -157,33 +172,56 @@ class SwanLab(TrackerClient):
         )
         quiet = swanlab.Settings(interactive=False, probe=probe, terminal=swanlab.Settings.Terminal(proxy_type="none"))
         folder = str(run.folder / "swanlab")
-        self._run = swanlab.init(**run.opening("SWANLAB_PROJ_NAME", id=run.id, log_dir=folder, settings=quiet))
+        opening = run.opening("SWANLAB_PROJ_NAME", id=run.id, log_dir=folder, settings=quiet)
+        self._run = swanlab.init(**opening, reinit=True)
 
 
 class Trackio(TrackerClient):
     """SQLite files in `TRACKIO_DIR`, or a Space or server that its environment variables name. Finds a run again by its
     name, so that bears the id."""
 
+    DESTINATION = ("TRACKIO_SPACE_ID", "TRACKIO_SERVER_URL", "TRACKIO_PROJECT")
+
     @classmethod
     def keeps(cls, step: int, last: int) -> int:
-        return last if environ.get("TRACKIO_SPACE_ID") or environ.get("TRACKIO_SERVER_URL") else -1
+        return last if cls._remote() else -1
+
+    @staticmethod
+    def _remote() -> bool:
+        return bool(environ.get("TRACKIO_SPACE_ID") or environ.get("TRACKIO_SERVER_URL"))
 
     def __init__(self, run: TrackedRun, first: int) -> None:
         import trackio
+        from trackio.fragments import local_inbox_dir
 
         project, name = environ.get("TRACKIO_PROJECT", PROJECT), f"{run.name}-{run.id}"
         if first == 0:
+            # On a network file system it writes files, which a dashboard moves into the database.
+            for fragment in local_inbox_dir().glob("*/*.jsonl"):
+                with suppress(FileNotFoundError):
+                    if run.id.encode() in fragment.read_bytes():
+                        fragment.unlink()
             with suppress(ValueError):  # the project is new
                 for old in trackio.Api().runs(project):
                     if old.name == name:
                         old.delete()
         quiet = {"embed": False, "auto_log_gpu": False, "auto_log_cpu": False}
-        self._run = trackio.init(**run.opening("TRACKIO_PROJECT", **{"name": name, **quiet}))
+        # A Space that it creates would be public, with the config in it.
+        self._run = trackio.init(**run.opening("TRACKIO_PROJECT", name=name, private=True, **quiet))
+
+    def finish(self) -> None:
+        from trackio.sqlite_storage import SQLiteStorage
+
+        self._run.finish()
+        if self._remote() and SQLiteStorage.has_pending_data(self._run.project):  # It only warns, in a log file.
+            raise ConnectionError("its server has not taken all metrics; the project's next run sends them")
 
 
 class MLflow(TrackerClient):
     """A run in the experiment `MLFLOW_EXPERIMENT_NAME` of the server or file that `MLFLOW_TRACKING_URI` names. Found
     again by a tag; parameters cannot be changed, so a run has those that it began with."""
+
+    DESTINATION = ("MLFLOW_TRACKING_URI", "MLFLOW_EXPERIMENT_NAME")
 
     def __init__(self, run: TrackedRun, first: int) -> None:
         # A folder was asked for by name; MLflow would rather have a database.
@@ -199,11 +237,12 @@ class MLflow(TrackerClient):
         if found:
             self._id = found[0].info.run_id
             self._client.update_run(self._id, status="RUNNING")
-            return
-        tags = {"raft_ray.id": run.id, "group": run.group}
-        self._id = self._client.create_run(where, run_name=run.name, tags=tags).info.run_id
+        else:
+            tags = {"raft_ray.id": run.id, "group": run.group}
+            self._id = self._client.create_run(where, run_name=run.name, tags=tags).info.run_id
+        known = found[0].data.params if found else {}  # Its first start may have died before it had logged all.
         # MLflow takes 100 parameters in a request, and 6,000 characters in one.
-        params = [Param(key, str(value)[:6000]) for key, value in run.config.items()]
+        params = [Param(key, str(value)[:6000]) for key, value in run.config.items() if key not in known]
         for start in range(0, len(params), 100):
             self._client.log_batch(self._id, params=params[start : start + 100])
 

@@ -146,10 +146,12 @@ class Follower:
         settings, learner = deciding(self._config), self._config.learner
         if learner.schedule is not Schedule.constant:  # A step's rate depends on where the training ends.
             settings["length"] = [learner.epochs, learner.max_steps]
-        now = hashed(settings)
-        if kept >= step and self._state.get("settings", now) != now:  # It cannot forget steps that will differ.
+        now = {"settings": hashed(settings), "destination": hashed(self._kind.destination())}
+        changed = [key for key in now if self._state.get(key, now[key]) != now[key]]
+        # Another server or project has no step yet; and a tracker may be unable to forget steps that will differ.
+        if "destination" in changed or (changed and kept >= step):
             kept, self._state["id"] = -1, uuid.uuid4().hex[:12]
-        self._state["settings"] = now
+        self._state |= now
         if kept < self._state["last"]:
             self._finish()
             self._state |= {"last": kept, "names": None, "evaluation": None}

@@ -5,6 +5,7 @@ Looks at no network. What it finds holds for the process that asks, and those wi
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress
 from importlib.util import find_spec
@@ -47,6 +48,8 @@ def _wrong(tracker: Tracker) -> Iterator[str]:
         if scheme in _SQL and find_spec("sqlalchemy") is None:
             yield "MLFLOW_TRACKING_URI names a database; pip install 'raft-ray[mlflow]'"
     if tracker is Tracker.trackio:
+        if re.search(r"//[^/]*@", environ.get("TRACKIO_SERVER_URL", "")):
+            yield "TRACKIO_SERVER_URL has a login, which Trackio prints; leave it out, and set TRACKIO_WRITE_TOKEN"
         if environ.get("TRACKIO_SPACE_ID"):
             yield from _missing("HF_TOKEN", ", or unset TRACKIO_SPACE_ID to keep the metrics on this machine")
         elif "write_token=" not in (server := environ.get("TRACKIO_SERVER_URL", "")) and server:
@@ -56,9 +59,10 @@ def _wrong(tracker: Tracker) -> Iterator[str]:
 def _logins() -> dict[str, tuple[str, str]]:
     """Where `wandb login`, `swanlab login` and `hf auth login` keep a key, and what stands there beside it."""
     hub = environ.get("HF_HOME", f"{environ.get('XDG_CACHE_HOME', '~/.cache')}/huggingface")
+    wandb = re.sub(r".*//|[:/].*", "", environ.get("WANDB_BASE_URL", "wandb"))
     return {
-        "WANDB_API_KEY": (environ.get("NETRC", "~/.netrc"), "wandb"),
-        "SWANLAB_API_KEY": ("~/.swanlab/.netrc", ""),
+        "WANDB_API_KEY": (environ.get("NETRC", "~/.netrc"), wandb),
+        "SWANLAB_API_KEY": (f"{environ.get('SWANLAB_ROOT', '~/.swanlab')}/.netrc", ""),
         "HF_TOKEN": (environ.get("HF_TOKEN_PATH", f"{hub}/token"), ""),
     }
 

@@ -110,6 +110,23 @@ def test_steps_that_are_repeated_with_other_settings_go_into_a_new_run_of_a_trac
     assert fake.logged == 2 * list(range(STEPS))
 
 
+def test_another_server_gets_all_steps_and_another_password_or_token_leads_to_the_same(
+    fake: type[Fake], tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    fake.DESTINATION = ("SERVER",)
+    sent = []
+    for first, url in (
+        (0, "https://me:old@a/?write_token=1"),
+        (3, "https://me:n@w@a/?write_token=2"),
+        (3, "https://b/"),
+    ):
+        monkeypatch.setenv("SERVER", url)
+        assert trained(tmp_path, first, others=()).failures() == []
+        sent.append(len(fake.logged))
+    assert sent == [STEPS, STEPS, 2 * STEPS]
+    assert [name for name, kind in CLIENTS.items() if not kind.DESTINATION] == [Tracker.tensorboard]
+
+
 def test_a_copied_run_has_a_run_of_its_own_in_the_tracker_and_one_that_moved_goes_on_in_its_own(
     fake: type[Fake], tmp_path: Path
 ) -> None:
@@ -280,6 +297,7 @@ def no_keys(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
         ("trackio", {}, None),
         ("trackio", {"TRACKIO_SPACE_ID": "me/space"}, "HF_TOKEN is not set"),
         ("trackio", {"TRACKIO_SERVER_URL": "https://trackio.example"}, "TRACKIO_WRITE_TOKEN is not set"),
+        ("trackio", {"TRACKIO_SERVER_URL": f"https://me:{KEY}@a.example"}, "TRACKIO_SERVER_URL has a login"),
         ("tensorboard", {}, None),
     ],
 )
@@ -333,3 +351,12 @@ def test_a_login_is_found_where_the_environment_has_put_it(
     monkeypatch.setattr("raft_ray.runs.trackers.prerequisites.find_spec", lambda name: name)
     (tmp_path / "token").write_text(f"machine api.wandb.ai login user password {KEY}")
     check_trackers([Tracker(tracker)])
+
+
+@pytest.mark.usefixtures("no_keys")
+def test_a_login_to_a_server_or_in_a_folder_of_ones_own_counts(monkeypatch: pytest.MonkeyPatch, tmp_path: Path) -> None:
+    monkeypatch.setattr("raft_ray.runs.trackers.prerequisites.find_spec", lambda name: name)
+    monkeypatch.setenv("WANDB_BASE_URL", "https://runs.example:8080/")
+    monkeypatch.setenv("SWANLAB_ROOT", str(tmp_path))
+    (tmp_path / ".netrc").write_text(f"machine runs.example login user password {KEY}")
+    check_trackers([Tracker.wandb, Tracker.swanlab])
