@@ -7,7 +7,7 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 
 import numpy as np
 
-from raft_ray.config import Config, DomainMetric, Dtype
+from raft_ray.config import Balance, Config, DomainMetric, Dtype, Method, Target
 from raft_ray.config.keys import assigned
 from raft_ray.config.settings import as_written, flatten, presets
 from raft_ray.config.usage import unread
@@ -121,6 +121,17 @@ def idle_keys(methods: list[Config]) -> Iterator[str]:
             by_part.setdefault(needs, {})[assigned(key, value)] = None
     for needs, keys in by_part.items():
         yield f"{', '.join(keys)}: without effect; needs {needs}"
+
+
+def unlike_presets(methods: list[Config]) -> Iterator[str]:
+    """Notes on what the presets `opd` and `sdft` set, and these methods lack where another preset names them."""
+    for each in methods:
+        uncapped = each.distill.balance is Balance.ema and each.distill.max_lambda is None
+        if each.distill.method is Method.opd and uncapped and each.teacher.path is None:
+            yield "distill.max_lambda=null: opd begins with a KL near 0, so that its λ explodes; its preset sets 100"
+    fusing = [each for each in methods if each.refine.enabled and each.refine.fuser != "none"]
+    if {each.target for each in fusing} - {Target.gold} == {Target.rewrite}:
+        yield f"refine.fuser={fusing[0].refine.fuser}: no method trains on fused answers; none saves fusion and judges"
 
 
 def few_steps(config: Config, rows: int) -> Iterator[str]:

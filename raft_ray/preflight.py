@@ -39,6 +39,7 @@ from raft_ray.notes import (
     short_rewrites,
     stretched_adapters,
     unlike_measures,
+    unlike_presets,
     unread_passages,
 )
 from raft_ray.refine.embed import Embed, make_embedder
@@ -149,6 +150,7 @@ def preflight(
         notes += [unread_passages(source, given), *known_questions(asked, given.prompts, "rehearsed")]
         unfit += given.bad
     train.bad += unfit
+    notes += unlike_presets(whole) if Scope.TRAIN in scope else []
     told = [note for note in dict.fromkeys([models.other_base(name), *notes, *idle_keys(whole)]) if note]
     return Prepared(whole_path(folder), context, train, test, told, validation, scope)
 

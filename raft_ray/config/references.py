@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import fields, is_dataclass
 from enum import Enum
 from typing import Any
@@ -102,10 +102,40 @@ def keep_references(config: Any, raw: Mapping[str, Any]) -> None:
             owner[path[-1]] = references[resolved]
 
 
+def in_row(path: tuple[Any, ...]) -> tuple[Any, ...]:
+    """What follows `run.overrides.NAME` or `compare.overrides.NAME` in a key's path; nothing of other keys."""
+    return path[3:] if path[1:2] == ("overrides",) else ()
+
+
+def check_not_varied(raw: Mapping[str, Any], grid: Iterable[str]) -> None:
+    """Refuse `${another.key}` where a grid or a row's overrides change that key: references are resolved once, before
+    those apply. `raw`: a config as plain containers, unresolved. `grid`: its keys. Raises `ConfigError`."""
+    changes: dict[tuple[Any, ...], set[str]] = {("compare", "grid"): set(grid)}
+    for path, _ in leaves(raw):
+        if in_row(path):
+            changes.setdefault(path[:3], set()).add(".".join(map(str, in_row(path))))
+    for path, value in leaves(raw):
+        own = ".".join(map(str, in_row(path) or path))
+        if own.startswith(("run.", "compare.", "eval.")):  # These hold for all rows.
+            continue
+        for dots, name in re.findall(r"\$\{\s*(\.*)([\w.]+)\s*\}", str(value)):
+            key = ".".join(map(str, (*path[: -len(dots)], name)))
+            for source, changed in changes.items():
+                applies = source in (path[:3], ("compare", "grid")) if in_row(path) else own not in changed
+                if applies and key in changed - {own}:
+                    raise ConfigError(
+                        f"{'.'.join(map(str, path))}={value}: would not follow the value that "
+                        f"{'.'.join(map(str, source))} gives to {key}; write both values into each row's overrides"
+                    )
+
+
 def check_no_credentials(values: Mapping[str, Any]) -> None:
     """Refuse a URI that holds credentials, and an API key in place of its variable's name: they would reach files and
     logs. Raises `ConfigError` naming the config's key, without the value."""
     for path, value in leaves(values):
+        # Before any error shows the value; without a space, YAML takes `api_key:VALUE` for a name.
+        if found := re.match(r"(?i).*?\bapi[_-]?key(?=$|[:=])", ".".join(map(str, path))):
+            raise ConfigError(f"{found[0]}: a config holds no API key; export it, and name the variable in api_key_env")
         is_name = not isinstance(value, str) or value in os.environ or (value.isidentifier() and value.isupper())
         if path[-1] == "api_key_env" and not is_name:
             raise ConfigError(

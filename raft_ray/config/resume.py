@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import os
 from collections.abc import Collection, Mapping
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
@@ -70,7 +71,7 @@ def settle_names(config: Config, overrides: list[str]) -> None:
     path = Path(config.run.dir) / "config.yaml"
     before: dict[Any, str] = {}
     if config.run.resume and path.is_file():
-        saved = settings.load(str(path))
+        saved = _saved(path)
         before = {key: text for key, _, text in texts(saved)}
         if not names(overrides, "model.date"):
             config.model.date = saved.model.date
@@ -100,9 +101,11 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     another = "start a new run with --run-dir"
     # The folder of a main run holds refined rows and every other model as well.
     retrain = another if longer and folder == Path(config.run.dir) else "remove that folder to train it anew"
-    saved, now = settings.flatten(settings.load(str(saved_path))), settings.flatten(config)
+    saved, now = settings.flatten(_saved(saved_path)), settings.flatten(config)
     # Until the first step, another learner, loss or rehearsal loses nothing.
     before_steps = {key for key in _CHECKPOINT if not key.startswith(("learner.", "distill.rehearsal.", *_LOSS))}
+    if saved["eval.every"] and config.eval.every:  # The same rows are held out.
+        before_steps.remove("eval.every")
     fixed = _CHECKPOINT | _FROM_FIRST_STEP | _rehearsed(config) if begun else before_steps
     for key, (was, value) in changed(saved, now, unused(config), {}).items():
         if key.startswith(apart):
@@ -150,6 +153,13 @@ def changes(before: Mapping[str, Any], now: Mapping[str, Any], config: Config) -
     """`KEY=VALUE (was VALUE)` of each key that had another value `before` and decides what `config` trains."""
     found = changed(before, now, unused(config), settings.flatten(Config()))
     return [f"{assigned(key, value)} (was {typed(was)})" for key, (was, value) in sorted(found.items())]
+
+
+def _saved(path: Path) -> Config:
+    """The config of a run folder, also without the variables that only its `run.dir` names."""
+    with suppress(ConfigError):
+        return settings.load(str(path))
+    return settings.load(str(path), [f"run.dir={path.parent}"])
 
 
 def _rehearsed(config: Config) -> set[str]:

@@ -27,7 +27,15 @@ from pydantic import TypeAdapter, ValidationError
 import raft_ray
 from raft_ray.config import Balance, Config, DistillConfig, Dtype, Loss, Method, ModelConfig, Target
 from raft_ray.config.keys import is_section, key_at, keys, nearest, number_for_boolean, refusal, type_at, without_null
-from raft_ray.config.references import at_revision, check_no_credentials, keep_references, leaves, shown
+from raft_ray.config.references import (
+    at_revision,
+    check_no_credentials,
+    check_not_varied,
+    in_row,
+    keep_references,
+    leaves,
+    shown,
+)
 from raft_ray.errors import ConfigError, first_line
 from raft_ray.files import home, write_whole
 from raft_ray.machine import gpus_lack_bfloat16
@@ -172,6 +180,9 @@ def make(below: Config, layers: list[_Layer]) -> Config:
     for (at, value), (unfit, what) in product(leaves(resolved), _NO_TEXT.items()):
         if isinstance(value, str) and re.search(unfit, value):
             raise ConfigError(f"{where(at)}{'.'.join(map(str, at))}: has {what}")
+    for at, value in leaves(resolved):
+        if value in ("None", "none") and without_null(kind := type_at(at)) != kind:  # It would name a file or folder.
+            raise ConfigError(f"{where(at)}{'.'.join(map(str, at))}={value}: for no value write null")
     if path := number_for_boolean(resolved):
         raise ConfigError(f"{where(path)}{refusal(path, raw)}")
     try:
@@ -180,6 +191,7 @@ def make(below: Config, layers: list[_Layer]) -> Config:
         first = error.errors(include_url=False)[0]
         path = key_at(first["loc"])
         raise ConfigError(f"{where(path)}{refusal(path, raw, first['type'])}") from error
+    check_not_varied(raw, made.compare.grid)
     keep_references(made, raw)
     return made
 
@@ -192,7 +204,7 @@ def _adapter() -> TypeAdapter[Config]:
 def _merged(below: Any, above: Any, path: tuple[str, ...] = ()) -> Any:
     """The values of `above` over those of `below`; a section with all its keys commented out sets nothing, any other
     mapping without names (`compare.grid={}`) has none of those below."""
-    if isinstance(below, dict) and above in (None, {}) and is_section(type_at(path)):
+    if isinstance(below, dict) and above == {} and is_section(type_at(path)):
         return below
     if not (above and isinstance(below, dict) and isinstance(above, dict)):
         return above
@@ -247,6 +259,7 @@ def read(path: Path) -> dict[str, Any]:
         with _understood(str(path)):
             loader = _Loader(path.read_text(encoding="utf-8"))
             root = loader.get_single_node()
+            _fill_sections(root)
             content: Any = root and loader.construct_document(root)  # None for an empty file
     except UnicodeDecodeError as error:
         raise ConfigError(f"{path}: not a text file in UTF-8") from error
@@ -266,6 +279,18 @@ def read(path: Path) -> dict[str, Any]:
             raise ConfigError(f"{path}: {what}")
     # As in compose files, `x-` begins the names of what is there for its anchor.
     return {key: value for key, value in (content or {}).items() if not str(key).startswith("x-")}
+
+
+def _fill_sections(node: yaml.Node | None, path: tuple[str, ...] = ()) -> None:
+    """Make `{}` of each section whose keys are all commented out. YAML reads it as it reads `lora: null`, which is
+    refused: whoever writes that wants something turned off."""
+    if not isinstance(node, yaml.MappingNode):
+        return
+    for place, (key, value) in enumerate(node.value):
+        at = (*path, str(key.value))
+        if value.value == "" and is_section(type_at(in_row(at) or at)):
+            node.value[place] = key, yaml.MappingNode("tag:yaml.org,2002:map", [])
+        _fill_sections(value, at)
 
 
 def _parse(override: str) -> dict[str, Any]:

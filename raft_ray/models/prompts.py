@@ -145,7 +145,8 @@ class PromptEncoder:
         while len(ids) > room and keep > 0:
             # At least one token less each time: joins can make the text a token longer than counted.
             keep = max(0, keep - max(1, len(ids) - room))
-            ids = self._with_reference(messages, str(chat.tokenizer.decode(tokens[:keep])))
+            # A cut between the bytes of one character decodes to U+FFFD.
+            ids = self._with_reference(messages, str(chat.tokenizer.decode(tokens[:keep])).rstrip("\ufffd"))
         if len(ids) > room:
             without = " without any reference" if shortens else ""
             fix = "raise model.context" if shortens else "set teacher.on_long_reference=shorten, or raise model.context"

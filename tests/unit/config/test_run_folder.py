@@ -329,3 +329,21 @@ def test_another_loss_never_costs_stage_1(tmp_path: Path, key: str) -> None:
     check_run_dir(resumed := settings.load(str(run), ["run.resume=true", key]))
     (run / "metrics.jsonl").write_text('{"step": 0}\n')
     assert f"data.train={run}/refined refine.enabled=false keeps stage 1" in check_folder(resumed)
+
+
+def test_before_the_first_step_evaluations_may_be_spaced_otherwise(tmp_path: Path) -> None:
+    folder = tmp_path / "run"
+    started(folder, "eval.every=2")
+    check_same_run(fine(f"run.dir={folder}", "eval.every=4"), folder)
+    with pytest.raises(ConfigError, match=r"^eval\.every=0"):
+        check_same_run(fine(f"run.dir={folder}"), folder)
+
+
+def test_a_run_is_resumed_without_the_variable_that_named_its_folder(tmp_path: Path) -> None:
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("SCRATCH_OF_RUNS", str(tmp_path))
+        started(tmp_path / "run", "run.dir=${oc.env:SCRATCH_OF_RUNS}/run")
+    config = fine(f"run.dir={tmp_path}/run", "run.resume=true")
+    settle_names(config, [])
+    check_same_run(config, tmp_path / "run")
+    assert config.run.dir == f"{tmp_path}/run"

@@ -1,8 +1,9 @@
 from __future__ import annotations
 
 import re
+from contextlib import nullcontext
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import pytest
 import yaml
@@ -333,3 +334,54 @@ def test_every_number_of_a_stage_1_model_has_a_range() -> None:
     assert len(numbers) == 10
     for name in numbers:
         assert f"refine.models.big.{name}=-1" in refused(f"refine.models.big={{path: x, {name}: -1}}")
+
+
+@pytest.mark.parametrize("section", sorted({key.rpartition(".")[0] for key in keys()}))
+def test_null_turns_no_section_off_and_is_refused(section: str) -> None:
+    assert f"{section} is a section, not a key" in refused(f"{section}=null")
+
+
+def test_a_rows_section_may_be_commented_out_but_not_null(tmp_path: Path) -> None:
+    file = tmp_path / "own.yaml"
+    text = "learner: {lora: {rank: 8}}\nrun:\n  overrides:\n    sft:\n      learner:\n        lora:"
+    file.write_text(text)
+    assert settings.for_method(settings.load(str(file)), "sft").learner.lora.rank == 8
+    file.write_text(f"{text} null")
+    with pytest.raises(ConfigError, match=r"learner\.lora is a section"):
+        settings.for_method(settings.load(str(file)), "sft")
+
+
+def test_pythons_none_names_no_file() -> None:
+    optional = [key for key, kind in keys().items() if type(None) in get_args(kind)]
+    assert "run.storage" in optional
+    for key in optional:
+        assert refused(f"{key}=None") == f"{key}=None: for no value write null"
+
+
+@pytest.mark.parametrize(
+    ("given", "source"),
+    [
+        (["learner.lora.alpha=${learner.lora.rank}", "compare.grid={learner.lora.rank: [8, 64]}"], "compare.grid"),
+        (["learner.lora.alpha=${.rank}", "compare.overrides.sft.learner.lora.rank=64"], "compare.overrides.sft"),
+        (["run.overrides.sft.learner.lora={rank: 64, alpha: '${learner.lora.rank}'}"], "run.overrides.sft"),
+        (["learner.lora.alpha=${.rank}", "run.overrides.sft.learner.lora={rank: 64, alpha: '${.rank}'}"], None),
+        (["run.dir=runs/${learner.lr}", "run.overrides.sft.learner.lr=${learner.lr}"], None),
+    ],
+)
+def test_a_reference_that_would_not_follow_a_rows_value_is_refused(given: list[str], source: str | None) -> None:
+    with pytest.raises(ConfigError, match=f"that {source} gives to learner.lora.rank") if source else nullcontext():
+        settings.load("raft", ["learner.lora.rank=8", *given])
+
+
+@pytest.mark.parametrize(
+    "given",
+    [
+        "compare.overrides.big.refine.models.a.api_key=sk-SECRET",
+        "refine.models=[{model: m, api_key: sk-SECRET}]",
+        "refine.models.a={api_key:sk-SECRET}",
+    ],
+)
+def test_an_api_key_is_refused_wherever_it_stands_and_not_shown(given: str) -> None:
+    said = refused(given)
+    assert "api_key: a config holds no API key" in said
+    assert "SECRET" not in said

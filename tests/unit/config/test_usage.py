@@ -9,7 +9,7 @@ from raft_ray.config import Config, settings
 from raft_ray.config.keys import keys
 from raft_ray.config.resume import deciding
 from raft_ray.config.usage import _parts, unused
-from raft_ray.notes import idle_keys
+from raft_ray.notes import idle_keys, unlike_presets
 
 SFT, REHEARSAL = "distill.method=sft", "distill.rehearsal.rows=4"
 
@@ -92,3 +92,14 @@ def test_a_value_of_one_row_that_it_does_not_read_is_told_though_another_row_rea
     replay = settings.for_method(raft, "sft", {"distill": {"rehearsal": {"kind": "replay"}}})
     (note,) = idle_keys([raft, replay])
     assert note.startswith("distill.rehearsal.kind=replay: without effect; needs rehearsal")
+
+
+def test_a_method_that_lacks_what_its_own_preset_sets_gets_a_note() -> None:
+    def noted(*methods: Config) -> list[str]:
+        return [note.partition(":")[0] for note in unlike_presets(list(methods))]
+
+    raft = fine()
+    opd, sdft = (settings.for_method(raft, name) for name in ("opd", "sdft"))
+    assert noted(raft, opd, sdft) == ["distill.max_lambda=null"]
+    assert noted(sdft) == ["refine.fuser=self"]
+    assert [name for name in settings.presets() if noted(settings.load(name))] == []

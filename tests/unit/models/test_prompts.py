@@ -130,3 +130,11 @@ def test_a_process_that_is_given_the_encoded_rows_holds_none_of_their_tokens() -
         assert 47 not in read
     with pytest.raises(ValueError, match="row 48 comes after row 46"):
         table.extend([EncodedRow(48, [], [], [])])
+
+
+def test_a_reference_is_not_cut_within_a_character(encoder: PromptEncoder) -> None:
+    for context in range(394, 400):
+        shortening = replace(encoder, context=context, on_long_reference=OnLongReference.shorten)
+        text = encoder.chat.tokenizer.decode(shortening.teacher_prompt(QUESTION, "镭" * 400))
+        assert "镭" in text
+        assert "\ufffd" not in text
