@@ -196,7 +196,7 @@ class Flow:
             if actor.version != self.published.version:
                 with self._metrics.doing(actor, Activity.LOADING, batch.step) as clock:
                     await self._load(actor)
-                    self._metrics.longest(batch.step, "load", clock())
+                    self._metrics.worked(batch.step, "load", actor.name, clock())
             await (self._evaluate(actor, batch) if isinstance(batch, ValidationBatch) else self._generate(actor, batch))
             actor.batch = None
 
@@ -204,12 +204,12 @@ class Flow:
         """A rollout actor samples a rollout batch, which goes on to a teacher."""
         begun = self._metrics.now()
         infos_ref, trajectories = actor.handle.generate.options(num_returns=2).remote(batch)
-        self._metrics.seconds[batch.step]["dispatch"] += self._metrics.now() - begun
+        self._metrics.worked(batch.step, "dispatch", "pipeline", self._metrics.now() - begun)
         rows = len(batch.sample_ids)
         with self._metrics.doing(actor, Activity.GENERATING, batch.step) as clock:
             limit = self._limits.of("generate", self._rollouts.timeout, rows)
             infos = await within(infos_ref, limit, actor.who, f"generating {batch}")
-            self._metrics.longest(batch.step, "rollout", clock())
+            self._metrics.worked(batch.step, "rollout", actor.name, clock())
             # As if its longest answer had all the tokens that one may have: a later one may.
             whole = self._config.longest_rollout / max(1, *(info.length for info in infos))
             self._limits.took("generate", clock() * whole, rows)
@@ -264,13 +264,13 @@ class Flow:
         """A teacher scores a rollout batch, which is then ready for the learners."""
         begun = self._metrics.now()
         head, *samples = actor.handle.score.options(num_returns=1 + len(batch.sample_ids)).remote(trajectories)
-        self._metrics.seconds[batch.step]["dispatch"] += self._metrics.now() - begun
+        self._metrics.worked(batch.step, "dispatch", "pipeline", self._metrics.now() - begun)
         with self._metrics.doing(actor, Activity.SCORING, batch.step) as clock:
             limit = self._limits.of("score", self._teachers.timeout, tokens)
             infos, seconds = await within(head, limit, actor.who, f"scoring {batch}")
             self._limits.took("score", clock(), tokens)
         actor.rows += len(batch.sample_ids)
-        self._metrics.seconds[batch.step]["teacher"] += seconds
+        self._metrics.worked(batch.step, "teacher", actor.name, seconds)
         self.ledger.scored(batch, list(zip(infos, samples, strict=True)))
         if self.ledger.generated_whole(batch.step):
             self.loops.notify()

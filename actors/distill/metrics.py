@@ -36,8 +36,8 @@ class Metrics:
         self._zero = time.perf_counter()
         self._spans: deque[Span] = deque(maxlen=20_000)
         self._steps: deque[tuple[float, dict[str, Any]]] = deque(maxlen=RECENT)
-        self.seconds: dict[int, dict[str, float]] = defaultdict(lambda: defaultdict(float))
-        """Work for steps that are not done, by phase."""
+        self.work: dict[int, dict[str, dict[str, float]]] = defaultdict(lambda: defaultdict(lambda: defaultdict(float)))
+        """Seconds for steps that are not done, by step, phase and actor."""
 
     def now(self) -> float:
         """Seconds since this process began."""
@@ -60,9 +60,13 @@ class Metrics:
                 self._note(Span("learner", what, step, at, at + length))
                 at += length
 
-    def longest(self, step: int, phase: str, seconds: float) -> None:
-        """Work for a step that goes on side by side: the longest counts."""
-        self.seconds[step][phase] = max(self.seconds[step][phase], seconds)
+    def worked(self, step: int, phase: str, who: str, seconds: float) -> None:
+        """Work for a step. That of one actor adds up."""
+        self.work[step][phase][who] += seconds
+
+    def phases(self, step: int) -> dict[str, float]:
+        """Seconds by phase of a step that is done. Actors work side by side, so the busiest counts."""
+        return {phase: max(actors.values()) for phase, actors in self.work.pop(step, {}).items()}
 
     def step_done(self, metrics: dict[str, Any]) -> None:
         self._steps.append((self.now(), metrics))

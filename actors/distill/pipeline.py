@@ -149,7 +149,7 @@ class PipelineActor:
             self.notice(f"{self._cause or 'an actor was lost'}; the learners start again from {start}")
         self._has_begun, self._cause = True, None
         self._validation.begin()
-        self._metrics.seconds.clear()
+        self._metrics.work.clear()
         self._looked = self._metrics.now()
         self._ranks.clear()
         self._going = self._new_flow(weights)
@@ -216,7 +216,7 @@ class PipelineActor:
         announce("pipeline", "publish", weights.version)
         step = weights.version - 1
         self._metrics.learned(step, record["seconds"])
-        record["seconds"] |= self._metrics.seconds.pop(step, {})
+        record["seconds"] |= self._metrics.phases(step)
         quarantined = self._flow.ledger.quarantined_of(step)
         record["object_store_peak"] = self._flow.ledger.nbytes
         infos = self._flow.ledger.done(step)

@@ -39,6 +39,7 @@ def summarise_methods(
             **measured(blocks),
             "scores": {score: _score(score, name, reference, verdicts) for score in scores},
             "ifeval_kinds": _kinds(blocks),
+            "unjudged": sum(map(_unjudged, blocks)),
         }
         for name, blocks in methods.items()
     }
@@ -89,3 +90,10 @@ def _kinds(blocks: Sequence[Block]) -> dict[str, Any] | None:
     """What was followed by kind of instruction, of all seeds together; none where one was not counted."""
     found = [kinds for block in blocks if (kinds := (block.get("ifeval") or {}).get("kinds"))]
     return joined(found) if len(found) == len(blocks) else None
+
+
+def _unjudged(block: Block) -> int:
+    """How many answers count against a model because no judge could score them."""
+    domain = block.get("domain") or {}
+    parts = block.get("open"), domain.get("judged") if domain.get("metric") == "judged" else None
+    return sum(part.get("unjudged", 0) for part in parts if part)

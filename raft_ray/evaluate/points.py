@@ -69,7 +69,9 @@ def reported(grid: Grid, questions: Sequence[int]) -> Grid:
     """Every evaluation with the domain's verdicts on these questions alone, which `choose_points` did not see."""
 
     def cut(block: Block) -> Block:
-        return block | {"domain": {"correct": [block["domain"]["correct"][place] for place in questions]}}
+        correct = [block["domain"]["correct"][place] for place in questions]
+        judged = {key: block["domain"][key] for key in ("metric", "judged") if key in block["domain"]}
+        return block | {"domain": {"correct": correct, **judged}}
 
     return {name: {point: [*map(cut, blocks)] for point, blocks in points.items()} for name, points in grid.items()}
 

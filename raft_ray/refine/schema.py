@@ -185,7 +185,7 @@ def write_summary(folder: Path, summary: dict[str, Any]) -> None:
 
 def answer_source(row: RefinedRow | dict[str, Any]) -> str:
     """Who wrote the fused answer ŷ, the text that training uses: `gold`, `rewrite`, `fuse` or another writer."""
-    if not row["accepted"]:
+    if not row["accepted"] or row["fused"] == row["answer"]:
         return "gold"
     chosen = (candidate["source"] for candidate in row["candidates"] or [] if candidate["text"] == row["fused"])
     return next(chosen, "rewrite")
@@ -205,10 +205,18 @@ def summarise(rows: Iterable[RefinedRow]) -> dict[str, Any]:
     return {"rows": number, "accepted": accepted, **{name: dict(of.most_common()) for name, of in counts.items()}}
 
 
+def describe_copies(rows: int, accepted: int, sources: dict[str, int]) -> str:
+    """`, 27 of them a copy of the gold answer`, which passes every filter and changes nothing; empty without any.
+    `sources`: rows by `answer_source`."""
+    copies = sources.get("gold", 0) - (rows - accepted)
+    return f", {copies:,} of them a copy of the gold answer" if copies > 0 else ""
+
+
 def describe_summary(summary: dict[str, Any], folder: Path) -> str:
     """How many rows have a refined answer, what the others were refused for, which roles did not work, and how to
     have models asked again that gave no text. `folder`: of the refined rows."""
     said = f"{summary['accepted']:,} of {summary['rows']:,} rows have a refined answer"
+    said += describe_copies(summary["rows"], summary["accepted"], summary.get("sources", {}))
     if refused := ", ".join(f"{reason} {count:,}" for reason, count in summary["refused"].items()):
         said += f"; the others keep the gold answer ({refused})"
     if 2 * summary["refused"].get("similarity", 0) > summary["rows"]:

@@ -117,8 +117,10 @@ class Chart:
 
     def read(self, x: Format, y: Format) -> None:
         """How the numbers at the axes read."""
-        self.axes.xaxis.set_major_formatter(lambda value, _: x(value))
-        self.axes.yaxis.set_major_formatter(lambda value, _: y(value))
+        for axis, form in ((self.axes.xaxis, x), (self.axes.yaxis, y)):
+            # Ticks may lie between whole percents.
+            exact = (lambda value: f"{round(100 * value, 6):g}%") if form is whole_percent else form
+            axis.set_major_formatter(lambda value, _, exact=exact: exact(value))
 
     def hover(self, lines: Sequence[pd.Series], form: Format) -> None:
         """Invisible bands side by side that say to the pointer which values are there. They are no artists: a hundred

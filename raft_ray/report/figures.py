@@ -27,16 +27,17 @@ def training_figures(run: Run) -> list[Figure]:
     drift += "; dashed: the budget (distill.drift_budget)." if budget else "."
     ratio = "L_SFT over λ · L_KL; at 1 (dashed) the two weigh the same in the sum."
     weight = "L = L_SFT + λ · L_KL; a drift budget's λ weighs rehearsal, too."
+    given = " (with distill.off_policy the given answers)"
     cut = "Share cut at rollout.max_new_tokens."
     figures = [
         curve("SFT loss", "sft_loss", sft),
-        curve("KL loss", "kl_loss", "Teacher to student on the student's own responses, with T²."),
+        curve("KL loss", "kl_loss", f"Teacher to student on the student's own responses{given}, with T²."),
         rehearsed("Rehearsal KL", "rehearsal_kl", rehearsal),
         rehearsed("Rehearsal loss", "rehearsal_ce", replay),
         rehearsed("Drift", "drift", drift, zero=True, reference=budget),
         curve("CE/KL ratio", "ce_kl_ratio", ratio, log=True, reference=1.0),
         curve("Weight λ of the KL", "lambda", weight, log=True, smooth=False),
-        curve("Response length", "response_length", "Tokens, mean of the step's rollouts.", zero=True),
+        curve("Response length", "response_length", f"Tokens, mean of the step's rollouts{given}.", zero=True),
         curve("Truncated responses", "truncated", cut, zero=True, form=whole_percent),
         _mass(run),
         curve("Gradient norm", "grad_norm", "Global, before clipping.", log=True),

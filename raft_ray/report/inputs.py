@@ -27,6 +27,7 @@ from raft_ray.refine.schema import SUMMARY, part_files
 from raft_ray.report.refine_facts import Facts, Record, read_facts
 from raft_ray.report.words import in_order
 from raft_ray.runs.records import EVALUATIONS
+from raft_ray.runs.trained import read_trained
 
 T = TypeVar("T")
 
@@ -73,12 +74,15 @@ class Run:
     """The compatibility gap of the refined rows, if it was measured."""
     evaluation: dict[str, Record] = field(default_factory=dict)
     """`methods` of eval.json, in `in_order`; empty without one."""
+    trained: Blocks = field(default_factory=dict)
+    """By method, `raft_ray.json` of its model."""
     written: str | None = None
     """When the newest of the files was written."""
 
     def setting(self, key: str) -> Any:
         """`config.yaml`'s value of a dotted key, or None where it is not there."""
-        return at(self.config, key)
+        value = at(self.config, key)
+        return None if value == settings.MISSING else value
 
 
 def at(value: Any, key: str) -> Any:
@@ -122,6 +126,7 @@ def read_run(folder: Path) -> Run:
         summary=_checked(_SUMMARY, read_json(left), str(left)) if left.exists() else {},
         gap=read_gap(folder / "refined"),
         evaluation=evaluation.get("methods", {}),
+        trained=each(lambda place: vars(made) if (made := read_trained(place / "model")) else {}),
         written=f"{datetime.fromtimestamp(max(written), UTC):%Y-%m-%d %H:%M} UTC" if written else None,
     )
 

@@ -22,10 +22,15 @@ NOT_EVALUATED = "this run has no eval.json. `raft-ray eval RUN` measures its mod
 
 def title(run: Run) -> str:
     """`RAFT: model on data`, or the folder's name."""
-    model, data = run.setting("model.path"), run.setting("data.train")
+    model, data = _given(run) or run.setting("model.path"), run.setting("data.train")
     if model is None or data is None:
         return f"{method_label(run.main)}: {run.folder.resolve().name}"
     return f"{method_label(run.main)}: {last_part(model)} on {last_part(data)}"
+
+
+def _given(run: Run) -> str | None:
+    """The model that `raft-ray eval` measured beside `model.path`."""
+    return at(run.evaluation, "model.model")
 
 
 def sections(run: Run) -> list[Section]:
@@ -70,8 +75,11 @@ def facts(run: Run) -> dict[str, Any]:
     """What was trained on what."""
     rows, set_to = run.metrics.get(run.main, []), run.setting
     trained = run.refined.rows if run.refined is not None else run.trace.rows if run.trace else None
+    given = _given(run)
     found = {
-        "Model": set_to("model.path"),
+        "Model": given or set_to("model.path"),
+        "Base": set_to("model.path") if given else None,
+        "Adapter on the base": set_to("model.adapter"),
         "Precision": set_to("model.dtype"),
         "Domain data": set_to("data.train"),
         "Test questions": set_to("data.test"),
@@ -82,6 +90,13 @@ def facts(run: Run) -> dict[str, Any]:
         "Seed": set_to("run.seed"),
         "Filter τ": set_to("refine.tau") if run.refined else None,
     }
+    if rows and (rank := set_to("learner.lora.rank")):
+        base = set_to("learner.lora.base")
+        found["LoRA"] = f"rank {rank}" + (f", base in {base}" if base in ("4bit", "8bit") else "")
+    if rows and set_to("distill.loss") != "ce":
+        found["Loss"] = set_to("distill.loss")
+    if any(row.get("teacher_mass") is not None for row in rows):
+        found["Teacher"] = set_to("teacher.path")
     balance = set_to("distill.balance")
     if run.config and any(row.get("kl_loss") is not None for row in rows):
         weight = {"fixed": f"λ = {set_to('distill.fixed_lambda')}", "budget": "λ by the drift"}
@@ -143,14 +158,14 @@ def _results(run: Run) -> list[Part]:
 
 
 def _trained(run: Run, name: str) -> str:
-    """`60 steps, lr 2e-04` of a method that has metrics."""
+    """`60 steps, peak lr 0.0002` of a method that has metrics."""
     rows = run.metrics.get(name)
     if not rows:
         return "untouched" if name == "base" else ""
     chosen = at(run.evaluation.get(name), "weights_of")
     taken = f", weights of step {chosen}" if chosen is not None else ""
     rates = [row["lr"] for row in rows if row.get("lr")]
-    return f"{len(rows):,} steps{taken}" + (f", lr {max(rates):.3g}" if rates else "")
+    return f"{len(rows):,} steps{taken}" + (f", peak lr {max(rates):.3g}" if rates else "")
 
 
 def _training(run: Run) -> list[Part]:
@@ -179,5 +194,5 @@ def _training(run: Run) -> list[Part]:
 
 def _validation(run: Run) -> list[Part]:
     """Curves of the evaluations made meanwhile, and which weights became the models."""
-    notes: list[Part] = [("quiet", text) for text in chosen_weights(run.evaluation)]
+    notes: list[Part] = [("quiet", text) for text in chosen_weights(run.trained | run.evaluation)]
     return drawn(*evaluation_figures(run)) + notes if run.evaluations else []

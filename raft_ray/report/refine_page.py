@@ -6,7 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from raft_ray.refine.gap import CONDITIONED, describe, describe_reference
-from raft_ray.refine.schema import answer_source
+from raft_ray.refine.schema import answer_source, describe_copies
 from raft_ray.report.charts import Series, line_chart, stacked_bars
 from raft_ray.report.inputs import Record, Run
 from raft_ray.report.parts import Bar, Column, Example, Figure, Part, Section, Table, TableRow, drawn, empty_section
@@ -63,7 +63,8 @@ def sections(run: Run, refined: Facts) -> list[Section]:
         absent, verdict = empty_section(reason), Verdict(f"{reason[0].upper()}{reason[1:]}")
     else:
         share = exact_percent(refined.accepted / refined.rows)
-        headline = f"{refined.accepted:,} of {refined.rows:,} rows have a refined answer ({share})."
+        copies = describe_copies(refined.rows, refined.accepted, refined.sources)
+        headline = f"{refined.accepted:,} of {refined.rows:,} rows have a refined answer ({share}){copies}."
         absent, verdict = [], Verdict(headline, _claims(run, refined))
     each = max(1, REFUSED_SAMPLES // max(1, len(refined.refused)))
     return [

@@ -102,8 +102,8 @@ def time_parts(run: Run) -> list[Part]:
         whose = "Rollout, teacher and" if "teacher" in beside(run, run.main) else "Rollout and"
         said = (
             f"{whose} loading weights run beside the learner. The bars split the wall time and count them as far as "
-            "the learner waited; the table has their whole time. "
-            f"Hidden behind the learner's work: {', '.join(hidden)}."
+            "the learner waited; the table has the whole time of each role's busiest actor. "
+            f"Hidden behind other work: {', '.join(hidden)}."
         )
         parts.append(("quiet", said))
     if run.summary:

@@ -20,7 +20,7 @@ SIGNIFICANT = 0.05
 SAME_DRIFT = 1.25
 """Drifts within this factor of each other are called about the same."""
 FAR_BEHIND, LITTLE_KEPT = 0.05, 0.8
-"""A domain accuracy that far below the rival's, or no more of a general score than this share of the base's, does not
+"""A domain accuracy that far from the rival's, or no more of a general score than this share of the base's, does not
 pass for equal where the questions are too few to tell it from chance."""
 
 
@@ -96,7 +96,7 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
     on_base, against = at(own, "scores.domain.on_base"), at(own, "scores.domain.against")
     gained, learned = (min(sign(test), sign_of_models(test)) if test else None for test in (on_base, against))
     moved, behind = drift_sign(at(own, "drift.mean"), at(rival, "drift.mean")), is_behind(against)
-    said = _standing(other, gained, learned, moved, behind=behind)
+    said = _standing(other, gained, learned, moved, against)
     # A small drift does not rule out such a loss.
     lost = _losses(own["scores"], lambda kept: sign_of_models(kept["on_base"]) < 0)
     doubts = _doubts(own, methods.get(BASE), rival, other)
@@ -110,7 +110,7 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
         text = f"{name} was trained with too few seeds to say whether it learned the domain "
         text += f"({right} right, the base {before}); name more in compare.seeds."
         if learned == -1 or behind or moved in (0, 1):
-            text += f" It {_standing(other, None, learned, moved, behind=behind)}."
+            text += f" It {_standing(other, None, learned, moved, against)}."
     elif not rival and said:
         absent = f"result of row {reference}" if reference else "other trained method"
         text = f"{name} {said}, measured against the base model; no {absent} to compare with."
@@ -129,17 +129,20 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
     return " ".join([text, *([f"It lost {lost}."] if lost else []), *doubts])
 
 
-def _standing(rival: str, gained: int | None, learned: int | None, moved: int | None, *, behind: bool) -> str:
+def _standing(rival: str, gained: int | None, learned: int | None, moved: int | None, test: Record | None) -> str:
     """`learned less than SFT but stayed closer to the base model`; empty where nothing was measured. `rival`: empty
     without one. `gained`, `learned`: the `sign` of the domain accuracy's difference to the base and to the rival;
-    `moved`: the `drift_sign` beside the rival; `behind`: see `is_behind`."""
+    `moved`: the `drift_sign` beside the rival; `test`: of the domain accuracy against the rival's."""
     said = []
     if gained is not None and (gained <= 0 or not rival):
         said.append({1: "learned", 0: "did not clearly learn", -1: "got worse on"}[gained] + " the domain")
         learned = -1  # To have learned as much as another says nothing then.
-    elif behind:
+    elif is_behind(test):
         said.append(f"may have learned less than {rival}")
         learned = -1
+    elif test and learned == 0 and round(test["difference"]["mean"], 9) >= FAR_BEHIND:
+        said.append(f"may have learned more than {rival}")
+        learned = 1
     elif learned is not None:
         said.append({1: "learned more than", 0: "learned about as much as", -1: "learned less than"}[learned])
         said[0] += f" {rival}"
@@ -150,14 +153,14 @@ def _standing(rival: str, gained: int | None, learned: int | None, moved: int | 
 
 
 def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) -> list[str]:
-    """Sentences on what tests and means hide: a large loss on few questions, a model that fell silent, and a rival
-    (called `other`) that broke down, in all seeds or in one."""
+    """Sentences on what tests and means hide: a large loss on few questions, a model that fell silent or does not end,
+    a rival (called `other`) that broke down, a seed unlike the others, and judges that failed."""
     said = []
     lost = _losses(own["scores"], lambda kept: kept["retention"] <= LITTLE_KEPT and not sign_of_models(kept["on_base"]))
     if lost:
         said.append(f"It may have lost {lost}; more questions would tell.")
     words, before = at(own, "words.mean"), at(base, "words.mean")
-    if before and words is not None and words < before / 2:
+    if before and words is not None and not before / 2 <= words <= 2 * before:
         said.append(f"Its general answers have {format_percent(words / before)} of the base's length.")
     if (gained := at(rival, "scores.domain.on_base")) and sign_of_models(gained) < 0:
         said.append(f"{other} got worse on the domain, so beating it says little.")
@@ -165,6 +168,11 @@ def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) 
     if None not in (drift, at(seeds, "low")) and seeds["low"] <= drift < seeds["mean"]:
         least, most = (format_number(seeds[end], 2) for end in ("low", "high"))
         said.append(f"A seed of {other} drifted no further (its seeds: {least} to {most}).")
+    elif seeds and (furthest := at(own, "drift.high")) is not None and drift < seeds["mean"] <= furthest:
+        said.append(f"One of its seeds drifted at least as far as {other} ({format_number(furthest, 2)}).")
+    whose = {"its own": own, f"{other}'s": rival, "the base's": base}
+    if unjudged := [f"{count:,} of {name}" for name, one in whose.items() if (count := at(one, "unjudged"))]:
+        said.append(f"Answers that no judge could score count as wrong: {', '.join(unjudged)}.")
     return said
 
 

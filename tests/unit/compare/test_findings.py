@@ -10,6 +10,7 @@ import pytest
 from plain_comparison import compare, evaluation
 
 from raft_ray.compare.findings import DRIFT_ALONE, ONE_SEED, findings
+from raft_ray.evaluate.points import reported
 from raft_ray.report.verdict import verdict
 
 QUESTIONS = 200
@@ -152,7 +153,8 @@ def test_seeds_that_are_too_few_for_the_domain_hide_no_loss() -> None:
         ([(0, 20), (12, 20)], "RAFT got worse on the domain but stayed closer to the base model."),
         (
             [(116, 30), (124, 40)],
-            "RAFT kept its promise on this data: it learned about as much as SFT and stayed closer to the base model.",
+            "RAFT kept its promise on this data: it may have learned more than SFT and stayed closer to the base "
+            "model.",
         ),
     ],
 )
@@ -302,3 +304,25 @@ def test_beating_a_broken_rival_is_no_good_news() -> None:
     found = verdict("raft", {name: {"domain": domain} for name, domain in domains.items()})
     assert "SFT got worse on the domain" in found.headline
     assert (found.claims[0].tone, "Below the base" in found.claims[0].text) == ("even", True)
+
+
+@pytest.mark.parametrize("metric", ["judged", "contains"])
+def test_a_judge_that_failed_on_the_rivals_answers_casts_doubt_where_it_counts(metric: str) -> None:
+    sft = _block(100, 0.5)
+    sft["domain"] |= {"metric": metric, "judged": {"unjudged": 70}}
+    (sft,) = reported({"sft": {"": [sft]}}, range(QUESTIONS))["sft"][""]
+    said = summary(compare(_methods(sft=[sft], raft=[_block(160, 0.1)])))
+    assert said.startswith("RAFT may have kept") == said.endswith("wrong: 70 of SFT's.") == (metric == "judged")
+
+
+def test_a_seed_that_broke_the_promise_and_answers_without_an_end_cast_doubt() -> None:
+    said = summary(compare(_methods(raft=[_block(100, 0.02), _block(100, 0.6)])))
+    assert said.startswith("RAFT may have kept")
+    assert said.endswith("One of its seeds drifted at least as far as SFT (0.6).")
+    said = summary(compare(_methods(raft=[_block(100, 0.1) | {"length": {"words_mean": 400.0}}])))
+    assert said.endswith("Its general answers have 500% of the base's length.")
+
+
+def test_a_large_lead_that_is_not_proven_is_not_called_level() -> None:
+    rows = {"sft": [_block(60, 0.5), _block(130, 0.5)], "raft": [_block(180, 0.1), _block(182, 0.1)]}
+    assert "it may have learned more than SFT and stayed closer" in summary(compare(_methods(**rows)))

@@ -238,3 +238,11 @@ def test_room_is_what_is_free_without_what_the_other_roles_need(
     monkeypatch.setattr(slots_module, "available_resources_per_node", lambda: dict(enumerate(nodes)))
     monkeypatch.setattr(slots_module, "claimed", lambda by_others: (3.0, 1.0) if total["CPU"] == 11 else (0.0, 0.0))
     assert free_slots(settings.load("raft", ["data.train=unused.jsonl", *keys]), have) == (room, reserved)
+
+
+def test_a_phase_of_a_step_takes_what_its_busiest_actor_worked() -> None:
+    metrics = Metrics(Mock())
+    for who, seconds in (("rollout-0", 2.0), ("rollout-1", 3.0), ("rollout-0", 2.0)):
+        metrics.worked(7, "rollout", who, seconds)
+    assert metrics.phases(7) == {"rollout": 4.0}
+    assert not metrics.work

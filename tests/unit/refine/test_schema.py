@@ -183,3 +183,10 @@ def test_a_fuser_or_judge_that_does_not_work_is_named_though_every_row_has_an_an
         for count in (1, 2):
             spent = spending({("fuser self", "misses"): 3, ("fuser self", what): count}, {}, RefineConfig())
             assert (said in describe_summary(found | spent, tmp_path)) == (count == 2)
+
+
+def test_a_copy_of_the_gold_answer_is_counted_as_one(tmp_path: Path) -> None:
+    row: Any = {"answer": "Au", "accepted": True, "refused": None, "candidates": []}
+    found = summarise([row | {"fused": "Au"}, row | {"fused": "It is Au."}])
+    assert found["sources"] == {"gold": 1, "rewrite": 1}
+    assert describe_summary(found, tmp_path) == "2 of 2 rows have a refined answer, 1 of them a copy of the gold answer"

@@ -64,12 +64,12 @@ def test_the_verdict_is_computed_from_the_evaluation(page: Page) -> None:
 
 def test_the_table_holds_every_number_of_every_method(page: Page) -> None:
     text = page.sections["Results"]
-    sft = "SFT 60 steps, lr 0.0001 39.1% 34% to 45% 0.447 1.34 72.1% 15.6% 11% to 21% 83% [71% to 98%] of base 17.6%"
-    raft = (
-        "RAFT 60 steps, lr 0.0001 37.8% 33% to 43% 0.0613 0.184 96.2% 18.1% 13% to 24% 97% [84% to 112%] of base 20.1%"
+    sft = (
+        "SFT 60 steps, peak lr 0.0001 39.1% 34% to 45% 0.447 1.34 72.1% 15.6% 11% to 21% 83% [71% to 98%] of base 17.6%"
     )
+    raft = "RAFT 60 steps, peak lr 0.0001 37.8% 33% to 43% 0.0613 0.184 96.2% 18.1% 13% to 24% 97% [84% to 112%]"
     assert sft in text
-    assert f"{raft} 29.1% 31.1% 94.8 92% of base 85 0.0458" in text
+    assert f"{raft} of base 20.1% 29.1% 31.1% 94.8 92% of base 85 0.0458" in text
     assert "cut off, and that count as they are: Base 34%, SFT 3.1%, SDFT 8.0%, OPD 34%, RAFT 32%." in text
     assert "160 IFEval prompts, 4 answers each;" in text
     assert "Base untouched 15.9%" in text
@@ -247,7 +247,7 @@ def test_parts_that_were_not_measured_are_named_and_left_blank(run: Path) -> Non
     assert "Not measured: domain accuracy, IFEval, weight distance." in page.sections["Verdict"]
     assert "RAFT stayed closer to the base model." in page.sections["Verdict"]
     assert "Left out: domain accuracy was not measured" in page.sections["What was gained, what it cost"]
-    assert "RAFT 60 steps, lr 0.0001 – 0.0613" in page.sections["Results"]
+    assert "RAFT 60 steps, peak lr 0.0001 – 0.0613" in page.sections["Results"]
 
 
 def test_scores_of_open_questions_are_shown_where_judges_gave_them(page: Page, open_page: Page) -> None:

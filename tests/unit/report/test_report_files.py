@@ -10,11 +10,14 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from report_fixture import edit_evaluation
+from report_fixture import edit_evaluation, report
 
+from raft_ray.config import settings
 from raft_ray.errors import RaftError
 from raft_ray.report import write_report
-from raft_ray.report.inputs import Trace, read_trace
+from raft_ray.report.inputs import Trace, read_run, read_trace
+from raft_ray.report.page import facts
+from raft_ray.runs.trained import Trained
 
 
 def turn(one: dict[str, Any]) -> dict[str, Any]:
@@ -133,3 +136,32 @@ def test_a_trace_is_summed_up_without_its_lines_in_memory(tmp_path: Path) -> Non
         assert tracemalloc.get_traced_memory()[1] < 150 * len(lines)
     finally:
         tracemalloc.stop()
+
+
+def test_adapters_another_teacher_and_loss_are_among_the_facts(run: Path) -> None:
+    keys = [
+        "learner.lora.rank=8",
+        "learner.lora.base=4bit",
+        "model.adapter=own",
+        "teacher.path=big",
+        "distill.loss=dft",
+    ]
+    settings.save(settings.load("raft", keys), run / "config.yaml")
+    said = {"LoRA": "rank 8, base in 4bit", "Adapter on the base": "own", "Teacher": "big", "Loss": "dft"}
+    assert said.items() <= facts(read_run(run)).items()
+
+
+def test_an_evaluation_names_the_model_that_it_measured(run: Path) -> None:
+    settings.save(settings.load("raft", ["model.path=original"]), run / "config.yaml")
+    edit_evaluation(run, lambda methods: methods.update(model=methods["raft"] | {"model": "tuned"}))
+    assert {"Model": "tuned", "Base": "original", "Domain data": None}.items() <= facts(read_run(run)).items()
+
+
+def test_a_run_without_an_evaluation_says_which_weights_it_kept(tmp_path: Path) -> None:
+    settings.save(settings.load("raft"), tmp_path / "config.yaml")
+    line = {"step": 0, "accuracy": 0.5, "drift": 0.0, "words": 9.0, "of_base": {"words": 1.0, "ifeval": None}}
+    (tmp_path / "evaluations.jsonl").write_text(json.dumps(line) + "\n")
+    (tmp_path / "model").mkdir()
+    Trained(60, "", {}, weights_of=20, why="the most accurate").write(tmp_path / "model")
+    said = report(tmp_path).sections["Gained and lost while it trained"]
+    assert "RAFT has the weights of step 20: the most accurate." in said

@@ -15,7 +15,7 @@ from raft_ray.report import write_page
 from raft_ray.report.charts import Series, line_chart
 from raft_ray.report.inputs import read_evaluation
 from raft_ray.report.parts import Table, TableRow
-from raft_ray.report.words import format_number, labelled
+from raft_ray.report.words import format_number, labelled, whole_percent
 
 USAGE = ("asks", "input_tokens", "output_tokens")
 
@@ -124,3 +124,8 @@ def test_every_method_has_a_colour_of_its_own_in_tables_and_charts_and_its_model
     assert re.findall(r'<g class="(m-\w+)"', html) == in_table[::-1]
     assert (sft, decay) == (in_table[1], in_table[8])
     assert len({re.findall(rf"\.{css}\b[^{{]*{{([^}}]*)", html)[0] for css in in_table}) == len(names)
+
+
+def test_ticks_between_whole_percents_are_not_rounded() -> None:
+    line = Series("RAFT", "raft", [0, 1], [0, 1 / 8])
+    assert ">7.5%<" in str(line_chart([line], label="", note="", x_label="step", zero=True, form=whole_percent))

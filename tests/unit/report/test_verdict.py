@@ -90,7 +90,7 @@ def test_the_teachers_work_in_the_learners_is_no_part_of_their_wait() -> None:
     assert wall(run) == pytest.approx({"rollout": 2.0, "teacher": 1.0, "forward_backward": 4.0, "other": 0.5})
     said = timing.time_parts(run)[-1][1]
     assert said.startswith("Rollout and loading weights run beside the learner.")
-    assert said.endswith("Hidden behind the learner's work: RAFT 33%.")
+    assert said.endswith("Hidden behind other work: RAFT 33%.")
     assert timing.beside(run, "opd") == timing.beside(run, "raft") == ["rollout", "load"]
     run.config["run"]["overrides"]["opd"] = {"teacher": {"place": "own"}}
     assert timing.beside(run, "opd") == [*timing.BESIDE]
