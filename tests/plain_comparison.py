@@ -15,7 +15,7 @@ def compare(methods: dict[str, list[dict[str, Any]]], main: str = "raft") -> dic
 
 
 def evaluation(correct: list[bool], drift: float, **others: Any) -> dict[str, Any]:
-    """An evaluation with these verdicts on the domain's questions. `others`: parts in place of the usual ones."""
+    """An evaluation with these grades on the domain's questions. `others`: parts in place of the usual ones."""
     return {
         "domain": {"correct": correct},
         "ifeval": {"correct": [place < 20 for place in range(50)]},

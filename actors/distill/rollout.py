@@ -58,7 +58,7 @@ class RolloutActor(WeightReceiver):
         return models.load_chat(self._folder, self._config.model)
 
     def answer(self, part: ValidationBatch) -> list[Answer]:
-        """Greedy answers to a part of an evaluation, and the verdicts on them. Raises `RaftError` when the actor holds
+        """Greedy answers to a part of an evaluation, and the grades on them. Raises `RaftError` when the actor holds
         another version than the part's."""
         with self._one:
             if (version := self.held()) != part.step:

@@ -120,7 +120,7 @@ class EvalActor:
 
     def measure(self) -> dict[str, Any]:
         """The model's part of `eval.json` that its answers tell, but for what judges say of them, who come later;
-        `domain` holds a verdict on each question, by measure."""
+        `domain` holds a grade on each question, by measure."""
         asked = self.asked
         written = {kind: [one for place, one in self.answers.items() if place.kind == kind] for kind in KINDS}
         result: dict[str, Any] = {

@@ -10,7 +10,7 @@ driver                EvalActor (one vLLM engine, weights swapped per model)    
                       per model: answers to judge ───────┐                        per tuned model: KL
                       ends                               │                        per model: MMLU, domain choices
                                                          └──> one judge after the other, an engine or an endpoint
-                                                                  └── CacheActor: the verdicts that it gave before
+                                                                  └── CacheActor: the grades that it gave before
 ```
 
 An actor's process has ended before the next one starts, so no two models are in memory together. Nothing heavy runs in
@@ -288,7 +288,7 @@ class Evaluation:
                 self.report("drift", len(models), len(models))
 
     def judge(self, answered: dict[str, Answered]) -> None:
-        """What the judges say of every model's answers: `open`, and a verdict on each of the domain's questions."""
+        """What the judges say of every model's answers: `open`, and a grade on each of the domain's questions."""
         prompts, asked = load_judge_prompts(self.config.eval), self.config.eval
         with cache_actor(Path(self.config.run.dir).absolute(), "judge") as cache:
             said = {judge: self.judged_by(judge, cache, answered) for judge in asked.judges}
@@ -296,8 +296,8 @@ class Evaluation:
             block = self.measured[name]
             if self.asked.domain:
                 on_domain = {judge: found[name]["domain"] for judge, found in said.items()}
-                verdicts, block["judged"] = domain_part(on_domain, asked.judge_prompt, prompts["domain"])
-                block["domain"]["judged"] = verdicts
+                grades, block["judged"] = domain_part(on_domain, asked.judge_prompt, prompts["domain"])
+                block["domain"]["judged"] = grades
             if self.asked.open:
                 on_open = {judge: found[name]["open"] for judge, found in said.items()}
                 samples, block["open"] = open_part(
@@ -374,14 +374,14 @@ def _distance(base: str, tuned: str, config: ModelConfig, threads: int | None) -
 
 
 def _summarise(block: dict[str, Any], config: Config) -> None:
-    """Turn the verdicts on the domain's questions into accuracies, and mark the answers shown."""
-    if (verdicts := block["domain"]) is None:
+    """Turn the grades on the domain's questions into accuracies, and mark the answers shown."""
+    if (grades := block["domain"]) is None:
         return
-    judged = {"judged": block.pop("judged")} if "judged" in verdicts else {}
-    block["domain"] = domain.domain_scores(verdicts, config.eval.domain_metric) | judged
+    judged = {"judged": block.pop("judged")} if "judged" in grades else {}
+    block["domain"] = domain.domain_scores(grades, config.eval.domain_metric) | judged
     if (measure := block["domain"]["metric"]) in ("choice", "letter"):  # which say nothing of the texts shown
         measure = "contains"
-    marks = subset(verdicts[measure], config.eval.samples, config.run.seed)
+    marks = subset(grades[measure], config.eval.samples, config.run.seed)
     for answer, correct in zip(block["answers"], marks, strict=True):
         answer["correct"] = correct
 

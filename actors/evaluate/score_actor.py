@@ -91,14 +91,14 @@ class ScoreActor:
         self.chosen[name] += choose(self.model, questions, limit=self.limit, tokens=self.config.teacher.tokens)
 
     def measure(self) -> dict[str, Any]:
-        """What the loaded model chose: `domain`, a verdict on each question by measure, `too_long`, how many of these
+        """What the loaded model chose: `domain`, a grade on each question by measure, `too_long`, how many of these
         it could not read whole where accuracy is taken by choices, and `mmlu`, by shots."""
         measures = {
             "choice": ("choice", "by_sum"),
             "choice_norm": ("choice", "by_length"),
             "letter": ("letter", "by_sum"),
         }
-        verdicts = {
+        grades = {
             measure: [
                 not one.shortened and (row.choices or [])[getattr(one, by)] in row.answers
                 for one, row in zip(self.chosen[part], self.asked.domain, strict=True)
@@ -111,7 +111,7 @@ class ScoreActor:
         counts = "choice" if metric is DomainMetric.auto else metric.value
         mmlu = self.asked.mmlu
         return {
-            "domain": verdicts,
+            "domain": grades,
             "too_long": {"domain": shortened[counts]} if counts in shortened else {},
             "mmlu": mmlu
             and {

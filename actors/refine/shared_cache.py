@@ -2,7 +2,7 @@
 
     worker ── get, put, beat ──> CacheActor <── heard? ── driver ── kill ──> worker, which Ray Data starts again
 
-Stage 1's texts are in `refine_cache.sqlite`, the verdicts of the evaluation's judges in `judge_cache.sqlite`. The actor
+Stage 1's texts are in `refine_cache.sqlite`, the grades of the evaluation's judges in `judge_cache.sqlite`. The actor
 also hears from stage 1's workers that they live: Ray Data would wait without end for one that hangs.
 """
 

@@ -27,13 +27,12 @@ from raft_ray.cli.app import BEFORE, Overrides, command, named_config
 from raft_ray.config import Config, ModelConfig
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.files import home
-from raft_ray.machine import Machine, cores, lacks_libnuma, memory, this_machine
+from raft_ray.machine import GIB, Machine, cores, lacks_libnuma, memory, this_machine
 from raft_ray.printable import plain
 
 if TYPE_CHECKING:
     from raft_ray.distill.memory import Plan
 
-GIB = 2**30
 DEMO_GIB = 15
 """Of the demo on a CPU that computes in float32; in bfloat16 it takes 12."""
 _SHOWN = ("torch", "transformers", "ray", "deepspeed")

@@ -214,7 +214,7 @@ class EvalConfig:
     judge_prompt: str = "judge_domain"
     """A prompt file for the domain's answers. Fields: `{prompt}` `{answer}` `{candidate}`."""
     judge_max_new_tokens: PositiveInt = 256
-    """The token limit of a verdict, with its reason and any thinking. One that is cut off counts as a failure."""
+    """The token limit of a grade, with its reason and any thinking. One that is cut off counts as a failure."""
     open: str | None = None
     """Open questions that only `eval.judges` can score: a JSONL file with `prompt` and perhaps `reference`, or of
     MT-Bench's form (`turns`); null leaves them out."""

@@ -141,7 +141,7 @@ class RefineConfig:
     judge_prompt: str = "judge"
     """A prompt file, for judges that are models. Fields: `{prompt}` `{answer}` `{candidate}`."""
     judge_max_new_tokens: PositiveInt = 256
-    """The token limit of a verdict, with its reason and any thinking. One that is cut off counts as a failure."""
+    """The token limit of a grade, with its reason and any thinking. One that is cut off counts as a failure."""
     guards: RefineGuardsConfig = field(default_factory=RefineGuardsConfig)
     gap: bool = True
     """Measure for the report how likely the original model finds each answer; section `teacher` has the actors."""

@@ -125,7 +125,7 @@ def without_operands(text: str) -> str:
 
 @lru_cache(maxsize=16)
 def _signs(text: str) -> str:
-    """`text` with one character for each sign. Kept, since one verdict reads a text several times."""
+    """`text` with one character for each sign. Kept, since one grade reads a text several times."""
     text = regex.sub("[⁺⁻⁰¹²³⁴-⁹ⁿˣ]+", r"^{\g<0>}", regex.sub(r"(?<=\d)(?=[¼-¾⅐-⅞])", " ", text))
     for written, plain in _SPELLINGS:
         text = regex.sub(written, plain, text)

@@ -69,7 +69,7 @@ class _Mention(NamedTuple):
 
 
 class Options:
-    """What a question may be answered with: `Options(["spam", "ham"]).verdict("Spam or ham.", ["spam"])` is false.
+    """What a question may be answered with: `Options(["spam", "ham"]).grade("Spam or ham.", ["spam"])` is false.
 
     Args:
         exclusive: a response chooses one. Otherwise it may name several, and only those inside a longer one are lost.
@@ -86,7 +86,7 @@ class Options:
     def __bool__(self) -> bool:
         return bool(self._texts)
 
-    def verdict(self, response: str, answers: Sequence[str]) -> bool | None:
+    def grade(self, response: str, answers: Sequence[str]) -> bool | None:
         """False where `response` names another option and does not choose one of the right `answers` over it, true
         where it gives the letter of their text. Otherwise the options say nothing of it."""
         if not self:

@@ -35,13 +35,12 @@ from raft_ray.distill.live_memory import HostTensors, LiveTensors, scoring_bytes
 from raft_ray.distill.order import Phase
 from raft_ray.distill.student import as_trained, training_dtype
 from raft_ray.errors import ConfigError
-from raft_ray.machine import Machine, take_gpus
+from raft_ray.machine import GIB, Machine, take_gpus
 from raft_ray.models.architectures import longest_sequence
 from raft_ray.models.head import Head
 from raft_ray.models.load_checks import settle_attention
 from raft_ray.models.quantised import saved_bytes
 
-GIB = 2**30
 _NEEDS_VALUES = (RuntimeError, TypeError, ValueError, AttributeError)
 """What models raise on the meta device that look at values."""
 _PROCESS = round(0.4 * GIB)

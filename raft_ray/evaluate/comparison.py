@@ -14,7 +14,7 @@ import numpy as np
 
 from raft_ray.evaluate.ifeval import joined
 from raft_ray.evaluate.points import Block, Grid, dominated_by, pareto_front, pareto_point
-from raft_ray.evaluate.statistics import Verdicts, estimate, measured, on_base, paired, verdicts_of
+from raft_ray.evaluate.statistics import Grades, estimate, grades_of, measured, on_base, paired
 
 BASE = "base"
 REFERENCE = "sft"
@@ -31,13 +31,13 @@ def summarise_methods(
     methods = {name: points[chosen[name]] for name, points in grid.items()}
     if not methods or not all(methods.values()):
         raise ValueError("a comparison needs methods, and each at least one evaluation")
-    verdicts = {name: verdicts_of(blocks) for name, blocks in methods.items()}
-    scores = list(dict.fromkeys(score for found in verdicts.values() for score in found))
+    grades = {name: grades_of(blocks) for name, blocks in methods.items()}
+    scores = list(dict.fromkeys(score for found in grades.values() for score in found))
     results: dict[str, dict[str, Any]] = {
         name: {
             "seeds": len(blocks),
             **measured(blocks),
-            "scores": {score: _score(score, name, reference, verdicts) for score in scores},
+            "scores": {score: _score(score, name, reference, grades) for score in scores},
             "ifeval_kinds": _kinds(blocks),
             "unjudged": sum(map(_unjudged, blocks)),
         }
@@ -71,10 +71,8 @@ def _points(grid: Grid, chosen: Mapping[str, str], scores: list[str]) -> list[di
     return [{**point, "front": number in front} for number, point in enumerate(found)]
 
 
-def _score(
-    score: str, name: str, reference: str, verdicts: Mapping[str, Mapping[str, Verdicts]]
-) -> dict[str, Any] | None:
-    own, base, rival = (verdicts.get(method, {}).get(score, []) for method in (name, BASE, reference))
+def _score(score: str, name: str, reference: str, grades: Mapping[str, Mapping[str, Grades]]) -> dict[str, Any] | None:
+    own, base, rival = (grades.get(method, {}).get(score, []) for method in (name, BASE, reference))
     if not own:
         return None
     return {

@@ -59,9 +59,9 @@ _NO_RESULT = re.compile(r"(?:\d\. )?[A-Z][a-z]{2}|\(?[A-J]\)?$")
 
 def contains(response: str, answers: Sequence[str], options: Options | None = None) -> bool:
     """Whether any of `answers` occurs in `response`, by the rules above, unless the question's `options` have a
-    verdict. Raises `DataError` on a blank answer."""
+    grade. Raises `DataError` on a blank answer."""
     occurs = any(_is_right(response, answer, alone=False) for answer in answers)
-    chosen = options.verdict(_NEXT_QUESTION.split(response)[0], answers) if options else None
+    chosen = options.grade(_NEXT_QUESTION.split(response)[0], answers) if options else None
     return occurs if chosen is None else chosen
 
 
@@ -70,19 +70,19 @@ def exact(response: str, answers: Sequence[str]) -> bool:
     return any(_is_right(response, answer, alone=True) for answer in answers)
 
 
-def domain_scores(verdicts: Mapping[str, Sequence[bool]], metric: DomainMetric) -> dict[str, Any]:
-    """The `domain` part of `eval.json`: every measure that was taken, and the one that counts. `verdicts`: for each
+def domain_scores(grades: Mapping[str, Sequence[bool]], metric: DomainMetric) -> dict[str, Any]:
+    """The `domain` part of `eval.json`: every measure that was taken, and the one that counts. `grades`: for each
     measure (`contains`, `exact`, `choice`, `choice_norm`, `letter`, `judged`), whether each question was answered
     right. `metric`: the measure that `accuracy` and `correct` are of; `auto` takes `choice` where it was taken, else
     `contains`. Returns `{"accuracy", "n", "correct", "metric", "metrics": {measure: {"accuracy", "correct"}}}`. Raises
     `ValueError` where the measures differ in length or nothing was asked."""
-    counts = {len(rights) for rights in verdicts.values()}
+    counts = {len(rights) for rights in grades.values()}
     if len(counts) != 1 or 0 in counts:
         raise ValueError(f"domain measures over {sorted(counts)} questions")
     chosen = metric.value
     if metric is DomainMetric.auto:
-        chosen = "choice" if "choice" in verdicts else "contains"
-    metrics = {name: {"accuracy": fmean(rights), "correct": list(rights)} for name, rights in verdicts.items()}
+        chosen = "choice" if "choice" in grades else "contains"
+    metrics = {name: {"accuracy": fmean(rights), "correct": list(rights)} for name, rights in grades.items()}
     return {**metrics[chosen], "n": counts.pop(), "metric": chosen, "metrics": metrics}
 
 

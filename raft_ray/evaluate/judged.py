@@ -1,7 +1,7 @@
 """What language models as judges say of answers: which of the domain's are right, how good those to open questions are.
 
     answers of a model ──> batches ──> CachedGenerate ──> an engine here, or an endpoint
-                                            └── verdicts that are known are not asked for again
+                                            └── grades that are known are not asked for again
 
 A judge's score of one answer is in [0, 1], or none where it failed or answered nonsense; nobody guesses in its place.
 """
@@ -123,15 +123,15 @@ def judge_answers(
     for kind, cases in answers.items():
         model = make()
         judging = LlmJudge(model, prompts[kind], asked.judge_max_new_tokens, config.run.seed)
-        verdicts: dict[int, JudgeScore | None] = dict.fromkeys(range(len(cases)), EMPTY)
+        grades: dict[int, JudgeScore | None] = dict.fromkeys(range(len(cases)), EMPTY)
         written = [place for place, case in enumerate(cases) if visible(case.candidate)]
         for part in equal_parts(written, CHUNK_SIZE):  # For the same reason no last one of a single answer.
             report(done, total)
-            verdicts |= zip(part, judging.verdicts([cases[place] for place in part]), strict=True)
+            grades |= zip(part, judging.grades([cases[place] for place in part]), strict=True)
             done += len(part)
         found[kind] = JudgeResult(
-            [one.score if one else None for one in verdicts.values()],
-            [(one.reason or "") if one else "" for one in verdicts.values()],
+            [one.score if one else None for one in grades.values()],
+            [(one.reason or "") if one else "" for one in grades.values()],
             dict(judging.failures),
             usage(model.spent, price),
         )
@@ -147,7 +147,7 @@ def majority(scores: Mapping[str, Sequence[float | None]]) -> tuple[list[bool], 
 
 
 def domain_part(results: Mapping[str, JudgeResult], prompt_file: str, prompt: str) -> tuple[list[bool], dict[str, Any]]:
-    """The verdict on each of the domain's questions, and the `judged` part of a `domain` block (`docs/design.md`).
+    """The grade on each of the domain's questions, and the `judged` part of a `domain` block (`docs/design.md`).
     There a judge's `right` is the share of votes for right among the answers that it judged, none if it judged none."""
     correct, unjudged = majority({name: result.scores for name, result in results.items()})
     judges = _judges(results, "right", lambda score: score >= RIGHT, prompt_file, prompt)
@@ -182,8 +182,8 @@ def open_part(
             }
             for asked, reference, at in zip(question.turns, question.references, places, strict=False)
         ]
-        verdicts = [verdict["score"] for turn in turns for verdict in turn["judges"].values()]
-        given = [score for score in verdicts if score is not None]
+        grades = [grade["score"] for turn in turns for grade in turn["judges"].values()]
+        given = [score for score in grades if score is not None]
         found.append({"score": fmean(given or [0.0]), "turns": turns})
         unjudged += not given
         if question.category is not None:

@@ -66,7 +66,7 @@ def choose_points(grid: Grid, validation: Sequence[int]) -> dict[str, str]:
 
 
 def reported(grid: Grid, questions: Sequence[int]) -> Grid:
-    """Every evaluation with the domain's verdicts on these questions alone, which `choose_points` did not see."""
+    """Every evaluation with the domain's grades on these questions alone, which `choose_points` did not see."""
 
     def cut(block: Block) -> Block:
         correct = [block["domain"]["correct"][place] for place in questions]

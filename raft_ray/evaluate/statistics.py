@@ -1,6 +1,6 @@
 """Intervals and paired tests over the same questions, with one or several seeds per method.
 
-A method's answers are a list of verdicts (0 or 1, or any score in [0, 1]) for each seed, on the same questions in the
+A method's answers are a list of grades (0 or 1, or any score in [0, 1]) for each seed, on the same questions in the
 same order. Where a question was answered several times, its score is the mean over these samples: the question is what
 is drawn. Questions differ in difficulty and training runs in luck, so both add to a mean's error, and Student's t takes
 into account how little two or three seeds tell of theirs. (One seed tells nothing of it: its intervals are of questions
@@ -25,7 +25,7 @@ import numpy as np
 
 CONFIDENCE = 0.95
 
-Verdicts = Sequence[Sequence[float]]
+Grades = Sequence[Sequence[float]]
 """[S][Q]: for each seed, the score of each question."""
 
 NUMBERS = {
@@ -65,7 +65,7 @@ class Paired:
     of the methods, which two seeds seldom settle."""
 
 
-def verdicts_of(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Verdicts]:
+def grades_of(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Grades]:
     """By score that was taken of all seeds: right or wrong, or in [0, 1], on each question of each seed."""
     found: defaultdict[str, list[Sequence[float]]] = defaultdict(list)
     for block in blocks:
@@ -78,19 +78,19 @@ def verdicts_of(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Verdicts]:
 
 
 def measured(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """What the evaluations of a method's seeds say, each with its interval: `scores` (`verdicts_of`), and `NUMBERS`,
+    """What the evaluations of a method's seeds say, each with its interval: `scores` (`grades_of`), and `NUMBERS`,
     none where one was not measured."""
-    found: dict[str, Any] = {"scores": {score: asdict(estimate(one)) for score, one in verdicts_of(blocks).items()}}
+    found: dict[str, Any] = {"scores": {score: asdict(estimate(one)) for score, one in grades_of(blocks).items()}}
     for key, (part, number, _) in NUMBERS.items():
         values = [block[part][number] for block in blocks if number in (block.get(part) or {})]
         found[key] = asdict(estimate_of(values)) if len(values) == len(blocks) else None
     return found
 
 
-def estimate(verdicts: Verdicts) -> Estimate:
+def estimate(grades: Grades) -> Estimate:
     """The mean over seeds and questions with Wilson's interval, for as many independent answers as would have the same
     error: it holds near 0 and 1, too. Raises `ValueError` for seeds with other numbers of questions, or none."""
-    table_SQ = _table(verdicts)
+    table_SQ = _table(grades)
     mean = float(table_SQ.mean())
     error, free = _error(table_SQ.mean(0), table_SQ.mean(1))
     # Scores that are all alike, as those of a few questions may be, prove no more than as many right and wrong answers.
@@ -105,7 +105,7 @@ def estimate_of(values: Sequence[float]) -> Estimate:
     return Estimate(fmean(values), *((min(values), max(values)) if len(values) > 1 else (None, None)))
 
 
-def paired(a: Verdicts, b: Verdicts, *, both_trained: bool = False) -> Paired:
+def paired(a: Grades, b: Grades, *, both_trained: bool = False) -> Paired:
     """Whether a is better than b on the same questions. `both_trained`: a single seed has had luck, too, as much as
     each of the other's; the base has had none. Raises `ValueError` where the questions differ in number."""
     first_SQ, second_SQ = _tables(a, b)
@@ -126,7 +126,7 @@ def paired(a: Verdicts, b: Verdicts, *, both_trained: bool = False) -> Paired:
     return Paired(Estimate(mean, max(-1.0, mean - width), min(1.0, mean + width)), p, only_a, only_b, p_models)
 
 
-def ratio(a: Verdicts, b: Verdicts) -> Estimate:
+def ratio(a: Grades, b: Grades) -> Estimate:
     """The mean of a over the mean of b, with the interval of its logarithm; none for a ratio of 0, nor for one that may
     be ten times as high. Raises `ValueError` where b's mean is 0, or the questions differ in number."""
     first_SQ, second_SQ = _tables(a, b)
@@ -143,7 +143,7 @@ def ratio(a: Verdicts, b: Verdicts) -> Estimate:
     return Estimate(share, share / math.exp(reach), share * math.exp(reach))
 
 
-def on_base(own: Verdicts, base: Verdicts) -> dict[str, Any]:
+def on_base(own: Grades, base: Grades) -> dict[str, Any]:
     """What is left of the base's score, as `eval.json` and `compare.json` have it (`docs/design.md`). `base`: nothing
     where it was not measured, or `own` are the base's. Returns `retention`, `retention_low` and `retention_high`, the
     ratio to the base's mean with its interval, and `on_base`, the paired difference; each is none where it cannot be
@@ -193,15 +193,15 @@ def _t_test(difference_Q: np.ndarray, error: float, free: float) -> float:
     return max(p, mcnemar(len(difference_Q), 0))
 
 
-def _table(verdicts: Verdicts) -> np.ndarray:
+def _table(grades: Grades) -> np.ndarray:
     """[S, Q] float64."""
-    lengths = {len(one) for one in verdicts}
+    lengths = {len(one) for one in grades}
     if len(lengths) != 1 or 0 in lengths:
         raise ValueError(f"seeds over {sorted(lengths)} questions: each must have the same ones, and at least one")
-    return np.asarray(verdicts, dtype=np.float64)
+    return np.asarray(grades, dtype=np.float64)
 
 
-def _tables(a: Verdicts, b: Verdicts) -> tuple[np.ndarray, np.ndarray]:
+def _tables(a: Grades, b: Grades) -> tuple[np.ndarray, np.ndarray]:
     """[S, Q] float64 each, over the same questions."""
     first_SQ, second_SQ = _table(a), _table(b)
     if first_SQ.shape[1] != second_SQ.shape[1]:

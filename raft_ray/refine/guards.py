@@ -162,7 +162,7 @@ def formulas(case: Case, config: RefineConfig) -> bool:
 def choice(case: Case, config: RefineConfig) -> bool:
     """Chooses another of the options that the chat lists, or names several and chooses none."""
     chat, right = f"{case.context}\n{case.question}", case.right or [case.gold]
-    return config.require_key_facts and offered(chat, right).verdict(case.candidate, right) is False
+    return config.require_key_facts and offered(chat, right).grade(case.candidate, right) is False
 
 
 _OF_FORM = (tags, empty, leak, echo, unchanged, repetition, language, length)

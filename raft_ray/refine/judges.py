@@ -26,7 +26,7 @@ from raft_ray.refine.key_facts import canonical, key_facts, missing_facts
 JUDGE_FIELDS = ("prompt", "answer", "candidate")
 """Fields of the prompt file of judges that are models."""
 SCORES = tuple(tenth / 10 for tenth in range(11))
-VERDICT_SCHEMA: dict[str, Any] = {
+GRADE_SCHEMA: dict[str, Any] = {
     "type": "object",
     # The reason comes first: a score that follows from it is better than a reason that follows from a score.
     "properties": {"reason": {"type": "string"}, "score": {"type": "number", "enum": list(SCORES)}},
@@ -107,13 +107,13 @@ class JudgeScore(BaseModel):
 
 @dataclass
 class LlmJudge:
-    """Asks a model, greedily; `score` is a `Judge`. A verdict that cannot be read is no score, never a guessed one."""
+    """Asks a model, greedily; `score` is a `Judge`. A grade that cannot be read is no score, never a guessed one."""
 
     generate: Generate
     template: str
     """Text of its prompt file, with `JUDGE_FIELDS`."""
     max_new_tokens: int
-    """Limit of a verdict, its reason (and any thinking) included."""
+    """Limit of a grade, its reason (and any thinking) included."""
     seed: int = 0
     """For models that sample although told not to."""
     failures: Counter[str] = field(default_factory=Counter)
@@ -121,9 +121,9 @@ class LlmJudge:
     `no_score`, `out_of_range`."""
 
     def score(self, cases: Sequence[Case]) -> list[float | None]:
-        return [verdict.score if verdict else None for verdict in self.verdicts(cases)]
+        return [grade.score if grade else None for grade in self.grades(cases)]
 
-    def verdicts(self, cases: Sequence[Case]) -> list[JudgeScore | None]:
+    def grades(self, cases: Sequence[Case]) -> list[JudgeScore | None]:
         """The scores with the model's reasons."""
         prompts = [
             fill(self.template, prompt=case.chat or case.question, answer=case.gold, candidate=case.candidate)
@@ -134,15 +134,15 @@ class LlmJudge:
             temperature=0.0,
             max_new_tokens=self.max_new_tokens,
             seed=self.seed,
-            schema=VERDICT_SCHEMA,
+            schema=GRADE_SCHEMA,
         )
-        found = [read_verdict(completion) for completion in completions]
+        found = [read_grade(completion) for completion in completions]
         self.failures.update(reason for reason in found if isinstance(reason, str))
-        return [verdict if isinstance(verdict, JudgeScore) else None for verdict in found]
+        return [grade if isinstance(grade, JudgeScore) else None for grade in found]
 
 
-def read_verdict(completion: Completion) -> JudgeScore | str:
-    """The verdict that a model wrote: one JSON object, alone or in a code fence, thinking before it left out; or the
+def read_grade(completion: Completion) -> JudgeScore | str:
+    """The grade that a model wrote: one JSON object, alone or in a code fence, thinking before it left out; or the
     reason why there is none, one of `LlmJudge.failures`."""
     if completion.trouble in ("failed", "too_long"):
         return completion.trouble

@@ -229,7 +229,7 @@ def _column(name: str, sample: Record | None) -> Column:
     for turn in _turns(sample):
         said = []
         for judge, found in turn.get("judges", {}).items():
-            score = "no verdict" if found["score"] is None else format_percent(found["score"])
+            score = "no grade" if found["score"] is None else format_percent(found["score"])
             said.append(f"{judge}, {score}" + (f": {found['reason']}" if found["reason"] else ""))
         texts.append((turn.get("answer"), said))
     if "turns" in sample:

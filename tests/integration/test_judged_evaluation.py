@@ -42,7 +42,7 @@ def _config(tmp_path: Path, url: str) -> Config:
     config.eval.open_max_new_tokens = 12
     config.rollout.timeout = 400.0
     for key in ("judge_prompt", "open_prompt"):
-        # Short: what the tiny model reads and its verdict share 512 tokens.
+        # Short: what the tiny model reads and its grade share 512 tokens.
         path = tmp_path / f"{key}.txt"
         path.write_text(("D " if key == "judge_prompt" else "O ") + TEMPLATE)
         setattr(config.eval, key, str(path))
@@ -59,7 +59,7 @@ def _rows() -> list[Row]:
     ]
 
 
-def _verdict(number: int, asked: dict[str, Any]) -> Reply:
+def _grade(number: int, asked: dict[str, Any]) -> Reply:
     """Right are questions 0 and 1; of question 2 the server says nonsense."""
     text = asked["messages"][-1]["content"]
     question = re.search(r"^[DO] Q: (.*)\nR: ", text, re.DOTALL)
@@ -81,7 +81,7 @@ def _greedy(folder: str, config: Config, chat: list[dict[str, str]], tokens: int
 
 @pytest.fixture
 def server() -> Iterator[FaultyServer]:
-    with faulty_server(_verdict) as running:
+    with faulty_server(_grade) as running:
         yield running
 
 
@@ -139,7 +139,7 @@ def test_every_models_answers_are_judged_by_an_endpoint_and_by_the_original_mode
     assert ("remote on answers of base", 7, 7) in seen
 
     again = evaluate_models({"base": base}, config, _rows())["base"]
-    assert len(server.requests) == 14, "an evaluation that was made again asked for verdicts that it had"
+    assert len(server.requests) == 14, "an evaluation that was made again asked for grades that it had"
     for part, keys in (("domain", ("right", "answered", "failures")), ("open", ("score", "answered", "failures"))):
         before, now = ((b[part].get("judged") or b[part])["judges"] for b in (result["base"], again))
         for name in config.eval.judges:

@@ -162,17 +162,17 @@ def test_stage_1_with_every_model_behind_the_server(base_url: str, tmp_path: Pat
     )
     rows = refine(config)
     assert [row["prompt"] for row in rows] == [case.question for case in CASES]
-    verdicts = [
+    grades = [
         score["score"]
         for row in rows
         for each in row["candidates"]
         for score in each["scores"]
         if score["judge"] == "server"
     ]
-    assert [verdict for verdict in verdicts if verdict is not None]
+    assert [grade for grade in grades if grade is not None]
     found = summary(config)
     assert found["accepted"] == sum(row["accepted"] for row in rows) > 0
-    assert found["judge_failures"] == ({"server": verdicts.count(None)} if None in verdicts else {})
+    assert found["judge_failures"] == ({"server": grades.count(None)} if None in grades else {})
     assert set(found["roles"]) == {"rewriter server", "fuser server", "judge server"}
     spent = found["models"]["server"]
     assert (spent["failed"], spent["cost"]) == (0, spent["output_tokens"])

@@ -8,7 +8,7 @@ from raft_ray.config import RefineConfig
 from raft_ray.evaluate.domain import contains, exact
 from raft_ray.refine.generation import Completion
 from raft_ray.refine.guards import GUARDS
-from raft_ray.refine.judges import Case, read_verdict
+from raft_ray.refine.judges import Case, read_grade
 from raft_ray.report.refine_facts import style
 
 REPEATS = 150_000
@@ -23,7 +23,7 @@ def test_a_text_that_repeats_one_character_is_read_to_its_end(start: str, repeat
     text = f"{start}{repeated * REPEATS}x"
     case = Case("What is the symbol of iron?", "Fe", text)
     assert "key_facts" in [name for name, fires in GUARDS.items() if fires(case, RefineConfig())]
-    assert read_verdict(Completion(text)) == "not_json"
+    assert read_grade(Completion(text)) == "not_json"
     assert not contains(text, ["Fe"])
     assert not exact(text, ["Fe"])
     assert style([text])["unfinished"] == 1

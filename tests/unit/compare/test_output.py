@@ -105,7 +105,7 @@ def test_five_answers_to_open_questions_are_shown_a_column_a_method(tmp_path: Pa
         assert [question, *answers] == sorted([question, *answers])
     assert "Question 5?" not in shown
     assert shown.count("strong, 80%: base &lt;b&gt;is&lt;/b&gt; fine") == 5
-    assert shown.count("self, no verdict") == 10
+    assert shown.count("self, no grade") == 10
 
     for block in blocks.values():
         block["open_answers"] = []

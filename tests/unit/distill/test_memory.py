@@ -16,10 +16,10 @@ from raft_ray.config import Config, Graphs, LearnerConfig, Offload, Optimizer, s
 from raft_ray.distill import memory
 from raft_ray.distill.learner_memory import LearnerBytes, learner_bytes
 from raft_ray.distill.live_memory import LiveTensors, scoring_bytes, training_bytes
-from raft_ray.distill.memory import GIB, Need, check_memory, make_plan
+from raft_ray.distill.memory import Need, check_memory, make_plan
 from raft_ray.distill.student import Student, make_micro_batches
 from raft_ray.errors import ConfigError
-from raft_ray.machine import Machine
+from raft_ray.machine import GIB, Machine
 from raft_ray.models.adapters import add_adapter
 
 QWEN_3B: dict[str, Any] = {

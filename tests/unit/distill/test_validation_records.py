@@ -1,4 +1,4 @@
-"""What the pipeline makes of evaluations: verdicts, the best models that it keeps, and what a resumed run must find."""
+"""What the pipeline makes of evaluations: decisions, the best models kept, and what a resumed run must find."""
 
 from __future__ import annotations
 

@@ -132,12 +132,12 @@ def test_exact_is_the_answer_and_nothing_else(response: str, answers: list[str],
     ],
 )
 def test_every_measure_is_kept_and_one_counts(metric: str, taken: tuple[str, ...], chosen: str) -> None:
-    verdicts = {name: [True] * place + [False] * (4 - place) for place, name in enumerate(taken)}
-    result = domain_scores(verdicts, DomainMetric(metric))
+    grades = {name: [True] * place + [False] * (4 - place) for place, name in enumerate(taken)}
+    result = domain_scores(grades, DomainMetric(metric))
     assert (result["metric"], result["n"]) == (chosen, 4)
     assert result["accuracy"] == taken.index(chosen) / 4
-    assert result["correct"] == verdicts[chosen]
-    assert {name: one["correct"] for name, one in result["metrics"].items()} == verdicts
+    assert result["correct"] == grades[chosen]
+    assert {name: one["correct"] for name, one in result["metrics"].items()} == grades
 
 
 def test_measures_over_other_questions_are_not_joined() -> None:

@@ -187,10 +187,10 @@ def test_a_model_alone_that_may_not_fit_one_gpu_is_said_to_be_unchecked(
 def test_an_answer_is_marked_by_what_its_text_says(config: Config, metric: str, correct: list[bool]) -> None:
     """Also where accuracy is that of the likeliest choices."""
     config.eval.domain_metric = DomainMetric(metric)
-    verdicts = {"contains": [True, False], "exact": [False, False], "choice": [False, True]}
-    block: dict[str, Any] = {"domain": verdicts, "answers": [{"answer": "It is red."}, {"answer": "Blue."}]}
+    grades = {"contains": [True, False], "exact": [False, False], "choice": [False, True]}
+    block: dict[str, Any] = {"domain": grades, "answers": [{"answer": "It is red."}, {"answer": "Blue."}]}
     evaluation._summarise(block, config)
-    assert block["domain"]["correct"] == verdicts[metric]
+    assert block["domain"]["correct"] == grades[metric]
     assert [answer["correct"] for answer in block["answers"]] == correct
 
 

@@ -74,14 +74,14 @@ def store(tmp_path: Path) -> CompletionStore:
     return CompletionStore(tmp_path / "cache.sqlite")
 
 
-def _verdict(text: str) -> Completion:
+def _grade(text: str) -> Completion:
     return Completion("no" if "bad" in text else json.dumps({"reason": "so it is", "score": 0.7}), output_tokens=1)
 
 
 def test_a_judge_reads_domain_and_open_answers_with_their_own_prompts_and_starts_anew_with_every_model(
     config: Config, store: CompletionStore
 ) -> None:
-    model, seen = _Model(_verdict), []
+    model, seen = _Model(_grade), []
     domain = [Case("q", "a", "bad" if number == 0 else f"good {number}") for number in range(2 * CHUNK_SIZE + 2)]
     found = _judged(config, store, model, domain, [Case("q", "a", "c")], report=lambda *now: seen.append(now))
     # No batch of two: an endpoint that fails at both would seem to fail altogether.
@@ -98,7 +98,7 @@ def test_a_judge_reads_domain_and_open_answers_with_their_own_prompts_and_starts
     assert again["open"].scores == []
 
 
-def test_a_verdict_has_the_tokens_that_the_config_gives_it_and_one_that_is_cut_off_is_a_failure(
+def test_a_grade_has_the_tokens_that_the_config_gives_it_and_one_that_is_cut_off_is_a_failure(
     config: Config, store: CompletionStore
 ) -> None:
     config.eval.judge_max_new_tokens = 12
@@ -114,7 +114,7 @@ def test_what_a_judge_said_of_an_answer_is_not_asked_for_again(config: Config, s
     good, bad = Case("q", "a", "good"), Case("q", "a", "bad")
 
     def read(config: Config, domain: Sequence[Case] = (good, bad), **others: str) -> tuple[int, dict[str, JudgeResult]]:
-        model = _Model(_verdict)
+        model = _Model(_grade)
         found = _judged(config, store, model, list(domain), [good], **others)
         return sum(map(len, model.asked)), found
 
@@ -135,7 +135,7 @@ def test_what_a_judge_said_of_an_answer_is_not_asked_for_again(config: Config, s
 
 
 def test_an_empty_answer_is_worth_nothing_and_no_judge_reads_it(config: Config, store: CompletionStore) -> None:
-    model, empty = _Model(_verdict), Case("q", "a", " \n")
+    model, empty = _Model(_grade), Case("q", "a", " \n")
     found = _judged(config, store, model, [empty, Case("q", "a", "good"), empty], [empty])
     assert model.asked == [["D qagood"]]
     assert (found["domain"].scores, found["domain"].failures) == ([0, 0.7, 0], {})
@@ -143,10 +143,10 @@ def test_an_empty_answer_is_worth_nothing_and_no_judge_reads_it(config: Config, 
 
 
 def test_an_answer_of_which_a_judge_said_nothing_is_asked_about_again(config: Config, store: CompletionStore) -> None:
-    replies = {"D qab": Completion("", failed="HTTP 500"), "D qac": _verdict("")}
+    replies = {"D qab": Completion("", failed="HTTP 500"), "D qac": _grade("")}
     model, answers = _Model(lambda text: replies[text]), [Case("q", "a", "b"), Case("q", "a", "c")]
     assert _judged(config, store, model, answers)["domain"].failures == {"failed": 1}
-    replies["D qab"] = _verdict("")
+    replies["D qab"] = _grade("")
     found = _judged(config, store, model, answers)["domain"]
     assert (found.scores, found.failures, found.usage["asks"]) == ([0.7, 0.7], {}, 1)
     assert model.asked == [["D qab", "D qac"], ["D qab"]]

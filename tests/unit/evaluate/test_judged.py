@@ -21,7 +21,7 @@ from raft_ray.evaluate.judged import (
 )
 from raft_ray.evaluate.questions import OpenQuestion
 from raft_ray.models.templates import prompt_hash
-from raft_ray.refine.judges import VERDICT_SCHEMA, Case
+from raft_ray.refine.judges import GRADE_SCHEMA, Case
 
 USAGE = {"asks": 1, "input_tokens": 1, "output_tokens": 2, "cost": 0.0}
 ONE = OpenQuestion(("Name a fruit.",), ("Apple.",), "things")
@@ -73,7 +73,7 @@ def test_the_domain_part_keeps_what_each_judge_said_and_failed_at() -> None:
     }
 
 
-def test_an_open_question_scores_the_mean_of_its_verdicts_over_judges_and_turns() -> None:
+def test_an_open_question_scores_the_mean_of_its_grades_over_judges_and_turns() -> None:
     questions = [ONE, TWO, OpenQuestion(("Sing.",), (None,), None), OpenQuestion(("Dance.",), (None,), "things")]
     opinions = {
         # By question: one turn, two, one, one.
@@ -152,10 +152,10 @@ def test_the_shipped_prompts_have_their_fields_and_ask_for_what_is_read() -> Non
     prompts = load_judge_prompts(EvalConfig())
     assert prompts["domain"] != prompts["open"]
     for text in prompts.values():
-        assert all(f'"{name}"' in text for name in VERDICT_SCHEMA["required"])
+        assert all(f'"{name}"' in text for name in GRADE_SCHEMA["required"])
 
 
-def test_a_local_judge_has_room_for_its_verdict_in_its_own_context() -> None:
+def test_a_local_judge_has_room_for_its_grade_in_its_own_context() -> None:
     """What else is refused of judges is in `tests/unit/cli/test_refusals.py`."""
     config = Config(eval=EvalConfig(judges=["self", "near"], judge_max_new_tokens=400))
     config.eval.open = "open.jsonl"

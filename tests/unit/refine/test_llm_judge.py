@@ -15,32 +15,32 @@ from raft_ray.models.templates import load_prompt, prompt_hash
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.agreement import SAMPLE, agreement
 from raft_ray.refine.generation import Completion
-from raft_ray.refine.judges import JUDGE_FIELDS, VERDICT_SCHEMA, Case, JudgeScore, LlmJudge, read_verdict
+from raft_ray.refine.judges import GRADE_SCHEMA, JUDGE_FIELDS, Case, JudgeScore, LlmJudge, read_grade
 
 TEMPLATE = "Q {prompt}\nR {answer}\nC {candidate}"
 
 
-def verdict(score: object, reason: str = "so it is") -> Completion:
+def grade(score: object, reason: str = "so it is") -> Completion:
     return Completion(json.dumps({"reason": reason, "score": score}))
 
 
 def test_a_judge_asks_about_every_case_at_once_greedily_and_with_a_schema() -> None:
-    model = FakeModel(lambda text: verdict(0.9 if "C Au" in text else 0.1))
+    model = FakeModel(lambda text: grade(0.9 if "C Au" in text else 0.1))
     judge = LlmJudge(model, TEMPLATE, max_new_tokens=99, seed=4)
     cases = [Case("What {answer}?", "gold {candidate}", text) for text in ("Au", "Ag")]
     assert judge.score(cases) == [0.9, 0.1]
-    assert judge.verdicts(cases) == [JudgeScore(score=0.9, reason="so it is"), JudgeScore(score=0.1, reason="so it is")]
+    assert judge.grades(cases) == [JudgeScore(score=0.9, reason="so it is"), JudgeScore(score=0.1, reason="so it is")]
     assert model.asked[0] == [f"Q What {{answer}}?\nR gold {{candidate}}\nC {text}" for text in ("Au", "Ag")]
-    options = {"temperature": 0.0, "max_new_tokens": 99, "seed": 4, "schema": VERDICT_SCHEMA}
+    options = {"temperature": 0.0, "max_new_tokens": 99, "seed": 4, "schema": GRADE_SCHEMA}
     assert model.calls[0].items() >= options.items()
     assert judge.failures == {}
 
 
 def test_nonsense_is_no_score_and_is_counted() -> None:
     replies = {
-        "a": verdict(0.5),
+        "a": grade(0.5),
         "b": Completion("I think it is fine."),
-        "c": verdict(7),
+        "c": grade(7),
         "d": Completion("", failed="HTTP 500"),
         "e": Completion("", too_long=True),
         "f": Completion('{"reason": "it goes on and', truncated=True),
@@ -64,8 +64,8 @@ def test_nonsense_is_no_score_and_is_counted() -> None:
         ('it is good </think> ```json\n{"score": 0.5}\n```', 0.5),
     ],
 )
-def test_a_verdict_is_read_alone_in_a_fence_or_after_thinking(text: str, score: float) -> None:
-    found = read_verdict(Completion(text))
+def test_a_grade_is_read_alone_in_a_fence_or_after_thinking(text: str, score: float) -> None:
+    found = read_grade(Completion(text))
     assert isinstance(found, JudgeScore)
     assert found.score == score
 
@@ -91,14 +91,14 @@ def test_a_verdict_is_read_alone_in_a_fence_or_after_thinking(text: str, score: 
         ("[" * 100_000, "not_json"),
     ],
 )
-def test_anything_else_is_no_verdict(text: str, reason: str) -> None:
-    assert read_verdict(Completion(text)) == reason
+def test_anything_else_is_no_grade(text: str, reason: str) -> None:
+    assert read_grade(Completion(text)) == reason
 
 
 @given(st.floats(0, 1), st.text())
 @example(0.5, "<think>")
 def test_every_score_in_range_is_read_as_it_is(score: float, reason: str) -> None:
-    assert read_verdict(verdict(score, reason)) == JudgeScore(score=score, reason=reason)
+    assert read_grade(grade(score, reason)) == JudgeScore(score=score, reason=reason)
 
 
 @given(st.text())
@@ -111,10 +111,10 @@ def test_no_text_breaks_the_reading(text: str) -> None:
 
 def test_the_shipped_prompt_and_the_schema_ask_for_what_is_read() -> None:
     template = load_prompt("judge", JUDGE_FIELDS, "refine.judge_prompt")
-    assert all(f'"{name}"' in template for name in VERDICT_SCHEMA["required"])
-    assert set(VERDICT_SCHEMA["required"]) == set(JudgeScore.model_fields)
-    for score in VERDICT_SCHEMA["properties"]["score"]["enum"]:
-        assert read_verdict(verdict(score)) == JudgeScore(score=score, reason="so it is")
+    assert all(f'"{name}"' in template for name in GRADE_SCHEMA["required"])
+    assert set(GRADE_SCHEMA["required"]) == set(JudgeScore.model_fields)
+    for score in GRADE_SCHEMA["properties"]["score"]["enum"]:
+        assert read_grade(grade(score)) == JudgeScore(score=score, reason="so it is")
 
 
 def test_a_prompt_is_told_by_its_text() -> None:

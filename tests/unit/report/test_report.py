@@ -301,7 +301,7 @@ def test_five_open_questions_are_shown_with_what_the_judges_say_of_each_answer(o
     first = f"{hint} of it. Question 0? And then? Reference: Answer to Question 0? Base 60% base on 0."
     assert text.startswith(f"{first} strong, 80%: short, and it says: base on 0. self, 60%: fine base goes on.")
     # The second judge gave the second turn no score.
-    assert "goes on. self, no verdict SFT 50% sft on 0." in text
+    assert "goes on. self, no grade SFT 50% sft on 0." in text
     assert "raft on 4." in text
     assert "Question 5?" not in text
     assert text.count("strong, 80%") == 6 * 5
