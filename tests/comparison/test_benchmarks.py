@@ -8,11 +8,12 @@ import subprocess
 import sys
 from pathlib import Path
 
+import numpy as np
 import pytest
 from interrupting import SERVER
 from safetensors.torch import load_file
 
-from benchmarks import sequence
+from benchmarks import intervals, sequence
 from benchmarks.domains import _read, aims, averages, chart
 from raft_ray import models
 from raft_ray.compare.plan import check_given, main_row
@@ -166,3 +167,13 @@ def test_a_second_domain_starts_from_the_first_model_alone_and_what_is_there_is_
     assert first.model.adapter == compared.model.adapter == "tuned"
     assert (second.model.path, second.model.adapter) == (str(tmp_path / "sft/first/model"), None)
     assert main_row(compared) == "rehearsal_second"
+
+
+def test_the_chart_of_intervals_has_each_seed_once_at_its_files_values() -> None:
+    files = [str(ROOT / f"docs/{name}.json") for name in ("front-load-bank-seed1", "plain-bank", "spaced-bank")]
+    figure = intervals.chart({"bank": intervals.read_trainings(files)}, {"sft": "SFT"})
+    scores = [json.loads(Path(file).read_text())["methods"]["sft"]["scores"]["domain"] for file in files[1::-1]]
+    drawn = [np.asarray(line.get_xdata()).tolist() for line in figure.axes[0].lines]
+    assert drawn == [values for one in scores for values in ([one["mean"]], [one["low"], one["high"]])]
+    with pytest.raises(SystemExit, match="is not of one seed"):
+        intervals.read_trainings([str(ROOT / "docs/front-seeds.json")])
