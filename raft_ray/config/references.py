@@ -107,12 +107,13 @@ def in_row(path: tuple[Any, ...]) -> tuple[Any, ...]:
     return path[3:] if path[1:2] == ("overrides",) else ()
 
 
-def check_not_varied(raw: Mapping[str, Any], grid: Iterable[str]) -> None:
+def check_not_varied(raw: Mapping[str, Any], grid: Iterable[str], rows: Mapping[str, list[str]]) -> None:
     """Refuse `${another.key}` where a grid or a row's overrides change that key: references are resolved once, before
-    those apply. `raw`: a config as plain containers, unresolved. `grid`: its keys. Raises `ConfigError`."""
+    those apply. `raw`: a config as plain containers, unresolved. `grid`: its keys. `rows`: of `run` and of
+    `compare`, those that are trained. Raises `ConfigError`."""
     changes: dict[tuple[Any, ...], set[str]] = {("compare", "grid"): set(grid)}
     for path, _ in leaves(raw):
-        if in_row(path):
+        if in_row(path) and path[2] in rows[path[0]]:
             changes.setdefault(path[:3], set()).add(".".join(map(str, in_row(path))))
     for path, value in leaves(raw):
         own = ".".join(map(str, in_row(path) or path))
@@ -133,8 +134,9 @@ def check_no_credentials(values: Mapping[str, Any]) -> None:
     """Refuse a URI that holds credentials, and an API key in place of its variable's name: they would reach files and
     logs. Raises `ConfigError` naming the config's key, without the value."""
     for path, value in leaves(values):
-        # Before any error shows the value; without a space, YAML takes `api_key:VALUE` for a name.
-        if found := re.match(r"(?i).*?\bapi[_-]?key(?=$|[:=])", ".".join(map(str, path))):
+        # Before any error shows the value; without a space, YAML takes `api_key:VALUE` for a name or a text.
+        written = (*path, value) if re.match(r"[\w-]+[:=](?!//)", str(value)) else path
+        if found := re.match(r"(?i)[^:=]*?api[_-]?key(?=$|[.:=])", ".".join(map(str, written))):
             raise ConfigError(f"{found[0]}: a config holds no API key; export it, and name the variable in api_key_env")
         is_name = not isinstance(value, str) or value in os.environ or (value.isidentifier() and value.isupper())
         if path[-1] == "api_key_env" and not is_name:

@@ -191,7 +191,7 @@ def make(below: Config, layers: list[_Layer]) -> Config:
         first = error.errors(include_url=False)[0]
         path = key_at(first["loc"])
         raise ConfigError(f"{where(path)}{refusal(path, raw, first['type'])}") from error
-    check_not_varied(raw, made.compare.grid)
+    check_not_varied(raw, made.compare.grid, {"run": made.run.baselines, "compare": made.compare.methods})
     keep_references(made, raw)
     return made
 
@@ -259,7 +259,9 @@ def read(path: Path) -> dict[str, Any]:
         with _understood(str(path)):
             loader = _Loader(path.read_text(encoding="utf-8"))
             root = loader.get_single_node()
-            _fill_sections(root)
+            if root:
+                loader.construct_document(root)  # Applies `<<`, and refuses aliases that are too many to walk.
+                _fill_sections(root)
             content: Any = root and loader.construct_document(root)  # None for an empty file
     except UnicodeDecodeError as error:
         raise ConfigError(f"{path}: not a text file in UTF-8") from error
@@ -281,14 +283,14 @@ def read(path: Path) -> dict[str, Any]:
     return {key: value for key, value in (content or {}).items() if not str(key).startswith("x-")}
 
 
-def _fill_sections(node: yaml.Node | None, path: tuple[str, ...] = ()) -> None:
+def _fill_sections(node: yaml.Node, path: tuple[str, ...] = ()) -> None:
     """Make `{}` of each section whose keys are all commented out. YAML reads it as it reads `lora: null`, which is
     refused: whoever writes that wants something turned off."""
     if not isinstance(node, yaml.MappingNode):
         return
     for place, (key, value) in enumerate(node.value):
         at = (*path, str(key.value))
-        if value.value == "" and is_section(type_at(in_row(at) or at)):
+        if value.tag.endswith(":null") and not value.value and is_section(type_at(in_row(at) or at)):
             node.value[place] = key, yaml.MappingNode("tag:yaml.org,2002:map", [])
         _fill_sections(value, at)
 

@@ -15,6 +15,7 @@ import math
 import re
 from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from typing import Any
 
 import numpy as np
@@ -117,10 +118,12 @@ class Chart:
 
     def read(self, x: Format, y: Format) -> None:
         """How the numbers at the axes read."""
-        for axis, form in ((self.axes.xaxis, x), (self.axes.yaxis, y)):
-            # Ticks may lie between whole percents.
-            exact = (lambda value: f"{round(100 * value, 6):g}%") if form is whole_percent else form
-            axis.set_major_formatter(lambda value, _, exact=exact: exact(value))
+
+        def tick(form: Format, value: float, _: int) -> str:
+            return f"{round(100 * value, 6):g}%" if form is whole_percent else form(value)  # It may lie at 2.5%.
+
+        self.axes.xaxis.set_major_formatter(partial(tick, x))
+        self.axes.yaxis.set_major_formatter(partial(tick, y))
 
     def hover(self, lines: Sequence[pd.Series], form: Format) -> None:
         """Invisible bands side by side that say to the pointer which values are there. They are no artists: a hundred

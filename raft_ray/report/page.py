@@ -78,7 +78,7 @@ def facts(run: Run) -> dict[str, Any]:
     given = _given(run)
     found = {
         "Model": given or set_to("model.path"),
-        "Base": set_to("model.path") if given else None,
+        "Base": set_to("model.path") if given and "base" in run.evaluation else None,
         "Adapter on the base": set_to("model.adapter"),
         "Precision": set_to("model.dtype"),
         "Domain data": set_to("data.train"),

@@ -365,12 +365,13 @@ def test_pythons_none_names_no_file() -> None:
         (["learner.lora.alpha=${.rank}", "compare.overrides.sft.learner.lora.rank=64"], "compare.overrides.sft"),
         (["run.overrides.sft.learner.lora={rank: 64, alpha: '${learner.lora.rank}'}"], "run.overrides.sft"),
         (["learner.lora.alpha=${.rank}", "run.overrides.sft.learner.lora={rank: 64, alpha: '${.rank}'}"], None),
+        (["learner.lora.alpha=${.rank}", "run.overrides.opd.learner.lora.rank=64"], None),
         (["run.dir=runs/${learner.lr}", "run.overrides.sft.learner.lr=${learner.lr}"], None),
     ],
 )
 def test_a_reference_that_would_not_follow_a_rows_value_is_refused(given: list[str], source: str | None) -> None:
     with pytest.raises(ConfigError, match=f"that {source} gives to learner.lora.rank") if source else nullcontext():
-        settings.load("raft", ["learner.lora.rank=8", *given])
+        settings.load("raft", ["learner.lora.rank=8", "run.baselines=[sft]", *given])
 
 
 @pytest.mark.parametrize(
@@ -379,9 +380,21 @@ def test_a_reference_that_would_not_follow_a_rows_value_is_refused(given: list[s
         "compare.overrides.big.refine.models.a.api_key=sk-SECRET",
         "refine.models=[{model: m, api_key: sk-SECRET}]",
         "refine.models.a={api_key:sk-SECRET}",
+        "refine.models.a={openai_api_key:sk-SECRET}",
+        "refine.models.a=api_key:sk-SECRET",
     ],
 )
 def test_an_api_key_is_refused_wherever_it_stands_and_not_shown(given: str) -> None:
     said = refused(given)
     assert "api_key: a config holds no API key" in said
     assert "SECRET" not in said
+
+
+def test_aliases_may_bring_an_empty_section_and_are_refused_where_they_multiply(tmp_path: Path) -> None:
+    file = tmp_path / "own.yaml"
+    file.write_text("x-a: &a {lr: 0.1, lora: }\nlearner: {<<: *a}")
+    assert settings.load(str(file)).learner.lr == 0.1
+    levels = (f"x-{n + 1}: &a{n + 1} {{{', '.join(f'k{k}: *a{n}' for k in range(10))}}}" for n in range(12))
+    file.write_text("\n".join(["x-0: &a0 {}", *levels]))
+    with pytest.raises(ConfigError, match="not valid YAML"):
+        settings.load(str(file))
