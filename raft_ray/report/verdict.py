@@ -20,8 +20,10 @@ SIGNIFICANT = 0.05
 SAME_DRIFT = 1.25
 """Drifts within this factor of each other are called about the same."""
 FAR_BEHIND, LITTLE_KEPT = 0.05, 0.8
-"""A domain accuracy that far from the rival's, or no more of a general score than this share of the base's, does not
+"""A domain accuracy that far below the rival's, or no more of a general score than this share of the base's, does not
 pass for equal where the questions are too few to tell it from chance."""
+FAR_AHEAD = 0.2
+"""Nor does one that far above it. This is more, since chance must not flatter the main method."""
 
 
 @dataclass(frozen=True)
@@ -140,7 +142,7 @@ def _standing(rival: str, gained: int | None, learned: int | None, moved: int | 
     elif is_behind(test):
         said.append(f"may have learned less than {rival}")
         learned = -1
-    elif test and learned == 0 and round(test["difference"]["mean"], 9) >= FAR_BEHIND:
+    elif test and learned == 0 and round(test["difference"]["mean"], 9) >= FAR_AHEAD:
         said.append(f"may have learned more than {rival}")
         learned = 1
     elif learned is not None:

@@ -153,8 +153,7 @@ def test_seeds_that_are_too_few_for_the_domain_hide_no_loss() -> None:
         ([(0, 20), (12, 20)], "RAFT got worse on the domain but stayed closer to the base model."),
         (
             [(116, 30), (124, 40)],
-            "RAFT kept its promise on this data: it may have learned more than SFT and stayed closer to the base "
-            "model.",
+            "RAFT kept its promise on this data: it learned about as much as SFT and stayed closer to the base model.",
         ),
     ],
 )
