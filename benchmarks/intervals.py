@@ -10,12 +10,13 @@ from __future__ import annotations
 import argparse
 import json
 from pathlib import Path
+from textwrap import fill
 from typing import Any
 
 from matplotlib.figure import Figure
 from matplotlib.ticker import PercentFormatter
 
-from raft_ray.evaluate.ifeval import joined
+from raft_ray.evaluate.ifeval import KINDS, joined
 from raft_ray.report.inputs import at
 from raft_ray.report.words import method_label
 
@@ -82,7 +83,7 @@ def _kinds(panel: Any, domains: dict[str, Trainings], rows: dict[str, str]) -> N
     for y, line in enumerate(shares):
         for x, share in enumerate(line):
             panel.text(x, y, f"{share:.0%}", ha="center", va="center")
-    panel.set_xticks(range(len(kinds)), [kind.replace("_", "\n") for kind in kinds])
+    panel.set_xticks(range(len(kinds)), [fill(KINDS[kind], 11) for kind in kinds])
     panel.set_yticks(range(len(rows)), rows.values())
     panel.set_title("IFEval's instructions followed, all trainings pooled; red is below the base", fontsize="medium")
 
