@@ -15,6 +15,7 @@ from typing import Any
 import ray
 from ray.train import CheckpointConfig, ScalingConfig, TrainingFailedError
 from ray.train.torch import TorchTrainer
+from ray.train.v2._internal.callbacks.placement_group_callback import PlacementGroupCleanerCallback
 from ray.train.v2.api.callback import UserCallback
 from tenacity import retry, retry_if_exception_type, stop_after_delay, wait_fixed
 
@@ -27,6 +28,7 @@ from actors.runtime import attach
 from actors.runtime.cluster import actor_options, is_local, on_node, role_options
 from actors.runtime.process_group import ProcessGroupConfig
 from actors.runtime.remote import ActorLost, across_restarts, first_failure, gist, root_cause
+from actors.runtime.room import give_back, placements
 from actors.runtime.watch import SILENCE
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder
@@ -94,6 +96,13 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
             controllers.append(controller)
             controlled_by(controller)
 
+        def _create_default_callbacks(self) -> list[Any]:
+            """Without the actor that frees the learners' resources when the controller is dead. It asks the dashboard
+            of the cluster that `ray start` made last on the machine: another one takes the controller for dead, and one
+            that is gone, or has no dashboard, holds up the end of each training for 12 s."""
+            usual = super()._create_default_callbacks()  # type: ignore[misc]
+            return [callback for callback in usual if not isinstance(callback, PlacementGroupCleanerCallback)]
+
     # Ray's own annotations name the classes of Train v1; at run time these are v2's, which have more fields.
     v2: Any = ray.train
 
@@ -128,9 +137,11 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
     # from the environment, where what the user has set counts.
     if not (given := HEALTH_VARIABLE in os.environ):
         os.environ[HEALTH_VARIABLE] = f"{min(learner.timeout, SILENCE):g}"
+    held = placements()
     try:
         trainer.fit()
     except ray.exceptions.RayActorError as error:
+        give_back(placements() - held)  # The job may go on with another training.
         # What happens to learners comes as an error of Ray Train's own.
         raise ActorLost(f"Ray Train's controller died ({gist(error)}); go on with --resume") from error
     except TrainingFailedError as error:

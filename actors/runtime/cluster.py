@@ -57,31 +57,17 @@ def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL) -> Iterat
     claim = start(config, *others, scope=scope)
     node = ray._private.worker._global_node
     session = Path(node.get_session_dir_path()) if ours and node is not None and node.is_head() else None
-    left: set[Path] = set()
     try:
         yield
-        # Ray's logs, of a run that has ended well: each of our own actors has its log in the run folder.
-        left |= {session} if session else set()
     finally:
-        left |= socket_folders() if session else set()
         if ours:
             ray.shutdown()
         elif claim:
             remove_placement_group(claim)
-        for folder in left:
-            shutil.rmtree(folder, ignore_errors=True)
-    if session and (latest := session.with_name("session_latest")).is_symlink() and not latest.exists():
-        latest.unlink()
-
-
-def socket_folders() -> set[Path]:
-    """Temporary folders of Python's multiprocessing in which processes that this one has started listen: the dashboard
-    of a local Ray does, and is ended by a signal."""
-    found = set()
-    for process in psutil.Process().children(recursive=True):
-        with suppress(psutil.Error):
-            found |= {Path(str(connection.laddr)).parent for connection in process.net_connections("unix")}
-    return {folder for folder in found if folder.name.startswith("pymp-")}
+    if session:  # Ray's logs, of a run that has ended well: each of our own actors has its log in the run folder.
+        shutil.rmtree(session, ignore_errors=True)
+        if (latest := session.with_name("session_latest")).is_symlink() and not latest.exists():
+            latest.unlink()
 
 
 def address_of(config: Config) -> str | None:
@@ -139,8 +125,8 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL) -> Placemen
             trainings = (stage for each in (config, *others) for stage in stages(each, Scope.TRAIN))
             logical = config.run.local_cpus or max(cores(), math.ceil(required_resources(trainings)[0]))
             with loopback():
-                # The dashboard takes most of a GB, but tells Ray Train of dead controllers, whose resources go then.
-                _start_local(num_cpus=logical, include_dashboard=True, **common)
+                # The dashboard would take most of a GB, a dozen processes and a port.
+                _start_local(num_cpus=logical, include_dashboard=False, **common)
             private_token()
     except (ConnectionError, RuntimeError, ValueError) as error:  # of other versions, or no address
         own = "for a Ray of this machine's own set run.ray_address=null, and unset RAY_ADDRESS"

@@ -95,6 +95,18 @@ def ask_for(bundles: list[dict[str, float]]) -> None:
             remove_placement_group(asked)
 
 
+def placements() -> set[str]:
+    """The ids of this job's placement groups, which end with the job's; also of those that were given up."""
+    job = ray.get_runtime_context().get_job_id()
+    return {group for group in placement_group_table() if group.endswith(job)}
+
+
+def give_back(groups: Iterable[str]) -> None:
+    """Remove placement groups by their ids, whether or not they are there still."""
+    for group in groups:
+        remove_placement_group(PlacementGroup(ray.PlacementGroupID.from_hex(group)))
+
+
 def lacks_nodes(config: Config) -> bool:
     """Whether the nodes that are alive are too few for the roles of stage 2."""
     with suppress(ConfigError):

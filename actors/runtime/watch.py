@@ -23,6 +23,7 @@ import ray
 from actors.runtime.cluster import here
 from actors.runtime.progress import Bars
 from actors.runtime.remote import across_restarts
+from actors.runtime.room import placements
 from raft_ray.interrupts import interrupts
 from raft_ray.printable import plain
 
@@ -88,7 +89,7 @@ class Watch:
     def _look_at_controller(self) -> None:
         if self._controller is None or ray.wait([self._controller.get_state.remote()], timeout=5)[0]:
             return
-        who, tries = "Ray Train's controller", _placements()
+        who, tries = "Ray Train's controller", placements()
         self._ask(self._controller, "get_state", CONTROLLER_SILENCE, who, no_restart=True, tries=tries)
 
     def _ask(
@@ -100,7 +101,7 @@ class Watch:
         try:
             return ray.get(getattr(actor, method).remote(), timeout=limit)
         except ray.exceptions.GetTimeoutError:
-            if tries is not None and _placements() - tries:
+            if tries is not None and placements() - tries:
                 return None
             what = "killed" if no_restart else "killed, so that Ray starts it again"
             line = f"{who} on {here()} has not answered since {since} ({limit:.0f} s): {what}"
@@ -126,12 +127,6 @@ class Watch:
         if going:
             self._bars.update(phase, going["done"], going["total"], f"step {going['step']}")
         self._evaluating = going
-
-
-def _placements() -> set[str]:
-    """The ids of this job's placement groups, which end with the job's; also of those that were given up."""
-    job = ray.get_runtime_context().get_job_id()
-    return {group for group in ray.util.placement_group_table() if group.endswith(job)}
 
 
 def _note(last: dict[str, Any] | None) -> str:

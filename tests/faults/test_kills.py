@@ -16,6 +16,7 @@ from pathlib import Path
 from typing import Any
 
 import pytest
+import ray
 from listener import Listener, Rule, Said, first_of, once
 from ray.train import ScalingConfig
 from run_files import lines, outcome
@@ -128,6 +129,30 @@ def test_a_row_that_kills_every_engine_is_quarantined_and_the_run_goes_on(
     trained = Counter((line["epoch"], line["row"]) for line in lines(folder / "trace.jsonl"))
     expected = Counter((line["epoch"], line["row"]) for line in undisturbed["trace"] if line["row"] != poisoned)
     assert trained == expected
+
+
+def test_a_dead_controller_ends_the_run_in_one_line_and_leaves_the_learners_room_to_the_next_training(
+    ray_cluster: None, make_config: MakeConfig, tmp_path: Path, socket_path: Path
+) -> None:
+    def kill(_: Said) -> None:
+        alive = ray._private.state.actors(actor_state_name="ALIVE").values()
+        pids = {actor["ActorClassName"]: actor["Pid"] for actor in alive}
+        # That one would ask another cluster on this machine, which does not know the controller.
+        assert "PlacementGroupCleaner" not in pids
+        os.kill(pids["TrainController"], signal.SIGKILL)
+
+    def held() -> set[str]:
+        return {key for key, group in ray.util.placement_group_table().items() if group["state"] != "REMOVED"}
+
+    others = ray.util.placement_group([{"CPU": 1}])
+    before = held()
+    with (
+        Listener(socket_path, once("learner-0", "forward", 1), act=kill),
+        pytest.raises(RaftError, match=r"Ray Train's controller died .*; go on with --resume"),
+    ):
+        train(make_config(tmp_path / "run", "distill.method=sft"))
+    assert held() == before
+    ray.util.remove_placement_group(others)
 
 
 def test_learners_that_find_no_room_end_the_run_and_their_controller_is_not_taken_for_hung(

@@ -12,7 +12,6 @@ from typing import Any
 import psutil
 import pytest
 import ray
-from http_status import status_of
 from listening import open_to_others
 
 from actors.runtime import cluster
@@ -22,11 +21,8 @@ from raft_ray.errors import ConfigError
 
 
 @pytest.mark.usefixtures("ray_cluster")
-def test_a_local_rays_dashboard_answers_nobody_without_the_token() -> None:
-    address = ray._private.worker.global_worker.node.webui_url
-    assert address
-    for path in ("/api/jobs/", "/api/v0/actors", "/api/cluster_status"):
-        assert status_of(f"http://{address}{path}", None) == 401
+def test_a_local_ray_has_no_dashboard_and_answers_nobody_without_the_token() -> None:
+    assert not ray._private.worker.global_worker.node.webui_url
     assert not cluster.is_open(ray.get_runtime_context().gcs_address)
 
 

@@ -15,43 +15,19 @@ import ray
 from ray._private.utils import set_visible_accelerator_ids
 
 from actors.runtime import cluster
-from actors.runtime.cluster import socket_folders
 from raft_ray.config import settings
 from raft_ray.errors import ConfigError, RaftError
 
-LISTENS = """
-import sys, time
-from multiprocessing.connection import Listener
-listener = Listener(family="AF_UNIX")
-print(listener.address, flush=True)
-time.sleep(600)
-"""
-
-
-def test_the_folders_in_which_a_child_listens_are_found_and_nobody_elses() -> None:
-    before = socket_folders()
-    child = subprocess.Popen([sys.executable, "-c", LISTENS], stdout=subprocess.PIPE, text=True)
-    try:
-        address = Path(child.stdout.readline().strip())
-        assert socket_folders() - before == {address.parent}
-    finally:
-        child.kill()
-        child.wait()
-    address.unlink()
-    address.parent.rmdir()
-
 
 @pytest.mark.parametrize("fails", [True, False])
-def test_what_the_dashboard_leaves_is_removed_and_rays_logs_only_after_a_run_that_ended_well(
+def test_rays_logs_are_removed_only_after_a_run_that_ended_well(
     fails: bool, monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
-    session, sockets = tmp_path / "session", tmp_path / "pymp-1"
+    session = tmp_path / "session"
     session.mkdir()
-    sockets.mkdir()
     node = SimpleNamespace(get_session_dir_path=lambda: str(session), is_head=lambda: True)
     for owner, name, value in (
         (cluster, "start", lambda *_, **__: None),
-        (cluster, "socket_folders", lambda: {sockets}),
         (ray, "is_initialized", lambda: False),
         (ray, "shutdown", lambda: None),
         (ray._private.worker, "_global_node", node),
@@ -60,7 +36,7 @@ def test_what_the_dashboard_leaves_is_removed_and_rays_logs_only_after_a_run_tha
     with contextlib.suppress(RaftError), cluster.cluster(settings.load("smoke")):
         if fails:
             raise RaftError("the run fails")
-    assert (session.exists(), sockets.exists()) == (fails, False)
+    assert session.exists() == fails
 
 
 def test_rays_notices_go_to_a_log_and_pythons_lines_stay(tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> None:

@@ -73,7 +73,7 @@ def test_what_the_driver_looks_after_is_killed_and_named_when_it_hangs(
 ) -> None:
     fake = FakeRay(monkeypatch)
     monkeypatch.setattr(watch, "CONTROLLER_SILENCE", 0.2)
-    monkeypatch.setattr(watch, "_placements", lambda: {"the learners'"})
+    monkeypatch.setattr(watch, "placements", lambda: {"the learners'"})
     console = Console(file=StringIO(), width=300)
     looked = Watch(actor("pipeline", step=1, steps=3, last=None, notices=[], pid=1), Bars(console), "Stage 2", 0.2)
     looked.controlled_by(actor("controller"))
