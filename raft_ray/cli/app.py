@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import gc
 import os
 import sys
 from collections.abc import Callable
@@ -57,6 +58,9 @@ class _Commands(TyperGroup):
         if isinstance(sys.stdout, TextIOWrapper):
             # A terminal or log without some character, such as λ, shows its escape and ends no run.
             sys.stdout.reconfigure(errors="backslashreplace")
+
+        # By default Python would search what torch and Ray import for garbage again and again: a sixth of a start.
+        gc.set_threshold(50_000, 20)
 
         def line() -> str:
             command = self.get_command(ctx, ctx.invoked_subcommand or "")

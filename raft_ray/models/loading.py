@@ -99,14 +99,15 @@ def write_merged(original: str, adapter: str, config: ModelConfig, folder: Path)
 def load_tokenizer(folder: str, config: ModelConfig) -> PreTrainedTokenizerBase:
     """The tokenizer; its chat template thinks by default if `model.thinking` says so. Raises `ModelError`."""
     from transformers import AutoTokenizer, PreTrainedTokenizerFast
-    from transformers.integrations.mistral.tokenizer import resolve_mistral_format
+    from transformers.utils import is_mistral_common_available
 
     load_config(folder, config)  # which checks what else is there
     files = _here(folder := locations.tokenizer_folder(folder))
     load_checks.check_own_tokenizer(folder, Path(files), config)
     with _foreign(folder, "no tokenizer could be loaded", "; save the whole tokenizer there with save_pretrained"):
         # Instead of it transformers would take Mistral's own beside it, which has no template and cuts words otherwise.
-        beside = {"fix_mistral_regex": True} if resolve_mistral_format(files)[0] else {}
+        mistrals = Path(files, "tekken.json").is_file() and is_mistral_common_available()
+        beside = {"fix_mistral_regex": True} if mistrals else {}
         tokenizer = AutoTokenizer.from_pretrained(files, trust_remote_code=config.trust_remote_code, **beside)
         # Llama's class, which DeepSeek's byte-level models name, is not theirs.
         if not load_checks.keeps_spaces(tokenizer):
