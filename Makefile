@@ -1,13 +1,18 @@
 # Everything starts from `make demo` and `make test`. Both build .venv first (two to five minutes, once).
 #
 # Variables:
-#   PYTHON       the interpreter that .venv is made with; by default python3.11, or python3 if that is at least 3.11
+#   PYTHON       the interpreter that .venv is made with; by default the system's Python 3.11 if it has venv and headers,
+#                else python3.11, or python3 if that is at least 3.11
+#   BYTECODE     `make BYTECODE=` compiles no package beforehand; what make's commands import is compiled then.
 #   TORCH_INDEX  an extra package index that holds torch's CPU build. Where the ordinary index has it already,
 #                an index that cannot be reached does no harm; `make TORCH_INDEX=` leaves it out.
 #   JOBS         test processes side by side; each starts a Ray of its own and takes up to 6 GiB. 0 is no process but
 #                make's own, for a debugger.
 
-PYTHON ?= $(shell command -v python3.11 || command -v python3)
+# Distributions build Python with profile-guided optimisation and pyenv does not; most of a short run is imports.
+SYSTEM_PYTHON = test -f /usr/include/python3.11/Python.h && /usr/bin/python3.11 -c 'import ensurepip' 2>/dev/null
+PYTHON ?= $(shell $(SYSTEM_PYTHON) && echo /usr/bin/python3.11 || command -v python3.11 || command -v python3)
+BYTECODE ?= --compile-bytecode
 TORCH_INDEX ?= https://download.pytorch.org/whl/cpu
 
 TESTS ?= tests/integration tests/unit
@@ -105,12 +110,12 @@ $(STAMP): $(LOCK) $(OLD_LOCK) $(EXTRAS_LOCK) $(PEERS_LOCK) pyproject.toml
 		{ echo 'error: $(PYTHON) is older than Python 3.11; set it with make PYTHON=/path/to/python3.11' >&2; exit 1; }
 	test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
 	@echo 'installing torch and the packages of $(LOCK): two to five minutes, 4 GB'
-	$(PIP) --retries 1 $(if $(TORCH_INDEX),--extra-index-url $(TORCH_INDEX)) $$(grep '^torch==' $(LOCK))
+	$(PIP) --no-compile --retries 1 $(if $(TORCH_INDEX),--extra-index-url $(TORCH_INDEX)) $$(grep '^torch==' $(LOCK))
 	@$(BIN)/python -c 'from importlib.metadata import version; import sys; sys.exit("+cpu" not in version("torch"))' || \
 		{ echo "error: pip found no CPU build of torch; give an index that has one with make TORCH_INDEX=..." >&2; exit 1; }
 	$(PIP) uv
-	@$(call install,-r $(LOCK),--compile-bytecode)
-	@$(call install,--upgrade --target $(VENV)/transformers4 -r $(OLD_LOCK),--compile-bytecode)
+	@$(call install,-r $(LOCK),$(BYTECODE))
+	@$(call install,--upgrade --target $(VENV)/transformers4 -r $(OLD_LOCK),$(BYTECODE))
 	@$(call install,--upgrade --target $(VENV)/extras -r $(EXTRAS_LOCK))
 	@$(call install,--upgrade --target $(VENV)/peers -r $(PEERS_LOCK))
 	$(PIP) --no-build-isolation -e .

@@ -6,8 +6,8 @@ one config that they vary. Tests that need a cluster of their own end the shared
 
 from __future__ import annotations
 
-import gc
 import os
+import runpy
 import shutil
 import signal
 import subprocess
@@ -36,13 +36,17 @@ os.environ.setdefault("RAY_TRAIN_WORKER_GROUP_START_TIMEOUT_S", "300")
 # Each checkpoint, death and end of a training waits for Ray Train's next look at its workers.
 os.environ.setdefault("RAY_TRAIN_HEALTH_CHECK_INTERVAL_S", "0.2")
 
-# For its dashboard, at which no test looks, Ray measures every process again and again.
+# For dashboards, at which no test looks, Ray measures every process again and again.
 os.environ.setdefault("REPORTER_UPDATE_INTERVAL_MS", "600000")
+# And collects every process's metrics. The one test that reads some has a cluster of its own.
+os.environ.setdefault("RAY_enable_metrics_collection", "0")
 # And reads a file of events for each worker that there ever was.
 os.environ.setdefault("SCAN_EVENT_DIR_INTERVAL_SECONDS", "3600")
 
-# By default Python searches the millions of objects of torch and vLLM for garbage again and again.
-gc.set_threshold(50_000, 20)
+# For this process, and for all that it starts.
+SITE = Path(__file__).parent / "site"
+runpy.run_path(str(SITE / "sitecustomize.py"))
+os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(SITE), os.environ.get("PYTHONPATH")]))
 
 # Time is never asserted, and machines are busy.
 hypothesis.settings.register_profile("timeless", deadline=None)

@@ -50,7 +50,7 @@ def folders(tmp_path_factory: pytest.TempPathFactory) -> dict[str, Path]:
 def test_transformers_4_reads_the_same_logits_and_ids_from_an_export(folders: dict[str, Path], tmp_path: Path) -> None:
     assert (LIBRARY / "transformers").is_dir(), "run make env"
     out = tmp_path / "found.npz"
-    environment = os.environ | {"PYTHONPATH": str(LIBRARY)}
+    environment = os.environ | {"PYTHONPATH": os.pathsep.join([str(LIBRARY), os.environ["PYTHONPATH"]])}
     command = [sys.executable, "-c", READ, str(out), TEXT, *map(str, folders.values())]
     done = subprocess.run(command, env=environment, capture_output=True, text=True, timeout=300)
     assert done.returncode == 0, done.stderr[-2000:]

@@ -24,7 +24,8 @@ ROOT = Path(__file__).parents[2]
 
 
 def _environment() -> dict[str, str]:
-    return {key: value for key, value in os.environ.items() if key != "RAY_ADDRESS"} | {"PYTHONPATH": str(ROOT)}
+    modules = os.pathsep.join([str(ROOT), os.environ["PYTHONPATH"]])
+    return {key: value for key, value in os.environ.items() if key != "RAY_ADDRESS"} | {"PYTHONPATH": modules}
 
 
 def test_the_simulation_of_many_rollout_actors_runs(forks: None, tmp_path: Path) -> None:

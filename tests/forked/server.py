@@ -29,6 +29,7 @@ import socket
 import subprocess
 import sys
 import time
+import weakref
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
@@ -53,17 +54,24 @@ ENVIRONMENT = {
 LATE = (
     "compressed_tensors",
     "deepspeed.module_inject.auto_ep_layer",
+    "nltk",
+    "peft",
     "pydantic.v1",
+    "raft_ray.compare.output",
+    "raft_ray.preflight",
     "torch.utils.tensorboard",
     "transformers.models.llama.modeling_llama",
     "vllm.distributed.elastic_ep.elastic_execute",
     "vllm.entrypoints.launchers.cli_args",
     "vllm.model_executor.layers.quantization.online.base",
     "vllm.v1.attention.backends.cpu_attn",
+    "vllm.v1.core.sched.scheduler",
 )
 LATE_RAY = (
     "actors.engine.weight_engines",
     "ray._private.arrow_serialization",
+    "ray.dag.compiled_dag_node",
+    "ray.data._internal.execution.operators.actor_pool_map_operator",
     "ray.data._internal.issue_detection.issue_detector_manager",
     "ray.data._internal.operator_event_exporter",
     "ray.tune",
@@ -88,7 +96,17 @@ def _import_most() -> None:
     for name in LATE:
         importlib.import_module(name)
     del sys.modules["ray"]
+    _fill_tables()
     quicken_engines()
+
+
+def _fill_tables() -> None:
+    """What transformers builds when it loads its first model, and torch when vLLM samples its first token."""
+    from torch._dynamo.trace_rules import get_torch_obj_rule_map
+    from transformers.conversion_mapping import get_checkpoint_conversion_mapping
+
+    get_checkpoint_conversion_mapping("llama")
+    get_torch_obj_rule_map()
 
 
 def quicken_engines() -> None:
@@ -149,6 +167,9 @@ def serve(path: Path, raylet: Path = Path("/proc/self")) -> None:
     # Otherwise each collection in a fork (an engine's start asks for five) would touch, and so copy, all there is.
     gc.collect()
     gc.freeze()
+    # Nor need a fork, when it ends, take back the operators that this process has registered with torch.
+    for finalizer in weakref.finalize._registry:  # type: ignore[attr-defined]
+        finalizer.atexit = False
     listener = socket.socket(socket.AF_UNIX)
     listener.bind(f"{path}.new")
     listener.listen(64)
