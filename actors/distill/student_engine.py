@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import copyreg
 from functools import partial
 from typing import Any
 
@@ -43,7 +44,10 @@ def make_engine(config: Config, folder: str, universal: bool = False) -> Any:
         universal: the engine loads DeepSpeed's universal checkpoints (`Checkpoints.universal`).
     """
     import deepspeed
+    from deepspeed.runtime.zero.config import ZeroStageEnum
 
+    # Python 3.11.2, which Debian 12 has, pickles it as a call of `getattr`. No checkpoint is read that has one.
+    copyreg.pickle(ZeroStageEnum, lambda stage: (ZeroStageEnum, (stage.value,)))
     learner = config.learner
     on_gpu = learner.num_gpus > 0
     # It would try a compiler on all its operations, and compile one of its inference's, for half a minute and more.
