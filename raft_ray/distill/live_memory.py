@@ -21,7 +21,7 @@ from torch import Tensor
 from torch.autograd.graph import saved_tensors_hooks
 from torch.nn import functional
 from torch.utils._python_dispatch import TorchDispatchMode
-from torch.utils._pytree import tree_leaves
+from torch.utils._pytree import tree_leaves, tree_map_only
 
 from raft_ray.distill.losses import sft_loss, topk_kl_from_hidden
 from raft_ray.distill.teacher import top_logprobs
@@ -29,6 +29,13 @@ from raft_ray.models.head import Head, last_hidden
 
 _VALUES = tuple(getattr(torch.ops.aten, name).default for name in ("_local_scalar_dense", "item", "is_nonzero"))
 """Operations that look at a tensor's value."""
+
+
+Layout = tuple[torch.Size, tuple[int, ...], torch.dtype, torch.device]
+
+
+def _layout(tensor: Tensor) -> Layout:
+    return tensor.shape, tensor.stride(), tensor.dtype, tensor.device
 
 
 class LiveTensors(TorchDispatchMode):
@@ -39,6 +46,7 @@ class LiveTensors(TorchDispatchMode):
         super().__init__()
         self.now = self.peak = 0
         self._known: dict[int, Any] = {}
+        self._layouts: dict[str, Layout] = {}
         for tensor in (*model.parameters(), *model.buffers()):
             self._known[tensor.untyped_storage()._cdata] = tensor
 
@@ -46,10 +54,28 @@ class LiveTensors(TorchDispatchMode):
         if func in _VALUES and args[0].is_meta:
             # Models ask whether a mask hides nothing; here none does.
             return True
-        made = func(*args, **(kwargs or {}))
+        made = self._result(func, args, kwargs or {})
         for tensor in tree_leaves(made):
             if isinstance(tensor, Tensor):
                 self._add(tensor.untyped_storage())
+        return made
+
+    def _result(self, func: Any, args: Any, kwargs: Any) -> Any:
+        """Of an operation. Most meta kernels are written in Python and every layer repeats them, so the layout of a new
+        tensor is found once for the same arguments."""
+        if func.is_view or func._schema.is_mutable:
+            return func(*args, **kwargs)
+        key = f"{func}{tree_map_only(Tensor, _layout, (args, kwargs))}"
+        if key in self._layouts:
+            shape, strides, dtype, device = self._layouts[key]
+            return torch.empty_strided(shape, strides, dtype=dtype, device=device)
+        made = func(*args, **kwargs)
+        if isinstance(made, Tensor) and made.is_meta:
+            # Some, such as `_unsafe_view`, give an argument's memory without saying so.
+            given = {each.untyped_storage()._cdata for each in tree_leaves((args, kwargs)) if isinstance(each, Tensor)}
+            storage = made.untyped_storage()
+            if storage._cdata not in given and storage.nbytes() == made.nbytes:
+                self._layouts[key] = _layout(made)
         return made
 
     def _add(self, storage: Any) -> None:

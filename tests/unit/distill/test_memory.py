@@ -162,6 +162,19 @@ def test_the_passes_on_shapes_take_what_real_ones_do(checkpointing: bool) -> Non
     assert planned == pytest.approx(live.peak, rel=0.15)
 
 
+@pytest.mark.parametrize("key", ["learner.lora.rank=4", "learner.gradient_checkpointing=true"])
+def test_a_plan_is_the_same_where_every_operation_is_computed_anew(
+    tmp_path: Path, monkeypatch: pytest.MonkeyPatch, key: str
+) -> None:
+    monkeypatch.setattr(memory, "_LARGE", 1024)
+    folder = shape(tmp_path / "model", QWEN_3B | {"num_hidden_layers": 3})
+    arguments = config(key, "model.context=512"), folder, folder, Machine(128 * GIB)
+    plan = make_plan(*arguments)
+    assert plan.most
+    monkeypatch.setattr(LiveTensors, "_result", lambda _, func, args, kwargs: func(*args, **kwargs))
+    assert make_plan(*arguments) == plan
+
+
 def test_attention_by_the_models_own_code_keeps_every_score(tmp_path: Path) -> None:
     def passes(cap: float | None) -> int:
         values: dict[str, Any] = {
