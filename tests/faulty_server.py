@@ -69,6 +69,7 @@ class FaultyServer:
 
         class Handler(BaseHTTPRequestHandler):
             protocol_version = "HTTP/1.1"
+            disable_nagle_algorithm = True  # Each answer's body would wait 40 ms behind its head.
 
             def do_POST(self) -> None:
                 faulty._answer(self)

@@ -8,6 +8,9 @@ import sys
 import time
 import zlib
 
+LATER = ("RAY_TRAIN_", "RAY_ACCEL_ENV_", "RAY_WARN_")
+"""Variables that need no template of their own: Ray reads them after its import."""
+
 
 def main(arguments: list[str]) -> None:
     command = [os.environ["RAFT_RAY_TEST_RAYS_WORKERS"] + "/default_worker.py", *arguments]
@@ -31,7 +34,7 @@ def main(arguments: list[str]) -> None:
 def _template() -> str:
     """The socket of the template that has imported Ray with the variables of this process."""
     server = os.environ["RAFT_RAY_TEST_FORKS"]
-    read = sorted((name, value) for name, value in os.environ.items() if name.startswith("RAY_"))
+    read = sorted(each for each in os.environ.items() if each[0].startswith("RAY_") and not each[0].startswith(LATER))
     path = f"{server}.{zlib.crc32(repr(read).encode()):08x}"
     if not os.path.exists(path):
         with socket.socket(socket.AF_UNIX) as asked:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import shutil
+import sys
 from pathlib import Path
 from typing import Any
 
@@ -372,6 +373,13 @@ def test_beside_mistrals_own_tokenizer_the_templates_is_read_and_cuts_words_as_t
     assert tokenizer.chat_template
     cut = tokenizer.backend_tokenizer.pre_tokenizer.pre_tokenize_str("iPhone 15")
     assert [word for word, _ in cut] == ["i", "Phone", "Ġ", "1", "5"]
+
+
+def test_other_models_do_not_wait_for_the_import_of_mistrals_tokenizer(
+    tiny_model: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setitem(sys.modules, "transformers.integrations.mistral.tokenizer", None)
+    assert models.load_tokenizer(str(tiny_model), ModelConfig()).chat_template
 
 
 def test_a_token_that_the_model_has_no_row_for_is_refused() -> None:
