@@ -342,7 +342,7 @@ def trained(
             trained=goal,
         )
         with attach.reachable(run_dir), watch.going_on():
-            train_workers(task, watch.controlled_by)
+            train_workers(task, watch)
             across_restarts(pipeline.finish.remote, 120 + PER_STEP * order.steps)  # Its notices are still drawn.
         if not is_finished():  # One that is there needs no engines any more, whatever became of them.
             error = across_restarts(pipeline.progress.remote, 60)["error"]

@@ -6,8 +6,9 @@ from __future__ import annotations
 import math
 import os
 import tempfile
-from collections.abc import Callable
-from contextlib import suppress
+from collections.abc import Iterator
+from contextlib import contextmanager, suppress
+from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,8 @@ import ray
 from ray.train import CheckpointConfig, ScalingConfig, TrainingFailedError
 from ray.train.torch import TorchTrainer
 from ray.train.v2._internal.callbacks.placement_group_callback import PlacementGroupCleanerCallback
+from ray.train.v2._internal.exceptions import WorkerGroupStartupFailedError, WorkerGroupStartupTimeoutError
+from ray.train.v2._internal.execution.callback import WorkerGroupCallback
 from ray.train.v2.api.callback import UserCallback
 from tenacity import retry, retry_if_exception_type, stop_after_delay, wait_fixed
 
@@ -23,13 +26,14 @@ from actors.distill.learner import train_loop
 from actors.distill.learner_task import LearnerTask
 from actors.distill.pipeline import PipelineActor
 from actors.distill.rollout import RolloutActor
+from actors.distill.storage import read_key
 from actors.distill.teacher_actor import TeacherActor
 from actors.runtime import attach
 from actors.runtime.cluster import actor_options, is_local, on_node, role_options
 from actors.runtime.process_group import ProcessGroupConfig
-from actors.runtime.remote import ActorLost, across_restarts, first_failure, gist, root_cause
+from actors.runtime.remote import ActorLost, StartFailed, across_restarts, first_failure, gist, last_line
 from actors.runtime.room import give_back, placements
-from actors.runtime.watch import SILENCE
+from actors.runtime.watch import SILENCE, Watch
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
@@ -83,10 +87,35 @@ class TellFailure(UserCallback):
                 across_restarts(partial(self._pipeline.learners_failed.remote, cause), SILENCE)
 
 
-def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> None:
-    """Run the worker group to the end of training. Raises `TrainingFailedError` when restarts are used up, and
-    `ActorLost` when Ray Train's controller dies. `controlled_by`: called with Ray Train's controller when it has
-    started."""
+class LeaveFailedStart(WorkerGroupCallback):
+    """Leaves every death during the learners' start to `train_workers`. Ray Train gives up after most of them. After
+    the others it tries as often as it looks for room, which may be for ever, and keeps the dead group's resources."""
+
+    @contextmanager
+    def on_worker_group_start(self) -> Iterator[None]:
+        try:
+            yield
+        except WorkerGroupStartupFailedError as error:
+            raise error.__cause__ or error from None
+
+
+def train_workers(task: LearnerTask, watch: Watch) -> None:
+    """Run the learners to the end of training. Raises `TrainingFailedError` or `ActorLost` when restarts are used up,
+    and `ActorLost` when there is no room or Ray Train's controller dies."""
+    learner = task.config.learner
+    for restarts in range(learner.max_restarts, -1, -1):
+        try:
+            return _fit(task, watch, restarts)
+        except StartFailed as error:
+            if not restarts:
+                raise ActorLost(f"{error}; learner.max_restarts={learner.max_restarts} is used up") from error
+            across_restarts(partial(task.pipeline.notice.remote, f"{error}; the learners start again"), SILENCE)
+        task = replace(task, start=task.storage.recover(learner.keep, read_key(Path(task.run_dir))))
+
+
+def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
+    """As `train_workers`, under one controller of Ray Train, which restarts learners that have begun so many times.
+    Raises `StartFailed` for those that have not."""
     learner = task.config.learner
     controllers = []
 
@@ -94,7 +123,7 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
         def _register_sigint_handler(self, controller: Any) -> None:
             """Ctrl-C stays with the command line: Ray Train's handler outlives the training and swallows it."""
             controllers.append(controller)
-            controlled_by(controller)
+            watch.controlled_by(controller)
 
         def _create_default_callbacks(self) -> list[Any]:
             """Without the actor that frees the learners' resources when the controller is dead. It asks the dashboard
@@ -127,8 +156,8 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
         run_config=v2.RunConfig(
             name=task.storage.name,
             storage_path=task.storage.path,
-            failure_config=v2.FailureConfig(max_failures=learner.max_restarts, controller_failure_limit=tries),
-            callbacks=[TellFailure(task.pipeline)],
+            failure_config=v2.FailureConfig(max_failures=restarts, controller_failure_limit=tries),
+            callbacks=[TellFailure(task.pipeline), LeaveFailedStart()],
             checkpoint_config=CheckpointConfig(num_to_keep=learner.keep),
             worker_runtime_env=options["runtime_env"],
         ),
@@ -145,7 +174,11 @@ def train_workers(task: LearnerTask, controlled_by: Callable[[Any], None]) -> No
         # What happens to learners comes as an error of Ray Train's own.
         raise ActorLost(f"Ray Train's controller died ({gist(error)}); go on with --resume") from error
     except TrainingFailedError as error:
-        if type(root_cause(error)).__name__ != "WorkerGroupStartupTimeoutError":  # Ray exports no such class.
+        give_back(placements() - held)
+        if isinstance(cause := getattr(error, "controller_failure", None), ray.exceptions.RayError):
+            why = last_line(cause) if isinstance(cause, ray.exceptions.RayTaskError) else gist(cause)
+            raise StartFailed(f"a learner failed while starting: {why}") from error
+        if not isinstance(cause, WorkerGroupStartupTimeoutError):
             raise
         raise ActorLost(
             f"no room for learner.num_workers={learner.num_workers}, for over learner.timeout={learner.timeout:g} s "

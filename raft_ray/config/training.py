@@ -310,7 +310,8 @@ class LearnerConfig:
     """Checkpoints kept: the last ones."""
     max_restarts: NonNegativeInt = 2
     """Restarts of the worker group, and of the pipeline actor, after a death; both from the last checkpoint. Counted
-    until the command ends: raise it for days on many nodes."""
+    until the command ends: raise it for days on many nodes. A failed start of the learners counts too, but clears the
+    count of their other deaths."""
     num_cpus: ResourceUnits = 1.0
     num_gpus: ResourceUnits = 0.0
     threads: PositiveInt | None = None
