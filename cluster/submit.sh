@@ -48,7 +48,9 @@ command -v "$ray" >/dev/null || fail "ray is not installed here: run make env"
 # Without it Ray's clients leave the token out.
 export RAY_AUTH_MODE=token
 # What a run does not need there; Ray leaves out what .gitignore names by itself.
-environment='{"excludes": [".git", "tests", "docs"]}'
+excludes='"excludes": [".git", "tests", "docs"]'
+# `ray job stop` would kill the driver after 3 s, before its checkpoint. It has its own limit: learner.checkpoint_grace.
+environment="{$excludes, \"env_vars\": {\"RAY_JOB_STOP_WAIT_TIME_S\": \"3600\"}}"
 job="raft-ray-$(date +%Y%m%d-%H%M%S)-$RANDOM"
 "$ray" job submit --submission-id "$job" --working-dir . --runtime-env-json "$environment" \
     -- python -m raft_ray run "$@"

@@ -40,6 +40,8 @@ class Interrupts:
     def __init__(self) -> None:
         self.received: int | None = None
         """The first signal."""
+        self.grace = 0.0
+        """Seconds that ending may take beyond `LIMIT`, for a checkpoint."""
         self._active = False
         self._ending = False
         """From the first signal until the block is left."""
@@ -98,8 +100,11 @@ class Interrupts:
     def say(self) -> None:
         """The line for the user, once."""
         with self._saying:
-            if self._unsaid:
-                print(self._unsaid(), file=sys.stderr, flush=True)
+            try:
+                if self._unsaid:
+                    print(self._unsaid(), file=sys.stderr, flush=True)
+            except BrokenPipeError:  # Ctrl-C has ended `tee` as well. Python's last flush would change the status.
+                os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stderr.fileno())
             self._unsaid = None
 
     def _raise(self, number: int, frame: FrameType | None) -> None:
@@ -124,7 +129,7 @@ class Interrupts:
                 self.say()
             reader.settimeout(1.0)
             deadline = time.monotonic() + LIMIT
-            while time.monotonic() < deadline:
+            while time.monotonic() < deadline + self.grace:
                 with contextlib.suppress(TimeoutError):
                     self._next(reader)
                     break

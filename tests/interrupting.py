@@ -42,7 +42,7 @@ def interrupted(
     drivers: list[subprocess.Popen[str]] = []
     started: list[psutil.Process] = []
 
-    def send(_: Said) -> None:
+    def send(said: Said) -> None:
         pid = drivers[0].pid
         started.extend(psutil.Process(pid).children(recursive=True))
         forks = [process.name().removeprefix("fork-") for process in started if process.name().startswith("fork-")]
@@ -50,8 +50,10 @@ def interrupted(
         started.extend(psutil.Process(int(fork)) for fork in forks)
         # A terminal sends its Ctrl-C to the whole group, a supervisor its SIGTERM to the one process.
         (os.killpg if number == signal.SIGINT else os.kill)(pid, number)
+        if said["who"].startswith("learner"):  # Else it might take further steps before the driver has stopped it.
+            listener.hears("interrupt")
 
-    with Listener(socket, rule, act=send) as listener:
+    with Listener(socket, rule, act=send, side_by_side=True) as listener:
         drivers.append(begun(*arguments, socket=socket, forked=forked))
         try:
             _, errors = drivers[0].communicate(timeout=500)

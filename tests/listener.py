@@ -7,6 +7,7 @@ import os
 import signal
 import socket
 import threading
+import time
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
@@ -59,6 +60,13 @@ class Listener:
         self._path.unlink()
         if self.error is not None:
             raise self.error
+
+    def hears(self, state: str) -> None:
+        """Wait until some process has announced `state`; in `act` this needs `side_by_side`."""
+        end = time.monotonic() + 300
+        while not any(said["state"] == state for said in self.heard):
+            assert time.monotonic() < end, f"nobody has announced {state}"
+            time.sleep(0.05)
 
     def _listen(self) -> None:
         while True:

@@ -166,6 +166,7 @@ class Checkpoints:
         if self._name is not None:
             self._state = read_state(task.storage, self._name, key)
             self._state.check(self._ranks, self._zero_stage, task.order, task.trained.rows)
+        self._saved = self._state.step if self._state else 0
         self._sweep()
 
     @property
@@ -175,7 +176,10 @@ class Checkpoints:
 
     def save(self, engine: Any, step: int, balancer: dict[str, float]) -> None:
         """Write a checkpoint of `step` and `balancer` to the storage; all ranks. It is registered when rank
-        0's call returns."""
+        0's call returns. Does nothing where the last one is of this step."""
+        if step == self._saved:
+            return
+        self._saved = step
         with self._folder() as folder:
             with _writing(folder):
                 torch.save(random_state(), folder / f"random-{self._rank}.pt")

@@ -7,7 +7,7 @@ for step in steps:
     losses = train_step(...)                    SFT + λ · KL + w · rehearsal, one DeepSpeed update
     weights = publisher.publish(step + 1)       all ranks: the new weights, by sync.backend
     pipeline.publish(weights, metrics)          rank 0; frees slots, offers the weights to rollout actors
-    checkpoint now and then
+    checkpoint now and then                     and when an interrupted pipeline gives no batch
 ```
 
 On a restart of the worker group (Ray Train does it) the loop starts again from the last checkpoint, and rank 0 tells
@@ -126,7 +126,7 @@ class Rank:
 
     def run(self) -> None:
         """From the last checkpoint, or from the original model, to the last step, or until an evaluation ends training;
-        rank 0 then exports the model."""
+        rank 0 then exports the model. An interrupted run ends with a checkpoint instead."""
         learner, steps = self.config.learner, self.task.order.steps
         start = self._begin()
         done, ends = start, self._evaluate(start)
@@ -136,6 +136,8 @@ class Rank:
                 break
             with self.turns.of_engines(self.engine, Phase.sampling):
                 batch = self._next_batch(step)
+            if self.most(int(batch is None)) or batch is None:  # Some ranks may have got theirs before the interrupt.
+                return self.checkpoints.save(self.engine, step, self.balancer.state_dict())
             clock.lap("wait")
             if self.config.learners_score:
                 announce(self.name, "scoring", step)
@@ -209,16 +211,16 @@ class Rank:
     def _with_probe(self, weights: WeightVersion) -> WeightVersion:
         return replace(weights, probe=make_probe(self.engine, self.config, self.task.folder, self.table))
 
-    def _next_batch(self, step: int) -> list[tuple[SampleInfo, Any]]:
+    def _next_batch(self, step: int) -> list[tuple[SampleInfo, Any]] | None:
         """This rank's batch as the pipeline gives it, with objects in place of references. Samples that went down with
         a node are asked for again."""
-        while True:
-            batch = self._call(self.task.pipeline.next_batch.remote(step, self.rank, self.ranks))
+        while (batch := self._call(self.task.pipeline.next_batch.remote(step, self.rank, self.ranks))) is not None:
             # Rows of a rollout batch have one reference where nobody has scored them yet.
             found = self._fetch(list({ref for _, ref in batch}))
             if not (lost := [info.sample_id for info, ref in batch if ref not in found]):
                 return [(info, found[ref]) for info, ref in batch]
             self._call(self.task.pipeline.regenerate.remote(step, lost))
+        return None
 
     def _fetch(self, refs: list[Any]) -> dict[Any, Any]:
         """The objects by reference, all at once; without those that are lost."""

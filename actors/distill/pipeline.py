@@ -78,6 +78,7 @@ class PipelineActor:
         rollout = config.rollout
         self._elastic = ElasticPolicy(rollout.min_actors or rollout.actors, rollout.max_actors or rollout.actors)
         self._stopped: str | None = None
+        self._interrupted = False
         self._run_dir = Path(run_dir)
         self._preparing = asyncio.Lock()
         self._metrics = Metrics(self._records)
@@ -167,15 +168,15 @@ class PipelineActor:
         """Tell the user something about the run: in its events, and on the driver's terminal."""
         self._records.notice(text, who)
 
-    async def next_batch(self, step: int, rank: int, ranks: int) -> list[tuple[SampleInfo, Any]]:
+    async def next_batch(self, step: int, rank: int, ranks: int) -> list[tuple[SampleInfo, Any]] | None:
         """The samples that `rank` trains on at `step`, with their references, balanced by tokens over ranks. Waits
         until the rank's shard is scored; where learners are the teacher until it is sampled, and the reference is that
-        of its rollout batch's trajectories. Raises the error that stopped the pipeline, or `RaftError` after
-        `learner.timeout`."""
+        of its rollout batch's trajectories. None once the run is interrupted. Raises the error that stopped the
+        pipeline, or `RaftError` after `learner.timeout`."""
 
         def arrived() -> bool:
             try:
-                return self._flow.ledger.shard(step, rank, ranks) is not None
+                return self._interrupted or self._flow.ledger.shard(step, rank, ranks) is not None
             except RaftError as error:
                 raise self._flow.loops.fail(RaftError(f"{error}; the last time: {self._flow.last_loss}")) from error
 
@@ -183,7 +184,7 @@ class PipelineActor:
         if self._sampled and self._sampled.batch_of(step):
             await self._wait(arrived, f"the samples of step {step}", step)
         self._does(rank, f"{'scores' if self._config.learners_score else 'trains'} step {step}")
-        return self._flow.ledger.shard(step, rank, ranks) or []
+        return None if self._interrupted else self._flow.ledger.shard(step, rank, ranks) or []
 
     def scored(self, step: int, rank: int, infos: list[SampleInfo]) -> None:
         """Where learners are the teacher: `rank` has scored its rows of `step`, of which `infos` are, and trains."""
@@ -361,6 +362,15 @@ class PipelineActor:
         self._elastic = ElasticPolicy(rollouts, rollouts)
         await self._flow.resize(rollouts)
         return {"before": before, "now": len(self._rollouts), "waits": self._flow.growth.waits}
+
+    async def interrupt(self) -> int:
+        """Give the learners no further batch, so that they write a checkpoint and end. Returns the steps done."""
+        announce("pipeline", "interrupt")
+        self._interrupted = True
+        if self._going is None or self._going.loops.error:
+            return 0
+        self._going.loops.notify()
+        return self._going.published.version
 
     async def finish(self) -> None:
         """Flush the records and stop the loops. Trackers may take their time; the driver's calls are answered."""

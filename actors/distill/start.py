@@ -169,6 +169,9 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
     held = placements()
     try:
         trainer.fit()
+    except KeyboardInterrupt:
+        watch.await_checkpoint(task.storage.steps, learner.checkpoint_grace)
+        raise
     except ray.exceptions.RayActorError as error:
         give_back(placements() - held)  # The job may go on with another training.
         # What happens to learners comes as an error of Ray Train's own.

@@ -15,7 +15,7 @@ import threading
 import time
 from collections import Counter
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from typing import Any
 
 import ray
@@ -79,6 +79,29 @@ class Watch:
         if interrupts.received is None:
             self._draw(across_restarts(self._pipeline.progress.remote, SILENCE))
 
+    def await_checkpoint(self, saved: Callable[[], list[int]], seconds: float) -> None:
+        """After an interrupt, have the learners save the steps that no checkpoint has yet, and wait at most `seconds`
+        for that. `saved`: gives the steps of all checkpoints."""
+        deadline = time.monotonic() + seconds
+
+        def unsaved() -> bool:
+            with suppress(ray.exceptions.RayError):  # The signal may have reached Ray's processes as well.
+                return bool(ray.get(self._pipeline.interrupt.remote(), timeout=10) > max(saved(), default=0))
+            return False
+
+        if not seconds or not unsaved():
+            return
+        interrupts.grace = seconds
+        self._say(f"waiting up to {seconds:g} s for a checkpoint; interrupt again to end at once")
+        while (late := unsaved()) and time.monotonic() < deadline:
+            time.sleep(0.5)
+        why = f"no checkpoint within learner.checkpoint_grace={seconds:g} s; " if late else ""
+        self._say(f"{why}--resume goes on from step {max(saved(), default=0)}")
+
+    def _say(self, line: str) -> None:
+        with suppress(SystemExit):  # Rich's answer to a closed pipe: Ctrl-C ends `tee` as well.
+            self._bars.console.print(f"[yellow]{plain(line)}[/]", highlight=False)
+
     def _look(self) -> None:
         progress = self._ask(self._pipeline, "progress", self._patience, "the pipeline actor", no_restart=False)
         # One that starts again answers nothing for a while.
@@ -106,7 +129,7 @@ class Watch:
             what = "killed" if no_restart else "killed, so that Ray starts it again"
             line = f"{who} on {here()} has not answered since {since} ({limit:.0f} s): {what}"
             self.trouble.append(line)
-            self._bars.console.print(f"[yellow]{plain(line)}[/]", highlight=False)
+            self._say(line)
             ray.kill(actor, no_restart=no_restart)
         except ray.exceptions.RayError:
             pass

@@ -46,7 +46,8 @@ _WITHOUT_EFFECT = {
     },
     "learner": {
         *("num_workers", "max_tokens_per_microbatch", "zero_stage", "share_prompt", "graphs"),
-        *("gradient_checkpointing", "offload", "liger", "checkpoint_every", "checkpoint_minutes", "keep"),
+        *("gradient_checkpointing", "offload", "liger"),
+        *("checkpoint_every", "checkpoint_minutes", "checkpoint_grace", "keep"),
     },
     "sync": {"backend", "checksum"},
 }

@@ -7,6 +7,7 @@ import os
 import re
 import signal
 import subprocess
+import time
 from collections.abc import Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
@@ -19,8 +20,10 @@ from ray_head import BIN, ROOT, Head, running_head
 from run_files import outcome
 from tenacity import retry, stop_after_delay, wait_fixed
 
+from actors.distill.storage import locate
 from raft_ray.announce import VARIABLE
 from raft_ray.config import Config, settings
+from raft_ray.runs.records import steps_done
 
 
 @pytest.fixture(scope="module")
@@ -88,14 +91,22 @@ def test_too_few_cpus_on_the_cluster_end_the_run_before_it_starts(jobs: dict[str
 
 
 @pytest.mark.usefixtures("jobs")  # After which the cluster takes jobs.
-def test_the_script_succeeds_with_its_job_alone(head: Head, tmp_path: Path) -> None:
-    script, options = [ROOT / "cluster/submit.sh", "smoke"], {"env": head.environment, "text": True}
+def test_the_script_succeeds_with_its_job_alone_and_a_stopped_job_keeps_its_steps(
+    head: Head, make_config: Callable[..., Config], tmp_path: Path
+) -> None:
+    endless = ("distill.method=sft", "learner.max_steps=null", "learner.epochs=100000", "learner.checkpoint_every=0")
+    config = make_config(run := tmp_path / "run", *endless)
+    settings.save(config, tmp_path / "config.yaml")
+    script, options = [ROOT / "cluster/submit.sh", tmp_path / "config.yaml"], {"env": head.environment, "text": True}
     assert subprocess.run([*script, "--help"], **options, capture_output=True, timeout=120).returncode == 0
-    with subprocess.Popen([*script, "--run-dir", tmp_path / "run"], **options, stdout=subprocess.PIPE) as following:
+    with subprocess.Popen([*script, "--run-dir", run], **options, stdout=subprocess.PIPE) as following:
         job = next(found[1] for line in following.stdout if (found := re.search(r"ray job stop ([\w-]+)", line)))
+        while following.poll() is None and not steps_done(run):
+            time.sleep(0.2)
         subprocess.run([BIN / "ray", "job", "stop", job], **options, capture_output=True, timeout=120, check=True)
         assert "was stopped" in following.communicate(timeout=120)[0]
     assert following.returncode == 1
+    assert locate(config, run).steps() == [steps_done(run)]
 
 
 @pytest.mark.timeout(1200)

@@ -2,26 +2,29 @@
 
 from __future__ import annotations
 
+import os
 import signal
 from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 from interrupting import interrupted, outliving
-from listener import once
+from listener import Listener, Said, once
 from run_files import outcome
 from typer.testing import CliRunner
 
+from actors.distill.storage import locate
+from actors.run import train
 from raft_ray.cli import app
 from raft_ray.config import Config, settings
 
 MakeConfig = Callable[..., Config]
-KEYS = ("learner.max_steps=4", "learner.checkpoint_every=2")
-"""Those of `undisturbed_run`."""
+KEYS = ("learner.max_steps=4", "learner.checkpoint_every=0")
+"""The steps of `undisturbed_run`."""
 STAGES: list[tuple[str, str, int | None, int]] = [
     ("rollout-0", "loading", 0, signal.SIGINT),
-    ("learner-0", "backward", 3, signal.SIGTERM),
-    ("export", "writing", None, signal.SIGINT),
+    ("learner-0", "backward", 1, signal.SIGINT),
+    ("export", "writing", None, signal.SIGTERM),
     ("evaluate", "answering", None, signal.SIGINT),
 ]
 
@@ -46,6 +49,7 @@ def test_a_signal_in_any_stage_leaves_nothing_behind_and_the_run_goes_on_exactly
         *before, line = errors.splitlines()
         assert line == "interrupted; go on with --resume"
         assert all(said.endswith("not a registered checkpoint, deleted") for said in before), errors
+        assert locate(config, folder).steps() == {"rollout-0": [], "learner-0": [2]}.get(who, [2, 4])
         assert left
         assert not outliving(left), who
         # Where the signal comes while the model is written it may be there, but then whole.
@@ -59,3 +63,25 @@ def test_a_signal_in_any_stage_leaves_nothing_behind_and_the_run_goes_on_exactly
     assert done.exit_code == 0, done.output
     assert (folder / "report.html").exists()
     assert outcome(folder) == outcome(undisturbed_run)
+
+
+@pytest.mark.timeout(1200)
+def test_sharded_learners_that_wait_for_samples_save_their_steps_without_taking_another(
+    ray_cluster: None, make_config: MakeConfig, tmp_path: Path, socket_path: Path, capsys: pytest.CaptureFixture[str]
+) -> None:
+    """While they wait, their weights are in host memory, since they take turns with the engine."""
+
+    def interrupt(_: Said) -> None:
+        os.kill(os.getpid(), signal.SIGINT)
+        listener.hears("interrupt")
+
+    keys = (*KEYS, "learner.num_workers=2", "learner.zero_stage=3", "rollout.sleep_mode=true")
+    config = make_config(tmp_path / "run", *keys)
+    listener = Listener(socket_path, once("rollout-0", "loading", 2), interrupt, side_by_side=True)
+    with listener, pytest.raises(KeyboardInterrupt):
+        train(config)
+    assert locate(config, tmp_path / "run").steps() == [2]
+    assert "--resume goes on from step 2" in capsys.readouterr().out
+    train(make_config(tmp_path / "run", *keys, "run.resume=true"))
+    train(make_config(tmp_path / "whole", *keys))
+    assert outcome(tmp_path / "run") == outcome(tmp_path / "whole")

@@ -46,6 +46,7 @@ app()
 REPLACED = """signal.signal({name}, lambda *_: sys.exit(0))
 interrupts.install()
 send({name})"""
+UNREAD = "reader, writer = os.pipe()\nos.close(reader)\nos.dup2(writer, 2)\n"
 LOSSES = {
     "a library": "try:\n    send(signal.SIGTERM)\nexcept BaseException:\n    pass",
     "a weak reference's callback": "kept = weakref.ref(lambda: 0, lambda _: send(signal.SIGTERM))",
@@ -107,6 +108,18 @@ CASES = {
         130,
         "",
     ),
+    "ending that waits for a checkpoint": (
+        "import raft_ray.interrupts as module\nmodule.LIMIT, interrupts.grace = 0.2, 50\n"
+        "try:\n    send(signal.SIGINT)\nfinally:\n    time.sleep(1.5)",
+        130,
+        "ended in order\n",
+    ),
+    "unread: Ctrl-C has ended tee too": (f"{UNREAD}send(signal.SIGINT)", 130, "ended in order\n"),
+    "unread: a second signal": (
+        f"{UNREAD}try:\n    send(signal.SIGINT)\nfinally:\n    send(signal.SIGINT)\n    time.sleep(50)",
+        130,
+        "",
+    ),
     "ignored by the shell that started it": (
         "signal.signal(signal.SIGINT, signal.SIG_IGN)\ninterrupts.install()\nsend(signal.SIGINT)",
         0,
@@ -130,4 +143,4 @@ def test_a_signal_ends_a_command_with_its_status_and_one_line(
     case: str, ended: dict[str, tuple[int, str, str]]
 ) -> None:
     _, status, output = CASES[case]
-    assert ended[case] == (status, output, LINE if status else "")
+    assert ended[case] == (status, output, LINE if status and not case.startswith("unread") else "")

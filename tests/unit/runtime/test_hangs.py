@@ -86,6 +86,27 @@ def test_what_the_driver_looks_after_is_killed_and_named_when_it_hangs(
     assert re.match(words, line)
 
 
+@pytest.mark.parametrize(
+    ("done", "seconds", "last"),
+    [
+        ([], 0, None),
+        ([2], 60, None),
+        ([ray.exceptions.GetTimeoutError()], 60, None),
+        ([5, ray.exceptions.ActorDiedError()], 60, "--resume goes on from step 2"),
+        ([5, 5, 5], 0.1, "no checkpoint within learner.checkpoint_grace=0.1 s; --resume goes on from step 2"),
+    ],
+    ids=["off", "nothing to save", "Ray has ended", "Ray ends meanwhile", "too late"],
+)
+def test_an_interrupt_does_not_wait_for_a_checkpoint_that_will_not_come(
+    done: list[Any], seconds: float, last: str | None, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(ray, "get", Mock(side_effect=done))
+    monkeypatch.setattr(watch.interrupts, "grace", 0.0)
+    printed = StringIO()
+    Watch(Mock(), Bars(Console(file=printed, width=300)), "Stage 2", 60).await_checkpoint(lambda: [2], seconds)
+    assert printed.getvalue().splitlines()[-1:] == ([last] if last else [])
+
+
 def test_each_notice_is_printed_once_also_that_of_a_restarted_pipeline_actor() -> None:
     printed = StringIO()
     looked = Watch(None, Bars(Console(file=printed)), "Stage 2", 60)
