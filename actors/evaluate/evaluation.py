@@ -37,7 +37,7 @@ from actors.refine.engines import identity, single_model
 from actors.refine.shared_cache import cache_actor
 from actors.runtime.cluster import actor_options, enter_folder, sized_by, use_threads
 from actors.runtime.progress import Bars
-from actors.runtime.remote import Limits, last_line, root_cause, run_task, timeout_of, understood
+from actors.runtime.remote import Died, Limits, last_line, root_cause, run_task, timeout_of, understood
 from raft_ray import models as sources
 from raft_ray.config import Config, ModelConfig
 from raft_ray.config.references import shown
@@ -76,13 +76,22 @@ def measure(
     failed: dict[str, str] = {}
     answers = Path(config.run.dir, "base_answers.json")
 
-    def evaluate(names: list[str]) -> None:
+    def blocks(models: dict[str, str], retries: int) -> Blocks:
         if "base" not in known:
             answers.unlink(missing_ok=True)
+        try:
+            return evaluate_models(models, config, test_rows, report, answers if "base" in models else None)
+        except Died as error:
+            if not retries or interrupts.received is not None:
+                raise
+            bars.console.print(f"[yellow]{plain(error)}; it is started again[/]", highlight=False)
+        return blocks(models, retries - 1)  # The answers so far are kept.
+
+    def evaluate(names: list[str]) -> None:
         models = {name: folders[name] for name in ("base", *names) if name in folders}
         together = ", ".join(names)
         with recorded(together, failed, bars):
-            known.update(evaluate_models(models, config, test_rows, report, answers if "base" in models else None))
+            known.update(blocks(models, config.rollout.max_failures))
         if "base" in failed:
             raise RaftError(f"base: {failed['base']}")
         if together in failed and len(names) > 1:

@@ -56,6 +56,11 @@ class PoolPlan:
         """The first engine is held against transformers on the CPU, for which a model that spans GPUs is too much."""
         return self.name == SELF and self.resources.tensor_parallel == 1
 
+    @property
+    def restarts(self) -> dict[str, int]:
+        """Ray's options for each engine, and for the pool, whose engines end with it."""
+        return {"max_restarts": self.resources.max_restarts, "max_task_retries": self.resources.max_failures}
+
 
 def plan_pool(config: Config, name: str) -> PoolPlan:
     """The engines of a local model as the config describes them."""
@@ -81,8 +86,10 @@ def light() -> dict[str, Any]:
 def engine_pools(plans: Sequence[PoolPlan], run_dir: str) -> Iterator[dict[str, Any]]:
     """By name, each model's pool; pools end with the block, and their engines with them."""
     overlapped = sum(plan.engines for plan in plans) > 1
-    actor: Any = ray.remote(EnginePool).options(**light(), **on_node())
-    pools = {plan.name: actor.remote(plan, sized_by(plan.resources, overlapped=overlapped), run_dir) for plan in plans}
+    pools = {}
+    for plan in plans:
+        actor: Any = ray.remote(EnginePool).options(**light(), **on_node(), **plan.restarts)
+        pools[plan.name] = actor.remote(plan, sized_by(plan.resources, overlapped=overlapped), run_dir)
     try:
         yield pools
     finally:
@@ -234,7 +241,7 @@ class EnginePool:
         """Free an engine once it has started, or put the reason in its place and return that."""
         own, checked = self._plan.resources, self._plan.checked
         name = f"refine-{self._plan.name}-{number}"
-        options = {"max_restarts": own.max_restarts, "max_task_retries": own.max_failures, **self._options}
+        options = self._plan.restarts | self._options
         actor: Any = ray.remote(RefineEngine)
         arguments = (self._plan, name, self._run_dir, checked and number == 0)
         try:

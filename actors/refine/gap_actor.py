@@ -115,6 +115,7 @@ def _values(config: Config, folder: Path, files: list[Path], most: int, template
             GapActor,
             fn_constructor_args=(config, settled(source(config.model)), str(folder.parent), template),
             compute=ActorPoolStrategy(size=min(teacher.actors, len(files))),
+            max_restarts=teacher.max_restarts,
             batch_size=config.refine.batch,
             batch_format="pyarrow",
             **options,

@@ -151,6 +151,7 @@ def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str,
                 stage,
                 fn_constructor_args=(setup,),
                 compute=ActorPoolStrategy(min_size=least, max_size=most),
+                max_restarts=config.rollout.max_restarts,  # Ray Data's default is without end.
                 **whole,
                 **light(),
             )

@@ -46,6 +46,10 @@ class ActorLost(RaftError):
     """The actor cannot go on; another may do its work."""
 
 
+class Died(ActorLost):
+    """The process of an actor or task ended during a call of `get`."""
+
+
 class Hung(ActorLost):
     """The actor did not answer in time; its process may still be there."""
 
@@ -123,7 +127,7 @@ def get(ref: Any, timeout: float, who: str) -> Any:
     """The value of a call, for a caller that waits and has no other actor to ask. Unlike `within` it does not count a
     defect as a death: what the actor raised is raised here, with its traceback. `timeout`: seconds. `who`: names the
     actor, with its node, for the message. Raises `RaftError` with which the actor refused, or that names `who` if it
-    dies or is late (`Hung`)."""
+    dies (`Died`) or is late (`Hung`)."""
     try:
         return ray.get(ref, timeout=timeout)
     except ray.exceptions.GetTimeoutError as error:
@@ -131,7 +135,7 @@ def get(ref: Any, timeout: float, who: str) -> Any:
     except ray.exceptions.RayTaskError as error:
         raise root_cause(error) from error
     except ray.exceptions.RayError as error:
-        raise RaftError(f"{who}: the process died ({gist(error)})") from error
+        raise Died(f"{who}: the process died ({gist(error)})") from error
 
 
 def get_task(ref: Any, timeout: float, who: str) -> Any:
@@ -148,8 +152,8 @@ def run_task(work: Callable[[], Any], options: dict[str, Any], timeout: float, w
     `max_retries` does not count kills for memory, so that what is too large would be tried until its time is over."""
     try:
         return get_task(ray.remote(lambda: work()).options(**options, max_retries=0).remote(), timeout, who)
-    except RaftError as error:
-        if not retries or isinstance(error.__cause__, ray.exceptions.RayTaskError | ray.exceptions.GetTimeoutError):
+    except Died:
+        if not retries:
             raise
     return run_task(work, options, timeout, who, retries - 1)
 

@@ -196,10 +196,12 @@ class RolloutConfig:
     """Longest wait for one rollout batch, and for an engine's start; those on one GPU start one after the other. In
     stage 1 a start has twice as long where transformers loads the original model first, to check the engine."""
     max_restarts: NonNegativeInt = 10
-    """Restarts of each actor. One that has used them up is given up; the run ends with the last actor."""
+    """Restarts of each actor. One that has used them up is given up; the run ends with the last actor. Also of
+    each engine, pool and worker of stage 1, which ends with the first."""
     max_failures: PositiveInt = 2
     """Engines that may die on a rollout batch before its rows go on one by one. A row on which another dies then is
-    quarantined (`quarantined.jsonl`), and the run continues without it."""
+    quarantined (`quarantined.jsonl`), and the run continues without it. Stage 1's calls and the evaluation are
+    repeated so often after a death."""
 
 
 @dataclass

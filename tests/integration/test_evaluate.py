@@ -7,6 +7,7 @@ import os
 import shutil
 import time
 from dataclasses import dataclass, replace
+from io import StringIO
 from pathlib import Path
 from typing import Any
 
@@ -15,10 +16,12 @@ import ray
 import torch
 from adapter_fixture import save_adapter
 from listener import Listener, once
+from rich.console import Console
 
 from actors.evaluate.eval_actor import EvalActor
-from actors.evaluate.evaluation import evaluate_models
+from actors.evaluate.evaluation import evaluate_models, measure
 from actors.runtime import cluster
+from actors.runtime.progress import Bars
 from raft_ray import models
 from raft_ray.config import Config, Dtype
 from raft_ray.data import Row
@@ -222,7 +225,12 @@ def test_a_killed_evaluation_is_resumed_and_equals_the_whole_one(
     kept = {path: path.read_bytes() for path in (tmp_path / "run/answers").rglob("*.jsonl")}
     calls = {path.name: content.count(b"\n") for path, content in kept.items()}
     assert calls == {"base.jsonl": 2, "tuned.jsonl": 1}
-    resumed = evaluate_models(folders, config, whole.rows)
+    # The commands start a dead actor again by themselves.
+    resumed, printed = dict[str, dict[str, Any]](), StringIO()
+    with Listener(socket_path, once("evaluate", "answering")):
+        assert measure(folders, resumed, config, whole.rows, Bars(Console(file=printed, soft_wrap=True))) == {}
+    assert printed.getvalue().count("it is started again") == 1
+    assert "failed" not in printed.getvalue()
     for path, content in kept.items():
         added = path.read_bytes().removeprefix(content)
         assert added.count(b"\n") == 2 - calls[path.name], "what was finished was generated again"

@@ -2,20 +2,23 @@
 
 from __future__ import annotations
 
+import os
 import signal
 import subprocess
 from pathlib import Path
 from typing import Any
 
 import pytest
+import ray
 from interrupting import begun, interrupted, outliving
-from listener import Listener, Rule, first_of, once
+from listener import Listener, Rule, Said, first_of, once
 from refine_fixture import read_refined
 from refine_runs import TINY_REFINE, make_config, refine, refined_folder, summary, tiny_rows
 from typer.testing import CliRunner
 
 from raft_ray.cli import app
 from raft_ray.config import Config, settings
+from raft_ray.errors import RaftError
 from raft_ray.refine.schema import RefinedRow, part_files
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
@@ -57,6 +60,30 @@ def test_killed_processes_change_nothing_in_the_rows(
     if case == "workers":
         # What a dead worker had been answered is in the cache: no model is asked again.
         assert summary(disturbed)["cache"]["misses"] == undisturbed[1]
+
+
+def test_a_killed_pool_starts_again_with_its_engines(
+    undisturbed: tuple[list[RefinedRow], int], tmp_path: Path, socket_path: Path
+) -> None:
+    def kill(_: Said) -> None:
+        alive = ray._private.state.actors(actor_state_name="ALIVE").values()
+        (pid,) = (actor["Pid"] for actor in alive if actor["ActorClassName"] == "EnginePool")
+        os.kill(pid, signal.SIGKILL)
+
+    with Listener(socket_path, once("refine-self-0", "generating", count=2), kill) as listener:
+        assert refine(config(tmp_path / "run")) == undisturbed[0]
+    assert len({said["pid"] for said in listener.heard if said["who"] == "refine-self-0"}) == 2
+
+
+def test_a_worker_that_dies_each_time_ends_the_stage(tmp_path: Path, socket_path: Path) -> None:
+    doomed = config(tmp_path / "run")
+    doomed.rollout.max_restarts = 1
+    with (
+        Listener(socket_path, lambda said: said["who"] if said["state"] == "working" else None) as listener,
+        pytest.raises(RaftError, match=r"^stage 1 failed: .*RewriteWorker.* died: .*; see .*refine-\*\.log$"),
+    ):
+        refine(doomed)
+    assert len(listener.killed) == 2
 
 
 @pytest.mark.timeout(1200)
