@@ -110,7 +110,8 @@ $(STAMP): $(LOCK) $(OLD_LOCK) $(EXTRAS_LOCK) $(PEERS_LOCK) pyproject.toml
 		{ echo 'error: $(PYTHON) is older than Python 3.11; set it with make PYTHON=/path/to/python3.11' >&2; exit 1; }
 	test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
 	@echo 'installing torch and the packages of $(LOCK): two to five minutes, 4 GB'
-	$(PIP) --no-compile --retries 1 $(if $(TORCH_INDEX),--extra-index-url $(TORCH_INDEX)) $$(grep '^torch==' $(LOCK))
+	$(PIP) $(if $(BYTECODE),,--no-compile) --retries 1 $(if $(TORCH_INDEX),--extra-index-url $(TORCH_INDEX)) \
+		$$(grep '^torch==' $(LOCK))
 	@$(BIN)/python -c 'from importlib.metadata import version; import sys; sys.exit("+cpu" not in version("torch"))' || \
 		{ echo "error: pip found no CPU build of torch; give an index that has one with make TORCH_INDEX=..." >&2; exit 1; }
 	$(PIP) uv
