@@ -22,7 +22,8 @@ from typing import Any
 
 from actors.distill.storage import locate
 from actors.distill.trackers import track_evaluations
-from actors.evaluate.evaluation import check_inputs, measure, measured_before, recorded, write_evaluation
+from actors.evaluate.evaluation import measure, recorded
+from actors.evaluate.results import check_inputs, measured_before, write_evaluation
 from actors.run import console, prepare, refined_rows, running, tell, trained
 from actors.runtime.cluster import actor_options, use_threads
 from actors.runtime.progress import Bars

@@ -27,7 +27,8 @@ from actors.distill.storage import check_storage, locate, make_key, read_key
 from actors.distill.trackers import check_node, track_evaluations
 from actors.distill.trial import try_model
 from actors.engine.support import check_packages
-from actors.evaluate.evaluation import check_inputs, described, measure, measured_before, recorded, write_evaluation
+from actors.evaluate.evaluation import measure, recorded
+from actors.evaluate.results import check_inputs, described, measured_before, write_evaluation
 from actors.refine.gap_actor import measure_gap
 from actors.refine.rehearsal_prompts import rehearsal_prompts
 from actors.refine.stage1 import refine_rows
@@ -194,8 +195,7 @@ def running(
     if what or refines or any(one.uses_engines for one, _ in trainings):  # A training alone may have no engines.
         check_packages(prepared.folder, config.model)
     # A preset brings test questions of its own, which say nothing of other training rows.
-    tests = refines and trainings and prepared.test
-    tested = f", tested on {plain(config.data.test)}" if tests else ""
+    tested = f", tested on {plain(config.data.test)}" if refines and trainings and prepared.test else ""
     what = what or f"[bold]{config.distill.method.value}[/] on {rows}{tested}"
     model = f"model {plain(source(config.model))} in {config.model.dtype.value}"
     if prepared.train and address_of(config) is None:

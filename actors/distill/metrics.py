@@ -24,6 +24,8 @@ from raft_ray.runs.trackers import scalars_of
 
 RECENT = 20
 """Steps that rates and advice look back on."""
+WORK = ("scores", "trains")
+"""What a learner rank does without the pipeline."""
 
 
 class Metrics:
@@ -32,6 +34,8 @@ class Metrics:
     def __init__(self, records: RunRecords) -> None:
         self.limits = Limits()
         """How long calls may take, by how long they have taken."""
+        self.ranks: dict[int, tuple[str, float]] = {}
+        """What each learner rank does, and since when."""
         self._records = records
         self._zero = time.perf_counter()
         self._spans: deque[Span] = deque(maxlen=20_000)
@@ -50,6 +54,25 @@ class Metrics:
         start = self.now()
         yield lambda: self.now() - start
         self._note(Span(actor.name, what.value, step, start, self.now()))
+
+    def rank_does(self, rank: int, what: str) -> None:
+        """What a rank does from now on; work that it has done before sets the limit of the next."""
+        before, since = self.ranks.get(rank, ("", 0.0))
+        now = self.now()
+        if before.startswith(WORK):
+            self.limits.took("train", now - since)
+        self.ranks[rank] = what, now
+
+    def overdue(self, config: Config) -> str | None:
+        """Which learner has not come back from its step for too long; more of them would be no help."""
+        limit = self.limits.of("train", config.learner.timeout)
+        for rank, (what, since) in sorted(self.ranks.items()):
+            if what.startswith(WORK) and (silent := self.now() - since) > limit:
+                return (
+                    f"learner-{rank} {what} and has not been heard of for {silent:.0f} s (limit {limit:.0f} s): it "
+                    "hangs, or waits for a rank that does; Ray Train starts the learners again when a process is silent"
+                )
+        return None
 
     def learned(self, step: int, seconds: dict[str, float]) -> None:
         """The learners' phases of a step, in their order (`Clock.step_done`), of which the last ends now."""

@@ -49,9 +49,6 @@ if TYPE_CHECKING:
     from raft_ray.evaluate.drift import Drift
     from raft_ray.models.head import Pair
 
-WORK = ("scores", "trains")
-"""What a learner rank does without the pipeline."""
-
 
 class BeginAnewError(RuntimeError):
     """This process has no rows, or no rollout actor has weights: no error of the run, but the learners start again."""
@@ -84,8 +81,6 @@ class PipelineActor:
         self._metrics = Metrics(self._records)
         self._gauges = Gauges(self._run_dir)
         self._going: Flow | None = None
-        self._ranks: dict[int, tuple[str, float]] = {}
-        """What each learner rank does, and since when."""
         self._looked = 0.0
         """When the number of rollout actors was last changed, or the run began."""
         self._has_begun = is_restarted()
@@ -152,7 +147,7 @@ class PipelineActor:
         self._validation.begin()
         self._metrics.work.clear()
         self._looked = self._metrics.now()
-        self._ranks.clear()
+        self._metrics.ranks.clear()
         self._going = self._new_flow(weights)
         self._flow.evaluation = self._validation.evaluation_of(step)
         self._flow.start()
@@ -180,24 +175,16 @@ class PipelineActor:
             except RaftError as error:
                 raise self._flow.loops.fail(RaftError(f"{error}; the last time: {self._flow.last_loss}")) from error
 
-        self._does(rank, f"waits for step {step}")
+        self._metrics.rank_does(rank, f"waits for step {step}")
         if self._sampled and self._sampled.batch_of(step):
             await self._wait(arrived, f"the samples of step {step}", step)
-        self._does(rank, f"{'scores' if self._config.learners_score else 'trains'} step {step}")
+        self._metrics.rank_does(rank, f"{'scores' if self._config.learners_score else 'trains'} step {step}")
         return None if self._interrupted else self._flow.ledger.shard(step, rank, ranks) or []
 
     def scored(self, step: int, rank: int, infos: list[SampleInfo]) -> None:
         """Where learners are the teacher: `rank` has scored its rows of `step`, of which `infos` are, and trains."""
         self._flow.ledger.scored_by_learners |= {info.sample_id: info for info in infos}
-        self._does(rank, f"trains step {step}")
-
-    def _does(self, rank: int, what: str) -> None:
-        """What a rank does from now on; work that it has done before sets the limit of the next."""
-        before, since = self._ranks.get(rank, ("", 0.0))
-        now = self._metrics.now()
-        if before.startswith(WORK):
-            self._metrics.limits.took("train", now - since)
-        self._ranks[rank] = what, now
+        self._metrics.rank_does(rank, f"trains step {step}")
 
     async def regenerate(self, step: int, samples: list[SampleId]) -> None:
         """Samples of `step` cannot be fetched, their node is gone: make them again; then ask `next_batch` again."""
@@ -249,7 +236,7 @@ class PipelineActor:
             self._validation.record(drift)
             self._flow.loops.notify()
         await self._wait(lambda: version in lines, f"the evaluation of version {version}", version)
-        self._does(rank, f"goes on from version {version}")
+        self._metrics.rank_does(rank, f"goes on from version {version}")
         decision = self._validation.decision(version)
         if decision.stops and rank == 0:
             self.notice(
@@ -268,7 +255,7 @@ class PipelineActor:
     async def answered(self, version: int, rank: int) -> bool:
         """Whether all questions to `version` are answered, as soon as more are: all may take longer than a call may.
         Raises `RaftError` where no answer comes within `learner.timeout`."""
-        self._does(rank, f"waits for the evaluation of version {version}")
+        self._metrics.rank_does(rank, f"waits for the evaluation of version {version}")
         left = partial(self._validation.unanswered, version)
         before = left()
         await self._wait(lambda: left() < before or not left(), f"the evaluation of version {version}", version)
@@ -317,7 +304,7 @@ class PipelineActor:
             "learners": self._config.learner.num_workers,
             "ranks": [
                 {"name": f"learner-{rank}", "state": what, "seconds": round(self._metrics.now() - since, 1)}
-                for rank, (what, since) in sorted(self._ranks.items())
+                for rank, (what, since) in sorted(self._metrics.ranks.items())
             ],
             "waits_for_room": self._flow.growth.waits,
             "queue": {
@@ -328,19 +315,8 @@ class PipelineActor:
                 "quarantined": len(self._flow.ledger.quarantined),
             },
             "rates": self._metrics.rates(),
-            "advice": self._overdue() or self._metrics.advice(self._config),
+            "advice": self._metrics.overdue(self._config) or self._metrics.advice(self._config),
         }
-
-    def _overdue(self) -> str | None:
-        """Which learner has not come back from its step for too long; more of them would be no help."""
-        limit = self._metrics.limits.of("train", self._config.learner.timeout)
-        for rank, (what, since) in sorted(self._ranks.items()):
-            if what.startswith(WORK) and (silent := self._metrics.now() - since) > limit:
-                return (
-                    f"learner-{rank} {what} and has not been heard of for {silent:.0f} s (limit {limit:.0f} s): it "
-                    "hangs, or waits for a rank that does; Ray Train starts the learners again when a process is silent"
-                )
-        return None
 
     async def scale(self, rollouts: int) -> dict[str, Any]:
         """Have so many rollout actors from now on: new ones start, superfluous ones leave after their rollout batch.

@@ -19,7 +19,6 @@ the driver, which passes answers on.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import logging
 import time
@@ -32,6 +31,7 @@ from typing import Any
 
 from actors.evaluate.eval_actor import EvalActor
 from actors.evaluate.process import process
+from actors.evaluate.results import described
 from actors.evaluate.score_actor import ScoreActor
 from actors.refine.engines import identity, single_model
 from actors.refine.shared_cache import cache_actor
@@ -40,17 +40,14 @@ from actors.runtime.progress import Bars
 from actors.runtime.remote import Died, Limits, last_line, root_cause, run_task, timeout_of, understood
 from raft_ray import models as sources
 from raft_ray.config import Config, ModelConfig
-from raft_ray.config.references import shown
 from raft_ray.data import Row
-from raft_ray.errors import ConfigError, ModelError, RaftError
+from raft_ray.errors import ModelError, RaftError
 from raft_ray.evaluate import domain
-from raft_ray.evaluate.answers import keep, read_kept, remove_answers
+from raft_ray.evaluate.answers import keep, read_kept
 from raft_ray.evaluate.drift import weight_distance
-from raft_ray.evaluate.ifeval import measure_against_base
 from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_answers, load_judge_prompts, open_part
 from raft_ray.evaluate.questions import Questions, load_questions
 from raft_ray.evaluate.subset import subset
-from raft_ray.evaluate.versions import SCORER
 from raft_ray.files import write_whole
 from raft_ray.interrupts import interrupts
 from raft_ray.json_files import read_json
@@ -59,8 +56,7 @@ from raft_ray.models.head import Pair
 from raft_ray.models.probe import Probe
 from raft_ray.printable import plain, printable
 from raft_ray.refine.cache import CachedGenerate, Store
-from raft_ray.report.inputs import Blocks, read_evaluation
-from raft_ray.runs.trained import read_trained
+from raft_ray.report.inputs import Blocks
 
 StageProgress = Callable[[str, int, int], None]
 
@@ -120,27 +116,6 @@ def recorded(name: str, failed: dict[str, str], bars: Bars, *fatal: type[Excepti
         why = str(understood(error) or last_line(root_cause(error)))
         failed[name] = printable(why.removeprefix(f"Stage 2: {name}: "))  # The name stands before it everywhere.
         bars.console.print(f"[red]{plain(name)} failed[/]: {plain(failed[name])}", highlight=False, soft_wrap=True)
-
-
-def measured_before(run_dir: Path, folders: dict[str, str]) -> Blocks:
-    """What `eval.json` says of models, but for those that failed or are others in `folders` now; nothing where the base
-    is another."""
-    path = run_dir / "eval.json"
-    blocks = read_evaluation(path)["methods"] if path.exists() else {}
-    same = {
-        name: block
-        for name, block in blocks.items()
-        if "failed" not in block
-        and (name not in folders or block.get("identity") == sources.model_identity(folders[name]))
-    }
-    return same if "base" in same or "base" not in blocks else {}
-
-
-def described(folder: str) -> dict[str, Any]:
-    """How a model's block begins: which model it is and, where an evaluation chose them, which step's weights."""
-    made = read_trained(Path(folder))
-    chosen = {"weights_of": made.weights_of, "why": made.why} if made and made.weights_of is not None else {}
-    return {"model": shown(folder), "identity": sources.model_identity(folder), "scorer": SCORER, **chosen}
 
 
 def evaluate_models(
@@ -325,48 +300,6 @@ class Evaluation:
                     report = partial(self.report, f"{judge} on answers of {name}")
                     found[name] = judge_answers(config, judge, cached, answers, report)
         return found
-
-
-def write_evaluation(
-    run_dir: Path, config: Config, test_rows: list[Row] | None, methods: dict[str, dict[str, Any]], **facts: Any
-) -> dict[str, Any]:
-    """Write `eval.json` of these models, each measured against the base, and return its content. What they wrote is
-    not kept any longer; what others wrote, whose evaluation was interrupted or failed, is."""
-    measure_against_base(methods)
-    result = {**facts, "inputs": inputs(config, test_rows), "methods": methods}
-    write_whole(run_dir / "eval.json", json.dumps(result, indent=1, ensure_ascii=False), errors="replace")
-    remove_answers(run_dir, [name for name, block in methods.items() if "failed" not in block])
-    return result
-
-
-def inputs(config: Config, test_rows: list[Row] | None) -> dict[str, str]:
-    """What an evaluation follows from beside its settings, which stands in files: by key of the config, a hash of what
-    it names. By these a resumed run knows whether `eval.json` still holds."""
-    asked = load_questions(config, test_rows)
-    found: dict[str, Any] = {
-        "data.test": [(row.messages, row.answers, row.choices) for row in asked.domain],
-        "eval.general": asked.general,
-        "eval.mmlu": asked.mmlu,
-        "eval.open": asked.open,
-    }
-    if config.eval.judges:
-        prompts = load_judge_prompts(config.eval)
-        found |= {"eval.judge_prompt": prompts["domain"], "eval.open_prompt": prompts["open"]}
-        found["eval.judges"] = [identity(config, name) for name in config.eval.judges]
-    return {key: hashlib.sha256(repr(value).encode()).hexdigest()[:12] for key, value in found.items()}
-
-
-def check_inputs(config: Config, test_rows: list[Row] | None) -> None:
-    """Refuse to go on with an evaluation that was made of other questions, prompts or judges. Raises `ConfigError`."""
-    path = Path(config.run.dir) / "eval.json"
-    if not (config.run.resume and path.exists()):
-        return
-    known, ours = read_evaluation(path).get("inputs", {}), inputs(config, test_rows)
-    if changed := [key for key, value in known.items() if ours.get(key) != value]:
-        raise ConfigError(
-            f"{', '.join(changed)}: changed behind the name since {path} was measured; put the old content back, or "
-            "remove that file to measure all models anew"
-        )
 
 
 def _distance(base: str, tuned: str, config: ModelConfig, threads: int | None) -> dict[str, Any] | None:

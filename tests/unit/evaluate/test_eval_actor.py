@@ -15,7 +15,7 @@ import pytest
 
 from actors.evaluate import eval_actor, evaluation
 from actors.evaluate.eval_actor import EvalActor
-from actors.evaluate.evaluation import check_inputs, inputs
+from actors.evaluate.results import check_inputs, inputs
 from raft_ray import models
 from raft_ray.config import Config, DomainMetric, settings
 from raft_ray.data import Row
