@@ -10,7 +10,8 @@ Who waits for whom: no rollout is dispatched while parts are open, and the learn
 So all answers are of version v, and rollouts are what they would be without. A part whose actor dies is asked again.
 
 Version 0, the original model, comes first: its answers to general prompts, on which drift is measured, lie in
-`evaluations_base.json`. What a checkpoint of step v goes on from is on record before that is written.
+`evaluations_base.json`. Evaluations before version v are on record when the checkpoint of step v is written; its own is
+made up for where an interrupt came first.
 """
 
 from __future__ import annotations
@@ -217,7 +218,8 @@ def check_continues(config: Config, run_dir: Path, questions: ValidationSet, ste
             f"{base}: the questions asked while it trains are others than at step 0 (rows of eval.*, their limits, the "
             "model's template, or the context); resume with the old ones, or start anew with another --run-dir"
         )
-    if config.eval.keep is Keep.best and (chosen := best(lines, config.eval.max_drift)):
+    # The checkpoint's own weights can be exported again.
+    if config.eval.keep is Keep.best and (chosen := best(lines, config.eval.max_drift)) and chosen["step"] < step:
         best_model(run_dir, chosen["step"])
 
 

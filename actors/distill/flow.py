@@ -71,6 +71,8 @@ class Flow:
             quarantined=records.quarantined(),
         )
         self.published = published
+        self.interrupted = False
+        """No further work is handed out, and the learners end with a checkpoint."""
         self.last_loss = ""
         """Why a rollout batch was last given back by an engine that it may have killed."""
         self.evaluation: ValidationRound | None = None
@@ -110,6 +112,8 @@ class Flow:
     async def pass_turn(self, phase: Phase) -> None:
         self._phase = phase
         if phase is Phase.training:
+            if self.interrupted:  # Engines may have work then, for which they would wake up again.
+                await self.loops.wait_for(lambda: not self._working(), lambda: "the end of the engines' turn")
             await self._rollouts.sleep()
         self._dispatch()
         self.loops.notify()
@@ -308,7 +312,7 @@ class Flow:
         actor.called.clear()
         self._idle[actor.name] = actor
         self._dispatch()
-        if self._held is not None:
+        if self._held is not None or self.interrupted:
             self.loops.notify()
         try:
             await self._rollouts.while_alive(actor, actor.called.wait)
@@ -319,7 +323,7 @@ class Flow:
     def _dispatch(self) -> None:
         """Hand batches to idle rollout actors, as long as there are both. Not while actors are held, nor to one without
         a version that was pushed: it comes while held, in no other way."""
-        if self._held is not None:
+        if self._held is not None or self.interrupted:
             return
         ready = self.ledger.capacity.ready
         for actor in list(self._idle.values()):

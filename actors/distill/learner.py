@@ -23,7 +23,7 @@ from dataclasses import replace
 from functools import partial
 from pathlib import Path
 from time import monotonic
-from typing import Any
+from typing import Any, TypeVar
 
 import numpy as np
 import ray
@@ -54,10 +54,15 @@ from raft_ray.errors import RaftError
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 
+T = TypeVar("T")
 PATIENCE = 1.5
 """Times `learner.timeout`."""
 PASSED_OVER = 3
 """Steps in a row that may not leave the weights as they were."""
+
+
+class Interrupted(Exception):
+    """Raised on all ranks together, once they have written their checkpoint."""
 
 
 def train_loop(arguments: dict[str, Any]) -> None:
@@ -69,7 +74,8 @@ def train_loop(arguments: dict[str, Any]) -> None:
         return
     try:
         bind_device()
-        Rank(task, context.get_world_rank(), context.get_world_size()).run()
+        with suppress(Interrupted):
+            Rank(task, context.get_world_rank(), context.get_world_size()).run()
     except Exception as error:
         cause = root_cause(error)
         # Of what a rank meets by itself, another process or a file system may be back for the next group.
@@ -126,7 +132,7 @@ class Rank:
 
     def run(self) -> None:
         """From the last checkpoint, or from the original model, to the last step, or until an evaluation ends training;
-        rank 0 then exports the model. An interrupted run ends with a checkpoint instead."""
+        rank 0 then exports the model. Raises `Interrupted`."""
         learner, steps = self.config.learner, self.task.order.steps
         start = self._begin()
         done, ends = start, self._evaluate(start)
@@ -136,8 +142,7 @@ class Rank:
                 break
             with self.turns.of_engines(self.engine, Phase.sampling):
                 batch = self._next_batch(step)
-            if self.most(int(batch is None)) or batch is None:  # Some ranks may have got theirs before the interrupt.
-                return self.checkpoints.save(self.engine, step, self.balancer.state_dict())
+            batch = self._unless_interrupted(batch, step)
             clock.lap("wait")
             if self.config.learners_score:
                 announce(self.name, "scoring", step)
@@ -188,6 +193,13 @@ class Rank:
             self._export(done, str(Path(self.task.run_dir) / "model"))
         elif self.rank == 0:
             self._call(partial(self.task.pipeline.adopt.remote, self.trained))
+
+    def _unless_interrupted(self, answer: T | None, step: int) -> T:
+        """The pipeline's answer, unless any rank has got none: the others may have asked before the interrupt."""
+        if self.most(int(answer is None)) or answer is None:
+            self.checkpoints.save(self.engine, step, self.balancer.state_dict())
+            raise Interrupted
+        return answer
 
     def _checkpoint_due(self, step: int, seconds: float) -> bool:
         """The same on all ranks, although the `seconds` since their last checkpoint differ."""
@@ -320,12 +332,12 @@ class Rank:
         if not self.config.evaluates(version, self.task.order.steps):
             return False
         with self.turns.of_engines(self.engine, Phase.evaluating):
-            if self.config.takes_turns or self.drift is None:
-                self._wait_for_answers(version)
+            answered = (self.config.takes_turns or self.drift is None) and self._wait_for_answers(version)
+        self._unless_interrupted(answered, version)
         if self.drift is None:  # the original model's turn
             self.drift = DriftMeter(self.engine, self.config, self._call(pipeline.known_base.remote()))
         drift = self.drift.measure()
-        self._wait_for_answers(version)
+        self._unless_interrupted(self._wait_for_answers(version), version)
         decision: Decision = self._call(pipeline.evaluated.remote(version, self.rank, None if self.rank else drift))
         self.trained = replace(self.trained, weights_of=decision.weights_of, why=decision.why)
         if decision.keeps is not None:
@@ -334,9 +346,10 @@ class Rank:
                 self._call(partial(pipeline.prune.remote, version, self.task.storage.steps()))
         return decision.stops
 
-    def _wait_for_answers(self, version: int) -> None:
-        while not self._call(self.task.pipeline.answered.remote(version, self.rank)):
+    def _wait_for_answers(self, version: int) -> bool | None:
+        while (answered := self._call(self.task.pipeline.answered.remote(version, self.rank))) is False:
             pass
+        return answered
 
     def _export(self, version: int, target: str) -> None:
         """Write the model that the engine has, which is of `version`, on the run folder's node, by way of the object

@@ -75,7 +75,6 @@ class PipelineActor:
         rollout = config.rollout
         self._elastic = ElasticPolicy(rollout.min_actors or rollout.actors, rollout.max_actors or rollout.actors)
         self._stopped: str | None = None
-        self._interrupted = False
         self._run_dir = Path(run_dir)
         self._preparing = asyncio.Lock()
         self._metrics = Metrics(self._records)
@@ -171,7 +170,7 @@ class PipelineActor:
 
         def arrived() -> bool:
             try:
-                return self._interrupted or self._flow.ledger.shard(step, rank, ranks) is not None
+                return self._flow.interrupted or self._flow.ledger.shard(step, rank, ranks) is not None
             except RaftError as error:
                 raise self._flow.loops.fail(RaftError(f"{error}; the last time: {self._flow.last_loss}")) from error
 
@@ -179,7 +178,7 @@ class PipelineActor:
         if self._sampled and self._sampled.batch_of(step):
             await self._wait(arrived, f"the samples of step {step}", step)
         self._metrics.rank_does(rank, f"{'scores' if self._config.learners_score else 'trains'} step {step}")
-        return None if self._interrupted else self._flow.ledger.shard(step, rank, ranks) or []
+        return None if self._flow.interrupted else self._flow.ledger.shard(step, rank, ranks) or []
 
     def scored(self, step: int, rank: int, infos: list[SampleInfo]) -> None:
         """Where learners are the teacher: `rank` has scored its rows of `step`, of which `infos` are, and trains."""
@@ -229,7 +228,7 @@ class PipelineActor:
     async def evaluated(self, version: int, rank: int, drift: Drift | None) -> Decision:
         """What the evaluation of `version` decides, once it is `answered`; every rank asks, and rank 0 brings the
         drift. Raises `RaftError` after `learner.timeout`."""
-        while not await self.answered(version, rank):
+        while await self.answered(version, rank) is False:
             pass
         lines = self._validation.lines
         if drift is not None and version not in lines:
@@ -252,14 +251,15 @@ class PipelineActor:
         """Make the best model the run's. Raises `RaftError`."""
         self._validation.adopt(trained)
 
-    async def answered(self, version: int, rank: int) -> bool:
+    async def answered(self, version: int, rank: int) -> bool | None:
         """Whether all questions to `version` are answered, as soon as more are: all may take longer than a call may.
-        Raises `RaftError` where no answer comes within `learner.timeout`."""
+        None where an interrupt leaves some open. Raises `RaftError` where none comes within `learner.timeout`."""
         self._metrics.rank_does(rank, f"waits for the evaluation of version {version}")
         left = partial(self._validation.unanswered, version)
         before = left()
-        await self._wait(lambda: left() < before or not left(), f"the evaluation of version {version}", version)
-        return not left()
+        what = f"the evaluation of version {version}"
+        await self._wait(lambda: left() < before or not left() or self._flow.interrupted, what, version)
+        return None if left() and self._flow.interrupted else not left()
 
     async def _wait(self, condition: Callable[[], bool], what: str, step: int) -> None:
         """A learner's wait for what rollout actors make for `step`. Raises `BeginAnewError` where none of them has the
@@ -342,9 +342,9 @@ class PipelineActor:
     async def interrupt(self) -> int:
         """Give the learners no further batch, so that they write a checkpoint and end. Returns the steps done."""
         announce("pipeline", "interrupt")
-        self._interrupted = True
         if self._going is None or self._going.loops.error:
             return 0
+        self._going.interrupted = True
         self._going.loops.notify()
         return self._going.published.version
 

@@ -171,6 +171,7 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
         trainer.fit()
     except KeyboardInterrupt:
         watch.await_checkpoint(task.storage.steps, learner.checkpoint_grace)
+        ray.wait([task.pipeline.finish.remote()], timeout=15)  # Trackers send what they have buffered.
         raise
     except ray.exceptions.RayActorError as error:
         give_back(placements() - held)  # The job may go on with another training.

@@ -264,6 +264,7 @@ def read_here(read: Callable[[Any], pa.Table], parts: Sequence[Any], workers: in
         batch_size=None,
         # With as many as workers, Ray Data reads inside the workers.
         concurrency=workers + 1,
+        max_retries=3,
         label_selector={"ray.io/node-id": ray.get_runtime_context().get_node_id()},
         **light(),
     )

@@ -152,9 +152,9 @@ def run_task(work: Callable[[], Any], options: dict[str, Any], timeout: float, w
     `max_retries` does not count kills for memory, so that what is too large would be tried until its time is over."""
     try:
         return get_task(ray.remote(lambda: work()).options(**options, max_retries=0).remote(), timeout, who)
-    except Died:
-        if not retries:
-            raise
+    except Died as error:
+        if not retries:  # Of another class, so that no caller repeats the repetitions.
+            raise ActorLost(str(error)) from error
     return run_task(work, options, timeout, who, retries - 1)
 
 

@@ -24,6 +24,7 @@ from actors.runtime.cluster import here
 from actors.runtime.progress import Bars
 from actors.runtime.remote import across_restarts
 from actors.runtime.room import placements
+from raft_ray.errors import RaftError
 from raft_ray.interrupts import interrupts
 from raft_ray.printable import plain
 
@@ -84,16 +85,20 @@ class Watch:
         for that. `saved`: gives the steps of all checkpoints."""
         deadline = time.monotonic() + seconds
 
-        def unsaved() -> bool:
-            with suppress(ray.exceptions.RayError):  # The signal may have reached Ray's processes as well.
+        def unsaved(in_doubt: bool) -> bool:
+            try:
                 return bool(ray.get(self._pipeline.interrupt.remote(), timeout=10) > max(saved(), default=0))
-            return False
+            except (ray.exceptions.GetTimeoutError, RaftError):
+                return in_doubt
+            except ray.exceptions.RayError:
+                return False
 
-        if not seconds or not unsaved():
+        # The signal may have ended Ray's processes as well; later they, or the storage, may be busy writing.
+        if not seconds or not unsaved(in_doubt=False):
             return
         interrupts.grace = seconds
         self._say(f"waiting up to {seconds:g} s for a checkpoint; interrupt again to end at once")
-        while (late := unsaved()) and time.monotonic() < deadline:
+        while (late := unsaved(in_doubt=True)) and time.monotonic() < deadline:
             time.sleep(0.5)
         why = f"no checkpoint within learner.checkpoint_grace={seconds:g} s; " if late else ""
         self._say(f"{why}--resume goes on from step {max(saved(), default=0)}")

@@ -309,7 +309,7 @@ class LearnerConfig:
     """A step that ends so long after the last checkpoint gets one too, so that a death costs little more. Null is
     off."""
     checkpoint_grace: NonNegativeFloat = 120.0
-    """Seconds that Ctrl-C or SIGTERM waits for the learners to end their step and write a checkpoint; 0 is off. It
+    """Seconds that Ctrl-C or SIGTERM waits for a checkpoint, if finished steps have none yet; 0 is off. It
     needs a living Ray, so send SIGTERM to the driver alone. `ray job stop` kills the driver after the job's
     RAY_JOB_STOP_WAIT_TIME_S: 3 by default, an hour with cluster/submit.sh."""
     keep: PositiveInt = 2

@@ -11,6 +11,7 @@ import pytest
 from interrupting import interrupted, outliving
 from listener import Listener, Said, once
 from run_files import outcome
+from tracker_stores import read_tensorboard
 from typer.testing import CliRunner
 
 from actors.distill.storage import locate
@@ -76,11 +77,12 @@ def test_sharded_learners_that_wait_for_samples_save_their_steps_without_taking_
         listener.hears("interrupt")
 
     keys = (*KEYS, "learner.num_workers=2", "learner.zero_stage=3", "rollout.sleep_mode=true")
-    config = make_config(tmp_path / "run", *keys)
+    config = make_config(tmp_path / "run", *keys, "run.trackers=[tensorboard]")
     listener = Listener(socket_path, once("rollout-0", "loading", 2), interrupt, side_by_side=True)
     with listener, pytest.raises(KeyboardInterrupt):
         train(config)
     assert locate(config, tmp_path / "run").steps() == [2]
+    assert [step for name, step, _ in read_tensorboard(tmp_path / "run")["points"] if name == "loss"] == [0, 1]
     assert "--resume goes on from step 2" in capsys.readouterr().out
     train(make_config(tmp_path / "run", *keys, "run.resume=true"))
     train(make_config(tmp_path / "whole", *keys))

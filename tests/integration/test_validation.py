@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import json
+import os
+import signal
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
 import pytest
-from listener import Listener, first_of, once
+from listener import Listener, Said, first_of, once
 from run_files import lines, outcome
 
+from actors.distill.storage import locate
 from raft_ray.config import Config
 from raft_ray.runs.trained import read_trained
 
@@ -94,6 +97,25 @@ def test_turns_change_nothing_in_a_run_that_is_evaluated_and_whose_learner_and_e
     assert len(listener.killed) == 2
     assert outcome(turns) == outcome(watched)
     assert evaluations(turns) == evaluations(watched)
+
+
+def test_an_interrupt_does_not_wait_for_an_evaluation_which_the_resumed_run_makes_up_for(
+    watched: Path, tmp_path: Path, make_config: MakeConfig, questions: str, socket_path: Path
+) -> None:
+    def interrupt(_: Said) -> None:
+        os.kill(os.getpid(), signal.SIGINT)
+        listener.hears("checkpoint")
+
+    keys = [*WATCH, *FOUR, questions, "eval.keep=best", "run.resume=true"]
+    config = make_config(folder := tmp_path / "run", *keys)
+    listener = Listener(socket_path, once("rollout-0", "evaluating", 1), interrupt, side_by_side=True)
+    with listener, pytest.raises(KeyboardInterrupt):
+        run(config)
+    assert locate(config, folder).steps() == [1]
+    assert evaluations(folder) == evaluations(watched)[:1]
+    run(make_config(folder, *keys))
+    assert evaluations(folder) == evaluations(watched)
+    assert outcome(folder) == outcome(watched)
 
 
 def test_training_ends_early_and_a_resumed_run_does_not_go_on(tmp_path: Path, make_config: MakeConfig) -> None:

@@ -19,7 +19,7 @@ from actors.distill.pipeline import BeginAnewError, PipelineActor
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import ActorLost, DataLost, StartFailed
 from raft_ray.config import DomainMetric, settings
-from raft_ray.distill.order import RowOrder
+from raft_ray.distill.order import Phase, RowOrder
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.drift import Drift
@@ -288,6 +288,22 @@ async def test_after_a_new_beginning_an_actor_takes_up_the_version_that_it_held_
     assert loaded == [0, 0]
     (told,) = pipeline.progress()["notices"]
     assert told.endswith("start again from step 0 (see learner.checkpoint_minutes)")
+
+
+@pytest.mark.parametrize("turns", range(12))
+async def test_no_engine_wakes_up_beside_interrupted_learners(turns: int, start: Callable[..., Started]) -> None:
+    """The interrupt comes so many turns of the event loop after the engines have got the GPU."""
+    pipeline = start("rollout.sleep_mode=true")
+    await pipeline.begins()
+    await asyncio.sleep(0.01)
+    await pipeline.pass_turn(Phase.sampling)
+    for _ in range(turns):
+        await asyncio.sleep(0)
+    assert await pipeline.interrupt() == 0
+    assert await pipeline.next_batch(0, 0, 1) is None
+    await pipeline.pass_turn(Phase.training)
+    await asyncio.sleep(0.01)
+    assert pipeline.made["rollout-0"].version == -1
 
 
 async def test_a_learner_that_does_not_come_back_takes_the_place_of_the_advice(start: Callable[..., Started]) -> None:

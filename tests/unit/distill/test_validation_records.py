@@ -127,6 +127,7 @@ def test_a_resumed_run_must_find_the_originals_answers_the_same_questions_and_it
     evaluated(made, 10, "no", 0.1)
     assert made.base_pairs() == [([1, 2], [7])]
     check_continues(config(), tmp_path, ASKED, 20)
+    check_continues(best, tmp_path, ASKED, 10)  # The checkpoint has these weights.
     with pytest.raises(RaftError, match=r"best/step-10: the best model so far is not there"):
         check_continues(best, tmp_path, ASKED, 20)
     keep_model(made.decision(10).keeps)

@@ -93,7 +93,11 @@ def test_what_the_driver_looks_after_is_killed_and_named_when_it_hangs(
         ([2], 60, None),
         ([ray.exceptions.GetTimeoutError()], 60, None),
         ([5, ray.exceptions.ActorDiedError()], 60, "--resume goes on from step 2"),
-        ([5, 5, 5], 0.1, "no checkpoint within learner.checkpoint_grace=0.1 s; --resume goes on from step 2"),
+        (
+            [5, ray.exceptions.GetTimeoutError(), 5],
+            0.1,
+            "no checkpoint within learner.checkpoint_grace=0.1 s; --resume goes on from step 2",
+        ),
     ],
     ids=["off", "nothing to save", "Ray has ended", "Ray ends meanwhile", "too late"],
 )
