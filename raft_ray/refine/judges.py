@@ -88,7 +88,7 @@ def judge_key_facts(cases: Sequence[Case]) -> list[float | None]:
     """Share of the gold answer's key facts that a candidate states; 1 where there are none to lose."""
     lost = [len(missing_facts(case.gold, case.candidate, case.right)) for case in cases]
     facts = [1 if case.right else len(key_facts(case.gold)) for case in cases]
-    return [1.0 - missing / max(1, there) for missing, there in zip(lost, facts, strict=True)]
+    return [1.0 - missing / max(1, there, missing) for missing, there in zip(lost, facts, strict=True)]
 
 
 def judge_identity(cases: Sequence[Case]) -> list[float | None]:

@@ -192,6 +192,14 @@ def test_judges_score_by_meaning_facts_and_identity() -> None:
     assert scores["exact"] == [1.0, 0.0, 0.0]
 
 
+def test_no_judge_by_rules_scores_outside_0_and_1() -> None:
+    """A terse answer is one key fact, of which several amounts can be changed."""
+    texts = ["每天3次每次5毫克", "每天4次每次6毫克", "3 kg, 5 m", "4 kg, 6 m", "Pierre and Marie Curie", "zzz"]
+    cases = [Case("?", gold, text, right) for gold in texts for text in texts for right in ((), (gold,))]
+    for name, scores in judged(cases, judges=["embedding", "key_facts", "exact"]).items():
+        assert all(0 <= score <= 1 for score in scores), name
+
+
 def test_a_gold_answer_without_key_facts_loses_none_and_of_short_answers_one_is_enough() -> None:
     gold, right = "Radium was discovered by Pierre and Marie Curie.", ("Pierre and Marie Curie", "Curie")
     cases = [
