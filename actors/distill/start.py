@@ -29,7 +29,7 @@ from actors.distill.rollout import RolloutActor
 from actors.distill.storage import read_key
 from actors.distill.teacher_actor import TeacherActor
 from actors.runtime import attach
-from actors.runtime.cluster import actor_options, is_local, on_node, role_options
+from actors.runtime.cluster import actor_options, is_local, is_up, on_node, role_options
 from actors.runtime.process_group import ProcessGroupConfig
 from actors.runtime.remote import ActorLost, StartFailed, across_restarts, first_failure, gist, last_line
 from actors.runtime.room import give_back, placements
@@ -170,8 +170,9 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
     try:
         trainer.fit()
     except KeyboardInterrupt:
-        watch.await_checkpoint(task.storage.steps, learner.checkpoint_grace)
-        ray.wait([task.pipeline.finish.remote()], timeout=15)  # Trackers send what they have buffered.
+        if is_up():  # `timeout`, Slurm and systemd signal the processes of a local Ray as well.
+            watch.await_checkpoint(task.storage.steps, learner.checkpoint_grace)
+            ray.wait([task.pipeline.finish.remote()], timeout=15)  # Trackers send what they have buffered.
         raise
     except ray.exceptions.RayActorError as error:
         give_back(placements() - held)  # The job may go on with another training.

@@ -188,12 +188,22 @@ def is_local() -> bool:
 def is_open(address: str) -> bool:
     """Whether the cluster at HOST:PORT answers a call without a token. Ray's client does not tell: one that has a token
     is let in either way."""
+    return _status(address, CONNECT) == "OK"
+
+
+def is_up() -> bool:
+    """Whether the head of the Ray that this process has joined answers. After a SIGTERM its port stays open and its
+    actors answer, and Ray's own calls wait a minute for it and then end this process."""
+    return _status(ray.get_runtime_context().gcs_address, 5) not in ("UNAVAILABLE", "DEADLINE_EXCEEDED", "CANCELLED")
+
+
+def _status(address: str, timeout: float) -> str:
+    """The name of gRPC's status for a call without a token."""
     import grpc
 
-    with grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel, suppress(grpc.RpcError):
-        channel.unary_unary("/ray.rpc.NodeInfoGcsService/GetClusterId")(b"", timeout=CONNECT)
-        return True
-    return False
+    with grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel:
+        call = channel.unary_unary("/ray.rpc.NodeInfoGcsService/GetClusterId").future(b"", timeout=timeout)
+        return str(call.code().name)
 
 
 def private_token() -> None:

@@ -93,7 +93,7 @@ class Watch:
             except ray.exceptions.RayError:
                 return False
 
-        # The signal may have ended Ray's processes as well; later they, or the storage, may be busy writing.
+        # An actor that is silent at first is starting, or hangs; later it, or the storage, may just be busy.
         if not seconds or not unsaved(in_doubt=False):
             return
         interrupts.grace = seconds

@@ -8,7 +8,7 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from interrupting import interrupted, outliving
+from interrupting import begun, interrupted, outliving
 from listener import Listener, Said, once
 from run_files import outcome
 from tracker_stores import read_tensorboard
@@ -87,3 +87,24 @@ def test_sharded_learners_that_wait_for_samples_save_their_steps_without_taking_
     train(make_config(tmp_path / "run", *keys, "run.resume=true"))
     train(make_config(tmp_path / "whole", *keys))
     assert outcome(tmp_path / "run") == outcome(tmp_path / "whole")
+
+
+def test_no_checkpoint_is_waited_for_where_the_signal_ends_ray_as_well(
+    forks: None, make_config: MakeConfig, tmp_path: Path, socket_path: Path
+) -> None:
+    """As under `timeout`. Its actors still answer then."""
+    settings.save(make_config(tmp_path / "run", *KEYS, "distill.method=sft"), tmp_path / "config.yaml")
+
+    def end_all(_: Said) -> None:
+        os.killpg(driver.pid, signal.SIGTERM)
+        driver.wait(timeout=300)
+
+    with Listener(socket_path, once("learner-0", "forward", 1), end_all, side_by_side=True):
+        driver = begun("train", str(tmp_path / "config.yaml"), socket=socket_path, forked=True)
+        try:
+            output, errors = driver.communicate(timeout=500)
+        finally:
+            driver.kill()
+    assert driver.returncode != 0
+    assert "interrupted; go on with --resume" in errors
+    assert "for a checkpoint" not in output
