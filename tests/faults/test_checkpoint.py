@@ -51,7 +51,7 @@ def fit(train: Callable[..., None], arguments: dict[str, Any], ranks: int, stora
     from ray.train.torch import TorchConfig, TorchTrainer
 
     environment = actor_options(num_cpus=1, num_gpus=0, threads=1, keep_memory=True)["runtime_env"]
-    TorchTrainer(
+    trainer = TorchTrainer(
         train,
         train_loop_config={**arguments, "storage": storage, "start": storage.recover(keep=2, key=KEY)},
         torch_config=TorchConfig(backend="gloo"),
@@ -64,7 +64,11 @@ def fit(train: Callable[..., None], arguments: dict[str, Any], ranks: int, stora
             worker_runtime_env=environment,
             **options,
         ),
-    ).fit()
+    )
+    try:
+        trainer.fit()
+    finally:  # Ray Train's handler would keep its controller alive, and take the Ctrl-C of later tests.
+        signal.signal(signal.SIGINT, signal.default_int_handler)
 
 
 def rows() -> list[EncodedRow]:

@@ -136,7 +136,7 @@ def test_a_dead_controller_ends_the_run_in_one_line_and_leaves_the_learners_room
 ) -> None:
     def kill(_: Said) -> None:
         alive = ray._private.state.actors(actor_state_name="ALIVE").values()
-        pids = {actor["ActorClassName"]: actor["Pid"] for actor in alive}
+        pids = {actor["ActorClassName"]: actor["Pid"] for actor in sorted(alive, key=lambda each: each["StartTime"])}
         # That one would ask another cluster on this machine, which does not know the controller.
         assert "PlacementGroupCleaner" not in pids
         os.kill(pids["TrainController"], signal.SIGKILL)
