@@ -12,7 +12,7 @@ $python ../benchmarks/intervals.py rehearsal.png \
     --rows sft raft "front=RAFT, rehearsal"
 
 # The order counts: the last two files have an SFT at another rate.
-float32=front-paper.json,budgets-seed1.json,front-float32.json,front-others.json,others-seed1.json
+float32=front-paper.json,budgets-seed1.json,front-float32.json,front-others.json,others-seed1.json,peers-seed1.json
 float32+=,front-load-chemistry.json,plain-chemistry.json,front-load-chemistry-seed1.json
 
 $python ../benchmarks/intervals.py alternatives.png "chemistry=$float32" --rows \
@@ -20,7 +20,7 @@ $python ../benchmarks/intervals.py alternatives.png "chemistry=$float32" --rows 
     "budget_20=budget 0.2; 2e-4" "budget_05=budget 0.05; 2e-4" "budget_02=budget 0.02; 2e-4" \
     "sft=SFT; 1e-4" "wise=WiSE-FT, α = 0.5; 1e-4" "sft_fast=SFT; 2e-4" \
     "sft_rehearsal=SFT, rehearsal; 2e-4" "replay=SFT, replay; 2e-4" \
-    "eaft=EAFT; 2e-4" "asft=ASFT; 2e-4" "dft=DFT; 2e-4"
+    "eaft=EAFT; 2e-4" "asft=ASFT; 2e-4" "dft=DFT; 2e-4" "trl_sdft=TRL's SDFT; 2e-4"
 
 $python ../benchmarks/domains.py "$float32" front.json baselines.json --chart front.png \
     --titles float32 bfloat16 4-bit \
