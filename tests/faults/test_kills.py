@@ -18,6 +18,7 @@ from typing import Any
 import pytest
 import ray
 from listener import Listener, Rule, Said, first_of, once
+from placements import held
 from ray.train import ScalingConfig
 from run_files import lines, outcome
 
@@ -140,9 +141,6 @@ def test_a_dead_controller_ends_the_run_in_one_line_and_leaves_the_learners_room
         # That one would ask another cluster on this machine, which does not know the controller.
         assert "PlacementGroupCleaner" not in pids
         os.kill(pids["TrainController"], signal.SIGKILL)
-
-    def held() -> set[str]:
-        return {key for key, group in ray.util.placement_group_table().items() if group["state"] != "REMOVED"}
 
     others = ray.util.placement_group([{"CPU": 1}])
     before = held()

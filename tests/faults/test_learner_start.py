@@ -10,13 +10,12 @@ from typing import Any
 import pytest
 import ray
 from listener import Listener, first_of, once
-from ray.util.placement_group import placement_group_table
+from placements import held
 from run_files import lines, outcome
 
 from actors.distill.learner import train_loop
 from actors.run import train
 from actors.runtime.process_group import ProcessGroupBackend, ProcessGroupConfig
-from actors.runtime.room import placements
 from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.errors import RaftError
@@ -48,10 +47,6 @@ def announced(monkeypatch: pytest.MonkeyPatch) -> None:
     importing = Importing()
     monkeypatch.setattr("actors.distill.start.ProcessGroupConfig", JoiningConfig)
     monkeypatch.setattr("actors.distill.start.train_loop", lambda arguments: importing or train_loop(arguments))
-
-
-def held() -> set[str]:
-    return {group for group, found in placement_group_table().items() if found["state"] != "REMOVED"} & placements()
 
 
 def test_learners_that_die_while_they_start_again_go_on_from_the_checkpoint_and_keep_no_room(
