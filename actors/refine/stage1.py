@@ -178,6 +178,8 @@ def quiet_data(what: str, logs: str, *, start_timeout: float) -> Iterator[DataCo
         with DataContext.current(context), warnings.catch_warnings():
             # Where there are fewer slices than it may take at a time.
             warnings.filterwarnings("ignore", "The (minimum|maximum) number of concurrent", UserWarning)
+            # Ray Data has no other way yet to limit restarts and retries.
+            warnings.filterwarnings("ignore", "`ray_remote_args` is deprecated", DeprecationWarning)
             yield context
     except ExecutionTimeoutError as error:  # Its own advice is for programmers.
         raise RaftError(f"{what}: no progress for {context.execution_no_progress_timeout_s} s; see {logs}") from error
