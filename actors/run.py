@@ -22,7 +22,7 @@ from rich.console import Console
 from actors.distill.checkpoint import check_resumable, newest_kept
 from actors.distill.evaluations import check_continues
 from actors.distill.learner_task import LearnerTask
-from actors.distill.start import start_pipeline, train_workers
+from actors.distill.start import finishing, start_pipeline, train_workers
 from actors.distill.storage import check_storage, locate, make_key, read_key
 from actors.distill.trackers import check_node, track_evaluations
 from actors.distill.trial import try_model
@@ -66,7 +66,6 @@ from raft_ray.report.inputs import read_evaluation
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
 from raft_ray.runs.records import missing_steps, write_event
-from raft_ray.runs.trackers.followed import PER_STEP
 from raft_ray.runs.trained import Trained, hashed, what_decides
 
 console = Console(soft_wrap=True, emoji=False)
@@ -341,9 +340,8 @@ def trained(
             step=step,
             trained=goal,
         )
-        with attach.reachable(run_dir), watch.going_on():
+        with attach.reachable(run_dir), watch.going_on(), finishing(pipeline, order.steps, is_finished):
             train_workers(task, watch)
-            across_restarts(pipeline.finish.remote, 120 + PER_STEP * order.steps)  # Its notices are still drawn.
         if not is_finished():  # One that is there needs no engines any more, whatever became of them.
             error = across_restarts(pipeline.progress.remote, 60)["error"]
             why = error or f"no model of step {order.steps} in {folder}"

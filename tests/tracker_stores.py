@@ -1,9 +1,10 @@
 """A process with the trackers' packages: writes a run's steps as the pipeline actor does, or reads a tracker's store.
 
-    PYTHONPATH=.venv/extras:tests python -m tracker_stores TRACKER RUN write:FIRST:LAST:close|kill
+    PYTHONPATH=.venv/extras:tests python -m tracker_stores TRACKER RUN write:FIRST:LAST:close|interrupted|failed|kill
     PYTHONPATH=.venv/extras:tests python -m tracker_stores TRACKER RUN evaluate read
 
-`read` prints `{"points": [[key, step, value], ...], "config": {...}, "names": [of the runs that are there]}`.
+`read` prints `{"points": [[key, step, value], ...], "config": {...}, "names": [of the runs that are there]}`, and
+the run's `state` where it has one.
 """
 
 from __future__ import annotations
@@ -37,7 +38,7 @@ def config_of(tracker: str, run: Path) -> Config:
     return config
 
 
-def write(tracker: str, run: Path, first: int, last: int, end: str) -> None:
+def write(tracker: str, run: Path, first: int, last: int, end: Any) -> None:
     """Steps `first` to `last`, as after a resumption from `first`'s checkpoint."""
     order = RowOrder(40, 2, 1, 0)
     trackers = Trackers(config_of(tracker, run), run)
@@ -68,7 +69,7 @@ def write(tracker: str, run: Path, first: int, last: int, end: str) -> None:
         if state.exists() and json.loads(state.read_text())["last"] == last:
             os.kill(os.getpid(), signal.SIGKILL)
         time.sleep(0.05)
-    records.close()
+    records.close("finished" if end == "close" else end)
     assert (failures := trackers.failures()) == [], failures
 
 
@@ -99,7 +100,7 @@ def read_wandb(run: Path) -> dict[str, Any]:
     from swanlab.converter.wb.wbdatastore import WBDataStoreReader
     from wandb.proto import wandb_internal_pb2
 
-    points, config, names = [], {}, []
+    points, config, names, state = [], {}, [], None
     for path in run.glob("wandb/offline-run-*/*.wandb"):
         step = 0
         with WBDataStoreReader() as store:
@@ -111,6 +112,8 @@ def read_wandb(run: Path) -> dict[str, Any]:
                 if record.HasField("run"):
                     assert record.run.host == "raft-ray"
                     names.append([record.run.display_name, record.run.run_group])
+                if record.HasField("exit"):
+                    state = record.exit.exit_code
                 values = {item.nested_key[0]: json.loads(item.value_json) for item in record.history.item}
                 step = values.pop("step", step)
                 points += [[key, step, value] for key, value in values.items() if key[0] != "_"]
@@ -119,7 +122,7 @@ def read_wandb(run: Path) -> dict[str, Any]:
                     for item in record.summary.update
                     if item.key.startswith("eval/")
                 ]
-    return {"points": points, "config": config, "names": names}
+    return {"points": points, "config": config, "names": names, "state": state}
 
 
 def read_mlflow(run: Path) -> dict[str, Any]:
@@ -133,7 +136,7 @@ def read_mlflow(run: Path) -> dict[str, Any]:
         for metric in client.get_metric_history(found.info.run_id, key)
     ]
     names = [[found.info.run_name, found.data.tags["group"]]]
-    return {"points": points, "config": found.data.params, "names": names}
+    return {"points": points, "config": found.data.params, "names": names, "state": found.info.status}
 
 
 def read_trackio(run: Path) -> dict[str, Any]:
@@ -155,12 +158,13 @@ def read_trackio(run: Path) -> dict[str, Any]:
 def read_swanlab(run: Path) -> dict[str, Any]:
     import yaml
     from swanlab.proto.swanlab.record.v1.record_pb2 import Record
+    from swanlab.proto.swanlab.run.v1.run_pb2 import RunState
     from swanlab.sdk.internal.core_python.store import DataStoreReader
 
     (path,) = run.glob("swanlab/run-*/*.swanlab")
     store = DataStoreReader()
     store.open(path)
-    points, names = [], []
+    points, names, state = [], [], None
     while (data := store.scan()) is not None:
         record = Record.FromString(data)
         kind = record.WhichOneof("record_type")
@@ -169,8 +173,11 @@ def read_swanlab(run: Path) -> dict[str, Any]:
             points.append([record.scalar.key, record.scalar.step, record.scalar.value.number])
         elif kind == "start":
             names.append([record.start.name, record.start.group])
+        elif kind == "finish":
+            state = RunState.Name(record.finish.state)
     saved = yaml.safe_load((path.parent / "files" / "config.yaml").read_text())
-    return {"points": points, "config": {key: value["value"] for key, value in saved.items()}, "names": names}
+    config = {key: value["value"] for key, value in saved.items()}
+    return {"points": points, "config": config, "names": names, "state": state}
 
 
 if __name__ == "__main__":

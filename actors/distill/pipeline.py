@@ -42,7 +42,7 @@ from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.errors import RaftError
 from raft_ray.models.prompts import EncodedRows
 from raft_ray.runs.records import RunRecords
-from raft_ray.runs.trackers import Trackers
+from raft_ray.runs.trackers import Outcome, Trackers
 from raft_ray.runs.trained import Trained
 
 if TYPE_CHECKING:
@@ -348,12 +348,12 @@ class PipelineActor:
         self._going.loops.notify()
         return self._going.published.version
 
-    async def finish(self) -> None:
+    async def finish(self, outcome: Outcome) -> None:
         """Flush the records and stop the loops. Trackers may take their time; the driver's calls are answered."""
         if self._going is not None:
             await self._going.loops.end()
         # Without a flow it has started again after the last step.
-        await asyncio.to_thread(self._records.close, replay=self._going is None and not self._stopped)
+        await asyncio.to_thread(self._records.close, outcome, replay=self._going is None and outcome == "finished")
         self._tell_failures()
 
     def _tell_failures(self) -> None:

@@ -6,7 +6,7 @@ from __future__ import annotations
 import math
 import os
 import tempfile
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import replace
 from functools import partial
@@ -37,6 +37,7 @@ from actors.runtime.watch import SILENCE, Watch
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
+from raft_ray.runs.trackers.followed import PER_STEP
 
 HEALTH_VARIABLE = "RAY_TRAIN_WORKER_HEALTH_CHECK_TIMEOUT_S"
 PLACING = 60
@@ -72,6 +73,20 @@ def start_pipeline(config: Config, run_dir: Path, order: RowOrder, folder: str, 
         return taken(actor.remote)(config, order, str(run_dir), make)
     except ValueError as error:
         raise RaftError(f"run.dir={run_dir}: another run trains there; end it, or choose another --run-dir") from error
+
+
+@contextmanager
+def finishing(pipeline: Any, steps: int, is_finished: Callable[[], bool]) -> Iterator[None]:
+    """However the block ends, let the pipeline actor flush its records and tell the trackers the outcome. `steps`: of
+    the training. `is_finished`: whether its model is complete."""
+    try:
+        yield
+    except (KeyboardInterrupt, Exception) as error:
+        if is_up():  # The actor may be what has failed: wait briefly, and not for its answer.
+            outcome = "interrupted" if isinstance(error, KeyboardInterrupt) else "failed"
+            ray.wait([pipeline.finish.remote("finished" if is_finished() else outcome)], timeout=15)
+        raise
+    across_restarts(partial(pipeline.finish.remote, "finished" if is_finished() else "failed"), 120 + PER_STEP * steps)
 
 
 class TellFailure(UserCallback):
@@ -172,7 +187,6 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
     except KeyboardInterrupt:
         if is_up():  # `timeout`, Slurm and systemd signal the processes of a local Ray as well.
             watch.await_checkpoint(task.storage.steps, learner.checkpoint_grace)
-            ray.wait([task.pipeline.finish.remote()], timeout=15)  # Trackers send what they have buffered.
         raise
     except ray.exceptions.RayActorError as error:
         give_back(placements() - held)  # The job may go on with another training.

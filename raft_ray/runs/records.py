@@ -16,7 +16,7 @@ from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.files import writing
 from raft_ray.json_files import append_lines, drop_steps, read_lines
 from raft_ray.runs.spans import Span, read_span
-from raft_ray.runs.trackers import Trackers, scalars_of
+from raft_ray.runs.trackers import Outcome, Trackers, scalars_of
 
 EVALUATIONS = "evaluations.jsonl"
 PHASES = (
@@ -139,7 +139,7 @@ class RunRecords:
         append_lines(self._dir / EVALUATIONS, [line])
         self._coming["evaluation"] = line
 
-    def close(self, replay: bool = False) -> None:
+    def close(self, outcome: Outcome = "finished", replay: bool = False) -> None:
         """Write the last spans and let the trackers finish. `replay`: they first get the steps of the files, which a
         process that has died wrote."""
         if replay:
@@ -148,7 +148,7 @@ class RunRecords:
         if self._trackers:
             if "evaluation" in self._coming:
                 self._trackers.log(self._coming)
-            self._trackers.close(self._order.steps if replay else 0)
+            self._trackers.close(self._order.steps if replay else 0, outcome)
 
     def _write_spans(self, last: float) -> None:
         """Those of the steps up to `last`."""

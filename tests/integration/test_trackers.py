@@ -100,6 +100,21 @@ def test_a_store_has_the_numbers_of_metrics_jsonl_once_after_a_kill_and_a_resump
     assert written == []
 
 
+@pytest.mark.parametrize(
+    ("tracker", "states"),
+    [
+        ("wandb", [255, 1, 0]),
+        ("mlflow", ["KILLED", "FAILED", "FINISHED"]),
+        ("swanlab", ["RUN_STATE_ABORTED", "RUN_STATE_CRASHED", "RUN_STATE_FINISHED"]),
+    ],
+)
+def test_a_runs_state_says_how_its_last_start_ended(tracker: str, states: list[Any], tmp_path: Path) -> None:
+    """The last start has no new step, as where the export had failed."""
+    actions = ["write:0:1:interrupted", "read", "write:2:3:failed", "read", "write:4:3:close", "read"]
+    printed = done(tmp_path / "study", tracker, *actions).splitlines()
+    assert [json.loads(line)["state"] for line in printed if line.startswith('{"points"')] == states
+
+
 def test_a_tracker_that_is_new_to_a_run_gets_the_steps_before_it(tmp_path: Path) -> None:
     run = tmp_path / "study"
     done(run, "tensorboard", "write:0:2:close")

@@ -326,6 +326,8 @@ def with_pipeline(monkeypatch: pytest.MonkeyPatch, train_workers: Callable[..., 
         monkeypatch.setattr(run, name, value)
     monkeypatch.setattr("ray.put", lambda value: value)
     monkeypatch.setattr("ray.get", lambda value, timeout: value)
+    monkeypatch.setattr("ray.wait", lambda values, timeout: None)
+    monkeypatch.setattr("actors.distill.start.is_up", lambda: True)
     monkeypatch.setattr("ray.kill", lambda *_: None)
     monkeypatch.setattr("ray.get_runtime_context", lambda: SimpleNamespace(get_node_id=lambda: ""))
     monkeypatch.setattr(run.attach, "reachable", lambda _: nullcontext())
@@ -345,7 +347,7 @@ def test_learners_that_share_gpus_have_theirs_before_engines_fill_one(
         return stop
 
     config.learner.num_gpus, config.rollout.num_gpus = gpus, 0.4
-    with_pipeline(monkeypatch, begins("learners"), prepare=begins("prepare"), progress=None)
+    with_pipeline(monkeypatch, begins("learners"), prepare=begins("prepare"), finish=lambda _: None, progress=None)
     with pytest.raises(RaftError, match=first):
         run.trained(config, prepared(config), RowTable(), Bars(Console()), tmp_path)
 
@@ -359,9 +361,25 @@ def test_engines_that_are_given_up_once_the_model_is_written_fail_no_training(
         replace(task.trained, steps=int(exported)).write(tmp_path / "model")
 
     died = {"error": "rollout-0 died while starting"}
-    with_pipeline(monkeypatch, train, prepare=lambda *_: None, finish=lambda: None, progress=lambda: died)
+    outcomes: list[str] = []
+    with_pipeline(monkeypatch, train, prepare=lambda *_: None, finish=outcomes.append, progress=lambda: died)
     with nullcontext() if exported else pytest.raises(RaftError, match="rollout-0 died while starting; see"):
         assert run.trained(config, prepared(config), RowTable(), Bars(Console()), tmp_path) == str(tmp_path / "model")
+    assert outcomes == ["finished" if exported else "failed"]
+
+
+@pytest.mark.parametrize(("error", "outcome"), [(KeyboardInterrupt, "interrupted"), (RaftError, "failed")])
+def test_trackers_are_told_of_a_training_that_breaks_off(
+    error: type[BaseException], outcome: str, config: Config, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    def train(*_: Any) -> None:
+        raise error("broken off")
+
+    outcomes: list[str] = []
+    with_pipeline(monkeypatch, train, prepare=lambda *_: None, finish=outcomes.append, progress=None)
+    with pytest.raises(error, match="broken off"):
+        run.trained(config, prepared(config), RowTable(), Bars(Console()), tmp_path)
+    assert outcomes == [outcome]
 
 
 @pytest.mark.parametrize("dtype", ["float32", "bfloat16"])

@@ -10,6 +10,6 @@ Nobody waits for a tracker while a run trains. One that fails or hangs is off fr
 
 from __future__ import annotations
 
-from raft_ray.runs.trackers.clients import scalars_of
+from raft_ray.runs.trackers.clients import Outcome, scalars_of
 from raft_ray.runs.trackers.followed import Trackers
 from raft_ray.runs.trackers.prerequisites import check_trackers

@@ -13,7 +13,7 @@ from contextlib import suppress
 from dataclasses import dataclass
 from os import environ
 from pathlib import Path
-from typing import Any
+from typing import Any, Literal
 
 import yaml
 
@@ -21,6 +21,9 @@ from raft_ray.config import Config, Tracker, settings
 
 PROJECT = "raft-ray"
 """Where runs are kept whose environment names no other project."""
+
+Outcome = Literal["finished", "interrupted", "failed"]
+"""How a training has ended."""
 
 
 @dataclass(frozen=True)
@@ -92,9 +95,9 @@ class TrackerClient:
         """The evaluation of the model after step `step`."""
         self.log(step, values)
 
-    def finish(self) -> None:
-        """Send or write what is on the way."""
-        self._run.finish()
+    def finish(self, outcome: Outcome) -> None:
+        """Send or write what is on the way, and the outcome where runs have a state."""
+        raise NotImplementedError
 
 
 class TensorBoard(TrackerClient):
@@ -118,7 +121,7 @@ class TensorBoard(TrackerClient):
             self._writer.add_scalar(key, value, step)
         self._writer.flush()
 
-    def finish(self) -> None:
+    def finish(self, outcome: Outcome) -> None:
         self._writer.close()
 
 
@@ -151,6 +154,9 @@ class WandB(TrackerClient):
     def evaluated(self, step: int, values: Mapping[str, float]) -> None:
         self._run.summary.update(dict(values))
 
+    def finish(self, outcome: Outcome) -> None:
+        self._run.finish(exit_code={"finished": 0, "interrupted": 255, "failed": 1}[outcome])  # As its exit hook does.
+
 
 class SwanLab(TrackerClient):
     """Offline it leaves one folder in `RUN/swanlab`, which `swanlab sync` uploads."""
@@ -174,6 +180,10 @@ class SwanLab(TrackerClient):
         folder = str(run.folder / "swanlab")
         opening = run.opening("SWANLAB_PROJ_NAME", id=run.id, log_dir=folder, settings=quiet)
         self._run = swanlab.init(**opening, reinit=True)
+
+    def finish(self, outcome: Outcome) -> None:
+        state = {"finished": "success", "interrupted": "aborted", "failed": "crashed"}[outcome]
+        self._run.finish(state, error="see the logs in the run folder" if outcome == "failed" else None)
 
 
 class Trackio(TrackerClient):
@@ -209,7 +219,7 @@ class Trackio(TrackerClient):
         # A Space that it creates would be public, with the config in it.
         self._run = trackio.init(**run.opening("TRACKIO_PROJECT", name=name, private=True, **quiet))
 
-    def finish(self) -> None:
+    def finish(self, outcome: Outcome) -> None:
         from trackio.sqlite_storage import SQLiteStorage
 
         self._run.finish()
@@ -252,8 +262,9 @@ class MLflow(TrackerClient):
         now = int(1000 * time.time())
         self._client.log_batch(self._id, metrics=[Metric(key, value, now, step) for key, value in values.items()])
 
-    def finish(self) -> None:
-        self._client.set_terminated(self._id)
+    def finish(self, outcome: Outcome) -> None:
+        status = {"finished": "FINISHED", "interrupted": "KILLED", "failed": "FAILED"}[outcome]
+        self._client.set_terminated(self._id, status)
 
 
 CLIENTS: dict[Tracker, type[TrackerClient]] = {

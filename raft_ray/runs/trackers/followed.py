@@ -1,9 +1,10 @@
 """Hands a run's metrics to its trackers, each in a thread of its own, and remembers in the run folder what they have.
 
 `RUN/trackers/NAME.json`: `run` folder, `id` of the run in the tracker, `last` step that it has, `names` of what it has
-of that step (null for all), `evaluation` that it has. A tracker that was away, or is new to a run, gets the steps that
-it lacks from `metrics.jsonl`; nothing is logged twice. So one that cannot forget keeps the first values of steps that a
-resumed run repeats, which differ by chance where a run is not reproducible (`sync.max_staleness`, GPUs).
+of that step (null for all), `evaluation` and `outcome` that it has. A tracker that was away, or is new to a run, gets
+the steps that it lacks from `metrics.jsonl`; nothing is logged twice. So one that cannot forget keeps the first values
+of steps that a resumed run repeats, which differ by chance where a run is not reproducible (`sync.max_staleness`,
+GPUs).
 """
 
 from __future__ import annotations
@@ -25,7 +26,7 @@ from raft_ray.files import write_whole
 from raft_ray.json_files import read_json
 from raft_ray.printable import hide, printable
 from raft_ray.runs.folders import copied_from
-from raft_ray.runs.trackers.clients import CLIENTS, TrackedRun, TrackerClient, scalars_of
+from raft_ray.runs.trackers.clients import CLIENTS, Outcome, TrackedRun, TrackerClient, scalars_of
 from raft_ray.runs.trackers.prerequisites import SECRETS
 from raft_ray.runs.trained import hashed
 
@@ -81,11 +82,11 @@ class Trackers:
         self._followers = [follower for follower in self._followers if follower not in failed]
         return [str(follower.failure) for follower in failed]
 
-    def close(self, steps: int = 0) -> None:
+    def close(self, steps: int = 0, outcome: Outcome = "finished") -> None:
         """Let the trackers write what is on the way, for `PATIENCE` seconds and `PER_STEP` for each of `steps`."""
         begun = time.monotonic()
         for follower in self._followers:
-            follower.ask("finish")
+            follower.ask("finish", outcome)
         for follower in self._followers:
             follower.join(begun, PATIENCE + steps * PER_STEP)
 
@@ -153,8 +154,10 @@ class Follower:
             kept, self._state["id"] = -1, uuid.uuid4().hex[:12]
         self._state |= now
         if kept < self._state["last"]:
-            self._finish()
-            self._state |= {"last": kept, "names": None, "evaluation": None}
+            if self._client is not None:
+                self._client.finish("interrupted")
+                self._client = None
+            self._state |= {"last": kept, "names": None, "evaluation": None, "outcome": None}
 
     def _log(self, step: int, values: Mapping[str, float]) -> None:
         """Of the step after a training's end there is an evaluation; its metrics come if the training goes on."""
@@ -169,21 +172,23 @@ class Follower:
             self._opened().evaluated(max(0, self._state["last"]), scores)
             self._keep(evaluation=scores)
 
-    def _finish(self) -> None:
-        if self._client is not None:
-            self._client.finish()
+    def _finish(self, outcome: Outcome) -> None:
+        # A start that adds no step may still end otherwise than the one before.
+        if self._client is not None or self._state["outcome"] not in (None, outcome):
+            self._opened().finish(outcome)
             self._client = None
+            self._keep(outcome=outcome)
 
     def _opened(self) -> TrackerClient:
         if self._client is None:
-            self._keep()
+            self._keep(outcome="running")
             run = TrackedRun.of(self._config, self._run_dir, self._state["id"])
             self._client = self._kind(run, self._state["last"] + 1)
         return self._client
 
     def _read_state(self) -> dict[str, Any]:
         run = {"run": str(self._run_dir.absolute())}
-        new = {**run, "id": uuid.uuid4().hex[:12], "last": -1, "names": None, "evaluation": None}
+        new = {**run, "id": uuid.uuid4().hex[:12], "last": -1, "names": None, "evaluation": None, "outcome": None}
         if not self._path.exists():
             return new
         state: dict[str, Any] = read_json(self._path)
@@ -191,7 +196,7 @@ class Follower:
             raise RaftError(f"{self._path}: not written by raft-ray; remove it")
         file = str(self._path.relative_to(self._run_dir))
         copied = copied_from(self._run_dir, state.get("run", self._run_dir), file, state["id"])
-        return new if copied else state | run
+        return new if copied else new | state | run
 
     def _keep(self, **changes: Any) -> None:
         self._state |= changes

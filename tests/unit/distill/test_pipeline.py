@@ -429,7 +429,7 @@ async def test_a_pipeline_that_starts_again_has_the_rollout_actors_that_were_ask
     first, second = (start("rollout.actors=2", "rollout.max_actors=4") for _ in range(2))
     await first.begins()
     await first.scale(asked)
-    await first.finish()
+    await first.finish("finished")
     await second.begins()
     assert len(await second.shard(0)) == 4
     assert (len(second._rollouts), second._elastic.fixed) == (asked, True)

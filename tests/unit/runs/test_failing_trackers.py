@@ -40,7 +40,7 @@ class Fake(TrackerClient):
         self.at(step)
         self.logged.append(step)
 
-    def finish(self) -> None:
+    def finish(self, outcome: str) -> None:
         self.at(STEPS)
 
 
@@ -174,7 +174,7 @@ class OnlineRun:
     def define_metric(self, name: str, step_metric: str) -> None:
         assert (name, step_metric) == ("*", "step")
 
-    def finish(self) -> None:
+    def finish(self, exit_code: int) -> None:
         pass
 
 
