@@ -21,7 +21,7 @@ from raft_ray.checks import check, check_values, needs_stage1
 from raft_ray.config import Config, settings
 from raft_ray.config.keys import assigned, names
 from raft_ray.config.references import leaves, shown
-from raft_ray.config.resume import settle_names
+from raft_ray.config.resume import check_repeated, settle_names
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.interrupts import interrupts
@@ -228,6 +228,7 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     check_run_dir(loaded)
     if command != "refine" and loaded.run.resume:
         check_kind(folder, compares=compares)
+        check_repeated(loaded, overrides or [])
     return loaded
 
 

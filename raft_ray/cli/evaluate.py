@@ -13,7 +13,7 @@ from raft_ray.cli.app import Overrides, Resume, RunDir, command, named_config, s
 from raft_ray.config import Config
 from raft_ray.config.keys import names
 from raft_ray.config.references import at_commit
-from raft_ray.config.resume import settle_names
+from raft_ray.config.resume import check_repeated, settle_names
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import configs_dir
 from raft_ray.errors import ConfigError
@@ -46,7 +46,8 @@ def evaluate(
     and distance of the weights. Writes eval.json into a run folder of its own,
     such as runs/demo-eval. MODEL may be a model folder, a peft adapter (of
     --base, or of the base that it names), a run folder (whose trained model it
-    is), or a config with --model.
+    is), or a config with --model. To go on after an interruption, repeat the
+    command with --resume.
 
     [bold]Examples[/bold]
       raft-ray eval ./my-model
@@ -61,6 +62,7 @@ def evaluate(
     settle_names(config, overrides or [])
     check(config, Scope.EVALUATE)
     check_run_dir(config)
+    check_repeated(config, overrides or [])
     from raft_ray import models
     from raft_ray.runs.trained import check_same_base, read_trained
 
@@ -117,5 +119,7 @@ def _read(
     trained = str(path / "model") if path.is_dir() else None
     if trained and model is None and not Path(trained).is_dir():
         check_one_training(path)
+        if any((path / name).exists() for name in ("answers", "eval.json")):
+            raise ConfigError(f"{target}: holds an evaluation, but no model; repeat its command with --resume")
         raise ConfigError(f"{target}: has no trained model; finish that run with --resume, or name one with --model")
     return config, model or trained, True

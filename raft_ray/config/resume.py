@@ -133,6 +133,21 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
         raise ConfigError(f"{assigned(key, value)}: {what} with {typed(was)}; {back}, or {anew}")
 
 
+def check_repeated(config: Config, overrides: list[str]) -> None:
+    """Refuse to resume an interrupted evaluation with other values than it had, unless `overrides` name them: keys that
+    a user forgot to repeat would measure something else, and cost the answers so far. Raises `ConfigError`."""
+    answers = Path(config.run.dir) / "answers"
+    if not (config.run.resume and answers.is_dir()):
+        return
+    saved = settings.flatten(_saved(answers.with_name("config.yaml")))
+    found = changed(saved, settings.flatten(config), {*unused(config), *_LENGTH}, {})
+    if keys := [assigned(key, was) for key, (was, _) in found.items() if _measures(key) and not names(overrides, key)]:
+        raise ConfigError(
+            f"--resume: the evaluation in {answers.parent} was begun with {' '.join(keys)}; repeat that, or remove "
+            f"{answers} to begin it anew"
+        )
+
+
 def deciding(config: Config) -> dict[str, Any]:
     """The values, as JSON has them, of the keys that decide what model a number of steps makes."""
     others = {*unused(config), "run.storage"}

@@ -318,6 +318,23 @@ def test_eval_goes_on_with_an_interrupted_evaluation_under_its_date(measured: Me
     assert "eval.ifeval_samples=8: runs/smoke-eval/eval.json was measured with 1; resume with that" in other.stderr
 
 
+@pytest.mark.parametrize("command", ["eval", "run", "compare"])
+def test_an_interrupted_evaluation_does_not_lose_the_keys_that_it_was_begun_with(
+    command: str, measured: Measured
+) -> None:
+    keys = ["eval.ifeval_rows=40", "eval.ifeval_samples=4"]
+    Path("begun/answers").mkdir(parents=True)
+    settings.save(settings.load("smoke", ["run.dir=begun", *keys]), "begun/config.yaml")
+    resume = [command, "smoke", "--run-dir", "begun", "--resume"]
+    bare = raft_ray(*resume)
+    assert bare.exit_code == 2
+    assert f"was begun with {' '.join(keys)}; repeat that" in bare.stderr
+    if command == "eval":
+        assert "holds an evaluation, but no model" in raft_ray("eval", "begun", "--resume").stderr
+        assert raft_ray(*resume, *keys, "eval.batch=3").exit_code == 0
+        assert [(config.eval.ifeval_samples, config.eval.batch) for config, _, _ in measured] == [(4, 3)]
+
+
 def test_eval_measures_a_model_alone_or_beside_its_base(measured: Measured, tiny_model: Path) -> None:
     shutil.copytree(tiny_model, "tuned")
     save_adapter(tiny_model, Path("adapter"))
