@@ -22,9 +22,8 @@ def training_figures(run: Run) -> list[Figure]:
     sft = "Cross-entropy on the answers trained on, nats per token; weighted by token with distill.loss=dft or eaft."
     rehearsal = "Original model to student on answers to general prompts, with T²."
     replay = "Cross-entropy on the original model's answers to general prompts, nats per token."
-    budget = run.setting("distill.drift_budget") if run.setting("distill.balance") == "budget" else None
-    drift = "KL on the answers to general prompts at temperature 1, nats per token"
-    drift += "; dashed: the budget (distill.drift_budget)." if budget else "."
+    drift = "Top-K KL on the answers to rehearsal prompts at temperature 1, nats per token"
+    drift += "; dashed: the budget (distill.drift_budget)." if run.budget else "."
     ratio = "L_SFT over λ · L_KL; at 1 (dashed) the two weigh the same in the sum."
     weight = "L = L_SFT + λ · L_KL; a drift budget's λ weighs rehearsal, too."
     given = " (with distill.off_policy the given answers)"
@@ -34,7 +33,7 @@ def training_figures(run: Run) -> list[Figure]:
         curve("KL loss", "kl_loss", f"Teacher to student on the student's own responses{given}, with T²."),
         rehearsed("Rehearsal KL", "rehearsal_kl", rehearsal),
         rehearsed("Rehearsal loss", "rehearsal_ce", replay),
-        rehearsed("Drift", "drift", drift, zero=True, reference=budget),
+        rehearsed("Drift in rehearsal", "drift", drift, zero=True, reference=run.budget),
         curve("CE/KL ratio", "ce_kl_ratio", ratio, log=True, reference=1.0),
         curve("Weight λ of the KL", "lambda", weight, log=True, smooth=False),
         curve("Response length", "response_length", f"Tokens, mean of the step's rollouts{given}.", zero=True),

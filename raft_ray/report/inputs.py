@@ -79,6 +79,12 @@ class Run:
     written: str | None = None
     """When the newest of the files was written."""
 
+    @property
+    def budget(self) -> Any:
+        """The drift in nats per token that the main method was steered toward; none without a budget."""
+        steered = self.main in self.metrics and self.setting("distill.balance") == "budget"  # Not of a given model.
+        return self.setting("distill.drift_budget") if steered else None
+
     def setting(self, key: str) -> Any:
         """`config.yaml`'s value of a dotted key, or None where it is not there."""
         value = at(self.config, key)

@@ -132,7 +132,7 @@ def _verdict(run: Run) -> list[Part]:
         most = max(values.values(), default=0.0) or 1.0
         bars = [Bar(*labelled(name), form(value), max(0.0, value) / most) for name, value in values.items()]
         figures.append(Figure(title, note, bars=bars) if bars else None)
-    return [("verdict", verdict(run.main, methods)), *drawn(*figures)]
+    return [("verdict", verdict(run.main, methods, run.budget)), *drawn(*figures)]
 
 
 COUNTS = {

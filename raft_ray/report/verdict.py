@@ -196,8 +196,9 @@ PARTS = {
 }
 
 
-def verdict(main: str, methods: dict[str, Record]) -> Verdict:
-    """What `methods` (eval.json, in report order) says about `main`: beside SFT, or else any other trained method."""
+def verdict(main: str, methods: dict[str, Record], budget: float | None = None) -> Verdict:
+    """What `methods` (eval.json, in report order) says about `main`: beside SFT, or else any other trained method.
+    `budget`: the drift that its training was steered toward, nats per token."""
     own, name = methods[main], method_label(main)
     if "failed" in own:
         return Verdict(f"{name} could not be evaluated: {own['failed']}.")
@@ -214,6 +215,9 @@ def verdict(main: str, methods: dict[str, Record]) -> Verdict:
         text = describe_drift(drift, other, method_label(rival))
         listed = _listed(trained, "drift.kl", lambda value: format_number(value, 2))
         claims.append(Claim(f"D{text[1:]}{listed}.", _tone(-(drift_sign(drift, other) or 0))))
+        if budget is not None:
+            side, tone = ("above", "bad") if drift > budget else ("within", "good")
+            claims.append(Claim(f"That is {side} its drift budget of {budget:g}.", tone))
     claims += _front(main, comparison["methods"])
     if own.get("length") and main != BASE:
         claims.append(_length(own["length"]["words_mean"], at(others.get(BASE), "length.words_mean"), trained))
