@@ -46,6 +46,7 @@ class RunRecords:
         with writing(self._dir):
             self._dir.mkdir(parents=True, exist_ok=True)
         self.last: dict[str, Any] | None = None
+        """The last step's metrics, to be shown; between steps that rehearse, with the latest rehearsal KL."""
         self.notices: list[str] = []
         """What the user is told on the terminal."""
         self._spans: list[Span] = []
@@ -131,6 +132,8 @@ class RunRecords:
         if self._trackers:
             self._trackers.log(line | self._coming)
         self._coming = {"step": step + 1}
+        if self.last and line.get("rehearsal_rows") == 0:
+            line["rehearsal_kl"] = self.last.get("rehearsal_kl")
         self.last = line
         return line
 

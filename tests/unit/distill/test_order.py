@@ -184,3 +184,11 @@ def test_metrics_and_trace_tell_both_kinds_apart(tmp_path: Path) -> None:
     assert (line["rows"], line["response_length"], line["rehearsal_length"]) == (2, None, 3)
     records.close()
     assert (tmp_path / "trace.jsonl").read_text().count('"version": null') == 2
+
+
+def test_the_latest_rehearsal_kl_is_shown_between_its_steps_but_not_recorded(tmp_path: Path) -> None:
+    records = RunRecords(tmp_path, RowOrder(rows=4, batch=2, epochs=1, seed=0).with_rehearsal(3, 3, 2))
+    for step, kl in enumerate((0.25, None)):
+        records.add(step, [], {"seconds": {}, "rehearsal_kl": kl})
+    assert (records.last["rehearsal_rows"], records.last["rehearsal_kl"]) == (0, 0.25)
+    assert (tmp_path / "metrics.jsonl").read_text().count("0.25") == 1
