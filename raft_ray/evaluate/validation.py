@@ -223,7 +223,8 @@ def validation_rows(
             repeats = ", with those that repeat its questions" if len(alike) > len(held) else ""
             raise ConfigError(
                 f"eval.validation_rows={asked.validation_rows}: would hold out more than half of the {len(train)} "
-                f"training rows{repeats}; lower it, or name other rows in eval.validation"
+                f"training rows{repeats}; lower it, or name other rows in eval.validation (for facts, which cannot be "
+                "known untrained: reworded questions)"
             )
         return train.without(alike), held
     where = f"eval.validation={asked.validation}"
