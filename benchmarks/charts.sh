@@ -24,4 +24,9 @@ $python ../benchmarks/intervals.py alternatives.png "chemistry=$float32" --rows 
 
 $python ../benchmarks/domains.py "$float32" front.json baselines.json --chart front.png \
     --titles float32 bfloat16 4-bit \
-    --series budget_02,budget_05,budget_20 wise,sft,sft_fast cool_half,cool_wise,cool
+    --series budget_02,budget_05,budget_20 wise,sft,sft_fast cool_half,cool_wise,cool --labels \
+    "front=the recipe" "cool=the recipe, T = 1" "cool_wise=the recipe, T = 1, α = 0.75" "cool_half=the recipe, T = 1, α = 0.5" \
+    "rehearsal=RAFT, rehearsal" "decay=RAFT, rehearsal; from 3e-4" "fixed=RAFT, λ = 0.3" \
+    "budget_20=budget 0.2" "budget_05=budget 0.05" "budget_02=budget 0.02" \
+    "sft=SFT; 1e-4" "sft_fast=SFT; 2e-4" "sft_rehearsal=SFT, rehearsal" "replay=SFT, replay" "replay_kl=SFT, replayed KL" \
+    eaft=EAFT asft=ASFT dft=DFT "trl_sdft=TRL's SDFT"

@@ -13,7 +13,7 @@ from __future__ import annotations
 
 import argparse
 import json
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from math import hypot
 from pathlib import Path
 from statistics import mean
@@ -149,10 +149,15 @@ def _every_point(comparison: Comparison) -> list[dict[str, Any]]:
     return comparison["points"] or [{"method": name, "point": "", **one} for name, one in methods]
 
 
-def chart(domains: dict[str, Comparison], path: Path, series: Sequence[Sequence[str]] = ()) -> None:
+def chart(
+    domains: dict[str, Comparison],
+    path: Path,
+    series: Sequence[Sequence[str]] = (),
+    labels: Mapping[str, str] | None = None,
+) -> None:
     """A row for each domain: every point's accuracy against its drift and against what is lost of IFEval, those chosen
     filled, the fronts dashed. Its legend has the methods by falling accuracy, as the points stand. A line joins
-    the rows of each of `series`, which are one method at several settings."""
+    the rows of each of `series`, which are one method at several settings. `labels`: what the legend calls rows."""
     from matplotlib.figure import Figure
     from matplotlib.ticker import PercentFormatter
 
@@ -169,7 +174,7 @@ def chart(domains: dict[str, Comparison], path: Path, series: Sequence[Sequence[
         methods = comparison["methods"]
         accuracies = {name: at(one, "scores.domain.mean") or 0 for name, one in methods.items()}
         for name, accuracy in sorted(accuracies.items(), key=lambda item: -item[1]):
-            (mark,) = right.plot([], [], _mark(names.index(name)), label=method_label(name))
+            (mark,) = right.plot([], [], _mark(names.index(name)), label=(labels or {}).get(name, method_label(name)))
             low, high = (at(methods[name], f"scores.ifeval.retention_{end}") for end in ("low", "high"))
             if None not in (low, high):
                 right.hlines(accuracy, 1 - high, 1 - low, color=mark.get_color(), alpha=0.35, zorder=1)
@@ -221,6 +226,7 @@ def main() -> None:
     parser.add_argument("--chart", type=Path)
     parser.add_argument("--titles", nargs="+", help="of the chart's rows, one per RUN; by default their names")
     parser.add_argument("--series", nargs="+", default=[], metavar="A,B", help="rows that a line joins, in this order")
+    parser.add_argument("--labels", nargs="+", default=[], metavar="ROW=LABEL", help="what the legend calls rows")
     arguments = parser.parse_args()
     if arguments.titles and not len(arguments.titles) == len(set(arguments.titles)) == len(arguments.runs):
         parser.error("--titles: name another one for each RUN")
@@ -239,10 +245,12 @@ def main() -> None:
         print(f"- not averaged, since a domain lacks them: {', '.join(sorted(left_out))}")
     print("\n".join(f"- {line}" for line in aims(domains)))
     series = [rows.split(",") for rows in arguments.series]
-    if unknown := set().union(*series).difference(*methods):
-        parser.error(f"--series: no RUN has a row {min(unknown)}")
+    labels = dict(each.partition("=")[::2] for each in arguments.labels)
+    for option, rows in (("--series", set().union(*series)), ("--labels", set(labels))):
+        if unknown := rows.difference(*methods):
+            parser.error(f"{option}: no RUN has a row {min(unknown)}")
     if arguments.chart:
-        chart(dict(zip(arguments.titles or domains, domains.values(), strict=True)), arguments.chart, series)
+        chart(dict(zip(arguments.titles or domains, domains.values(), strict=True)), arguments.chart, series, labels)
 
 
 if __name__ == "__main__":
