@@ -12,7 +12,8 @@ $python ../benchmarks/intervals.py rehearsal.png \
     --rows sft raft "front=RAFT, rehearsal"
 
 # The order counts: the last two files have an SFT at another rate.
-float32=front-paper.json,budgets-seed1.json,front-float32.json,front-others.json,others-seed1.json,peers-seed1.json
+float32=front-paper.json,budgets-seed1.json,front-float32.json,front-others.json,others-seed1.json
+float32+=,front-seed1.json,peers-seed0.json,peers-seed1.json
 float32+=,front-load-chemistry.json,plain-chemistry.json,front-load-chemistry-seed1.json
 
 $python ../benchmarks/intervals.py alternatives.png "chemistry=$float32" --rows \
