@@ -50,7 +50,7 @@ def interrupted(
         started.extend(psutil.Process(int(fork)) for fork in forks)
         # A terminal sends its Ctrl-C to the whole group, a supervisor its SIGTERM to the one process.
         (os.killpg if number == signal.SIGINT else os.kill)(pid, number)
-        if said["who"].startswith("learner"):  # Else it might take further steps before the driver has stopped it.
+        if said["who"].startswith(("learner", "rollout")):  # Else steps may be taken before the driver stops them.
             listener.hears("interrupt")
 
     with Listener(socket, rule, act=send, side_by_side=True) as listener:
