@@ -33,17 +33,6 @@ POINTS = (
     "What each method reached at every value of compare.grid, on the same questions as above. Chosen: best on the "
     "validation questions."
 )
-CURVES = (
-    "SFT loss",
-    "KL loss",
-    "Rehearsal KL",
-    "Rehearsal loss",
-    "Drift",
-    "CE/KL ratio",
-    "Weight λ of the KL",
-    "Response length",
-)
-"""Of the report's training figures, those that set methods apart."""
 
 
 def write_comparison(
@@ -67,14 +56,13 @@ def write_comparison(
         write_whole(run.folder / f"compare.{kind}", text, errors="replace")
     points = points_table(comparison)
     samples = answers(run.main, run.evaluation, "open_answers")
-    curves = [figure for figure in training_figures(run) if figure.title in CURVES]
     sections: list[Section] = [
         ("Verdict", [("verdict", Verdict(lines[0], [Claim(line) for line in lines[1:]]))]),
         ("Scores", [("table", table(comparison)), ("quiet", SCORES)]),
         ("What was gained, what it cost", drawn(*tradeoff_figures(_all_points(comparison)))),
         ("What was lost, by kind of instruction", _kinds(comparison)),
         ("All points", [("quiet", POINTS), ("table", points)] if points.lines else []),
-        ("How they got there", drawn(*curves, distance_figure(run.evaluation))),
+        ("How they got there", drawn(*training_figures(run), distance_figure(run.evaluation))),
         ("Gained and lost while they trained", drawn(*evaluation_figures(run))),
         ("Every model, on all questions", [*details(evaluated), *(("quiet", text) for text in chosen)]),
         ("Answers to open questions", [("quiet", "Of each method's first seed."), *samples] if samples else []),

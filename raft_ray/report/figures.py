@@ -15,8 +15,8 @@ from raft_ray.report.verdict import score_label
 from raft_ray.report.words import exact_percent, format_number, labelled, method_label, whole_percent
 
 
-def training_figures(run: Run) -> list[Figure]:
-    """Losses, balance, responses and the teacher's mass over the steps, a line per method."""
+def training_figures(run: Run) -> list[Figure | None]:
+    """What sets methods apart: losses, balance and response length over the steps, a line per method."""
     curve = partial(_curve, run.metrics, smooth=True)
     rehearsed = partial(_curve, _steps(run, lambda row: row.get("rehearsal_rows") != 0), smooth=True)
     sft = "Cross-entropy on the answers trained on, nats per token; weighted by token with distill.loss=dft or eaft."
@@ -27,8 +27,7 @@ def training_figures(run: Run) -> list[Figure]:
     ratio = "L_SFT over λ · L_KL; at 1 (dashed) the two weigh the same in the sum."
     weight = "L = L_SFT + λ · L_KL; a drift budget's λ weighs rehearsal, too."
     given = " (with distill.off_policy the given answers)"
-    cut = "Share cut at rollout.max_new_tokens."
-    figures = [
+    return [
         curve("SFT loss", "sft_loss", sft),
         curve("KL loss", "kl_loss", f"Teacher to student on the student's own responses{given}, with T²."),
         rehearsed("Rehearsal KL", "rehearsal_kl", rehearsal),
@@ -37,6 +36,14 @@ def training_figures(run: Run) -> list[Figure]:
         curve("CE/KL ratio", "ce_kl_ratio", ratio, log=True, reference=1.0),
         curve("Weight λ of the KL", "lambda", weight, log=True, smooth=False),
         curve("Response length", "response_length", f"Tokens, mean of the step's rollouts{given}.", zero=True),
+    ]
+
+
+def diagnostic_figures(run: Run) -> list[Figure | None]:
+    """Whether limits are well set: truncation, the teacher's mass, gradients and staleness over the steps."""
+    curve = partial(_curve, run.metrics, smooth=True)
+    cut = "Share cut at rollout.max_new_tokens."
+    figures = [
         curve("Truncated responses", "truncated", cut, zero=True, form=whole_percent),
         _mass(run),
         curve("Gradient norm", "grad_norm", "Global, before clipping.", log=True),
@@ -46,7 +53,7 @@ def training_figures(run: Run) -> list[Figure]:
         sampled = _steps(run, lambda row: row.get("staleness") is not None)
         note = "Versions between rollout and use, mean of a step."
         figures.append(_curve(sampled, "Staleness", "staleness", note, smooth=True, zero=True))
-    return [figure for figure in figures if figure]
+    return figures
 
 
 def evaluation_figures(run: Run) -> list[Figure | None]:

@@ -8,7 +8,13 @@ from typing import Any
 from raft_ray.evaluate.statistics import measured
 from raft_ray.report.charts import Format
 from raft_ray.report.details import answers, chosen_weights, details, kinds_table, results
-from raft_ray.report.figures import distance_figure, evaluation_figures, tradeoff_figures, training_figures
+from raft_ray.report.figures import (
+    diagnostic_figures,
+    distance_figure,
+    evaluation_figures,
+    tradeoff_figures,
+    training_figures,
+)
 from raft_ray.report.inputs import ASIDE, Run, at
 from raft_ray.report.parts import Bar, Figure, Part, Section, drawn, empty_section
 from raft_ray.report.refine_page import refinement
@@ -189,7 +195,7 @@ def _training(run: Run) -> list[Part]:
             text += f"; none was more than {trace.oldest} version{'' if trace.oldest == 1 else 's'} old"
             text += f" (limit {limit})" if limit is not None else ""
         notes.append(f"{text}.")
-    return [*drawn(*training_figures(run)), *(("quiet", note) for note in notes)]
+    return [*drawn(*training_figures(run), *diagnostic_figures(run)), *(("quiet", note) for note in notes)]
 
 
 def _validation(run: Run) -> list[Part]:

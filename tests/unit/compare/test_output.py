@@ -134,4 +134,4 @@ def test_what_was_watched_in_the_first_seeds_is_drawn(tmp_path: Path) -> None:
     assert run.evaluations["raft"][0]["accuracy"] == 0.3
     html = write_comparison(run, compare({"raft": blocks}), {}, {}, {}).read_text()
     assert "Validation accuracy" in html
-    assert "KL on the answers to general prompts at temperature 1" in html
+    assert "KL on the answers to rehearsal prompts at temperature 1" in html
