@@ -18,6 +18,8 @@ from raft_ray.files import writing
 
 _DIGITS = 4300
 
+NOT_UTF8 = "not UTF-8; save the file in that"
+
 
 class Unusable(Exception):
     """Why a record cannot be used, in words that follow its place."""
@@ -39,7 +41,7 @@ def parse_object(line: bytes) -> dict[str, Any] | Unusable:
     except Unusable as error:
         return error
     except UnicodeDecodeError:
-        return Unusable("not UTF-8")
+        return Unusable(NOT_UTF8)
     except json.JSONDecodeError as error:
         if b"\r" in line.rstrip():
             return Unusable("not JSON: a carriage return inside the line; end lines with a newline")

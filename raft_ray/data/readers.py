@@ -32,7 +32,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from raft_ray.errors import DataError, first_line
-from raft_ray.json_files import Unusable, fault, parse_object, read_objects
+from raft_ray.json_files import NOT_UTF8, Unusable, fault, parse_object, read_objects
 
 BATCH = 1024
 """Rows of a columnar file in memory at a time."""
@@ -41,6 +41,7 @@ _COMPRESSION = {".gz": "gzip", ".zst": "zstd"}
 _LONGEST_FIELD = 1 << 26
 _UNDECODED = re.compile("[\udc80-\udcff]")
 """What `surrogateescape` makes of bytes that are not UTF-8."""
+_OTHER_ENCODING = f"{NOT_UTF8} (in Excel: CSV UTF-8)"
 T = TypeVar("T")
 
 
@@ -226,12 +227,12 @@ def _table(delimiter: str, stream: io.BufferedReader) -> Records:
         if not names:
             names = [name.strip() for name in fields]
             if _UNDECODED.search("".join(names)):
-                raise Unusable(f"{place}: the header is not UTF-8; save the file in that")
+                raise Unusable(f"{place}: the header is {_OTHER_ENCODING}")
             _check_once(names)
         elif len(fields) != len(names):
             yield place, Unusable(f"has {len(fields)} fields, and the header has {len(names)}")
         elif _UNDECODED.search("".join(fields)):
-            yield place, Unusable("not UTF-8")
+            yield place, Unusable(_OTHER_ENCODING)
         else:
             yield place, {name: value or None for name, value in zip(names, fields, strict=True)}
 
