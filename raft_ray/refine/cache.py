@@ -137,25 +137,37 @@ class CachedGenerate:
         """As `Generate`; `seed` is the run's."""
         options = (sampling["temperature"], sampling["max_new_tokens"], sampling["seed"], sampling.get("schema"))
         common = [self.identity, self.scope, *options]
-        keys = [_key([*common, request.chat, request.sample_index]) for request in requests]
+
+        def key_of(request: Request) -> bytes:
+            return _key([*common, request.chat, request.sample_index])
+
+        keys = list(map(key_of, requests))
         wanted = dict(zip(keys, requests, strict=True))
         known = self.store.get(list(wanted))
         missing = {key: request for key, request in wanted.items() if key not in known}
-        amounts: dict[str, float] = {"hits": len(known), "misses": len(missing)}
-        made: dict[bytes, Completion] = {}
-        if missing:
-            start = time.monotonic()
-            sampling["seed"] = int.from_bytes(_key(common)[:4]) % 2**31
-            completions = self.generate(list(missing.values()), **sampling)
-            made = dict(zip(missing, completions, strict=True))
-            amounts |= {
-                "failed": sum(one.failed is not None for one in completions),
-                "truncated": sum(one.truncated for one in completions),
-                "too_long": sum(one.too_long for one in completions),
-                "input_tokens": sum(one.input_tokens for one in completions),
-                "output_tokens": sum(one.output_tokens for one in completions),
-                "seconds": time.monotonic() - start,
-            }
+        sampling["seed"] = int.from_bytes(_key(common)[:4]) % 2**31
+        start = time.monotonic()
+        try:
+            completions = self.generate(list(missing.values()), **sampling) if missing else []
+        except RaftError:
+            if received := getattr(self.generate, "received", None):  # by an `Endpoint`, before its credit ran out
+                self._keep({key_of(request): one for request, one in received}, len(known), start)
+            raise
+        made = dict(zip(missing, completions, strict=True))
+        self._keep(made, len(known), start)
+        found = known | made
+        return [found[key] for key in keys]
+
+    def _keep(self, made: dict[bytes, Completion], hits: int, start: float) -> None:
+        """Store and count what was generated since `start`."""
+        amounts = {
+            "hits": hits,
+            "misses": len(made),
+            "failed": sum(one.failed is not None for one in made.values()),
+            "seconds": time.monotonic() - start if made else 0,
+        }
+        for what in ("truncated", "too_long", "input_tokens", "output_tokens"):
+            amounts[what] = sum(getattr(one, what) for one in made.values())
         for what, amount in amounts.items():
             self.spent[what] += amount
         counts = {(self.whose, what): amount for what, amount in amounts.items() if amount}
@@ -163,8 +175,6 @@ class CachedGenerate:
         served = self.identity.startswith(("http://", "https://"))
         kept = {key: one for key, one in made.items() if one.failed is None and not (served and one.too_long)}
         self.store.put(kept, counts)
-        found = known | made
-        return [found[key] for key in keys]
 
 
 def usage(spent: Mapping[str, float], price: RefineModelConfig) -> dict[str, float]:

@@ -56,12 +56,15 @@ class Endpoint:
         self._spent: set[str] = set()
         self._has_answered = False
         self._in_a_row = 0  # chats refused since the last answer
+        self.received: list[tuple[Request, Completion]] = []
+        """The answers of the last call, which are paid for even if it has raised."""
 
     def __call__(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
         """See `Generate`. Sampling is as reproducible as the server makes it: it is told a seed for each request. A
         request whose retries are used up, or that the server refuses for what it says, comes back `failed`. Raises
         `ConfigError` where the server refuses what trying again cannot mend (401, 404, 400), and `RaftError` where it
         answers nobody: after the retries of the first requests if it never did, else ten minutes later."""
+        self.received = []
         return asyncio.run(self._all(requests, sampling)) if requests else []
 
     async def _all(self, requests: Sequence[Request], sampling: Sampling) -> list[Completion]:
@@ -119,9 +122,11 @@ class Endpoint:
                 try:
                     response = await client.chat.completions.with_raw_response.create(**sent)
                     self._has_answered = True
+                    completion = _completion(response.http_response)
                     if request is not _HELLO:
                         self._in_a_row = 0
-                    return _completion(response.http_response)
+                        self.received.append((request, completion))
+                    return completion
                 except openai.APIError as error:
                     if self._can_do_without(error, sent):
                         continue

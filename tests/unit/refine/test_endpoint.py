@@ -6,6 +6,7 @@ import logging
 import pickle
 from datetime import UTC, datetime, timedelta
 from email.utils import format_datetime
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -16,8 +17,9 @@ from actors.refine.engines import identity
 from raft_ray.config import Config, RefineConfig, RefineModelConfig
 from raft_ray.config.references import Reference
 from raft_ray.errors import ConfigError, RaftError
+from raft_ray.refine.cache import CachedGenerate, CompletionStore
 from raft_ray.refine.endpoint import Endpoint
-from raft_ray.refine.generation import Completion
+from raft_ray.refine.generation import Completion, Generate
 
 KEY = "sk-very-secret-0123456789"
 SCHEMA = {"type": "object", "properties": {"score": {"type": "number"}}, "required": ["score"]}
@@ -40,7 +42,7 @@ def endpoint(server: FaultyServer, **changes: Any) -> Endpoint:
     return Endpoint("judge", config(server, **changes))
 
 
-def call(model: Endpoint, *texts: str, **options: Any) -> list[Completion]:
+def call(model: Generate, *texts: str, **options: Any) -> list[Completion]:
     requests = [ask(text) for text in texts or ("hi",)]
     return model(requests, **({"temperature": 0.5, "max_new_tokens": 9, "seed": 1} | options))
 
@@ -231,6 +233,32 @@ def test_what_trying_again_cannot_mend_fails_at_once_without_the_key(
     assert len(server.requests) == (2 if fault.status in (400, 403) else 1)  # then a greeting is tried
     assert "\n" not in str(caught.value)
     assert KEY not in str(caught.value) + caplog.text
+
+
+@pytest.mark.parametrize(
+    "fault", [fails(429, "pay first", code="insufficient_quota"), fails(401, "expired"), fails(503, "gone")]
+)
+def test_answers_before_a_call_fails_are_paid_for_once_and_counted(
+    fault: Reply, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("raft_ray.refine.endpoint._PATIENCE", 0)
+    store, paid, credit = CompletionStore(tmp_path / "cache.sqlite"), list[str](), 3
+
+    def charges(number: int, asked: dict[str, Any]) -> Reply:
+        if len(paid) == credit:
+            return fault
+        paid.append(asked["messages"][-1]["content"])
+        return echo(number, asked)
+
+    with faulty_server(charges) as server:
+        model = CachedGenerate(endpoint(server, concurrency=1, retries=0), server.url, store, "judge m", "0")
+        for _ in range(2):  # The second call has no answer, and must not count the first one's.
+            with pytest.raises(RaftError):
+                call(model, *"abcde")
+        credit = 100
+        assert [one.text for one in call(model, *"abcde")] == [*"ABCDE"]
+    assert paid == [*"abcde"]
+    assert (store.counts()["judge m", "misses"], store.counts()["judge m", "input_tokens"]) == (5, 5 * 7)
 
 
 def test_an_address_from_the_environment_is_in_no_error() -> None:
