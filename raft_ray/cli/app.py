@@ -19,10 +19,11 @@ from typer.core import TyperCommand, TyperGroup
 from raft_ray import __version__
 from raft_ray.checks import check, check_values, needs_stage1
 from raft_ray.config import Config, settings
-from raft_ray.config.keys import assigned, names
+from raft_ray.config.keys import assigned
 from raft_ray.config.references import leaves, shown
 from raft_ray.config.resume import check_repeated, settle_names
 from raft_ray.config.scope import Scope
+from raft_ray.config.settings import names
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.interrupts import interrupts
 from raft_ray.printable import one_line, printable
@@ -208,8 +209,8 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
         scope = Scope.EVALUATE
     # Presets may set either; what this user names would have no effect.
     for key in overrides or [] if command != "refine" else ():
-        for start, reader in (("run.baselines=", "run"), ("compare.", "compare")):
-            if key.startswith(start) and command != reader and not key.endswith("=[]"):
+        for own, reader in (("run.baselines", "run"), ("compare", "compare")):
+            if names([key], own) and command != reader and not key.rstrip("} ").endswith("[]"):
                 instead = "name rows in compare.methods" if compares else "leave it out"
                 raise ConfigError(f"{key}: is for `raft-ray {reader}` alone; {instead}")
     for key in loaded.compare.grid if compares else ():

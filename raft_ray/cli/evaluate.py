@@ -11,11 +11,10 @@ import typer
 from raft_ray.checks import check
 from raft_ray.cli.app import Overrides, Resume, RunDir, command, named_config, say
 from raft_ray.config import Config
-from raft_ray.config.keys import names
 from raft_ray.config.references import at_commit
 from raft_ray.config.resume import check_repeated, settle_names
 from raft_ray.config.scope import Scope
-from raft_ray.config.settings import configs_dir
+from raft_ray.config.settings import configs_dir, names
 from raft_ray.errors import ConfigError
 from raft_ray.runs.folders import check_one_training, check_run_dir
 

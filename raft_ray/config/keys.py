@@ -183,11 +183,6 @@ def typed(value: Any) -> str:
     return f"[{','.join(map(str, value))}]" if isinstance(value, list) else str(value)
 
 
-def names(overrides: Iterable[str], key: str) -> bool:
-    """Whether one of `overrides` sets `key`."""
-    return any(each.startswith(f"{key}=") for each in overrides)
-
-
 def key_at(path: tuple[Any, ...]) -> tuple[Any, ...]:
     """The path of the key, section or entry that `path` lies in: pydantic's errors name unions and items as well."""
     while path[-1] == "[key]" or not (is_section(type_at(path[:-1])) or get_origin(type_at(path[:-1])) is dict):

@@ -14,8 +14,9 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.config import Config, Keep, Schedule, settings
-from raft_ray.config.keys import assigned, names, typed
+from raft_ray.config.keys import assigned, typed
 from raft_ray.config.references import at_commit, texts
+from raft_ray.config.settings import names
 from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError
 from raft_ray.files import home

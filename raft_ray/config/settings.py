@@ -295,6 +295,15 @@ def _fill_sections(node: yaml.Node, path: tuple[str, ...] = ()) -> None:
         _fill_sections(value, at)
 
 
+def names(overrides: list[str], key: str) -> bool:
+    """Whether one of `overrides` sets `key`, by itself or within its section (`eval={batch: 2}`). Raises `ConfigError`
+    for one that cannot be read."""
+    found: list[Any] = list(map(_parse, overrides))
+    for name in key.split("."):
+        found = [section[name] for section in found if isinstance(section, dict) and name in section]
+    return bool(found)
+
+
 def _parse(override: str) -> dict[str, Any]:
     """`learner.lr=1e-4` -> `{"learner": {"lr": 1e-4}}`."""
     key, equals, value = override.partition("=")

@@ -335,6 +335,20 @@ def test_an_interrupted_evaluation_does_not_lose_the_keys_that_it_was_begun_with
         assert [(config.eval.ifeval_samples, config.eval.batch) for config, _, _ in measured] == [(4, 3)]
 
 
+@pytest.mark.parametrize(
+    ("command", "key", "value", "said"),
+    [
+        ("eval random:tiny", "model.path", "other", "would be measured in place of"),
+        ("compare baselines", "learner.lr", "0.001", "compare.grid names its values"),
+        ("run smoke", "compare.seeds", "[1]", "is for `raft-ray compare` alone"),
+        ("compare smoke", "run.baselines", "[sft]", "is for `raft-ray run` alone"),
+    ],
+)
+def test_a_key_is_refused_within_its_section_as_by_itself(command: str, key: str, value: str, said: str) -> None:
+    for override in (f"{key}={value}", f"{key.replace('.', '={')}: {value}}}"):
+        assert said in raft_ray(*command.split(), override).stderr
+
+
 def test_eval_measures_a_model_alone_or_beside_its_base(measured: Measured, tiny_model: Path) -> None:
     shutil.copytree(tiny_model, "tuned")
     save_adapter(tiny_model, Path("adapter"))
