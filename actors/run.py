@@ -28,7 +28,7 @@ from actors.distill.trackers import check_node, track_evaluations
 from actors.distill.trial import try_model
 from actors.engine.support import check_packages
 from actors.evaluate.evaluation import measure, recorded
-from actors.evaluate.results import check_inputs, described, measured_before, write_evaluation
+from actors.evaluate.results import check_inputs, check_models, described, measured_before, write_evaluation
 from actors.refine.gap_actor import measure_gap
 from actors.refine.rehearsal_prompts import rehearsal_prompts
 from actors.refine.stage1 import refine_rows
@@ -49,12 +49,12 @@ from raft_ray.distill.memory import check_memory
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.rehearsal import encode_prompts, read_answers
 from raft_ray.errors import ConfigError, RaftError, ResumeError
-from raft_ray.evaluate.answers import remove_answers
+from raft_ray.evaluate.answers import keep, remove_answers
 from raft_ray.evaluate.validation import make_validation_set, what_selects
 from raft_ray.files import writing
 from raft_ray.json_files import read_json
 from raft_ray.machine import this_machine
-from raft_ray.models import load_chat, model_identity, other_base, settled, source
+from raft_ray.models import load_chat, other_base, settled, source
 from raft_ray.models.prompts import EncodedRow, rows_digest
 from raft_ray.notes import rounded_models, rounded_serving
 from raft_ray.preflight import MANY, Prepared, check_targets, encode, preflight, teacher_folder
@@ -148,19 +148,11 @@ def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str,
         del folders["model"]
     notes = [other_base(model), *(rounded_models(config, model) if len(folders) > 1 else ())]
     prepared.notes.extend(note for note in notes if note and note not in prepared.notes)
-    path = Path(config.run.dir) / "eval.json"
-    if config.run.resume and path.exists():
-        ours = {name: shown(folder) for name, folder in folders.items()}
-        known = read_evaluation(path)["methods"]
-        theirs = {name: block.get("model") for name, block in known.items()}
-        identities = {name: model_identity(folder) for name, folder in folders.items()}
-        if ours != theirs and identities != {name: block.get("identity") for name, block in known.items()}:
-            raise ConfigError(
-                f"{path}: was measured of {', '.join(map(str, theirs.values()))}, not of {', '.join(ours.values())}; "
-                "remove that file to measure anew, or choose another folder with --run-dir"
-            )
+    check_models(Path(config.run.dir), folders)
     check_inputs(config, prepared.test)
     with running(config, prepared, f"[bold]evaluation[/] of {plain(model)}") as (bars, run_dir):
+        for name in folders:  # So that `check_models` knows of one whose turn has not come.
+            keep(run_dir, name, {})
         fetch_weights(((folder, config.model) for folder in folders.values()), bars)
         result = _evaluated(config, prepared, folders, {}, bars, run_dir)
     _show(result)

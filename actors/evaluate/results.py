@@ -13,7 +13,7 @@ from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError
-from raft_ray.evaluate.answers import remove_answers
+from raft_ray.evaluate.answers import FOLDER, remove_answers
 from raft_ray.evaluate.ifeval import measure_against_base
 from raft_ray.evaluate.judged import load_judge_prompts
 from raft_ray.evaluate.questions import load_questions
@@ -71,6 +71,25 @@ def inputs(config: Config, test_rows: list[Row] | None) -> dict[str, str]:
         found |= {"eval.judge_prompt": prompts["domain"], "eval.open_prompt": prompts["open"]}
         found["eval.judges"] = [identity(config, name) for name in config.eval.judges]
     return {key: hashlib.sha256(repr(value).encode()).hexdigest()[:12] for key, value in found.items()}
+
+
+def check_models(run_dir: Path, folders: dict[str, str]) -> None:
+    """Refuse to go on with a `raft-ray eval` that has measured other models than those in `folders`, or was begun with
+    one more. Raises `ConfigError`."""
+    path, anew = run_dir / "eval.json", "choose another folder with --run-dir"
+    if path.exists():
+        ours = {name: shown(folder) for name, folder in folders.items()}
+        known = read_evaluation(path)["methods"]
+        theirs = {name: block.get("model") for name, block in known.items()}
+        identities = {name: sources.model_identity(folder) for name, folder in folders.items()}
+        if ours != theirs and identities != {name: block.get("identity") for name, block in known.items()}:
+            raise ConfigError(
+                f"{path}: was measured of {', '.join(map(str, theirs.values()))}, not of {', '.join(ours.values())}; "
+                f"remove that file to measure anew, or {anew}"
+            )
+    for name in {"base", "model"} - folders.keys():
+        if (run_dir / FOLDER / f"{name}.jsonl").exists():
+            raise ConfigError(f"--resume: the evaluation in {run_dir} was begun with a --{name}; repeat it, or {anew}")
 
 
 def check_inputs(config: Config, test_rows: list[Row] | None) -> None:

@@ -229,6 +229,7 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     check_run_dir(loaded)
     if command != "refine" and loaded.run.resume:
         check_kind(folder, compares=compares)
+    if scope.of(loaded).eval.enabled:
         check_repeated(loaded, overrides or [])
     return loaded
 

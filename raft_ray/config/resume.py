@@ -138,14 +138,14 @@ def check_repeated(config: Config, overrides: list[str]) -> None:
     """Refuse to resume an interrupted evaluation with other values than it had, unless `overrides` name them: keys that
     a user forgot to repeat would measure something else, and cost the answers so far. Raises `ConfigError`."""
     answers = Path(config.run.dir) / "answers"
-    if not (config.run.resume and answers.is_dir()):
+    if config.run.allow_changes or not (config.run.resume and answers.is_dir()):
         return
-    saved = settings.flatten(_saved(answers.with_name("config.yaml")))
-    found = changed(saved, settings.flatten(config), {*unused(config), *_LENGTH}, {})
+    saved = _saved(answers.with_name("config.yaml"))
+    found = changed(settings.flatten(saved), settings.flatten(config), {*unused(saved), *_LENGTH}, {})
     if keys := [assigned(key, was) for key, (was, _) in found.items() if _measures(key) and not names(overrides, key)]:
         raise ConfigError(
-            f"--resume: the evaluation in {answers.parent} was begun with {' '.join(keys)}; repeat that, or remove "
-            f"{answers} to begin it anew"
+            f"--resume: the evaluation in {answers.parent} was begun with {' '.join(keys)}; repeat that, or measure "
+            "with the new values by run.allow_changes=true"
         )
 
 

@@ -183,10 +183,28 @@ def test_an_evaluation_of_another_model_is_not_taken_for_this_ones(
     with_cluster(monkeypatch)
     with pytest.raises(ConfigError, match=r"eval\.json: was measured of b, one, not of b, other; remove that file"):
         run.evaluate_model(config, "other", base="b")
-    for place in (run, models):
-        monkeypatch.setattr(place, "model_identity", lambda path: path.removeprefix("./"))
+    monkeypatch.setattr(models, "model_identity", lambda path: path.removeprefix("./"))
     for name in ("one", "./one"):
         assert run.evaluate_model(config, name, base="b")["methods"]["model"]["model"] == "one"
+    assert not (folder / "answers").exists()
+
+
+@pytest.mark.parametrize(("model", "base", "option"), [("b", "b", "--model"), ("one", None, "--base")])
+def test_an_interrupted_evaluation_does_not_go_on_without_one_of_its_models(
+    config: Config, monkeypatch: pytest.MonkeyPatch, model: str, base: str | None, option: str
+) -> None:
+    def interrupted(*_: Any) -> None:
+        raise KeyboardInterrupt
+
+    monkeypatch.setattr(run, "preflight", lambda *_, **__: prepared(config))
+    monkeypatch.setattr(run, "settled", lambda path: path)
+    monkeypatch.setattr(run, "measure", interrupted)
+    with_cluster(monkeypatch)
+    for config.run.resume in (False, True):
+        with pytest.raises(KeyboardInterrupt):
+            run.evaluate_model(config, "one", base="b")
+    with pytest.raises(ConfigError, match=f"was begun with a {option}; repeat it"):
+        run.evaluate_model(config, model, base=base)
 
 
 @pytest.fixture

@@ -336,6 +336,21 @@ def test_an_interrupted_evaluation_does_not_lose_the_keys_that_it_was_begun_with
 
 
 @pytest.mark.parametrize(
+    ("command", "key"),
+    [
+        ("run", "run.allow_changes=true"),
+        ("run", "eval={batch: 2}"),
+        ("run", "eval.enabled=false"),
+        ("train", "run.seed=0"),
+    ],
+)
+def test_an_interrupted_evaluation_does_not_hold_up_what_is_meant(command: str, key: str) -> None:
+    Path("begun/answers").mkdir(parents=True)
+    settings.save(settings.load("smoke", ["run.dir=begun", "eval.batch=7"]), "begun/config.yaml")
+    assert ready(command, "smoke", [key], True, "begun").eval.batch != 7
+
+
+@pytest.mark.parametrize(
     ("command", "key", "value", "said"),
     [
         ("eval random:tiny", "model.path", "other", "would be measured in place of"),
