@@ -216,8 +216,9 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     for key in loaded.compare.grid if compares else ():
         if names(overrides or [], key):
             raise ConfigError(f"{key}: compare.grid names its values; set them there, or add compare.grid={{}}")
-    if command == "run" and names(overrides or [], "run.baselines"):
-        _check_baselines(settings.as_written(config, overrides))
+    lost = command == "run" and _lost_baseline(settings.as_written(config, overrides))
+    if lost and names(overrides or [], "run.baselines"):
+        raise ConfigError(lost)
     if Scope.TRAIN in scope:
         check_trackers(loaded.run.trackers)
     if command == "run":  # A stage 1 that will not run needs no models and no API keys.
@@ -231,18 +232,21 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
         check_kind(folder, compares=compares)
     if scope.of(loaded).eval.enabled:
         check_repeated(loaded, overrides or [])
+    if lost:
+        print(lost)
     return loaded
 
 
-def _check_baselines(config: Config) -> None:
-    """Refuse a baseline that would be left out for having the name of the run's method, though it trains otherwise."""
+def _lost_baseline(config: Config) -> str | None:
+    """A line on a baseline that is left out for having the name of the run's method, though it trains otherwise."""
     method, named = config.distill.method.value, replace(config, distill=settings.as_named(config.distill))
     own, usual = (replace(each.distill, target=each.target) for each in (config, named))
     if method in config.run.baselines and own != usual:
-        raise ConfigError(
+        return (
             f"run.baselines: {method} is distill.method as well, and a run trains it once; to have it beside this "
             "variant, use `raft-ray compare` with compare.overrides"
         )
+    return None
 
 
 def _check_questions(file: str, config: Config, overrides: list[str]) -> None:

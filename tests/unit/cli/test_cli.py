@@ -364,6 +364,13 @@ def test_a_key_is_refused_within_its_section_as_by_itself(command: str, key: str
         assert said in raft_ray(*command.split(), override).stderr
 
 
+@pytest.mark.parametrize("rows", [0, 2])
+def test_a_files_baseline_that_a_variant_displaces_is_named(rows: int, capsys: pytest.CaptureFixture[str]) -> None:
+    Path("mine.yaml").write_text("extends: smoke\nrun: {baselines: [sft]}\n")
+    ready("run", "mine.yaml", ["distill.method=sft", f"distill.rehearsal.rows={rows}"], False, None)
+    assert ("run.baselines: sft is distill.method as well" in capsys.readouterr().out) == bool(rows)
+
+
 def test_eval_measures_a_model_alone_or_beside_its_base(measured: Measured, tiny_model: Path) -> None:
     shutil.copytree(tiny_model, "tuned")
     save_adapter(tiny_model, Path("adapter"))
