@@ -10,7 +10,7 @@ from raft_ray.evaluate.comparison import BASE
 from raft_ray.evaluate.points import ONLY, ParetoPoint, gain_at_loss, points_by_method
 from raft_ray.evaluate.statistics import describe_retention
 from raft_ray.report.inputs import at
-from raft_ray.report.verdict import chance, describe_drift, headline, score_label
+from raft_ray.report.verdict import chance, describe_budget, describe_drift, headline, score_label
 from raft_ray.report.words import format_number, format_percent, method_label
 
 OPD = "opd"
@@ -35,6 +35,9 @@ def findings(comparison: dict[str, Any], failed: dict[str, str] | None = None) -
         lines = [f"{method_label(main)}, which this comparison is about, could not be compared."]
     lines += frontier(comparison)
     lines += [_line(name, comparison) for name in methods if name != BASE]
+    for name, budget in comparison.get("budgets", {}).items():
+        if drift := methods[name]["drift"]:
+            lines.append(describe_budget(method_label(name), drift["mean"], budget))
     if edges := _at_edges(comparison):
         lines.append(f"Chosen at an end of the grid, beyond which a method may do better: {', '.join(edges)}.")
     if all(result["scores"].keys() <= {"domain"} for result in methods.values()):

@@ -83,6 +83,14 @@ def describe_drift(drift: float, other: float | None, name: str) -> str:
     return f"{text}, {factor}{'less' if moved < 0 else 'more'} than {name}"
 
 
+def describe_budget(name: str, drift: float, budget: float) -> str:
+    """Whether a method's drift is within its budget, both in nats per token, with the digits that show it."""
+    above = drift > budget
+    digits = next(count for count in range(2, 18) if (float(f"{drift:.{count}g}") > budget) == above)
+    side = "above" if above else "within"
+    return f"The drift of {name}, {format_number(drift, digits)}, is {side} its budget of {budget:g}."
+
+
 def is_behind(test: Record | None) -> bool:
     """Whether a domain accuracy is `FAR_BEHIND` another, which the `Paired` test cannot tell from chance."""
     return bool(test and round(test["difference"]["mean"], 9) <= -FAR_BEHIND and not sign_of_models(test))
@@ -216,8 +224,7 @@ def verdict(main: str, methods: dict[str, Record], budget: float | None = None) 
         listed = _listed(trained, "drift.kl", lambda value: format_number(value, 2))
         claims.append(Claim(f"D{text[1:]}{listed}.", _tone(-(drift_sign(drift, other) or 0))))
         if budget is not None:
-            side, tone = ("above", "bad") if drift > budget else ("within", "good")
-            claims.append(Claim(f"That is {side} its drift budget of {budget:g}.", tone))
+            claims.append(Claim(describe_budget(name, drift, budget), "bad" if drift > budget else "good"))
     claims += _front(main, comparison["methods"])
     if own.get("length") and main != BASE:
         claims.append(_length(own["length"]["words_mean"], at(others.get(BASE), "length.words_mean"), trained))

@@ -58,7 +58,7 @@ def test_the_verdict_holds_the_measured_drift_against_a_budget(run: Path, page: 
     config = yaml.safe_load((run / "config.yaml").read_text())
     config["distill"] |= {"balance": "budget", "drift_budget": budget}
     (run / "config.yaml").write_text(yaml.safe_dump(config))
-    assert f"That is {side} its drift budget of {budget}." in report(run).sections["Verdict"]
+    assert f"The drift of RAFT, 0.061, is {side} its budget of {budget}." in report(run).sections["Verdict"]
 
 
 def test_the_verdict_is_computed_from_the_evaluation(page: Page) -> None:
