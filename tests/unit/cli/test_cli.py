@@ -344,10 +344,10 @@ def test_an_interrupted_evaluation_does_not_lose_the_keys_that_it_was_begun_with
         ("train", "run.seed=0"),
     ],
 )
-def test_an_interrupted_evaluation_does_not_hold_up_what_is_meant(command: str, key: str) -> None:
-    Path("begun/answers").mkdir(parents=True)
-    settings.save(settings.load("smoke", ["run.dir=begun", "eval.batch=7"]), "begun/config.yaml")
-    assert ready(command, "smoke", [key], True, "begun").eval.batch != 7
+def test_an_interrupted_evaluation_does_not_hold_up_what_is_meant(command: str, key: str, tmp_path: Path) -> None:
+    (tmp_path / "answers").mkdir()
+    settings.save(settings.load("smoke", [f"run.dir={tmp_path}", "eval.batch=7"]), tmp_path / "config.yaml")
+    assert ready(command, "smoke", [key], True, str(tmp_path)).eval.batch != 7
 
 
 @pytest.mark.parametrize(
@@ -359,12 +359,14 @@ def test_an_interrupted_evaluation_does_not_hold_up_what_is_meant(command: str, 
         ("compare smoke", "run.baselines", "[sft]", "is for `raft-ray run` alone"),
     ],
 )
+@pytest.mark.usefixtures("files")
 def test_a_key_is_refused_within_its_section_as_by_itself(command: str, key: str, value: str, said: str) -> None:
     for override in (f"{key}={value}", f"{key.replace('.', '={')}: {value}}}"):
         assert said in raft_ray(*command.split(), override).stderr
 
 
 @pytest.mark.parametrize("rows", [0, 2])
+@pytest.mark.usefixtures("files")
 def test_a_files_baseline_that_a_variant_displaces_is_named(rows: int, capsys: pytest.CaptureFixture[str]) -> None:
     Path("mine.yaml").write_text("extends: smoke\nrun: {baselines: [sft]}\n")
     ready("run", "mine.yaml", ["distill.method=sft", f"distill.rehearsal.rows={rows}"], False, None)
