@@ -174,7 +174,8 @@ class Follower:
 
     def _finish(self, outcome: Outcome) -> None:
         # A start that adds no step may still end otherwise than the one before.
-        if self._client is not None or self._state["outcome"] not in (None, outcome):
+        is_there = self._state.get("destination") == hashed(self._kind.destination())
+        if self._client is not None or (is_there and self._state["outcome"] not in (None, outcome)):
             self._opened().finish(outcome)
             self._client = None
             self._keep(outcome=outcome)

@@ -127,6 +127,21 @@ def test_another_server_gets_all_steps_and_another_password_or_token_leads_to_th
     assert [name for name, kind in CLIENTS.items() if not kind.DESTINATION] == [Tracker.tensorboard]
 
 
+@pytest.mark.parametrize(("server", "told"), [("a", ["failed"]), ("b", [])])
+def test_a_start_that_fails_at_once_is_told_only_to_the_server_that_has_the_run(
+    fake: type[Fake], tmp_path: Path, monkeypatch: pytest.MonkeyPatch, server: str, told: list[str]
+) -> None:
+    fake.DESTINATION = ("SERVER",)
+    monkeypatch.setenv("SERVER", "a")
+    trained(tmp_path, others=())
+    config, outcomes = Config(), list[str]()
+    config.run.trackers = [Tracker.wandb]
+    monkeypatch.setenv("SERVER", server)
+    monkeypatch.setattr(fake, "finish", lambda _, outcome: outcomes.append(outcome))
+    Trackers(config, tmp_path).close(outcome="failed")
+    assert outcomes == told
+
+
 def test_a_copied_run_has_a_run_of_its_own_in_the_tracker_and_one_that_moved_goes_on_in_its_own(
     fake: type[Fake], tmp_path: Path
 ) -> None:
