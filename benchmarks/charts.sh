@@ -17,7 +17,7 @@ float32+=,front-seed1.json,peers-seed0.json,peers-seed1.json
 float32+=,front-load-chemistry.json,plain-chemistry.json,front-load-chemistry-seed1.json
 
 $python ../benchmarks/intervals.py alternatives.png "chemistry=$float32" --rows \
-    "front=RAFT, rehearsal; from 3e-4" "raft=RAFT; from 3e-4" "fixed=RAFT, λ = 0.3; 1e-4" \
+    "front=the recipe; from 3e-4" "raft=RAFT; from 3e-4" "fixed=RAFT, λ = 0.3; 1e-4" \
     "budget_20=budget 0.2; 2e-4" "budget_05=budget 0.05; 2e-4" "budget_02=budget 0.02; 2e-4" \
     "sft=SFT; 1e-4" "wise=WiSE-FT, α = 0.5; 1e-4" "sft_fast=SFT; 2e-4" \
     "sft_rehearsal=SFT, rehearsal; 2e-4" "replay=SFT, replay; 2e-4" \

@@ -1,7 +1,7 @@
 """The pipeline actor: joins rollout actors, teacher actors and learners, and keeps the records.
 
 ```
-  order ──> Ledger ──> Flow: rollout actors, teachers ──> Ledger ──> next_batch, one a learner rank
+  order ──> Ledger ──> Flow: rollout actors, teachers ──> Ledger ──> next_batch, one per learner rank
                ▲                                                        waits for its shard │
                └──────────────── Ledger.done <──── publish(version) <───────────────────────┘
 ```
@@ -55,7 +55,7 @@ class BeginAnewError(RuntimeError):
 
 
 class PipelineActor:
-    """One a training run. Async: every method may wait while others go on. `make`: makes the actor of a role and name,
+    """One per training. Async: every method may wait while others go on. `make`: makes the actor of a role and name,
     given the table, and returns its handle at once."""
 
     def __init__(

@@ -187,7 +187,7 @@ def usage(spent: Mapping[str, float], price: RefineModelConfig) -> dict[str, flo
 def spending(counts: Counts, before: Counts, refine: RefineConfig) -> dict[str, Any]:
     """What the rows took, from the cache's counts. `counts`: since the run folder was made, runs that were killed
     included. `before`: the counts when this run began. Returns `cache`: `hits` and `misses` of this run, in requests.
-    `stages`: of this run, `rows`, `seconds` of its workers (waiting for models included) and `rows_per_second` a
+    `stages`: of this run, `rows`, `seconds` of its workers (waiting for models included) and `rows_per_second` per
     worker. `models`: in all runs, by model `asks`, `failed`, `truncated`, `input_tokens`, `output_tokens`, `seconds`
     of waiting, `cost`; and the same by role in `roles`. `mostly`: the roles most of whose requests were `truncated`,
     `too_long` or `failed`; in this run if they had any, since the cause may have been mended."""
