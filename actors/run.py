@@ -28,7 +28,7 @@ from actors.distill.trackers import check_node, track_evaluations
 from actors.distill.trial import try_model
 from actors.engine.support import check_packages
 from actors.evaluate.evaluation import measure, recorded
-from actors.evaluate.results import check_inputs, check_models, described, measured_before, write_evaluation
+from actors.evaluate.results import check_inputs, check_same_models, described, measured_before, write_evaluation
 from actors.refine.gap_actor import measure_gap
 from actors.refine.rehearsal_prompts import rehearsal_prompts
 from actors.refine.stage1 import refine_rows
@@ -148,10 +148,10 @@ def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str,
         del folders["model"]
     notes = [other_base(model), *(rounded_models(config, model) if len(folders) > 1 else ())]
     prepared.notes.extend(note for note in notes if note and note not in prepared.notes)
-    check_models(Path(config.run.dir), folders)
+    check_same_models(Path(config.run.dir), folders)
     check_inputs(config, prepared.test)
     with running(config, prepared, f"[bold]evaluation[/] of {plain(model)}") as (bars, run_dir):
-        for name in folders:  # So that `check_models` knows of one whose turn has not come.
+        for name in folders:  # So that `check_same_models` knows of one whose turn has not come.
             keep(run_dir, name, {})
         fetch_weights(((folder, config.model) for folder in folders.values()), bars)
         result = _evaluated(config, prepared, folders, {}, bars, run_dir)

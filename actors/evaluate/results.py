@@ -73,7 +73,7 @@ def inputs(config: Config, test_rows: list[Row] | None) -> dict[str, str]:
     return {key: hashlib.sha256(repr(value).encode()).hexdigest()[:12] for key, value in found.items()}
 
 
-def check_models(run_dir: Path, folders: dict[str, str]) -> None:
+def check_same_models(run_dir: Path, folders: dict[str, str]) -> None:
     """Refuse to go on with a `raft-ray eval` that has measured other models than those in `folders`, or was begun with
     one more. Raises `ConfigError`."""
     path, anew = run_dir / "eval.json", "choose another folder with --run-dir"
