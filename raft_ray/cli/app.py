@@ -210,7 +210,7 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     # Presets may set either; what this user names would have no effect.
     for key in overrides or [] if command != "refine" else ():
         for own, reader in (("run.baselines", "run"), ("compare", "compare")):
-            if names([key], own) and command != reader and not key.rstrip("} ").endswith("[]"):
+            if names([key], own) and command != reader and not key.endswith("=[]"):
                 instead = "name rows in compare.methods" if compares else "leave it out"
                 raise ConfigError(f"{key}: is for `raft-ray {reader}` alone; {instead}")
     for key in loaded.compare.grid if compares else ():
