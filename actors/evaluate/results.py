@@ -13,7 +13,7 @@ from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError
-from raft_ray.evaluate.answers import FOLDER, remove_answers
+from raft_ray.evaluate.answers import answers_file, remove_answers
 from raft_ray.evaluate.ifeval import measure_against_base
 from raft_ray.evaluate.judged import load_judge_prompts
 from raft_ray.evaluate.questions import load_questions
@@ -88,7 +88,7 @@ def check_same_models(run_dir: Path, folders: dict[str, str]) -> None:
                 f"remove that file to measure anew, or {anew}"
             )
     for name in {"base", "model"} - folders.keys():
-        if (run_dir / FOLDER / f"{name}.jsonl").exists():
+        if answers_file(run_dir, name).exists():
             raise ConfigError(f"--resume: the evaluation in {run_dir} was begun with a --{name}; repeat it, or {anew}")
 
 

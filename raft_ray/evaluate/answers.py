@@ -67,10 +67,15 @@ Calls = dict[str, list[SampledTokens]]
 _COMPLETIONS = TypeAdapter(list[tuple[list[StrictInt], StrictBool]])
 
 
+def answers_file(run_dir: Path, model: str) -> Path:
+    """Where a model's answers are kept."""
+    return run_dir / FOLDER / f"{model}.jsonl"
+
+
 def read_kept(run_dir: Path, model: str) -> Calls:
     """All that is kept of a model. Raises `RaftError`, which names file and line, for what cannot be read."""
     found: Calls = {}
-    for where, line in read_lines(run_dir / FOLDER / f"{model}.jsonl"):
+    for where, line in read_lines(answers_file(run_dir, model)):
         try:
             found[str(line["call"])] = [SampledTokens(*one) for one in _COMPLETIONS.validate_python(line["answers"])]
         except (KeyError, ValidationError) as error:
@@ -80,7 +85,7 @@ def read_kept(run_dir: Path, model: str) -> Calls:
 
 def keep(run_dir: Path, model: str, calls: Calls) -> None:
     """Keep the answers of some calls. Raises `RaftError` for what cannot be written."""
-    path = run_dir / FOLDER / f"{model}.jsonl"
+    path = answers_file(run_dir, model)
     with writing(path):
         path.parent.mkdir(parents=True, exist_ok=True)
     append_lines(path, [{"call": call, "answers": answers} for call, answers in calls.items()])
@@ -90,6 +95,6 @@ def remove_answers(run_dir: Path, models: Iterable[str]) -> None:
     """Remove what is kept of these models, once `eval.json` says what follows from it."""
     folder = run_dir / FOLDER
     for model in models:
-        (folder / f"{model}.jsonl").unlink(missing_ok=True)
+        answers_file(run_dir, model).unlink(missing_ok=True)
     if not any(folder.rglob("*.jsonl")):
         shutil.rmtree(folder, ignore_errors=True)
