@@ -18,6 +18,8 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import Any
 
+import psutil
+
 from raft_ray.config import Config, Tracker
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.trajectory import SampleInfo
@@ -71,6 +73,8 @@ def write(tracker: str, run: Path, first: int, last: int, end: Any) -> None:
         time.sleep(0.05)
     records.close("finished" if end == "close" else end)
     assert (failures := trackers.failures()) == [], failures
+    # The pipeline actor is killed next, and with it every process that would still have to write.
+    assert psutil.Process().children() == []
 
 
 def abandon(tracker: str, run: Path) -> None:

@@ -155,7 +155,11 @@ class WandB(TrackerClient):
         self._run.summary.update(dict(values))
 
     def finish(self, outcome: Outcome) -> None:
+        import wandb
+
         self._run.finish(exit_code={"finished": 0, "interrupted": 255, "failed": 1}[outcome])  # As its exit hook does.
+        # Its service process writes the run's file after that has returned, and would be killed with this actor.
+        wandb.teardown()
 
 
 class SwanLab(TrackerClient):
