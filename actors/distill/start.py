@@ -37,7 +37,7 @@ from actors.runtime.watch import SILENCE, Watch
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
-from raft_ray.runs.trackers.followed import PER_STEP
+from raft_ray.runs.trackers.followed import PATIENCE, PER_STEP
 
 HEALTH_VARIABLE = "RAY_TRAIN_WORKER_HEALTH_CHECK_TIMEOUT_S"
 PLACING = 60
@@ -82,9 +82,9 @@ def finishing(pipeline: Any, steps: int, is_finished: Callable[[], bool]) -> Ite
     try:
         yield
     except (KeyboardInterrupt, Exception) as error:
-        if is_up():  # The actor may be what has failed: wait briefly, and not for its answer.
+        if is_up():  # The actor may be what has failed: wait as long as it waits for trackers, not for its answer.
             outcome = "interrupted" if isinstance(error, KeyboardInterrupt) else "failed"
-            ray.wait([pipeline.finish.remote("finished" if is_finished() else outcome)], timeout=15)
+            ray.wait([pipeline.finish.remote("finished" if is_finished() else outcome)], timeout=PATIENCE + 5)
         raise
     across_restarts(partial(pipeline.finish.remote, "finished" if is_finished() else "failed"), 120 + PER_STEP * steps)
 

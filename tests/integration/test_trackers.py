@@ -31,6 +31,8 @@ def process(run: Path, tracker: str, *actions: str) -> subprocess.CompletedProce
         "SWANLAB_MODE": "offline",
         "SWANLAB_API_KEY": KEY,
         "MLFLOW_TRACKING_URI": f"sqlite:///{run.parent}/mlflow.db",
+        "MLFLOW_ENABLE_ASYNC_LOGGING": "true",  # Its queue would die with a killed process.
+        "MLFLOW_ASYNC_LOGGING_BUFFERING_SECONDS": "5",
         "TRACKIO_DIR": str(run.parent / "trackio"),
         "HOME": str(run.parent),
     }
@@ -137,7 +139,11 @@ def test_trackio_doubles_no_run_on_a_network_file_system(tmp_path: Path, monkeyp
     assert points == expected(run, "trackio")
 
 
-def test_a_trackio_server_that_takes_nothing_is_told_of(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+@pytest.mark.parametrize("storage", ["sqlite", "jsonl"])
+def test_a_trackio_server_that_takes_nothing_is_told_of(
+    storage: str, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("TRACKIO_STORAGE_MODE", storage)
     monkeypatch.setenv("TRACKIO_SERVER_URL", f"http://127.0.0.1:1/?write_token={KEY}")
     found = process(tmp_path / "study", "trackio", "write:0:2:close")
     assert "of this training: ConnectionError: its server has not taken all metrics" in found.stderr

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import shutil
 import time
-from collections.abc import Mapping
+from collections.abc import Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass
 from os import environ
@@ -133,7 +133,11 @@ class WandB(TrackerClient):
 
     @classmethod
     def keeps(cls, step: int, last: int) -> int:
-        return -1 if environ.get("WANDB_MODE") in ("offline", "dryrun") else last
+        return -1 if cls._offline() else last
+
+    @staticmethod
+    def _offline() -> bool:
+        return environ.get("WANDB_MODE") in ("offline", "dryrun")
 
     def __init__(self, run: TrackedRun, first: int) -> None:
         import wandb
@@ -159,7 +163,9 @@ class WandB(TrackerClient):
 
         self._run.finish(exit_code={"finished": 0, "interrupted": 255, "failed": 1}[outcome])  # As its exit hook does.
         # Its service process writes the run's file after that has returned, and would be killed with this actor.
-        wandb.teardown()
+        # Online the server has everything by now, and the service may be stuck on another training's upload.
+        if self._offline():
+            wandb.teardown()
 
 
 class SwanLab(TrackerClient):
@@ -206,15 +212,12 @@ class Trackio(TrackerClient):
 
     def __init__(self, run: TrackedRun, first: int) -> None:
         import trackio
-        from trackio.fragments import local_inbox_dir
 
+        self._id = run.id
         project, name = environ.get("TRACKIO_PROJECT", PROJECT), f"{run.name}-{run.id}"
         if first == 0:
-            # On a network file system it writes files, which a dashboard moves into the database.
-            for fragment in local_inbox_dir().glob("*/*.jsonl"):
-                with suppress(FileNotFoundError):
-                    if run.id.encode() in fragment.read_bytes():
-                        fragment.unlink()
+            for fragment in self._fragments():
+                fragment.unlink(missing_ok=True)
             with suppress(ValueError):  # the project is new
                 for old in trackio.Api().runs(project):
                     if old.name == name:
@@ -229,6 +232,17 @@ class Trackio(TrackerClient):
         self._run.finish()
         if self._remote() and SQLiteStorage.has_pending_data(self._run.project):  # It only warns, in a log file.
             raise ConnectionError("its server has not taken all metrics; the project's next run sends them")
+        if self._remote() and (unsent := next(self._fragments(), None)):
+            raise ConnectionError(f"its server has not taken all metrics; they are in {unsent.parent}")
+
+    def _fragments(self) -> Iterator[Path]:
+        """The run's files. On a network file system they stand in for the database, until a dashboard reads them."""
+        from trackio.fragments import local_inbox_dir
+
+        for fragment in local_inbox_dir().glob("*/*.jsonl"):
+            with suppress(FileNotFoundError):
+                if self._id.encode() in fragment.read_bytes():
+                    yield fragment
 
 
 class MLflow(TrackerClient):
@@ -258,13 +272,15 @@ class MLflow(TrackerClient):
         # MLflow takes 100 parameters in a request, and 6,000 characters in one.
         params = [Param(key, str(value)[:6000]) for key, value in run.config.items() if key not in known]
         for start in range(0, len(params), 100):
-            self._client.log_batch(self._id, params=params[start : start + 100])
+            self._client.log_batch(self._id, params=params[start : start + 100], synchronous=True)
 
     def log(self, step: int, values: Mapping[str, float]) -> None:
         from mlflow.entities import Metric
 
         now = int(1000 * time.time())
-        self._client.log_batch(self._id, metrics=[Metric(key, value, now, step) for key, value in values.items()])
+        metrics = [Metric(key, value, now, step) for key, value in values.items()]
+        # With MLFLOW_ENABLE_ASYNC_LOGGING a step would count as sent while it is queued, and errors would be lost.
+        self._client.log_batch(self._id, metrics=metrics, synchronous=True)
 
     def finish(self, outcome: Outcome) -> None:
         status = {"finished": "FINISHED", "interrupted": "KILLED", "failed": "FAILED"}[outcome]

@@ -4,7 +4,7 @@
 of that step (null for all), `evaluation` and `outcome` that it has. A tracker that was away, or is new to a run, gets
 the steps that it lacks from `metrics.jsonl`; nothing is logged twice. So one that cannot forget keeps the first values
 of steps that a resumed run repeats, which differ by chance where a run is not reproducible (`sync.max_staleness`,
-GPUs).
+GPUs). Online W&B, SwanLab and Trackio upload in the background: what a killed process had queued is not sent again.
 """
 
 from __future__ import annotations

@@ -197,7 +197,7 @@ def test_wandb_gets_every_step_of_a_training_that_goes_on_after_its_last_evaluat
     monkeypatch: pytest.MonkeyPatch, tmp_path: Path
 ) -> None:
     monkeypatch.setattr(OnlineRun, "server", [], raising=False)
-    wandb = SimpleNamespace(init=lambda **_: OnlineRun(), Settings=lambda **_: None, teardown=lambda: None)
+    wandb = SimpleNamespace(init=lambda **_: OnlineRun(), Settings=lambda **_: None)
     monkeypatch.setitem(sys.modules, "wandb", wandb)
     monkeypatch.delenv("WANDB_MODE", raising=False)
     config = Config()
