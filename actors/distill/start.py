@@ -187,6 +187,7 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
     except KeyboardInterrupt:
         if is_up():  # `timeout`, Slurm and systemd signal the processes of a local Ray as well.
             watch.await_checkpoint(task.storage.steps, learner.checkpoint_grace)
+            give_back(placements() - held)
         raise
     except ray.exceptions.RayActorError as error:
         give_back(placements() - held)  # The job may go on with another training.

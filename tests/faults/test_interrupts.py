@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from interrupting import begun, interrupted, outliving
 from listener import Listener, Said, once
+from placements import held
 from run_files import outcome
 from tracker_stores import read_tensorboard
 from typer.testing import CliRunner
@@ -79,8 +80,10 @@ def test_sharded_learners_that_wait_for_samples_save_their_steps_without_taking_
     keys = (*KEYS, "learner.num_workers=2", "learner.zero_stage=3", "rollout.sleep_mode=true")
     config = make_config(tmp_path / "run", *keys, "run.trackers=[tensorboard]")
     listener = Listener(socket_path, once("rollout-0", "loading", 2), interrupt, side_by_side=True)
+    before = held()
     with listener, pytest.raises(KeyboardInterrupt):
         train(config)
+    assert held() <= before
     assert locate(config, tmp_path / "run").steps() == [2]
     assert [step for name, step, _ in read_tensorboard(tmp_path / "run")["points"] if name == "loss"] == [0, 1]
     assert "--resume goes on from step 2" in capsys.readouterr().out
