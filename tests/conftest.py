@@ -48,8 +48,10 @@ SITE = Path(__file__).parent / "site"
 runpy.run_path(str(SITE / "sitecustomize.py"))
 os.environ["PYTHONPATH"] = os.pathsep.join(filter(None, [str(SITE), os.environ.get("PYTHONPATH")]))
 
-# Time is never asserted, and machines are busy.
-hypothesis.settings.register_profile("timeless", deadline=None)
+# Time is never asserted, and machines are busy. `--hypothesis-profile=default` draws new examples in each run.
+hypothesis.settings.register_profile(
+    "timeless", deadline=None, suppress_health_check=[hypothesis.HealthCheck.too_slow], derandomize=True
+)
 hypothesis.settings.load_profile("timeless")
 
 ROWS = [

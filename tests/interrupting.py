@@ -7,6 +7,7 @@ import signal
 import subprocess
 import sys
 import time
+from contextlib import suppress
 from pathlib import Path
 
 import psutil
@@ -44,10 +45,13 @@ def interrupted(
 
     def send(said: Said) -> None:
         pid = drivers[0].pid
-        started.extend(psutil.Process(pid).children(recursive=True))
-        forks = [process.name().removeprefix("fork-") for process in started if process.name().startswith("fork-")]
+        children, forks = psutil.Process(pid).children(recursive=True), []
+        for process in children:
+            with suppress(psutil.NoSuchProcess):  # Ray's idle workers end at any time.
+                if (name := process.name()).startswith("fork-"):
+                    forks.append(psutil.Process(int(name.removeprefix("fork-"))))
         assert bool(forks) == forked
-        started.extend(psutil.Process(int(fork)) for fork in forks)
+        started.extend(children + forks)
         # A terminal sends its Ctrl-C to the whole group, a supervisor its SIGTERM to the one process.
         (os.killpg if number == signal.SIGINT else os.kill)(pid, number)
         if said["who"].startswith(("learner", "rollout")):  # Else steps may be taken before the driver stops them.

@@ -126,6 +126,7 @@ def test_scoring_leaves_the_training_as_it_is_and_holds_no_other_model() -> None
         if scores:
             made = [sample.trajectory for sample in samples]
             given = [(each.info, made) for each in made]
+            gc.collect()
             before = sum(issubclass(type(each), PreTrainedModel) for each in gc.get_objects())
             score_with_base(student, config(), EncodedRows(rows), given, lambda count: count)
             assert sum(issubclass(type(each), PreTrainedModel) for each in gc.get_objects()) == before

@@ -307,12 +307,13 @@ async def test_no_engine_wakes_up_beside_interrupted_learners(turns: int, start:
 
 
 async def test_a_learner_that_does_not_come_back_takes_the_place_of_the_advice(start: Callable[..., Started]) -> None:
-    pipeline = start("distill.method=sft", "learner.timeout=0.2")
+    pipeline = start("distill.method=sft", "learner.timeout=60")
     await pipeline.begins()
     await pipeline.next_batch(0, 0, 1)
     assert pipeline.states() == {"learner-0": "trains step 0"}
     assert pipeline.status()["advice"] is None
-    await asyncio.sleep(0.3)
+    now = pipeline._metrics.now
+    pipeline._metrics.now = lambda: now() + 61
     assert pipeline.status()["advice"].startswith("learner-0 trains step 0 and has not been heard of for ")
     await pipeline.next_batch(1, 0, 1)
     assert pipeline.status()["advice"] is None
