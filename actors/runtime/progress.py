@@ -89,6 +89,7 @@ class Bars:
         """Of each phase's last line: when it was printed, and what was done then."""
         self._last: tuple[str, int, int, str] | None = None
         self._ended = threading.Event()
+        self._saying = threading.Lock()
 
     def __enter__(self) -> Bars:
         if self.console.is_terminal:
@@ -112,8 +113,9 @@ class Bars:
             self._tasks[phase] = self._progress.add_task(phase, total=max(total, 1), note=note)
         self._progress.update(self._tasks[phase], completed=done, total=max(total, 1), note=note)
         if not self.console.is_terminal:
-            self._say(phase, done, total, note)
-            self._last = phase, done, total, note
+            with self._saying:
+                self._say(phase, done, total, note)
+                self._last = phase, done, total, note
 
     def meanwhile(self, phase: str, text: str) -> None:
         """A few words on what moves within the long units of a phase that has begun: in its lines, and in the place of
@@ -122,8 +124,9 @@ class Bars:
 
     def _remind(self) -> None:
         while not self._ended.wait(QUIET_SECONDS / 10):
-            if self._last:
-                self._say(*self._last)
+            with self._saying:  # Else it could repeat an old count after a new one.
+                if self._last:
+                    self._say(*self._last)
 
     def _say(self, phase: str, done: int, total: int, note: str) -> None:
         now = self._clock()
