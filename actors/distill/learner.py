@@ -305,7 +305,7 @@ class Rank:
             "kl_loss": losses.kl,
             "lambda": losses.weight,
             "ce_kl_ratio": losses.ce_kl_ratio,
-            "student_mass": losses.mass,
+            "student_mass": losses.topk_mass,
             "tokens": int(tokens),
             "grad_norm": float(self.engine.get_global_grad_norm()),
             "temperature": self.config.distill.temperature if self.config.uses_rollouts else None,

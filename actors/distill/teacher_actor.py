@@ -1,6 +1,6 @@
 """The teacher actor: the frozen original model, which reads the reference answer and scores the student's tokens.
 
-Holds no state but the model. Gets trajectories as an object reference and returns one object a row, so that
+Holds no state but the model. Gets trajectories as an object reference and returns one object per row, so that
 learners fetch just their own rows and nothing passes through the pipeline.
 """
 

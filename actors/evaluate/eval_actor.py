@@ -51,13 +51,13 @@ class EvalActor:
         # No longer than needed: the KV cache must hold one whole context. A first answer, decoded and read again, may
         # have more tokens than it was written in: twice as much room.
         needed = _TEMPLATE + max(
-            len(self.prompts[place]) + limit * (3 if place.turn else 1) for place, limit in self.token_limits.items()
+            len(self.prompts[key]) + limit * (3 if key.turn else 1) for key, limit in self.token_limits.items()
         )
         self.context = min(sources.model_context(folder, model), needed)
         several = self.config.eval.ifeval_samples > 1
         self.engine = Engine(folder, model, self.config.rollout, context=self.context, own_seeds=several)
         self.loaded = self.folder
-        groups = groupby(self.token_limits, key=lambda place: (place.turn, sampled(place, self.config.eval)))
+        groups = groupby(self.token_limits, key=lambda key: (key.turn, sampled(key, self.config.eval)))
         self.batches = [batch for _, group in groups for batch in equal_parts(list(group), self.config.eval.batch)]
         return [len(batch) for batch in self.batches]
 
@@ -74,19 +74,17 @@ class EvalActor:
     def answer(self, batch: int) -> Calls:
         """Answer one batch of the questions; batches are in order. Returns what was not known."""
         announce("evaluate", "answering", batch)
-        prompts = {place: self._prompt(place) for place in self.batches[batch]}
-        prompts = {place: ids for place, ids in prompts.items() if len(ids) < self.context}
+        prompts = {key: self._prompt(key) for key in self.batches[batch]}
+        prompts = {key: ids for key, ids in prompts.items() if len(ids) < self.context}
         if not prompts:
             return {}
         temperature, seed, seeds = self.config.eval.temperature, self.config.run.seed, None
         if sampled(next(iter(prompts)), self.config.eval):
             temperature = temperature or ifeval.SAMPLES_TEMPERATURE
-            seeds = [ifeval.sample_seed(self.asked.ifeval[place.question], place.sample, seed) for place in prompts]
+            seeds = [ifeval.sample_seed(self.asked.ifeval[key.question], key.sample, seed) for key in prompts]
         asked: dict[str, Any] = {
             "prompts": list(prompts.values()),
-            "max_new_tokens": [
-                min(self.token_limits[place], self.context - len(ids)) for place, ids in prompts.items()
-            ],
+            "max_new_tokens": [min(self.token_limits[key], self.context - len(ids)) for key, ids in prompts.items()],
             "temperature": temperature,
             "seed": seed,
             "seeds": seeds,
@@ -97,35 +95,33 @@ class EvalActor:
         call = hashlib.sha256(json.dumps([model, list(prompts), asked]).encode()).hexdigest()
         new = {} if call in self.known else {call: self.engine.generate(**asked)}
         written = self.known.pop(call, None) or new[call]
-        for place, (ids, cut) in zip(prompts, written, strict=True):
-            self.answers[place] = Answer(self.chat.text(ids), ids, cut)
+        for key, (ids, cut) in zip(prompts, written, strict=True):
+            self.answers[key] = Answer(self.chat.text(ids), ids, cut)
         return new
 
     def _read(self, chat: Chat) -> None:
         """Tokenise the questions as a model reads them: each may have a chat template of its own."""
         self.chat = chat
-        self.prompts = {
-            place: self.chat.prompt(self.asked.chat(place, [""] * place.turn)) for place in self.token_limits
-        }
+        self.prompts = {key: self.chat.prompt(self.asked.chat(key, [""] * key.turn)) for key in self.token_limits}
 
     def unused(self) -> int:
         """Answers that were kept of the model and not taken: of other weights, questions, settings or vLLM."""
         return sum(map(len, self.known.values()))
 
-    def _prompt(self, place: AnswerId) -> list[int]:
-        if place.turn == 0:
-            return self.prompts[place]
-        before = [self.answers[place._replace(turn=turn)].text for turn in range(place.turn)]
-        return self.chat.prompt(self.asked.chat(place, before))
+    def _prompt(self, key: AnswerId) -> list[int]:
+        if key.turn == 0:
+            return self.prompts[key]
+        before = [self.answers[key._replace(turn=turn)].text for turn in range(key.turn)]
+        return self.chat.prompt(self.asked.chat(key, before))
 
     def measure(self) -> dict[str, Any]:
         """The model's part of `eval.json` that its answers tell, but for what judges say of them, who come later;
         `domain` holds a grade on each question, by measure."""
         asked = self.asked
-        written = {kind: [one for place, one in self.answers.items() if place.kind == kind] for kind in KINDS}
+        written = {kind: [one for key, one in self.answers.items() if key.kind == kind] for kind in KINDS}
         result: dict[str, Any] = {
             # Whatever answered wrote a token at least.
-            "too_long": {kind: sum(not self.answers[place].token_ids for place in self._of(kind)) for kind in KINDS},
+            "too_long": {kind: sum(not self.answers[key].token_ids for key in self._of(kind)) for kind in KINDS},
             "truncated": truncated_shares(written),
         }
         if asked.domain:
@@ -142,7 +138,7 @@ class EvalActor:
             samples = range(self.config.eval.ifeval_samples)
             result["ifeval"] = ifeval.accuracies(asked.ifeval, *(self._texts("ifeval", sample) for sample in samples))
         if asked.general:
-            given = [self.answers[place] for place in self._of("general")]
+            given = [self.answers[key] for key in self._of("general")]
             result["length"] = answer_lengths(given)
             result["general_answers"] = self._shown(
                 {"prompt": prompt, "answer": one.text} for prompt, one in zip(asked.general, given, strict=True)
@@ -151,15 +147,15 @@ class EvalActor:
 
     def general_pairs(self) -> list[tuple[list[int], list[int]]]:
         """Prompt ids and response ids of the general prompts that were answered, as sampled."""
-        pairs = [(self.prompts[place], self.answers[place].token_ids) for place in self._of("general")]
+        pairs = [(self.prompts[key], self.answers[key].token_ids) for key in self._of("general")]
         return [(prompt, response) for prompt, response in pairs if response]
 
     def probe(self) -> Probe | None:
         """What the engine makes of the beginning of a long answer of its model; none where it has answered nothing."""
         pairs = [
-            (prompt, self.answers[place].token_ids[: min(PROBE_TOKENS, max(0, self.context - len(prompt) - 1))])
-            for place, prompt in self.prompts.items()
-            if place.turn == 0
+            (prompt, self.answers[key].token_ids[: min(PROBE_TOKENS, max(0, self.context - len(prompt) - 1))])
+            for key, prompt in self.prompts.items()
+            if key.turn == 0
         ]
         prompt, answer = max(pairs, key=lambda pair: (len(pair[1]), -len(pair[0])), default=([], []))
         prompt = shortened(prompt)
@@ -168,19 +164,19 @@ class EvalActor:
     def answered(self) -> Answered:
         """The answers that judges read."""
         texts: list[list[str]] = [[] for _ in self.asked.open]
-        for place in self._of("open"):
-            texts[place.question].append(self.answers[place].text)
+        for key in self._of("open"):
+            texts[key.question].append(self.answers[key].text)
         return {
             "domain": domain_cases(self.asked.domain, self._texts("domain")),
             "open": open_cases(self.asked.open, texts),
         }
 
     def _texts(self, kind: str, sample: int = 0) -> list[str]:
-        return [self.answers[place].text for place in self._of(kind, sample)]
+        return [self.answers[key].text for key in self._of(kind, sample)]
 
     def _of(self, kind: str, sample: int = 0) -> list[AnswerId]:
         """A kind's turns, in the kind's own order."""
-        return sorted(place for place in self.token_limits if (place.kind, place.sample) == (kind, sample))
+        return sorted(key for key in self.token_limits if (key.kind, key.sample) == (kind, sample))
 
     def _shown(self, answers: Iterable[Any]) -> list[Any]:
         """Those that the report shows: the same questions for every model."""

@@ -28,7 +28,7 @@ from raft_ray.models.head import Pair
 from raft_ray.models.likelihood import Choices, Chosen, choose, encode_pair
 from raft_ray.models.probe import Probe, model_logprobs
 
-CHUNK_SIZE = 128
+BATCH_SIZE = 128
 """Multiple-choice questions per call: few enough to show progress and to stay within `teacher.timeout`."""
 
 _BY_LETTER = "Answer with the letter of the right choice."
@@ -61,7 +61,7 @@ class ScoreActor:
             shots = self.config.eval.mmlu_shots
             self.parts |= {f"{count}-shot": encode_mmlu(mmlu, self.chat.tokenizer, count) for count in shots}
         # Equal work in batches: those of few-shot prompts are longer, but of the same kind.
-        self.batches = [(name, some) for name, part in self.parts.items() for some in equal_parts(part, CHUNK_SIZE)]
+        self.batches = [(name, some) for name, part in self.parts.items() for some in equal_parts(part, BATCH_SIZE)]
 
     def load(self, folder: str, probe: Probe | None = None) -> None:
         """Go on as the model in `folder`. Raises `ModelError` where the engine that made `probe` is another model."""

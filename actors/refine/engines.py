@@ -1,6 +1,6 @@
-"""Stage 1's local models: pools of vLLM engines, one pool a model, which all workers of all roles share.
+"""Stage 1's local models: pools of vLLM engines, one pool per model, which all workers of all roles share.
 
-    worker ── requests ──> EnginePool ──> RefineEngine refine-NAME-0     one call at a time an engine, so that a call's
+    worker ── requests ──> EnginePool ──> RefineEngine refine-NAME-0     one call at a time per engine, so that a call's
     worker ── requests ──>  (a queue)  └> RefineEngine refine-NAME-1     texts depend on its requests and its seed alone
 
 Engines start with the first call, since none is needed where the cache knows everything, or with `start`. One that dies

@@ -2,7 +2,7 @@
 
     plan.py -> evaluate/points.py -> evaluate/comparison.py -> findings.py -> output.py       derived.py
 
-Knows nothing about Ray or how anything was measured; `actors/compare.py` drives it.
+`actors/compare.py` drives it.
 """
 
 from raft_ray.compare.derived import fapm

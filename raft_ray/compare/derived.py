@@ -10,8 +10,7 @@
   share `1 - sparsity` of the entries with the highest S keeps its tuned value, the rest takes its base value back.
 - WiSE-FT (arXiv 2109.01903) lies between the two: `θ = (1 - α) θ_base + α θ_tuned`.
 
-Knows nothing about architectures, training or Ray: states and safetensors folders only. Torch is imported inside the
-functions.
+It works on the states and safetensors folders of any architecture. Torch is imported inside the functions.
 """
 
 from __future__ import annotations

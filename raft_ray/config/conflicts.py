@@ -222,7 +222,7 @@ def _engines(config: Config) -> Mapping[str, bool]:
     pushes, staleness, turns = backend is not SyncBackend.object_store, config.sync.max_staleness, config.takes_turns
     beside = config.beside_learners
     return {
-        f"$rollout.tensor_parallel: needs as many GPUs an actor; set rollout.num_gpus={rollout.tensor_parallel}": (
+        f"$rollout.tensor_parallel: needs as many GPUs per actor; set rollout.num_gpus={rollout.tensor_parallel}": (
             max(rollout.tensor_parallel, rollout.num_gpus) > 1 and rollout.tensor_parallel != rollout.num_gpus
         ),
         "rollout.max_actors is missing: rollout.min_actors is set, and each needs the other": least > 0 and most == 0,

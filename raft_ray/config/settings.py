@@ -2,7 +2,7 @@
 
 A file may name another to start from: `extends: NAME`. OmegaConf reads and resolves (`${run.seed}`,
 `${oc.env:HOME}`), pydantic makes the `Config`, and `keys` says what it refuses. Whether the values make sense
-together is for `checks`; this module knows nothing about models, data, Ray or run folders.
+together is for `checks`.
 """
 
 from __future__ import annotations

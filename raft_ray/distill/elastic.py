@@ -19,9 +19,9 @@ FULL = 0.8
 
 @dataclass(frozen=True)
 class Load:
-    """How much a role worked, as the mean over its members, of the time that each was there."""
+    """How much a role worked, as the mean over its actors, of the time that each was there."""
 
-    members: int
+    actors: int
     """Those that have not left."""
     busy: float
     waiting: float
@@ -32,7 +32,7 @@ class Load:
     @property
     def enough(self) -> int:
         """Members that would do the same work without being full."""
-        return max(1, math.ceil(self.members * self.busy / FULL))
+        return max(1, math.ceil(self.actors * self.busy / FULL))
 
 
 @dataclass(frozen=True)
@@ -65,9 +65,9 @@ def bottleneck(loads: Mapping[str, Load], *, overlap: bool = True, sleep_mode: b
         if full:
             return Bottleneck(None, f"Balanced: {listed}; {waits}.")
         spare = "".join(
-            f"; {role}s wait, {load.enough} of {load.members} would do"
+            f"; {role}s wait, {load.enough} of {load.actors} would do"
             for role, load in feeding.items()
-            if overlap and load.enough < load.members
+            if overlap and load.enough < load.actors
         )
         teach, own = "", ""
         if learner.scoring > SCARCE:
@@ -86,7 +86,7 @@ def bottleneck(loads: Mapping[str, Load], *, overlap: bool = True, sleep_mode: b
     load = feeding[busiest]
     start = f"{busiest.capitalize()}s are the bottleneck (busy {load.busy:.0%}, {waits})"
     # So many would feed learners that never wait, but more than twice as many is too far to guess.
-    wanted = max(load.members + 1, math.ceil(load.members * load.busy / max(0.5, 1 - learner.waiting)))
+    wanted = max(load.actors + 1, math.ceil(load.actors * load.busy / max(0.5, 1 - learner.waiting)))
     if busiest == "rollout":
         return Bottleneck(busiest, f"{start}: `raft-ray scale RUN --rollouts {wanted}` or raise rollout.actors.")
     return Bottleneck(busiest, f"{start}: raise teacher.actors to {wanted}.")

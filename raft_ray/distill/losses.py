@@ -1,7 +1,5 @@
 """The losses of RAFT's stage 2 and the balance between them (arXiv 2606.00147, Eqs. 5 and 8-12).
 
-Knows nothing about models, batches or Ray: tensors in, scalars out.
-
 Shapes: B rows, L positions, n positions of all rows in one list, K tokens kept by the teacher, V vocabulary,
 D hidden size. A reduction is always "mean over a row's tokens, then mean over rows that have any" (Eq. 10);
 `token_weights` turns a mask into the weights that do it. Micro-batches and ranks add up parts, whose weights are of the
@@ -21,7 +19,7 @@ from torch.utils.checkpoint import checkpoint
 from raft_ray.config import Balance, DistillConfig, Loss
 from raft_ray.models.head import Head
 
-CHUNK = 256
+CHUNK_SIZE = 256
 """Positions that have logits over the whole vocabulary at once."""
 EAFT_TOP_K = 20
 """Of the student's tokens, how many EAFT's entropy is of."""
@@ -70,7 +68,7 @@ def topk_kl_from_hidden(
     teacher_logprobs: Tensor,
     token_weight: Tensor,
     temperature: float,
-    chunk_size: int = CHUNK,
+    chunk_size: int = CHUNK_SIZE,
     head: Head | None = None,
 ) -> Tensor:
     """Top-K temperature KL, Eqs. 8-10: `T² · mean_i mean_t KL(q̃ ‖ p̃)`, both renormalised on the teacher's set.
@@ -100,7 +98,7 @@ def measured_kl(
     teacher_logprobs: Tensor,
     token_weight: Tensor,
     temperature: float,
-    chunk_size: int = CHUNK,
+    chunk_size: int = CHUNK_SIZE,
     loss_weight: Tensor | None = None,
 ) -> Tensor:
     """[3] float32: what `topk_kl_from_hidden` computes, and without gradients the same KL at T = 1 (drift) and the
@@ -146,7 +144,7 @@ def sft_loss(
     head_weight: Tensor,
     labels: Tensor,
     token_weight: Tensor,
-    chunk_size: int = CHUNK,
+    chunk_size: int = CHUNK_SIZE,
     head: Head | None = None,
     loss: Loss = Loss.ce,
 ) -> Tensor:

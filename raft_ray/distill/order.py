@@ -87,7 +87,7 @@ class SampleId:
 
 @dataclass(frozen=True)
 class RowOrder:
-    """Which rows each step trains on: a seeded permutation an epoch, one after the other, cut into batches.
+    """Which rows each step trains on: a seeded permutation per epoch, one after the other, cut into batches.
 
     A batch may span two epochs; only the last batch of all may be short. Every row occurs once in an epoch.
 

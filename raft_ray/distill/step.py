@@ -10,7 +10,7 @@ all graphs, as is always done with a single micro-batch.
 Rehearsal rows add their part, of known weight: `L = L_SFT + λ L_KL + w L_rehearsal`, or under a drift budget
 `L = L_SFT + λ (L_KL + w L_rehearsal)`. Either way the gradient is exactly that of the whole batch.
 
-Knows nothing about Ray or data; the engine is DeepSpeed's, or anything that has its call, `backward` and `step`.
+The engine is DeepSpeed's, or anything that has its call, `backward` and `step`.
 """
 
 from __future__ import annotations
@@ -38,7 +38,7 @@ class StepLosses:
     kl: float | None
     weight: float | None
     """λ."""
-    mass: float | None = None
+    topk_mass: float | None = None
     """The mean probability of the teacher's top K under the student."""
     rehearsal: float | None = None
     """The KL of the rehearsal rows, or their cross-entropy, not weighted; none in a step without any."""
@@ -138,7 +138,7 @@ def train_step(
         sft=sft,
         kl=kl if uses_distillation else None,
         weight=weight if uses_distillation or budget else None,
-        mass=mass if uses_distillation else None,
+        topk_mass=mass if uses_distillation else None,
         rehearsal=general if rehearsal else None,
         drift=drift if rehearsal else None,
     )

@@ -1,7 +1,7 @@
 """The student as the learner trains it: a causal model that turns a micro-batch straight into its two losses.
 
 ```
-shared (learner.share_prompt):   prompt | answer ŷ | response z      one sequence a row: z does not see ŷ, and its
+shared (learner.share_prompt):   prompt | answer ŷ | response z      one sequence per row: z does not see ŷ, and its
                                  0 .. P-1 | P ..    | P ..           positions go on from the prompt's end
 apart:                           prompt | answer ŷ                   two sequences per row, plain causal attention
                                  prompt | response z

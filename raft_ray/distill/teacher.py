@@ -1,7 +1,6 @@
 """Answer-conditioned scoring: the frozen model's top-K log-probabilities of every response position (Eqs. 7-9).
 
-Knows nothing about Ray or sampling: token ids in, targets out. Only `CHUNK` positions at a time have logits over the
-whole vocabulary.
+Only `CHUNK_SIZE` positions at a time have logits over the whole vocabulary.
 
 Shapes: L response tokens, n positions of all responses in one list, D hidden, V vocabulary, K kept.
 """
@@ -16,7 +15,7 @@ import torch
 from torch import Tensor
 
 from raft_ray.config import Config
-from raft_ray.distill.losses import CHUNK
+from raft_ray.distill.losses import CHUNK_SIZE
 from raft_ray.distill.order import SampleId
 from raft_ray.models.head import Head, Pair, micro_batches, response_hidden
 from raft_ray.models.prompts import EncodedRow
@@ -76,7 +75,7 @@ def score(
 def top_logprobs(hidden_nD: Tensor, head: Head, kept: int) -> tuple[Tensor, Tensor]:
     """Of each position the `kept` likeliest tokens, [n, K] int32, and their log-probabilities, [n, K] float32."""
     ids, values = [], []
-    for part in hidden_nD.split(CHUNK):
+    for part in hidden_nD.split(CHUNK_SIZE):
         logits = head.logits(part)
         top = logits.topk(kept, dim=-1)
         ids.append(top.indices.to(torch.int32))

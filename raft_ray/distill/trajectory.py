@@ -77,10 +77,10 @@ class Sample:
     teacher_logprobs: np.ndarray
     """[L, K] float16 log-probabilities at temperature 1. K = min(distill.top_k, V)."""
 
-    def info(self, mass: float) -> SampleInfo:
-        """What the pipeline knows of it, with the mean `mass` of its teacher's top K."""
+    def info(self, topk_mass: float) -> SampleInfo:
+        """What the pipeline knows of it, with the mean probability of its teacher's top K."""
         nbytes = self.teacher_ids.nbytes + self.teacher_logprobs.nbytes  # 6·K per token
-        return replace(self.trajectory.info, target_bytes=nbytes, teacher_mass=mass)
+        return replace(self.trajectory.info, target_bytes=nbytes, teacher_mass=topk_mass)
 
 
 def given_trajectories(batch: RolloutBatch, table: Mapping[int, EncodedRow], version: int) -> list[Trajectory]:

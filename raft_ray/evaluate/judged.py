@@ -27,7 +27,7 @@ from raft_ray.refine.roles import SELF, check_model_judges, is_local_model, mode
 
 RIGHT = 0.5
 """From this score on a judge counts an answer of the domain as right."""
-CHUNK_SIZE = 64
+BATCH_SIZE = 64
 """About how many answers a call of a judge gets: enough to fill an engine's batch, few enough to show progress."""
 NO_REFERENCE = "(none)"
 """Stands where a judge reads an open question's reference and there is none."""
@@ -125,7 +125,7 @@ def judge_answers(
         judging = LlmJudge(model, prompts[kind], asked.judge_max_new_tokens, config.run.seed)
         grades: dict[int, JudgeScore | None] = dict.fromkeys(range(len(cases)), EMPTY)
         written = [place for place, case in enumerate(cases) if visible(case.candidate)]
-        for part in equal_parts(written, CHUNK_SIZE):  # For the same reason no last one of a single answer.
+        for part in equal_parts(written, BATCH_SIZE):  # For the same reason no last one of a single answer.
             report(done, total)
             grades |= zip(part, judging.grades([cases[place] for place in part]), strict=True)
             done += len(part)

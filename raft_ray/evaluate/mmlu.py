@@ -2,7 +2,7 @@
 
 The project ships no questions: `eval.mmlu` names a folder. In it, or in folders of it, lie JSONL or Parquet files
 whose names begin with `test` (the questions) and `dev` (the examples of a few-shot prompt), as the data set has them
-that lm-eval reads (`question`, `choices`, `answer` as an index, `subject`, or one folder a subject), or with `answer`
+that lm-eval reads (`question`, `choices`, `answer` as an index, `subject`, or one folder per subject), or with `answer`
 as a letter or as the text of the right choice, beside which a `label` with its letter may stand; it must where `answer`
 is the letter of one choice and the text of another.
 

@@ -34,7 +34,7 @@ if TYPE_CHECKING:
     from raft_ray.models.chat import Chat
 
 IFEVAL = "eval.validation_ifeval_rows"
-CHUNK_SIZE = 32
+BATCH_SIZE = 32
 """Questions per call of an engine. Which of them share a call decides how floating-point numbers are rounded, so it
 does not depend on how many engines there are."""
 
@@ -77,7 +77,7 @@ class ValidationSet:
     def parts(self) -> list[list[int]]:
         """Indices of the questions that can be asked, in calls of an engine."""
         asked = [index for index, question in enumerate(self.questions) if len(question.prompt) < self.context]
-        return [asked[start : start + CHUNK_SIZE] for start in range(0, len(asked), CHUNK_SIZE)]
+        return [asked[start : start + BATCH_SIZE] for start in range(0, len(asked), BATCH_SIZE)]
 
     def digest(self) -> str:
         """Of what decides the answers and their scores."""

@@ -4,7 +4,7 @@ Student: the chat, then its response. Teacher: the same chat with the last quest
 together with the reference answer (Eq. 7), then the *student's* response ids, verbatim. Nothing is ever decoded
 and encoded again, so both read the same tokens at every response position.
 
-Knows nothing about models or Ray; how a chat becomes ids is `raft_ray.models.chat`'s.
+`raft_ray.models.chat` turns a chat into ids.
 """
 
 from __future__ import annotations

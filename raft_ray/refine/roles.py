@@ -57,7 +57,7 @@ def check_models(refine: RefineConfig, used: Sequence[str]) -> None:
             ".thinking: is for models that run here (path); an endpoint has its own settings": (
                 remote and model.thinking
             ),
-            f".tensor_parallel={parallel}: needs as many GPUs an engine; set {key}.num_gpus={parallel}": (
+            f".tensor_parallel={parallel}: needs as many GPUs per engine; set {key}.num_gpus={parallel}": (
                 max(parallel, model.num_gpus) > 1 and model.num_gpus != parallel
             ),
             ".base_url: must be an address such as http://localhost:8000/v1": (

@@ -8,7 +8,7 @@
     page.py, refine_page.py     a page's sections, of the parts in parts.py
     report.html.j2, report.css  how every page looks
 
-Knows nothing about models, Ray or training: whatever wrote the files, the reports read them.
+Reports are made of a run's files alone.
 """
 
 from __future__ import annotations

@@ -35,7 +35,7 @@ COLOURS = {"generate": "rollout", "score": "teacher", "learner": "forward_backwa
 SHOWN = 8
 """Steps in the picture of who worked when."""
 LANES = 8
-"""Lanes a role in it; more members than that are named in its note."""
+"""Lanes per role in it; more actors than that are named in its note."""
 WIDTH, LANE = 1080, 30
 """Its width, and a lane's height."""
 CHARACTER = 6.5
@@ -133,10 +133,10 @@ def timeline(run: Run) -> list[Part]:
     overlap, sleep_mode = run.setting("sync.max_staleness") != 0, bool(run.setting("rollout.sleep_mode"))
     limit, bars = bottleneck(found, overlap=overlap, sleep_mode=sleep_mode), []
     for role, load in found.items():
-        called = f"{role.capitalize()}s" + (f" ({load.members})" if load.members > 1 else "")
+        called = f"{role.capitalize()}s" + (f" ({load.actors})" if load.actors > 1 else "")
         waits = f"wait {format_percent(load.waiting)}" if load.waiting else ""
         bars.append(Bar(called, phase(role)[1], format_percent(load.busy), load.busy, waits))
-    note = "Share of the time that its members worked, over the whole run from the first step's training on."
+    note = "Share of the time that its actors worked, over the whole run from the first step's training on."
     busy = Figure("How busy each role was", note, bars=bars, css="whole")
     picture = _picture(inside, {step: begun[step] for step in shown}, until)
     return [*([("finding", limit.advice)] if limit else []), ("figures", [picture, busy])]
@@ -146,13 +146,11 @@ def _picture(spans: Sequence[Span], begun: Mapping[int, float], until: float) ->
     """What everyone did during some steps. `begun`: when each one's training began; `until`: the next one's, or inf."""
     last = max(begun)
     until = min(until, max(span.end for span in spans if span.role == "learner" and span.step == last))
-    members = sorted({(span.order, span.role, span.who) for span in spans if span.start < until})
-    by_role = {role: [who for _, _, who in group] for role, group in groupby(members, key=lambda member: member[1])}
+    actors = sorted({(span.order, span.role, span.who) for span in spans if span.start < until})
+    by_role = {role: [who for _, _, who in group] for role, group in groupby(actors, key=lambda actor: actor[1])}
     lanes = [who for all_ in by_role.values() for who in all_[:LANES]]
     drawn = [span for span in spans if span.who in lanes and span.start < until]
-    note = (
-        "A lane an actor, with the number of the step that the work was for. Vertical lines: a step's training begins."
-    )
+    note = "One lane per actor, with the step that the work was for. Vertical lines: a step's training begins."
     if more := [f"{len(all_) - LANES} more {role}s" for role, all_ in by_role.items() if len(all_) > LANES]:
         note += f" Not shown: {', '.join(more)}."
     places = {name: place for place, name in enumerate(PHASES)}
@@ -164,7 +162,7 @@ def _picture(spans: Sequence[Span], begun: Mapping[int, float], until: float) ->
 
 @styled
 def _lanes(label: str, lanes: list[str], spans: list[Span], begun: Mapping[int, float], until: float) -> Markup:
-    """A lane for each member, with its spans from the first step's beginning on. As wide as the page, so that on a
+    """A lane for each actor, with its spans from the first step's beginning on. As wide as the page, so that on a
     small screen it scrolls instead of shrinking its text."""
     since = min(begun.values())
     chart = Chart(label, "seconds since the pipeline began", WIDTH, LANE * len(lanes) + 56, left=70)

@@ -87,7 +87,7 @@ def read_span(where: str, value: dict[str, Any]) -> Span:
 
 
 def loads(spans: Iterable[Span], since: float, until: float) -> dict[str, Load]:
-    """The `Load` of each role that was there between `since` and `until` (seconds), in the order of `ROLES`. A member
+    """The `Load` of each role that was there between `since` and `until` (seconds), in the order of `ROLES`. A actor
     is there from its first span after its start on, and gone after its last one if its role went on to later steps
     without it: an actor that joined late or left early is no less busy for it. The time of evaluations between
     steps counts for nobody, nor does that between the learners' spans, when they restart or a run is resumed. Holds 16
@@ -110,7 +110,7 @@ def loads(spans: Iterable[Span], since: float, until: float) -> dict[str, Load]:
             steps[span.who] = max(steps[span.who], span.step)
     found: dict[str, Load] = {}
     for role in ROLES:
-        there, busy, waiting, scoring, members = 0.0, 0.0, 0.0, 0.0, 0
+        there, busy, waiting, scoring, actors = 0.0, 0.0, 0.0, 0.0, 0
         own = [who for who in times if who.partition("-")[0] == role]
         final = max((steps[who] for who in own), default=0)
         for who in own:
@@ -118,13 +118,13 @@ def loads(spans: Iterable[Span], since: float, until: float) -> dict[str, Load]:
             first = max(since, min(min(some[::2]) for some in times[who].values()))
             last = min(until, max(max(some[1::2]) for some in times[who].values())) if gone else until
             if first < last:
-                members += not gone
+                actors += not gone
                 there += covered(array("d", (first, last)), first, last)
                 busy += covered(times[who]["work"] + times[who]["score"], first, last)
                 waiting += covered(times[who]["wait"], first, last)
                 scoring += covered(times[who]["score"], first, last)
         if there:
-            found[role] = Load(members, _share(busy, there), _share(waiting, there), _share(scoring, there))
+            found[role] = Load(actors, _share(busy, there), _share(waiting, there), _share(scoring, there))
     return found
 
 

@@ -1,4 +1,4 @@
-"""What a run is doing, for the terminal. Knows nothing about Ray: it draws what `PipelineActor.status` returns."""
+"""Draws what a run is doing, as `PipelineActor.status` returns it, for the terminal."""
 
 from __future__ import annotations
 

@@ -23,7 +23,7 @@ from raft_ray.distill.order import Phase, RowOrder
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.drift import Drift
-from raft_ray.evaluate.validation import CHUNK_SIZE, Question, ValidationSet
+from raft_ray.evaluate.validation import BATCH_SIZE, Question, ValidationSet
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.runs.spans import read_spans
 
@@ -214,7 +214,7 @@ async def test_a_rank_hears_of_each_part_of_an_evaluation(start: Callable[..., S
         return await actor._answer(part)
 
     pipeline = start("eval.every=2", "learner.timeout=30", answer=answer)
-    questions = [Question("general", [1, 2], 4)] * (3 * CHUNK_SIZE)
+    questions = [Question("general", [1, 2], 4)] * (3 * BATCH_SIZE)
     pipeline._validation.questions = ValidationSet(questions, DomainMetric.auto, 10)
     await pipeline.begins()
     for complete in (False, False, True, True):

@@ -232,7 +232,7 @@ def test_accumulation_and_ranks_give_the_single_batchs_losses_and_gradients(
         assert whole.weight == 0.5
         assert whole.loss == pytest.approx(whole.sft + 0.5 * (whole.kl + WEIGHT * whole.rehearsal), rel=1e-6)
     assert bool(whole.drift) is bool(prompts[0])
-    assert bool(whole.mass) is distils
+    assert bool(whole.topk_mass) is distils
     for tokens, shares, keeps in cuts:
         cut, found = stepped(balancer, own, prompts, tokens, parts, share_prompt=shares, keep_graph=keeps)
         for name, value in vars(whole).items():

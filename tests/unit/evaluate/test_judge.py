@@ -19,7 +19,7 @@ from actors.refine.engines import model_of, plan_pool
 from raft_ray.config import Config, RefineModelConfig
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, RaftError
-from raft_ray.evaluate.judged import CHUNK_SIZE, JudgeResult, judge_answers
+from raft_ray.evaluate.judged import BATCH_SIZE, JudgeResult, judge_answers
 from raft_ray.evaluate.questions import OpenQuestion, Questions
 from raft_ray.refine.cache import CachedGenerate, CompletionStore
 from raft_ray.refine.generation import Completion, Generate, Request
@@ -82,7 +82,7 @@ def test_a_judge_reads_domain_and_open_answers_with_their_own_prompts_and_starts
     config: Config, store: CompletionStore
 ) -> None:
     model, seen = _Model(_grade), []
-    domain = [Case("q", "a", "bad" if number == 0 else f"good {number}") for number in range(2 * CHUNK_SIZE + 2)]
+    domain = [Case("q", "a", "bad" if number == 0 else f"good {number}") for number in range(2 * BATCH_SIZE + 2)]
     found = _judged(config, store, model, domain, [Case("q", "a", "c")], report=lambda *now: seen.append(now))
     # No batch of two: an endpoint that fails at both would seem to fail altogether.
     assert [len(texts) for texts in model.asked] == [65, 65, 1]

@@ -16,7 +16,7 @@ from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answers import Answer
 from raft_ray.evaluate.drift import Drift
 from raft_ray.evaluate.validation import (
-    CHUNK_SIZE,
+    BATCH_SIZE,
     best,
     evaluation_line,
     kept_steps,
@@ -120,7 +120,7 @@ def test_calls_of_engines_are_cut_alike_however_many_engines_there_are(source: s
     chat = load_chat(resolve(TINY), config.model)
     rows = list(read_table(source, config.data, split="train"))
     asked = make_validation_set(config, chat, 10**6, rows)
-    assert {len(part) for part in asked.parts()[:-1]} == {CHUNK_SIZE}
+    assert {len(part) for part in asked.parts()[:-1]} == {BATCH_SIZE}
     limits = [one.limit for one in asked.questions]
     assert limits == sorted(limits, reverse=True)
     assert asked.digest() != make_validation_set(config, chat, 10**6, rows[1:]).digest()

@@ -36,7 +36,7 @@ def line(**changes: object) -> str:
 @given(st.lists(some_span()), st.tuples(times, times))
 def test_loads_are_shares(spans: list[Span], edges: tuple[float, float]) -> None:
     for load in loads(spans, min(edges), max(edges)).values():
-        assert load.members > 0
+        assert load.actors > 0
         assert 0 <= load.busy <= 1
         assert 0 <= load.waiting <= 1
 
