@@ -17,7 +17,6 @@ unpickled that was not sealed. A rank that dies in between takes the group with 
 from __future__ import annotations
 
 import contextlib
-import hashlib
 import logging
 import os
 import shutil
@@ -43,6 +42,7 @@ from raft_ray.distill.order import RowOrder
 from raft_ray.distill.step import random_state, set_random_state
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.files import writing
+from raft_ray.hashing import text_hash
 from raft_ray.runs.trained import what_decides
 
 _logger = logging.getLogger(__name__)
@@ -159,7 +159,7 @@ class Checkpoints:
         self._rank, self._ranks = context.get_world_rank(), context.get_world_size()
         self._node, self._first = context.get_node_rank(), context.get_local_rank() == 0
         # Names the temporary folders of this run on every node, so that those of a killed process can be found.
-        self._prefix = f"raft-ray-{hashlib.sha256(str(task.storage).encode()).hexdigest()[:12]}-"
+        self._prefix = f"raft-ray-{text_hash(str(task.storage))[:12]}-"
         reported = ray.train.get_checkpoint()
         self._name = Path(reported.path).name if reported is not None else task.start
         self._state: TrainingState | None = None

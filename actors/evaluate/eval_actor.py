@@ -5,7 +5,6 @@ What is read off probabilities instead is `actors.evaluate.score_actor`'s.
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Iterable
 from itertools import groupby
@@ -24,6 +23,7 @@ from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
 from raft_ray.evaluate.questions import KINDS, AnswerId, Questions, sampled
 from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.evaluate.versions import VLLM
+from raft_ray.hashing import text_hash
 from raft_ray.models.chat import Chat
 from raft_ray.models.probe import PROBE_TOKENS, Probe, shortened
 
@@ -92,7 +92,7 @@ class EvalActor:
         }
         # Only a whole call is taken as known: which prompts it has decides how floating-point numbers are rounded.
         model = [self.identity, self.context, shown(self.config.model), VLLM]
-        call = hashlib.sha256(json.dumps([model, list(prompts), asked]).encode()).hexdigest()
+        call = text_hash(json.dumps([model, list(prompts), asked]))
         new = {} if call in self.known else {call: self.engine.generate(**asked)}
         written = self.known.pop(call, None) or new[call]
         for key, (ids, cut) in zip(prompts, written, strict=True):

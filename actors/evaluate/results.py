@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 from pathlib import Path
 from typing import Any
@@ -19,6 +18,7 @@ from raft_ray.evaluate.judged import load_judge_prompts
 from raft_ray.evaluate.questions import load_questions
 from raft_ray.evaluate.versions import SCORER
 from raft_ray.files import write_whole
+from raft_ray.hashing import text_hash
 from raft_ray.report.inputs import Blocks, read_evaluation
 from raft_ray.runs.trained import read_trained
 
@@ -70,7 +70,7 @@ def inputs(config: Config, test_rows: list[Row] | None) -> dict[str, str]:
         prompts = load_judge_prompts(config.eval)
         found |= {"eval.judge_prompt": prompts["domain"], "eval.open_prompt": prompts["open"]}
         found["eval.judges"] = [identity(config, name) for name in config.eval.judges]
-    return {key: hashlib.sha256(repr(value).encode()).hexdigest()[:12] for key, value in found.items()}
+    return {key: text_hash(repr(value))[:12] for key, value in found.items()}
 
 
 def check_same_models(run_dir: Path, folders: dict[str, str]) -> None:

@@ -8,7 +8,6 @@ teacher reads, are those of section `teacher`. What is measured is `raft_ray.ref
 
 from __future__ import annotations
 
-import hashlib
 import json
 import math
 import os
@@ -29,6 +28,7 @@ from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.errors import DataError, RaftError
 from raft_ray.files import write_whole
+from raft_ray.hashing import text_hash
 from raft_ray.models import load_chat, load_model, model_context, settled, source
 from raft_ray.models.locations import model_identity
 from raft_ray.models.prompts import PromptEncoder, load_teacher_template
@@ -131,4 +131,4 @@ def _fingerprint(config: Config, files: list[Path], template: str | None) -> str
     own = config.model
     model = (model_identity(source(own)), own.dtype.value, own.context, own.thinking)
     reads = (template, config.teacher.on_long_reference.value)
-    return hashlib.sha256(json.dumps([model, reads, facts]).encode()).hexdigest()
+    return text_hash(json.dumps([model, reads, facts]))

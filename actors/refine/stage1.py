@@ -38,7 +38,7 @@ from raft_ray.config import Config
 from raft_ray.config.settings import load
 from raft_ray.data import RowTable, Slice
 from raft_ray.errors import ConfigError, RaftError
-from raft_ray.models.templates import prompt_hash
+from raft_ray.hashing import text_hash
 from raft_ray.refine.cache import CachedGenerate, Counts, spending
 from raft_ray.refine.embed import make_embedder
 from raft_ray.refine.gap import GAP, VALUES
@@ -83,7 +83,7 @@ def refine_rows(
         )
     prompts = load_templates(config.refine)
     names = {name: identity(config, name) for name in models_used(config.refine)}
-    hashes = {name: prompt_hash(text) for name, text in prompts.items()}
+    hashes = {name: text_hash(text) for name, text in prompts.items()}
     settings = fingerprint(config, hashes, names)
     out.mkdir(parents=True, exist_ok=True)
     progress(0, len(rows))  # What is there takes a while to compare.

@@ -8,7 +8,6 @@ address must be known from elsewhere, too.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 import sys
@@ -21,6 +20,7 @@ import psutil
 
 from raft_ray.errors import RaftError
 from raft_ray.files import write_whole
+from raft_ray.hashing import text_hash
 from raft_ray.json_files import read_json
 
 NAMESPACE = "raft-ray"
@@ -31,7 +31,7 @@ _TIMEOUT = 60.0
 
 def actor_name(run_dir: Path) -> str:
     """Name of the pipeline actor that trains in `run_dir`."""
-    return f"pipeline-{hashlib.sha256(str(run_dir).encode()).hexdigest()[:16]}"
+    return f"pipeline-{text_hash(str(run_dir))[:16]}"
 
 
 @contextmanager

@@ -7,7 +7,6 @@ It authenticates by token, as the clusters of `cluster/` do: whoever reaches Ray
 
 from __future__ import annotations
 
-import hashlib
 import logging
 import math
 import os
@@ -34,6 +33,7 @@ from raft_ray.config import Config
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.files import home, writing
+from raft_ray.hashing import text_hash
 from raft_ray.interrupts import interrupts
 from raft_ray.machine import cores, gpu_users
 
@@ -344,7 +344,7 @@ def own_tmp(run_dir: Path) -> Iterator[None]:
     """Actors of the run that log to a file have a temporary folder of the run's own on their node; when the block ends,
     it is removed here and, if it ends well, on all other nodes. What vLLM and multiprocessing put there would stay:
     actors end by a signal."""
-    os.environ[_TMP] = f"raft-ray-tmp-{hashlib.sha256(f'{os.getuid()} {run_dir}'.encode()).hexdigest()[:12]}"
+    os.environ[_TMP] = f"raft-ray-tmp-{text_hash(f'{os.getuid()} {run_dir}')[:12]}"
     try:
         yield
         if not is_local():

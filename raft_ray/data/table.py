@@ -7,7 +7,6 @@ another time.
 
 from __future__ import annotations
 
-import hashlib
 import json
 import os
 import tempfile
@@ -25,6 +24,7 @@ from raft_ray.data.messages import Messages
 from raft_ray.data.rows import BadRow, Check, Row, check_rows, iterate
 from raft_ray.data.sources import Source, Split
 from raft_ray.files import writing
+from raft_ray.hashing import text_hash
 
 MOST = 1024
 """Slices of a source."""
@@ -155,4 +155,4 @@ def read_table(source: Source, config: DataConfig, *, split: Split, check: Check
 def digest(row: Row) -> int:
     """Of all that a row says, and of its index."""
     text = json.dumps([row.index, row.messages, row.answer, row.answers, row.rewrite, row.fused], ensure_ascii=False)
-    return int.from_bytes(hashlib.sha256(text.encode()).digest())
+    return int(text_hash(text), 16)

@@ -20,7 +20,8 @@ from raft_ray.data.normalise import visible
 from raft_ray.errors import ConfigError
 from raft_ray.evaluate.questions import OpenQuestion, chat_of
 from raft_ray.evaluate.subset import equal_parts
-from raft_ray.models.templates import load_prompt, prompt_hash
+from raft_ray.hashing import text_hash
+from raft_ray.models.templates import load_prompt
 from raft_ray.refine.cache import CachedGenerate, usage
 from raft_ray.refine.judges import JUDGE_FIELDS, Case, JudgeScore, LlmJudge, conversation
 from raft_ray.refine.roles import SELF, check_model_judges, is_local_model, model_config
@@ -208,4 +209,4 @@ def _judges(
         values = [value(score) for score in result.scores if score is not None]
         trail = {"answered": len(values), "failures": result.failures, "usage": result.usage}
         judges[name] = {key: fmean(values) if values else None, **trail}
-    return {"prompt": {"file": prompt_file, "hash": prompt_hash(prompt)}, "judges": judges}
+    return {"prompt": {"file": prompt_file, "hash": text_hash(prompt)}, "judges": judges}

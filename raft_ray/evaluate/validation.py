@@ -11,7 +11,6 @@ Scores are those of the evaluation at the end (`domain`, `ifeval`, `answers`, `d
 
 from __future__ import annotations
 
-import hashlib
 import json
 import random
 from collections.abc import Iterable, Mapping, Sequence
@@ -28,6 +27,7 @@ from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import domain, ifeval
 from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
 from raft_ray.evaluate.subset import subset
+from raft_ray.hashing import text_hash
 
 if TYPE_CHECKING:
     from raft_ray.evaluate.drift import Drift
@@ -82,7 +82,7 @@ class ValidationSet:
     def digest(self) -> str:
         """Of what decides the answers and their scores."""
         said = [[q.kind, q.prompt, q.limit, q.answers, q.ifeval and q.ifeval.key] for q in self.questions]
-        return hashlib.sha256(json.dumps([said, self.metric, self.context]).encode()).hexdigest()[:16]
+        return text_hash(json.dumps([said, self.metric, self.context]))[:16]
 
     def general_pairs(self, answers: Mapping[int, Answer]) -> list[tuple[list[int], list[int]]]:
         """Prompt ids and response ids of the general questions that were answered."""

@@ -5,7 +5,6 @@ All functions take such names. Torch and transformers are imported inside the fu
 
 from __future__ import annotations
 
-import hashlib
 import os
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
@@ -15,6 +14,7 @@ from typing import TYPE_CHECKING, Any
 
 from raft_ray.config import Config, LoraBase, LoraConfig, ModelConfig
 from raft_ray.errors import ModelError, first_line
+from raft_ray.hashing import text_hash
 from raft_ray.hub import fetch
 from raft_ray.json_files import read_json
 from raft_ray.models import adapters, load_checks, locations, rope
@@ -42,7 +42,7 @@ def resolve(name: str, config: ModelConfig | None = None) -> str:
     original = weights_folder(base, config)
     # With the rounding: no node may keep what was merged in another way.
     made_of = f"{locations.model_identity(locations.adapted(original, adapter))}, dithered"
-    name = MERGED + hashlib.sha256(made_of.encode()).hexdigest()[:16]
+    name = MERGED + text_hash(made_of)[:16]
     return cached(name, partial(write_merged, original, adapter, config))
 
 

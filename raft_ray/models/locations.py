@@ -17,6 +17,7 @@ from pathlib import Path
 from raft_ray.config import ModelConfig
 from raft_ray.errors import ModelError
 from raft_ray.files import home
+from raft_ray.hashing import text_hash
 from raft_ray.hub import split_revision
 from raft_ray.models.adapter_folder import adapter_folder, base_name, is_adapter
 from raft_ray.models.builtin import BUILT_IN, builtin_folder
@@ -170,7 +171,7 @@ def model_identity(name: str) -> str:
     base, adapter = split(name)
     if adapter is not None:
         both = f"{model_identity(base)} {files_identity(adapter_folder(adapter))}"
-        return hashlib.sha256(both.encode()).hexdigest()
+        return text_hash(both)
     folder = base_folder(base)
     return files_identity(Path(folder)) if Path(folder).is_dir() else folder
 

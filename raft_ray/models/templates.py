@@ -6,7 +6,6 @@ template.
 
 from __future__ import annotations
 
-import hashlib
 import re
 from collections.abc import Sequence
 from os.path import isfile
@@ -59,8 +58,3 @@ def literals(template: str, fields: tuple[str, ...]) -> list[str]:
     """The template's own words: its lines cut at the fields, stripped, empty pieces left out."""
     pieces = re.split("{(?:" + "|".join(map(re.escape, fields)) + ")}|\n", template)
     return [piece.strip() for piece in pieces if piece.strip()]
-
-
-def prompt_hash(text: str) -> str:
-    """Tells prompts apart in a record of what was made with them: the text's SHA-256, in hex."""
-    return hashlib.sha256(text.encode("utf-8")).hexdigest()

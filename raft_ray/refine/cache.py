@@ -9,7 +9,6 @@ So a run that goes on generates nothing again, and a changed setting only what i
 from __future__ import annotations
 
 import fcntl
-import hashlib
 import json
 import sqlite3
 import time
@@ -24,6 +23,7 @@ from typing import Any, Protocol, Unpack
 
 from raft_ray.config import RefineConfig, RefineModelConfig
 from raft_ray.errors import RaftError
+from raft_ray.hashing import text_hash
 from raft_ray.refine.generation import Completion, Generate, Request, Sampling
 
 Counts = dict[tuple[str, str], float]
@@ -224,4 +224,4 @@ def spending(counts: Counts, before: Counts, refine: RefineConfig) -> dict[str, 
 
 def _key(parts: list[Any]) -> bytes:
     text = json.dumps(parts, ensure_ascii=False, sort_keys=True)
-    return hashlib.sha256(text.encode("utf-8", "surrogatepass")).digest()
+    return bytes.fromhex(text_hash(text))

@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NotRequired, Protocol, TypedDict, Unpack
+
+from raft_ray.hashing import text_seed
 
 Message = dict[str, str]
 """`role` and `content`."""
@@ -47,7 +48,7 @@ class Completion:
 def request_seed(seed: int, request: Request) -> int:
     """The seed of a request's own text, in [0, 2³¹): what else is asked for with it, or before, changes nothing."""
     asked = json.dumps([seed, request.chat, request.sample_index], ensure_ascii=False)
-    return int.from_bytes(hashlib.sha256(asked.encode("utf-8", "surrogatepass")).digest()[:4]) % 2**31
+    return text_seed(asked)
 
 
 class Sampling(TypedDict):

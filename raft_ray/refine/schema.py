@@ -25,6 +25,7 @@ from raft_ray.data import Slice
 from raft_ray.data.sources import SUMMARY
 from raft_ray.errors import DataError, ResumeError, first_line
 from raft_ray.files import write_whole, writing
+from raft_ray.hashing import text_hash
 from raft_ray.models.locations import model_identity
 from raft_ray.refine.generation import Message
 
@@ -111,7 +112,7 @@ def fingerprint(config: Config, prompts: Mapping[str, str], identities: Mapping[
     refine = {name: value for name, value in asdict(config.refine).items() if name not in _NOT_IN_THE_ROWS}
     embedder = model_identity(config.refine.embedder)
     text = json.dumps([refine, embedder, config.run.seed, dict(prompts), dict(identities)], sort_keys=True, default=str)
-    return hashlib.sha256(text.encode()).hexdigest()
+    return text_hash(text)
 
 
 def part_name(part: Slice) -> str:

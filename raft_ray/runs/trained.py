@@ -6,7 +6,6 @@ as hashes, since a model is passed on and its user's paths need not be.
 
 from __future__ import annotations
 
-import hashlib
 import json
 from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass
@@ -20,6 +19,7 @@ from raft_ray.config.resume import changed, deciding
 from raft_ray.config.settings import flatten
 from raft_ray.errors import ConfigError, RaftError, ResumeError
 from raft_ray.files import home, write_whole
+from raft_ray.hashing import text_hash
 from raft_ray.json_files import read_json
 from raft_ray.models.loading import stretched_context
 from raft_ray.models.locations import files_identity, model_identity
@@ -95,7 +95,7 @@ def check_same_base(settings: Mapping[str, str], config: Config, instead: str) -
 def hashed(values: Mapping[str, Any]) -> dict[str, str]:
     """`Trained.settings` of what `what_decides` says."""
     texts = {key: json.dumps(value, sort_keys=True) for key, value in values.items()}
-    return {key: hashlib.sha256(text.encode()).hexdigest()[:12] for key, text in texts.items()}
+    return {key: text_hash(text)[:12] for key, text in texts.items()}
 
 
 def read_trained(model: Path) -> Trained | None:

@@ -20,7 +20,7 @@ from raft_ray.evaluate.judged import (
     open_part,
 )
 from raft_ray.evaluate.questions import OpenQuestion
-from raft_ray.models.templates import prompt_hash
+from raft_ray.hashing import text_hash
 from raft_ray.refine.judges import GRADE_SCHEMA, Case
 
 USAGE = {"asks": 1, "input_tokens": 1, "output_tokens": 2, "cost": 0.0}
@@ -64,7 +64,7 @@ def test_the_domain_part_keeps_what_each_judge_said_and_failed_at() -> None:
     assert correct == [False, True, False, False]
     assert part == {
         "unjudged": 1,
-        "prompt": {"file": "judge_domain", "hash": prompt_hash("the prompt")},
+        "prompt": {"file": "judge_domain", "hash": text_hash("the prompt")},
         "judges": {
             "big": {"right": 2 / 3, "answered": 3, "failures": {"not_json": 1}, "usage": USAGE},
             "small": {"right": 0.5, "answered": 2, "failures": {"failed": 1, "too_long": 1}, "usage": USAGE},
@@ -87,7 +87,7 @@ def test_an_open_question_scores_the_mean_of_its_grades_over_judges_and_turns() 
     assert part["by_category"] == {"things": pytest.approx(0.55), "talk": pytest.approx(0.6)}
     assert part["judges"]["big"] == {"score": 0.5, "answered": 4, "failures": {"failed": 1}, "usage": USAGE}
     assert part["judges"]["small"]["score"] == pytest.approx(2.0 / 3)
-    assert part["prompt"] == {"file": "judge_open", "hash": prompt_hash("p")}
+    assert part["prompt"] == {"file": "judge_open", "hash": text_hash("p")}
 
 
 def test_what_judges_say_is_told_by_question_and_turn() -> None:

@@ -11,7 +11,8 @@ from fake_models import FakeModel
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from raft_ray.models.templates import load_prompt, prompt_hash
+from raft_ray.hashing import text_hash
+from raft_ray.models.templates import load_prompt
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.agreement import SAMPLE, agreement
 from raft_ray.refine.generation import Completion
@@ -118,8 +119,8 @@ def test_the_shipped_prompt_and_the_schema_ask_for_what_is_read() -> None:
 
 
 def test_a_prompt_is_told_by_its_text() -> None:
-    assert prompt_hash("abc") == "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"
-    assert prompt_hash("abc ") != prompt_hash("abc")
+    assert text_hash("abc") == "ba7816bf8f01cfea414140de5dae2223b00361a396177a9cb410ff61f20015ad"
+    assert text_hash("abc ") != text_hash("abc")
 
 
 BLOCKS = [
