@@ -34,7 +34,7 @@ def export_model(
     """Write `folder`: the packed `weights` with the original's config, generation config, tokenizer and processors.
     Generation stops on every token on which the run did.
 
-    Weights are safetensors of at most 5 GB per file, in `model.dtype`. An older `folder` is replaced once the new one is
+    Weights are safetensors of up to 5 GB per file, in `model.dtype`. An older `folder` is replaced once the new one is
     complete. `trained` says of what it is, in the folder as well. The files of an `adapter`
     (`raft_ray.models.adapters.adapter_files`), which the weights hold merged, go to `adapter_folder(folder)`; where no
     weights were packed, it is merged into the original's.
