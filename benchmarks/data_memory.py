@@ -23,7 +23,7 @@ import pyarrow.parquet as pq
 from raft_ray.config import DataConfig
 from raft_ray.data import Row, read_table
 
-FORMATS = ("jsonl", "json", "csv", "parquet", "jsonl.gz")
+FORMATS = ("jsonl", "json", "csv", "parquet", "arrow", "jsonl.gz", "jsonl.zst")
 _FIRST = 1_000
 _LIMIT = 1.1
 
@@ -66,14 +66,14 @@ def measure(path: Path) -> tuple[float, float]:
 
 def write(path: Path, count: int) -> None:
     """Rows of some 200 characters."""
-    if path.suffix == ".parquet":
+    if table_writer := {".parquet": pq.ParquetWriter, ".arrow": pa.ipc.new_file}.get(path.suffix):
         schema = pa.schema([("prompt", pa.string()), ("answer", pa.string())])
-        with pq.ParquetWriter(path, schema) as writer:
+        with table_writer(path, schema) as writer:
             for first in range(0, count, 10_000):
                 part = [record(number) for number in range(first, min(first + 10_000, count))]
                 writer.write_table(pa.Table.from_pylist(part, schema=schema))
         return
-    with pa.output_stream(str(path), compression="gzip" if path.suffix == ".gz" else None) as file:
+    with pa.output_stream(str(path)) as file:  # Compressed as its name says.
         for line in lines(path.suffixes[0], count):
             file.write(line.encode())
 
