@@ -118,7 +118,9 @@ def semantic_filter(
 ) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.bool_]]:
     """Eqs. 2-3: `s = cos(φ(y), φ(ỹ))`, and which rows have `s ≥ τ`. `gold`, `rewrite`: φ(y) and φ(ỹ), `[N, d]`. Returns
     similarity `[N]` float64 in [-1, 1], 0 where either vector is zero; accepted `[N]` bool. Raises `ValueError` for
-    shapes that differ or are not `[N, d]`, and for embeddings that are not finite."""
+    shapes that differ or are not `[N, d]`, for embeddings that are not finite, and for a τ that is NaN."""
+    if np.isnan(tau):
+        raise ValueError("tau must be a number, got NaN")
     gold_ND = np.asarray(gold, dtype=np.float64)
     rewrite_ND = np.asarray(rewrite, dtype=np.float64)
     if gold_ND.ndim != 2 or gold_ND.shape != rewrite_ND.shape:
@@ -131,6 +133,6 @@ def semantic_filter(
 
 
 def _unit(vectors_ND: npt.NDArray[np.float64]) -> npt.NDArray[np.float64]:
-    """Rows scaled to length 1; zero rows stay zero. Squares of float32, which embeddings are, cannot overflow."""
-    length_N1 = np.linalg.norm(vectors_ND, axis=1, keepdims=True)
+    """Rows scaled to length 1; zero rows stay zero."""
+    length_N1 = np.hypot.reduce(vectors_ND, axis=1, keepdims=True)  # Squares could overflow, or vanish.
     return np.divide(vectors_ND, length_N1, out=np.zeros_like(vectors_ND), where=length_N1 > 0)

@@ -258,3 +258,14 @@ def test_a_prompt_file_is_shipped_or_anywhere_and_has_its_fields(
         load_prompt(str(file), ("prompt", "answer", "rewrite"), "refine.fuse_prompt")
     with pytest.raises(ConfigError, match=r"refine\.rewrite_prompt=rewriet: no such prompt file.*rewrite"):
         load_prompt("rewriet", ("prompt",), "refine.rewrite_prompt")
+
+
+def test_values_whose_squares_overflow_or_vanish_still_have_a_cosine() -> None:
+    similarity, _ = semantic_filter([[1e200, 1e200], [1e-200, 0.0]], [[1e200, 0.0], [1e-200, 1e-200]], 0.0)
+    assert similarity == pytest.approx([0.5**0.5] * 2)
+    assert semantic_filter([[-2.0]], [[3.0]], 0.0)[0] == [-1.0]
+
+
+def test_a_threshold_that_is_no_number_is_an_error() -> None:
+    with pytest.raises(ValueError, match="tau must be a number"):
+        semantic_filter([[1.0]], [[1.0]], np.nan)
