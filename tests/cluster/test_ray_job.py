@@ -98,7 +98,10 @@ def test_the_script_succeeds_with_its_job_alone_and_a_stopped_job_keeps_its_step
     config = make_config(run := tmp_path / "run", *endless)
     settings.save(config, tmp_path / "config.yaml")
     script, options = [ROOT / "cluster/submit.sh", tmp_path / "config.yaml"], {"env": head.environment, "text": True}
-    assert subprocess.run([*script, "--help"], **options, capture_output=True, timeout=120).returncode == 0
+    bare = {name: value for name, value in head.environment.items() if name != "RAY_AUTH_MODE"}  # The script sets it.
+    assert (
+        subprocess.run([*script, "--help"], **options | {"env": bare}, capture_output=True, timeout=120).returncode == 0
+    )
     with subprocess.Popen([*script, "--run-dir", run], **options, stdout=subprocess.PIPE) as following:
         job = next(found[1] for line in following.stdout if (found := re.search(r"ray job stop ([\w-]+)", line)))
         while following.poll() is None and not steps_done(run):

@@ -67,6 +67,10 @@ def test_all_methods_are_compared_and_a_failed_one_loses_none(
     ]
     assert result["main"] == json.loads((run / "eval.json").read_text())["main"] == "raft"
     assert list(result["failed"]) == ["broken/seed0"]
+    assert result["validation_questions"] == 0
+    for file, empty in (("metrics", ("kl_loss", "lambda")), ("trace", ("version",))):
+        lines = (run / f"methods/sdft/seed0/{file}.jsonl").read_text().splitlines()
+        assert {json.loads(line)[key] for line in lines for key in empty} == {None}
     seconds = {name: method["seconds"] and method["seconds"]["mean"] for name, method in result["methods"].items()}
     steps = map(json.loads, (run / "methods/sft/seed0/metrics.jsonl").read_text().splitlines())
     assert seconds["wise"] == seconds["sft"] == pytest.approx(sum(step["seconds"]["total"] for step in steps))

@@ -37,3 +37,5 @@ def test_a_socket_without_a_listener_is_an_error(monkeypatch: pytest.MonkeyPatch
     monkeypatch.setenv(VARIABLE, str(tmp_path / "nobody"))
     with pytest.raises(OSError, match="No such file"):
         announce("rollout-0", "generating")
+    monkeypatch.delenv(VARIABLE)
+    announce("rollout-0", "generating", 3)

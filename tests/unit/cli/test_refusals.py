@@ -18,6 +18,12 @@ BAD_CONFIGS = """
 run smoke learner.lrr=1 | unknown key learner.lrr | did you mean learner.lr?
 run smoke distil.temp=2 | unknown key distil.temp | did you mean distill.temperature?
 run smoke learner.batch=8 | unknown key learner.batch | did you mean learner.global_batch_size?
+run smoke distill.ema_beta=1 | distill.ema_beta=1 | less than 1
+run smoke distill.balance=EMA | one of ema, fixed
+run smoke run.storage=ftp://host/raft | no file system ftp | known: file, s3, gs
+show-config smok | no preset is called smok
+eval smoke eval.general_rows=0 | eval.general_rows=0 | at least 1
+eval smoke eval.judge_max_new_tokens=0 | eval.judge_max_new_tokens=0 | at least 1
 run smoke rollout.tries=2 | unknown key rollout.tries | did you mean rollout.max_failures?
 run smoke distill.rehearsal.share=4 | unknown key distill.rehearsal.share | did you mean distill.rehearsal.rows?
 run smoke eval.batch_size=1 | unknown key eval.batch_size | did you mean eval.batch?

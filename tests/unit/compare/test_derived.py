@@ -234,3 +234,8 @@ def test_a_folder_that_cannot_be_written_or_read_is_refused(
     with pytest.raises(ModelError, match=r"parameters are not those of .*odd\.weight"):
         derive_folder(tiny_model, tuned_folder, tmp_path / "new", prune)
     assert not (tmp_path / "new").exists()
+
+
+def test_equal_scores_are_kept_from_the_front() -> None:
+    pruned = fapm({"w": torch.full((10,), 2.0)}, {"w": torch.full((10,), 3.0)}, 0.7)
+    assert pruned["w"].tolist() == [3.0] * 3 + [2.0] * 7

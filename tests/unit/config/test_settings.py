@@ -202,6 +202,8 @@ def test_a_baseline_has_its_overrides_its_method_and_its_own_target() -> None:
     assert (baseline.distill.method, baseline.distill.target) == (Method.sft, Target.auto)
     assert (baseline.learner.lr, baseline.run.seed, baseline.run.baselines) == (3e-4, 5, [])
     assert config.learner.lr == 5e-6
+    assert "learner.lr=x: takes a number" in refused("run.baselines=[sft]", "run.overrides.sft.learner.lr=x")
+    assert fine("run.baselines=[sft,sft]").run.baselines == ["sft"]
 
 
 def test_a_baseline_beside_asft_is_what_its_name_says() -> None:
@@ -323,6 +325,8 @@ def test_models_of_stage_1_are_named_in_files_and_overrides(workspace: Path) -> 
         ("refine.models.big={path: x, retries: -1}", "refine.models.big.retries=-1: must be at least 0"),
         ("refine.models.big={path: x, actors: 0}", "refine.models.big.actors=0: must be at least 1"),
         ("refine.max_workers=1", "refine.max_workers=1: below refine.workers=2"),
+        ("refine.models.big={path: x, concurrency: 0}", "refine.models.big.concurrency=0: must be at least 1"),
+        ("refine.models.big={path: x, timeout: 0}", "refine.models.big.timeout=0.0: must be greater than 0"),
     ],
 )
 def test_a_model_of_stage_1_that_is_amiss_is_told_by_its_key(override: str, message: str) -> None:

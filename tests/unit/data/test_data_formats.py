@@ -202,6 +202,8 @@ BAD_LINES = [
     (chat({**USER, "content": [{"type": "text", "text": "a", "x": 1}]}, REPLY), "part 1 of message 1 has a field 'x'"),
     (chat({**USER, "content": ["a"]}, REPLY), "part 1 of message 1 is of type 'str'"),
     (chat({**USER, "content": []}, REPLY), "content of message 1 is not text (list)"),
+    (chat(), "field 'messages' is not a list of messages"),
+    (chat(REPLY), "messages have no user message right before the answer"),
 ]
 
 
@@ -242,6 +244,9 @@ def test_what_no_row_can_honour_is_one_line_with_file_line_and_field(tmp_path: P
         ("data.csv", b'prompt,answer\nq,a\n"q,a\nq,a\n', "data.csv: line 3: a quotation mark opens there and is not"),
         ("data.arrow", b"x" * 20, "data.arrow cannot be read as Arrow"),
         ("data.jsonl", b"", "the data set is empty"),
+        ("blank.jsonl", b"\n \n", "the data set is empty"),
+        ("missing.parquet", None, "no such file"),
+        ("missing.csv", None, "no such file"),
     ],
 )
 def test_a_source_that_cannot_be_used_is_one_line_that_names_key_file_and_fix(

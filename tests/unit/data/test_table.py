@@ -108,6 +108,7 @@ def test_data_sets_and_domains_are_read_into_tables(tmp_path: Path) -> None:
     for source in (str(tmp_path / "saved"), str(tmp_path / "by split"), "domain:chemistry:20"):
         table = read_table(source, CONFIG, split="train")
         assert list(table) == read_rows(source, CONFIG, split="train")[0]
+    assert len(table_of(tmp_path / "by split")) == 10
 
 
 def test_a_check_makes_rows_bad_once_and_for_all(tmp_path: Path) -> None:

@@ -246,3 +246,7 @@ def test_a_phase_of_a_step_takes_what_its_busiest_actor_worked() -> None:
         metrics.worked(7, "rollout", who, seconds)
     assert metrics.phases(7) == {"rollout": 4.0}
     assert not metrics.work
+
+
+def test_it_goes_to_the_nearest_bound_at_once() -> None:
+    assert [ElasticPolicy(2, 4).target(n, roles(n, 0.0, 1.0)) for n in (1, 9)] == [2, 4]

@@ -271,3 +271,11 @@ def test_a_chunk_that_comes_back_after_its_step_is_done_changes_nothing() -> Non
     ledger.returned(rollout_batch)
     assert ledger.take(1) is None
     assert (ledger.capacity.free, ledger.capacity.in_flight, ledger.waiting) == (free, 0, 0)
+
+
+def test_a_batch_that_comes_back_goes_first_and_keeps_its_slots() -> None:
+    ledger = Ledger(RowOrder(rows=8, batch=2, epochs=1, seed=0), 1)
+    first, _ = ledger.take(1), ledger.take(1)
+    ledger.returned(first)
+    assert (ledger.waiting, ledger.capacity.free) == (2, 0)
+    assert ledger.take(1) == first

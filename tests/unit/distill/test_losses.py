@@ -252,3 +252,12 @@ def test_lambda_has_bounds_from_which_it_comes_back_and_goes_on_from_its_saved_s
         assert (balancer.weight, balancer.mean) == (other.weight, other.mean)
     with pytest.raises(ValueError, match="finite"):
         balancer.update(math.nan)
+
+
+def test_a_student_that_equals_its_teacher_has_no_kl_and_no_gradient() -> None:
+    hidden, head, _, _, mask = problem(2, 5, 12, 6, 4, 0, 3)
+    state = hidden.flatten(0, 1).requires_grad_()
+    top = (state.detach() @ head.T).log_softmax(-1).topk(6)
+    kl = topk_kl_from_hidden(state, head, top.indices, top.values, token_weights(mask).flatten(), 1.5)
+    assert abs(kl.item()) < 1e-6
+    assert torch.autograd.grad(kl, state)[0].abs().max() < 1e-6

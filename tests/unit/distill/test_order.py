@@ -192,3 +192,8 @@ def test_the_latest_rehearsal_kl_is_shown_between_its_steps_but_not_recorded(tmp
         records.add(step, [], {"seconds": {}, "rehearsal_kl": kl})
     assert (records.last["rehearsal_rows"], records.last["rehearsal_kl"]) == (0, 0.25)
     assert (tmp_path / "metrics.jsonl").read_text().count("0.25") == 1
+
+
+def test_rows_are_admitted_all_or_none() -> None:
+    capacity = Capacity(batch=4, max_staleness=0)
+    assert (capacity.admit(3), capacity.admit(2), capacity.in_flight) == (True, False, 3)

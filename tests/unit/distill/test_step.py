@@ -350,3 +350,8 @@ def test_a_teacher_does_not_pad_short_rows_to_much_longer_ones() -> None:
     lengths = [100, 400, 90, 380, 110, 95]
     assert list(forward_passes([([1] * (length - 5), [2] * 5) for length in lengths], 4096)) == [[1, 3], [4, 0, 5, 2]]
     assert list(micro_batches(lengths, 4096)) == [[1, 3, 4, 0, 5, 2]]
+
+
+def test_the_balance_counts_the_weight_of_the_kl() -> None:
+    found = [StepLosses(0.0, 2.0, kl, weight).ce_kl_ratio for kl, weight in ((0.5, 8.0), (None, None), (0.5, 0.0))]
+    assert found == [0.5, None, None]

@@ -83,6 +83,7 @@ from raft_ray.evaluate.domain import contains, domain_scores, exact
         ("1. Add them.\n2. Halve it.\nThe answer is 7.", "2", False),
         ("Step 1: add.\nStep 2: halve.\nThat is 2.", "2", True),
         ("2. That is all.", "2", True),
+        ('"In" is its symbol', "In", True),
     ],
 )
 def test_an_answer_is_found_whole_whatever_stands_around_it(response: str, answer: str, right: bool) -> None:
@@ -129,6 +130,7 @@ def test_exact_is_the_answer_and_nothing_else(response: str, answers: list[str],
         ("exact", ("contains", "exact"), "exact"),
         ("letter", ("contains", "choice", "letter"), "letter"),
         ("judged", ("contains", "judged"), "judged"),
+        ("auto", ("contains", "exact", "judged"), "contains"),
     ],
 )
 def test_every_measure_is_kept_and_one_counts(metric: str, taken: tuple[str, ...], chosen: str) -> None:

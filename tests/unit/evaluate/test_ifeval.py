@@ -198,3 +198,16 @@ def test_a_missing_sentence_splitter_is_not_downloaded(monkeypatch: pytest.Monke
 def _hide(monkeypatch: pytest.MonkeyPatch, package: str) -> None:
     find = importlib.util.find_spec
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None if name == package else find(name))
+
+
+def test_scores_are_those_of_lm_eval() -> None:
+    prompts = [one for one in load_prompts(None, seed=0) if one.key not in DRAWN]
+    texts = ["", "* one\n* two\n\nP.S. done", "ALL CAPITALS HERE. IT IS ENGLISH TEXT"]
+    texts += ["Sure, here:\n<<Title>>\nIs it? No.", *(one.prompt for one in prompts[:20])]
+    said = [texts[index % len(texts)] for index in range(len(prompts))]
+    ours, utils = accuracies(prompts, said), ifeval.verifiers()
+    rows = [utils.process_results(vars(one), [text]) for one, text in zip(prompts, said, strict=True)]
+    for kind in ("strict", "loose"):
+        assert ours[f"prompt_{kind}"] == sum(row[f"prompt_level_{kind}_acc"] for row in rows) / 539
+        assert ours[f"instruction_{kind}"] == utils.agg_inst_level_acc([row[f"inst_level_{kind}_acc"] for row in rows])
+    assert 0 < ours["prompt_strict"] < ours["prompt_loose"] < ours["instruction_loose"] < 1

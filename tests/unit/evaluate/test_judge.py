@@ -216,3 +216,12 @@ def test_every_model_gets_what_every_judge_says_of_its_own_answers(monkeypatch: 
         "big": {"score": 0.4, "reason": "big on base"},
         "small": {"score": 0.6, "reason": "small on base"},
     }
+    # Of many open answers a seeded subset is shown, each with its own grade.
+    config.eval.samples = 3
+    many = Questions([], [], [], open=[OpenQuestion((f"{i}?",), (None,)) for i in range(20)])
+    grades = JudgeResult([i / 20 for i in range(20)], [""] * 20, {}, {})
+    monkeypatch.setattr(Evaluation, "judged_by", lambda *_: {"base": {"open": grades}})
+    evaluation = Evaluation({"base": "f"}, config, many, measured, lambda *_: None)
+    evaluation.judge({"base": {"open": [Case("", "", "")] * 20}})
+    shown = [(one["turns"][0]["prompt"], one["score"]) for one in measured["base"]["open_answers"]]
+    assert shown == [(f"{i}?", i / 20) for i in module.subset(range(20), 3, config.run.seed)]

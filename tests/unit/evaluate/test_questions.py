@@ -188,3 +188,10 @@ def test_what_is_missing_is_named(tmp_path: Path) -> None:
     (tmp_path / "test.jsonl").write_text("{]\n")
     with pytest.raises(DataError, match=r"test\.jsonl, line 1: not JSON"):
         load_mmlu(str(tmp_path), None, 0, [0])
+
+
+def test_a_subset_is_drawn_by_the_seed_and_keeps_the_order(tmp_path: Path) -> None:
+    _write(tmp_path / "test.jsonl", *({**ROW, "question": f"{i:02}"} for i in range(50)))
+    drawn, again, other = ([one.question for one in load_mmlu(str(tmp_path), 10, seed, [0]).test] for seed in (1, 1, 2))
+    assert len(set(drawn)) == 10
+    assert sorted(drawn) == drawn == again != other

@@ -100,6 +100,9 @@ def test_an_average_over_domains_by_hand() -> None:
     assert average([*found, Estimate(0.5, None, None)]) == Estimate(pytest.approx(0.3), None, None)
     with pytest.raises(ValueError, match="at least one data point"):
         average([])
+    random = np.random.default_rng(0)
+    means = [average([estimate(random.integers(0, 2, (1, 50)).tolist()) for _ in range(3)]) for _ in range(60)]
+    assert sum(one.low <= 0.5 <= one.high for one in means) >= 53
 
 
 def test_one_seed_each_is_tested_by_mcnemar() -> None:

@@ -79,6 +79,8 @@ def test_braces_and_field_names_in_a_users_text_are_no_template(encoder: PromptE
 def test_a_teacher_prompt_that_does_not_fit_is_refused_with_its_length(encoder: PromptEncoder) -> None:
     with pytest.raises(DataError, match=r"^the teacher's prompt has \d+ tokens .* context of 400"):
         encoder.teacher_prompt(QUESTION, "very long " * 300)
+    with pytest.raises(DataError, match=r"and leaves no room for rollout\.max_new_tokens=16 in a context of 400"):
+        encoder.teacher_prompt(QUESTION, "very long " * 300)
 
 
 def test_a_long_reference_is_shortened_from_its_own_end_and_the_question_stays(encoder: PromptEncoder) -> None:

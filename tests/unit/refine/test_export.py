@@ -161,9 +161,20 @@ def test_the_command_line_exports_a_run_and_refuses_before_it_refines(refined: P
     assert refused.exit_code == 2
     assert "exists already" in refused.output
     assert not (tmp_path / "run").exists()
+    for name, code in (("named.jsonl", 0), ("named.parquet", 2)):
+        named = ["export", str(refined), str(tmp_path / name), "--format", "jsonl"]
+        assert CliRunner().invoke(app, named).exit_code == code
+    assert len((tmp_path / "named.jsonl").read_text().splitlines()) == ROWS
 
 
 def test_a_place_that_cannot_be_written_is_refused_before_stage_1(tmp_path: Path) -> None:
     (tmp_path / "file").touch()
     with pytest.raises(ConfigError, match="cannot write there"):
         check_export("jsonl", tmp_path / "file" / "rows.jsonl")
+
+
+def test_only_a_batch_of_rows_is_in_memory(refined: Path, monkeypatch: pytest.MonkeyPatch) -> None:
+    batches = iter(refined_table([refined_row(i) for i in range(3)]).to_batches(1))
+    monkeypatch.setattr(pq.ParquetFile, "iter_batches", lambda *_, **__: batches)
+    next(exported_rows(sorted(refined.glob("part-*"))))
+    assert len(list(batches)) == 2

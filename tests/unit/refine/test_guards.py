@@ -52,6 +52,7 @@ def refused_by_all(text: str, answer: str = "Au", prompt: str = QUESTION, **more
         ("Au is Au is Au is Au is a metal.", "repetition"),
         ("The symbol of gold is Ag.", "key_facts"),
         ("The symbol of gold is Au since 1803.", "invented"),
+        ("Химический символ золота — Ag.", "language"),
     ],
 )
 def test_each_guard_gives_its_reason(text: str, reason: str | None) -> None:

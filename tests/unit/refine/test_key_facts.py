@@ -79,6 +79,7 @@ def test_key_facts_are_numbers_names_code_quotations_and_all_of_a_terse_answer(a
         ("A", "It is (A) that is right."),
         ("(A) Paris", "It is Paris, choice A."),
         ("Pierre and Marie Curie", "Marie Curie and Pierre found it."),
+        ("1,538", "It melts at 1538.0 K."),
     ],
 )
 def test_a_fact_is_kept_whatever_its_spelling(answer: str, text: str) -> None:
@@ -98,6 +99,9 @@ def test_a_fact_is_kept_whatever_its_spelling(answer: str, text: str) -> None:
         ("For the quotient of the two you write `a / b` there.", "Write `a * b` for the quotient.", ["a / b"]),
         ("`items[1:]`", "It is `items[:1]`.", ["`items[1:]`"]),
         (f"Like this, as ever:\n```python\n{CODE}\n```", f"So:\n```\n{CODE.replace('    ', '')}\n```", [CODE]),
+        ("-38.8", "It is 38.8 degrees.", ["-38.8"]),
+        ("C++", "It is written in C.", ["C++"]),
+        ("He", "It was he who found it.", ["He"]),
     ],
 )
 def test_a_lost_fact_is_named(answer: str, text: str, missing: list[str]) -> None:

@@ -128,6 +128,7 @@ def test_a_rewrite_below_tau_is_dropped_and_the_row_keeps_gold() -> None:
         ("<think>The symbol of gold is Au.", "empty"),
         ("The symbol of gold is Au.</think>", "empty"),
         ("<think>It is Au.</think>The symbol of gold is Ag.", "key_facts"),
+        (Completion("", truncated=True), "truncated"),
     ],
 )
 def test_a_rewrite_that_cannot_be_used_is_never_trained_on(reply: str | Completion, reason: str) -> None:
@@ -168,6 +169,7 @@ def test_without_a_fuser_the_accepted_rewrite_is_the_fused_answer() -> None:
     refined = refiner(model).refine([row()])[0]
     assert (refined["fused"], refined["candidates"], refined["rounds"]) == ("The symbol is Au.", [], 0)
     assert len(model.calls) == 1
+    assert (refiner(model).refine([]), len(model.calls)) == ([], 1)
 
 
 def test_the_best_candidate_over_all_rounds_wins() -> None:

@@ -84,6 +84,7 @@ def test_the_table_holds_every_number_of_every_method(page: Page) -> None:
     assert "160 IFEval prompts, 4 answers each;" in text
     assert "Base untouched 15.9%" in text
     assert "8,123 tokens" in text
+    assert "of base 8 0.0524" in text
 
 
 def test_what_was_followed_is_told_by_kind_beside_the_base(page: Page, run: Path) -> None:
