@@ -99,7 +99,7 @@ types: env
 	$(BIN)/mypy
 
 format: env
-	$(BIN)/ruff check --fix .
+	$(BIN)/ruff check --fix-only .
 	$(BIN)/ruff format .
 
 env: $(STAMP)
