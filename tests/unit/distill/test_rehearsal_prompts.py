@@ -88,15 +88,16 @@ def test_a_prompt_that_is_nearly_another_is_left_out_whenever_it_comes() -> None
     assert sieve.refused["like another"] >= 1
 
 
-def test_the_sieve_keeps_the_same_of_many_prompts_at_once_as_one_by_one() -> None:
-    drawn = np.random.default_rng(0).normal(size=(1500, 6)).astype(np.float32)
+def test_the_sieve_keeps_the_same_of_many_prompts_at_once_as_one_by_one(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("raft_ray.distill.rehearsal._BLOCK", 128)
+    drawn = np.random.default_rng(0).normal(size=(300, 4)).astype(np.float32)
     vectors = {f"How large is the number {number}?": vector for number, vector in enumerate(drawn)}
     whole, single = (Sieve(lambda _: True, lambda texts: np.stack([vectors[text] for text in texts])) for _ in range(2))
     whole.add((text, False) for text in vectors)
     for text in vectors:
         single.add([(text, False)])
     assert whole.kept == single.kept
-    assert 100 < whole.refused["like another"] < 1400
+    assert 20 < whole.refused["like another"] < 280
 
 
 def test_prompts_begin_with_the_models_likely_tokens_more_evenly_than_it_would() -> None:
