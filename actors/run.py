@@ -271,7 +271,9 @@ def trained(
     phase = f"Stage 2: {name or config.distill.method.value}"
     order = RowOrder(len(rows), learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps)
     check_targets(config, rows)
-    encoded, unfit = encode(config, prepared.folder, bars.over(f"{phase}, rows", rows, len(rows), MANY))
+    encoded, unfit = encode(
+        config, prepared.folder, bars.over(f"{phase}, rows", rows, len(rows), MANY), prepared.tokens
+    )
     if rehearsal := config.distill.rehearsal.rows:
         rehearsed = _rehearsal(config, prepared, bars, root, run_dir, len(rows))
         encoded.extend(rehearsed.values())

@@ -28,6 +28,7 @@ from raft_ray.models.chat import Chat
 from raft_ray.models.locations import check_copied, whole_path
 from raft_ray.models.prompts import EncodedRows, PromptEncoder, load_teacher_template
 from raft_ray.models.thinking import begins_with_thinking
+from raft_ray.models.token_cache import TokenCache
 from raft_ray.notes import (
     blind_filters,
     few_steps,
@@ -67,6 +68,8 @@ class Prepared:
     """Questions of the evaluations while it trains, held out of `train` or of a file; empty without `eval.every`."""
     scope: Scope = Scope.ALL
     """The parts of the run that were checked, and may start."""
+    tokens: TokenCache | None = None
+    """The ids that the checks made of the training rows, if anything trains."""
 
     @property
     def refined(self) -> bool:
@@ -125,13 +128,14 @@ def preflight(
         notes.append(short_responses(config, questions, chat.content))
     train, validation, rehearsed = RowTable(), list[Row](), dict[str, GivenPrompts]()
     asked = asked_questions(config, replace(measured, domain=test or []))
+    tokens = TokenCache() if trains else None
     if scope.reads_rows:
         encoders = [_make_encoder(each, chat) for each in methods]
         embedder = cache(make_embedder)  # Of this call alone: one may take gigabytes.
         rewriters = _check_stage1(methods, embedder)
         if trains:
             rehearsed = _check_rehearsal(methods, chat, context, embedder)
-        train = _training_rows(methods, encoders, rewriters, checked)
+        train = _training_rows(methods, encoders, tokens, rewriters, checked)
         notes += [unread_passages(f"data.train={config.data.train}", train), *blind_filters(methods, train, embedder)]
         notes += [short_rewrites(each, train, chat.content) for each in methods]
     if trains:
@@ -152,7 +156,7 @@ def preflight(
     train.bad += unfit
     notes += unlike_presets(whole) if Scope.TRAIN in scope else []
     told = [note for note in dict.fromkeys([models.other_base(name), *notes, *idle_keys(whole)]) if note]
-    return Prepared(whole_path(folder), context, train, test, told, validation, scope)
+    return Prepared(whole_path(folder), context, train, test, told, validation, scope, tokens)
 
 
 def check_lengths(config: Config, context: int, *, trains: bool = True) -> None:
@@ -276,16 +280,20 @@ def _named(section: str, *keys: str) -> Iterator[None]:
 
 
 def _training_rows(
-    methods: list[Config], encoders: list[PromptEncoder], rewriters: list[Chat], checked: Callable[[int], None]
+    methods: list[Config],
+    encoders: list[PromptEncoder],
+    tokens: TokenCache | None,
+    rewriters: list[Chat],
+    checked: Callable[[int], None],
 ) -> RowTable:
     """The training set, every row of which fits `data`'s limits, the context with each method's target, and the
     templates of stage 1."""
     data = methods[0].data
     refuse_long = length_check(data, partial(_count, encoders[0].chat))
-    wanted: list[tuple[PromptEncoder, Target]] = []
-    for each, encoder in zip(methods, encoders, strict=True):
-        if (reads := (encoder, each.target)) not in wanted:
-            wanted.append(reads)
+    wanted = {
+        (repr(encoder), each.target): tokens.around(encoder) if tokens else encoder.row
+        for each, encoder in zip(methods, encoders, strict=True)
+    }
 
     def check(row: Row) -> None:
         refuse_long(row)
@@ -293,9 +301,9 @@ def _training_rows(
             raise DataError("thinking in answers is lost in stage 1; set refine.enabled=false distill.target=gold")
         for rewriter in rewriters:
             rewriter.prompt(row.messages)
-        for encoder, target in wanted:
+        for (_, target), encode_row in wanted.items():
             # What stage 1 will write is not known; `encode` looks at it.
-            encoder.row(row.index, row.messages, _answer(row, target))
+            encode_row(row.index, row.messages, _answer(row, target))
         if (row.index + 1) % MANY == 0:
             checked(row.index + 1)
 
@@ -335,18 +343,21 @@ def _test_rows(config: Config, chat: Chat, context: int) -> RowTable:
     return test
 
 
-def encode(config: Config, folder: str, rows: Iterable[Row]) -> tuple[EncodedRows, list[BadRow]]:
+def encode(
+    config: Config, folder: str, rows: Iterable[Row], tokens: TokenCache | None = None
+) -> tuple[EncodedRows, list[BadRow]]:
     """The training rows of a method as token ids, by index: its target answer, and its teacher's prompt. A row whose
     rewrite or fused answer does not fit keeps its gold answer under `data.on_bad_row=skip`, as one whose rewrite was
     refused, and is among the second list's. Raises `DataError` for a row that does not fit. Whether the rows have the
-    target at all, `check_targets` says."""
+    target at all, `check_targets` says. `tokens`: has the ids of rows that stage 1 has not changed."""
     encoder, target = _make_encoder(config, models.load_chat(folder, config.model)), config.target
+    encode_row = tokens.around(encoder) if tokens else encoder.row
     encoded, unfit = EncodedRows(), []
     for row in rows:
         answer = _answer(row, target)
         try:
             try:
-                found = encoder.row(row.index, row.messages, answer)
+                found = encode_row(row.index, row.messages, answer)
             except DataError as error:
                 if answer == row.answer:
                     raise
@@ -354,7 +365,7 @@ def encode(config: Config, folder: str, rows: Iterable[Row]) -> tuple[EncodedRow
                     raise DataError(
                         f"{error}; or train on its gold answer instead with data.on_bad_row=skip"
                     ) from error
-                found = encoder.row(row.index, row.messages, row.answer)
+                found = encode_row(row.index, row.messages, row.answer)
                 said = f"{target.value} answer: {error}; trained on its gold answer"
                 unfit.append(BadRow(row.line, row.unit, row.file, said))
         except DataError as error:

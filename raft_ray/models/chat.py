@@ -15,6 +15,7 @@ from contextlib import suppress
 from datetime import date as Date
 from datetime import datetime, time
 from functools import cached_property, lru_cache
+from os.path import realpath
 from typing import TYPE_CHECKING, Any
 
 import jinja2
@@ -118,6 +119,11 @@ class Chat:
                     f"{where}: its chat template writes {lead!r} before an answer, which would count as a part of "
                     "every answer; let it write that where add_generation_prompt is true"
                 )
+
+    def __repr__(self) -> str:
+        """All that decides its ids, by which `TokenCache` tells chats apart."""
+        files = realpath(self.tokenizer.name_or_path)
+        return f"Chat{files, self._template, self._size, self.stop_ids, self.thinking, self._midnight}"
 
     def prompt(self, messages: Messages) -> list[int]:
         """Ids up to and including the marker that opens the assistant's turn. Raises `DataError`, also where the
