@@ -36,7 +36,7 @@ class ModelError(RaftError):
 
 
 def first_line(error: BaseException) -> str:
-    """Of what another library says of its failure; the kind of error where it says nothing."""
+    """The first line of what another library says of its failure; the kind of error where it says nothing."""
     lines = str(error).strip().splitlines() or [type(error).__name__]
     # The hub's client says what is wrong after a status and a blank line.
     return lines[2] if " Client Error" in lines[0] and len(lines) > 2 else lines[0]

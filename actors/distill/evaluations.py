@@ -67,7 +67,7 @@ class Decision:
 
 
 class ValidationRound:
-    """That of one version, while it goes on."""
+    """The evaluation of one weight version, while it goes on."""
 
     def __init__(self, version: int, asked: ValidationSet) -> None:
         self.version, self.asked, self.begun = version, asked, time.perf_counter()

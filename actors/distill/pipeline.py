@@ -110,7 +110,7 @@ class PipelineActor:
     # What the learners call.
 
     def checkpoint_key(self) -> bytes:
-        """Of the run's seal; see `actors.distill.storage`."""
+        """The key that seals the run's checkpoints; see `actors.distill.storage`."""
         return read_key(self._run_dir)
 
     async def stop(self, error: str) -> None:

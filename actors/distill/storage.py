@@ -177,7 +177,7 @@ class Storage:
                 )
 
     def steps(self) -> list[int]:
-        """Of the checkpoints that are registered, from any of which a run may have to go on."""
+        """The steps of the registered checkpoints, from any of which a run may have to go on."""
         with self._reached():
             return [int(name.split("_")[1]) for name in self._registered()]
 

@@ -77,6 +77,10 @@ class Engine:
             random ones: what an update does not bring cannot pass for what it should bring.
         adapter: of what is swapped by `swap_adapter`, before the first use too; none serves whole weights.
         in_flight: weights come while it generates: vLLM then must not have begun the next tokens already.
+
+    Example:
+        engine = Engine(folder, config.model, config.rollout, context=2048)
+        (sampled,) = engine.generate([chat.prompt(messages)], max_new_tokens=64, temperature=0, stop_ids=chat.stop_ids)
     """
 
     def __init__(

@@ -100,7 +100,7 @@ class WorkerExtension:
     add_lora: Any
 
     def weight_report(self) -> tuple[int, list[str]]:
-        """Of the last update: the checksum of what the model was given, and the parameters that were not covered."""
+        """The checksum of what the model was given in the last update, and the parameters that it did not cover."""
         engine = self.weight_transfer_engine
         return engine.checksum.value(), sorted(engine.missing.values())
 

@@ -108,7 +108,7 @@ class WeightPush(WeightSource):
 
     @property
     def world_size(self) -> int:
-        """Of the NCCL group: the trainer and all engines' workers."""
+        """The size of the NCCL group: the trainer and all engines' workers."""
         return 1 + self._config.rollout.tensor_parallel * len(self.members)
 
     def init_weight_transfer_engine(self, init_info: dict[str, Any]) -> None:

@@ -71,7 +71,7 @@ def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL) -> Iterat
 
 
 def address_of(config: Config) -> str | None:
-    """Of the cluster that a run joins; none where it starts a local Ray."""
+    """The address of the cluster that a run joins; none where it starts a local Ray."""
     named = config.run.ray_address
     # As Ray has it, the variable goes before `auto`.
     return (os.environ.get("RAY_ADDRESS") or named) if named in (None, "auto") else named

@@ -260,7 +260,7 @@ def first_failure(failures: dict[int, Exception]) -> str | None:
 
 
 def last_line(error: BaseException) -> str:
-    """Of a message that may be a traceback, which ends with what went wrong."""
+    """The last line of a message that may be a traceback, which ends with what went wrong."""
     lines = str(error).strip().splitlines()
     return lines[-1].strip() if lines else type(error).__name__
 

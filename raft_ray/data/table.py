@@ -153,6 +153,6 @@ def read_table(source: Source, config: DataConfig, *, split: Split, check: Check
 
 
 def digest(row: Row) -> int:
-    """Of all that a row says, and of its index."""
+    """A hash of all that a row says, and of its index."""
     text = json.dumps([row.index, row.messages, row.answer, row.answers, row.rewrite, row.fused], ensure_ascii=False)
     return int(text_hash(text), 16)

@@ -66,6 +66,13 @@ class Ledger:
         max_failures: deaths of engines after which a batch's rows go on alone, one row per batch; the next death of
             an engine on such a row quarantines it.
         quarantined: rows that were quarantined before; no step dispatches them.
+
+    Example, with one rollout actor and one learner:
+        batch = ledger.take(parts=1)
+        ledger.generated(batch, lengths)
+        ledger.scored(batch, samples)
+        shard = ledger.shard(step=0, rank=0, ranks=1)
+        ledger.done(0)    # once the step's weights are published
     """
 
     def __init__(
@@ -217,7 +224,7 @@ class Ledger:
 
     @property
     def nbytes(self) -> int:
-        """Of the scored samples that are held: targets and token ids. It rises until a step is `done`."""
+        """The size of the targets and token ids of all scored samples. It rises until a step is `done`."""
         held = (info for record in self._records.values() for info, *_ in record.samples.values())
         return sum(info.target_bytes + 4 * info.length for info in held)
 

@@ -93,7 +93,7 @@ class Device:
     needs: list[Need]
 
     def sum(self, phase: Phase | None = None) -> int:
-        """In a phase; none is the one that takes most."""
+        """The bytes needed in a phase, by default in the one that takes most."""
         if phase is None:
             return max(self.sum(each) for each in (Phase.sampling, Phase.training))
         return sum(need.count * (need.total if need.awake in (None, phase) else need.process) for need in self.needs)

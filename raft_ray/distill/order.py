@@ -124,7 +124,7 @@ class RowOrder:
 
     @property
     def rows_per_step(self) -> int:
-        """Of both kinds, at most."""
+        """The most rows in a step, rehearsal rows included."""
         return self.batch + (self.rehearsal.batch if self.rehearsal else 0)
 
     def owns(self, sample_id: SampleId) -> bool:

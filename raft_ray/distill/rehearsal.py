@@ -197,7 +197,7 @@ class Sieve:
 
 
 def all_forms() -> list[list[str]]:
-    """Of each form, all its sentences."""
+    """All sentences that ask for a form, by form."""
     listed = yaml.safe_load(Path(__file__).with_name("forms.yaml").read_text(encoding="utf-8"))
     values, found = listed["values"], []
     for form in listed["forms"]:

@@ -157,7 +157,7 @@ def learning_rate(config: LearnerConfig, step: int, steps: int) -> float:
 
 
 def random_state() -> dict[str, Tensor]:
-    """Of this process: the CPU's generator and, where there is one, the current GPU's."""
+    """The state of this process's CPU generator and, where there is one, of the current GPU's."""
     on_gpu = {"cuda": torch.cuda.get_rng_state()} if torch.cuda.is_available() else {}
     return {"torch": torch.get_rng_state()} | on_gpu
 

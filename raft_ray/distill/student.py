@@ -46,7 +46,7 @@ SDPA_FLOAT32 = "sdpa_float32"
 
 
 def training_dtype(config: Config) -> torch.dtype:
-    """Of the learners' weights: for float16 they train in bfloat16, which needs no loss scaling."""
+    """The dtype of the learners' weights: for float16 they train in bfloat16, which needs no loss scaling."""
     return torch.float32 if config.model.dtype is Dtype.float32 else torch.bfloat16
 
 

@@ -73,7 +73,7 @@ def score(
 
 
 def top_logprobs(hidden_nD: Tensor, head: Head, kept: int) -> tuple[Tensor, Tensor]:
-    """Of each position the `kept` likeliest tokens, [n, K] int32, and their log-probabilities, [n, K] float32."""
+    """Each position's `kept` likeliest tokens, [n, K] int32, and their log-probabilities, [n, K] float32."""
     ids, values = [], []
     for part in hidden_nD.split(CHUNK_SIZE):
         logits = head.logits(part)

@@ -118,7 +118,7 @@ def _followed(follow: Callable[[IfevalPrompt, str], Any], prompt: IfevalPrompt, 
 
 
 def sample_seed(prompt: IfevalPrompt, sample: int, seed: int) -> int:
-    """In [0, 2³¹): the seed of one sample of a prompt, which the other prompts asked have no part in."""
+    """The seed of one sample of a prompt, in [0, 2³¹). It does not depend on the other prompts."""
     return text_seed(f"{seed} {prompt.key} {sample}")
 
 

@@ -80,7 +80,7 @@ class ValidationSet:
         return [asked[start : start + BATCH_SIZE] for start in range(0, len(asked), BATCH_SIZE)]
 
     def digest(self) -> str:
-        """Of what decides the answers and their scores."""
+        """A hash of what decides the answers and their scores."""
         said = [[q.kind, q.prompt, q.limit, q.answers, q.ifeval and q.ifeval.key] for q in self.questions]
         return text_hash(json.dumps([said, self.metric, self.context]))[:16]
 

@@ -107,7 +107,7 @@ def load_teacher_template(teacher: TeacherConfig) -> str:
 
 
 def rows_digest(table: Mapping[int, EncodedRow]) -> str:
-    """Of a training set as student and teacher meet it, in its order: equal for equal sets only."""
+    """A hash of a training set as student and teacher meet it, in its order: equal for equal sets only."""
     digest = hashlib.sha256()
     for row in table.values():
         for ids in (row.prompt, row.answer, row.teacher_prompt, *([row.response] if row.response else [])):
@@ -117,7 +117,12 @@ def rows_digest(table: Mapping[int, EncodedRow]) -> str:
 
 @dataclass
 class PromptEncoder:
-    """Chats to token ids."""
+    """Makes the token ids that student and teacher read of a row.
+
+    Example:
+        encoder = PromptEncoder(chat, 2048, max_new_tokens=64, teacher_template=load_teacher_template(config.teacher))
+        row = encoder.row(0, [{"role": "user", "content": "What is ice?"}], "Frozen water.")
+    """
 
     chat: Chat
     context: int

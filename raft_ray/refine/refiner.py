@@ -29,7 +29,14 @@ from raft_ray.refine.schema import CODE, OFF, Candidate, RefinedRow
 
 @dataclass(frozen=True)
 class Refiner:
-    """Refines batches of rows."""
+    """Refines batches of rows.
+
+    Example:
+        batch = [unrefined(row) for row in rows]
+        refiner.rewrite(batch)
+        refiner.fuse(batch)
+        batch[0]["fused"]    # ŷ
+    """
 
     config: RefineConfig
     seed: int

@@ -85,7 +85,7 @@ def models_used(refine: RefineConfig) -> list[str]:
 
 
 def local_models(refine: RefineConfig) -> list[str]:
-    """Of those, the models on engines of this run."""
+    """The models of stage 1's roles that run on engines of this run."""
     return [name for name in models_used(refine) if is_local_model(refine, name)]
 
 

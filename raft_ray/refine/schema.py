@@ -107,7 +107,7 @@ def part_files(folder: Path) -> list[Path]:
 
 
 def fingerprint(config: Config, prompts: Mapping[str, str], identities: Mapping[str, str]) -> str:
-    """Of everything but the rows that decides what is in a part file. `prompts`: hashes of the prompt files.
+    """A hash of all but the rows that decides what is in a part file. `prompts`: hashes of the prompt files.
     `identities`: by name, of the models that have a role."""
     refine = {name: value for name, value in asdict(config.refine).items() if name not in _NOT_IN_THE_ROWS}
     embedder = model_identity(config.refine.embedder)

@@ -198,7 +198,7 @@ class Facts:
 
     @property
     def agreement(self) -> Agreement:
-        """Of the judges, over a sample of candidates."""
+        """How far the judges agree, over a sample of candidates."""
         return agreement(self._judged.items)
 
 

@@ -87,7 +87,7 @@ def read_span(where: str, value: dict[str, Any]) -> Span:
 
 
 def loads(spans: Iterable[Span], since: float, until: float) -> dict[str, Load]:
-    """The `Load` of each role that was there between `since` and `until` (seconds), in the order of `ROLES`. A actor
+    """The `Load` of each role that was there between `since` and `until` (seconds), in the order of `ROLES`. An actor
     is there from its first span after its start on, and gone after its last one if its role went on to later steps
     without it: an actor that joined late or left early is no less busy for it. The time of evaluations between
     steps counts for nobody, nor does that between the learners' spans, when they restart or a run is resumed. Holds 16
