@@ -121,7 +121,7 @@ class Chat:
                 )
 
     def __repr__(self) -> str:
-        """All that decides its ids, by which `TokenCache` tells chats apart."""
+        """Its tokenizer's folder and its settings, by which `TokenCache` tells chats apart."""
         files = realpath(self.tokenizer.name_or_path)
         return f"Chat{files, self._template, self._size, self.stop_ids, self.thinking, self._midnight}"
 

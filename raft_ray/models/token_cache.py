@@ -3,15 +3,21 @@
 from __future__ import annotations
 
 import json
+import shutil
 import sqlite3
+import tempfile
 import weakref
 import zlib
 from collections.abc import Callable
 from contextlib import suppress
 
 from raft_ray.data.messages import Messages
+from raft_ray.files import writing
 from raft_ray.hashing import text_hash
 from raft_ray.models.prompts import EncodedRow, PromptEncoder
+
+SHARE = 0.1
+"""The most that it takes of the free temporary space, which the rows and Ray cannot do without."""
 
 
 class TokenCache:
@@ -25,8 +31,15 @@ class TokenCache:
     """
 
     def __init__(self) -> None:
-        self._database = sqlite3.connect("", isolation_level=None, check_same_thread=False)
-        self._database.execute("CREATE TABLE rows (key TEXT PRIMARY KEY, ids BLOB)")
+        with writing(tempfile.gettempdir()), tempfile.NamedTemporaryFile() as file:
+            pages = max(1, int(SHARE * shutil.disk_usage(file.name).free / 4096))
+            self._database = sqlite3.connect(file.name, isolation_level=None, check_same_thread=False)
+            with suppress(sqlite3.DatabaseError):
+                self._database.executescript(
+                    f"PRAGMA page_size = 4096; PRAGMA max_page_count = {pages}; PRAGMA locking_mode = exclusive; "
+                    "PRAGMA journal_mode = memory; PRAGMA synchronous = off; "
+                    "CREATE TABLE rows (key TEXT PRIMARY KEY, ids BLOB)"
+                )
         weakref.finalize(self, self._database.close)
 
     def around(self, encoder: PromptEncoder) -> Callable[[int, Messages, str], EncodedRow]:
@@ -35,7 +48,7 @@ class TokenCache:
 
         def row(index: int, messages: Messages, target: str) -> EncodedRow:
             key = text_hash(json.dumps([settings, messages, target], sort_keys=True))
-            # Where its disk is full, rows are tokenized again.
+            # Rows for which it has no room are tokenized again.
             with suppress(sqlite3.DatabaseError):
                 if found := self._database.execute("SELECT ids FROM rows WHERE key = ?", [key]).fetchone():
                     return EncodedRow(index, *json.loads(zlib.decompress(found[0])))

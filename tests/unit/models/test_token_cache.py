@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import shutil
+from collections.abc import Container
 from dataclasses import fields, replace
 from pathlib import Path
 from unittest.mock import Mock, create_autospec
@@ -73,10 +74,13 @@ def test_every_setting_and_text_has_ids_of_its_own(encoder: PromptEncoder, tmp_p
     assert tokenized.call_count == len(encoders) * len(texts)
 
 
-def test_a_full_disk_changes_no_ids(encoder: PromptEncoder, tokenized: Mock) -> None:
+@pytest.mark.parametrize(("free", "times"), [(0, [120]), (130_000, range(61, 120)), (10**7, [60])])
+def test_it_leaves_most_of_a_small_disk_free_and_gives_the_same_ids(
+    encoder: PromptEncoder, tokenized: Mock, monkeypatch: pytest.MonkeyPatch, free: int, times: Container[int]
+) -> None:
+    monkeypatch.setattr(shutil, "disk_usage", lambda _: Mock(free=free))
     cache = TokenCache()
-    cache._database.execute("PRAGMA max_page_count = 3")
     rows = 2 * [(n, QUESTION, f"Number {n}.") for n in range(60)]
     found = [cache.around(encoder)(*row) for row in rows]
-    assert 60 < tokenized.call_count < 120
+    assert tokenized.call_count in times
     assert found == [encoder.row(*row) for row in rows]
