@@ -13,8 +13,7 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.compare.findings import findings
-from raft_ray.evaluate.comparison import BASE
-from raft_ray.evaluate.statistics import NUMBERS, describe_retention
+from raft_ray.evaluate.comparison import BASE, NUMBERS
 from raft_ray.files import write_whole
 from raft_ray.printable import printable
 from raft_ray.report import write_page
@@ -24,6 +23,7 @@ from raft_ray.report.inputs import Blocks, Run, at
 from raft_ray.report.parts import Part, Section, Table, TableRow, drawn
 from raft_ray.report.verdict import Claim, Verdict, score_label
 from raft_ray.report.words import format_number, format_percent, labelled, method_label
+from raft_ray.stats import describe_retention
 
 SCORES = (
     "In brackets: 95% intervals over questions and seeds, of the ratio to the base too; from drift on the range of the "

@@ -6,6 +6,7 @@ score is a measurement of its own; what a method lacks is none, never 0.
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
@@ -14,11 +15,21 @@ import numpy as np
 
 from raft_ray.evaluate.ifeval import joined
 from raft_ray.evaluate.points import Block, Grid, dominated_by, pareto_front, pareto_point
-from raft_ray.evaluate.statistics import Grades, estimate, grades_of, measured, on_base, paired
+from raft_ray.stats import Grades, estimate, estimate_of, on_base, paired
 
 BASE = "base"
 REFERENCE = "sft"
 """The method that the others are tested against on the same questions."""
+
+NUMBERS = {
+    "drift": ("drift", "kl", "Drift (nats per token)"),
+    "drift_first": ("drift", "kl_first", "Drift (first tokens)"),
+    "agreement": ("drift", "top1_agreement", "Top-1 agreement"),
+    "words": ("length", "words_mean", "Words (general)"),
+    "weight_distance": ("weight_distance", "total", "Weight distance"),
+    "seconds": ("training", "seconds", "Steps (seconds)"),
+}
+"""Of each key of the comparison: part of a block, the number in it, and what it is called."""
 
 
 def summarise_methods(
@@ -57,6 +68,28 @@ def summarise_methods(
         "validation_questions": validation,
         "points": _points(grid, chosen, scores) if several else [],
     }
+
+
+def grades_of(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Grades]:
+    """By score that was taken of all seeds: right or wrong, or in [0, 1], on each question of each seed."""
+    found: defaultdict[str, list[Sequence[float]]] = defaultdict(list)
+    for block in blocks:
+        parts = {"domain": block.get("domain"), "ifeval": block.get("ifeval")}
+        parts |= {f"mmlu {shots}": result for shots, result in (block.get("mmlu") or {}).items()}
+        for score, part in {**parts, "open": block.get("open")}.items():
+            if part:
+                found[score].append(part["scores" if score == "open" else "correct"])
+    return {score: seeds for score, seeds in found.items() if len(seeds) == len(blocks)}
+
+
+def measured(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
+    """What the evaluations of a method's seeds say, each with its interval: `scores` (`grades_of`), and `NUMBERS`,
+    none where one was not measured."""
+    found: dict[str, Any] = {"scores": {score: asdict(estimate(one)) for score, one in grades_of(blocks).items()}}
+    for key, (part, number, _) in NUMBERS.items():
+        values = [block[part][number] for block in blocks if number in (block.get(part) or {})]
+        found[key] = asdict(estimate_of(values)) if len(values) == len(blocks) else None
+    return found
 
 
 def _points(grid: Grid, chosen: Mapping[str, str], scores: list[str]) -> list[dict[str, Any]]:

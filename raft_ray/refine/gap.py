@@ -13,13 +13,14 @@ from __future__ import annotations
 import json
 import math
 from collections.abc import Callable, Sequence
-from dataclasses import replace
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
 from raft_ray.errors import DataError
+from raft_ray.stats import mean_of
 
 if TYPE_CHECKING:
     from raft_ray.models.head import Pair
@@ -97,14 +98,11 @@ def summarise_gap(values: pa.Table) -> dict[str, Any]:
 def _intervals(frame: Any) -> dict[str, dict[str, float | None]]:
     """Of each column the mean over the `n` rows that have a value, with its 95% interval (Student's t); null where
     there are too few rows."""
-    from scipy.stats import t  # The driver imports this module, and would load it for a second.
-
     result: dict[str, dict[str, float | None]] = {}
     for name, column in frame.items():
-        n, mean = int(column.count()), float(column.mean())
-        width = float(column.sem() * t.ppf(0.975, n - 1))
-        ends = {"mean": mean, "low": mean - width, "high": mean + width}
-        result[name] = {end: None if math.isnan(value) else value for end, value in ends.items()} | {"n": n}
+        values = column.dropna().to_numpy()
+        ends = asdict(mean_of(values)) if len(values) else dict.fromkeys(("mean", "low", "high"))
+        result[name] = ends | {"n": len(values)}
     return result
 
 

@@ -12,11 +12,11 @@ from rich.text import Text
 
 from raft_ray.data.normalise import count_words
 from raft_ray.evaluate.ifeval import KINDS, Kinds
-from raft_ray.evaluate.statistics import describe_retention, wilson
 from raft_ray.printable import printable
 from raft_ray.report.inputs import Blocks, Record, at
 from raft_ray.report.parts import Column, Example, Part, Table, TableRow
 from raft_ray.report.words import ABSENT, exact_percent, format_number, format_percent, in_order, labelled, method_label
+from raft_ray.stats import describe_retention, wilson
 
 NO_ROOM = "that leave no room for an answer in the context"
 UNSCORED = {

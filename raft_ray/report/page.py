@@ -5,7 +5,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raft_ray.evaluate.statistics import measured
+from raft_ray.evaluate.comparison import measured
 from raft_ray.report.charts import Format
 from raft_ray.report.details import answers, chosen_weights, details, kinds_table, results
 from raft_ray.report.figures import (

@@ -12,9 +12,9 @@ from dataclasses import dataclass
 
 from raft_ray.evaluate.comparison import BASE, REFERENCE, summarise_methods
 from raft_ray.evaluate.points import ONLY
-from raft_ray.evaluate.statistics import describe_retention
 from raft_ray.report.inputs import Record, at
 from raft_ray.report.words import format_number, format_p, format_percent, method_label
+from raft_ray.stats import describe_retention
 
 SIGNIFICANT = 0.05
 SAME_DRIFT = 1.25

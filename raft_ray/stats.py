@@ -1,4 +1,4 @@
-"""Intervals and paired tests over the same questions, with one or several seeds per method.
+"""All intervals and tests: of numbers per row, and of methods with one or several seeds on the same questions.
 
 A method's answers are a list of grades (0 or 1, or any score in [0, 1]) for each seed, on the same questions in the
 same order. Where a question was answered several times, its score is the mean over these samples: the question is what
@@ -15,7 +15,6 @@ Shapes: S seeds, Q questions.
 from __future__ import annotations
 
 import math
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass
 from statistics import fmean
@@ -27,16 +26,6 @@ CONFIDENCE = 0.95
 
 Grades = Sequence[Sequence[float]]
 """[S][Q]: for each seed, the score of each question."""
-
-NUMBERS = {
-    "drift": ("drift", "kl", "Drift (nats per token)"),
-    "drift_first": ("drift", "kl_first", "Drift (first tokens)"),
-    "agreement": ("drift", "top1_agreement", "Top-1 agreement"),
-    "words": ("length", "words_mean", "Words (general)"),
-    "weight_distance": ("weight_distance", "total", "Weight distance"),
-    "seconds": ("training", "seconds", "Steps (seconds)"),
-}
-"""Of each key of the comparison: part of a block, the number in it, and what it is called."""
 
 
 @dataclass(frozen=True)
@@ -65,28 +54,6 @@ class Paired:
     of the methods, which two seeds seldom settle."""
 
 
-def grades_of(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Grades]:
-    """By score that was taken of all seeds: right or wrong, or in [0, 1], on each question of each seed."""
-    found: defaultdict[str, list[Sequence[float]]] = defaultdict(list)
-    for block in blocks:
-        parts = {"domain": block.get("domain"), "ifeval": block.get("ifeval")}
-        parts |= {f"mmlu {shots}": result for shots, result in (block.get("mmlu") or {}).items()}
-        for score, part in {**parts, "open": block.get("open")}.items():
-            if part:
-                found[score].append(part["scores" if score == "open" else "correct"])
-    return {score: seeds for score, seeds in found.items() if len(seeds) == len(blocks)}
-
-
-def measured(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """What the evaluations of a method's seeds say, each with its interval: `scores` (`grades_of`), and `NUMBERS`,
-    none where one was not measured."""
-    found: dict[str, Any] = {"scores": {score: asdict(estimate(one)) for score, one in grades_of(blocks).items()}}
-    for key, (part, number, _) in NUMBERS.items():
-        values = [block[part][number] for block in blocks if number in (block.get(part) or {})]
-        found[key] = asdict(estimate_of(values)) if len(values) == len(blocks) else None
-    return found
-
-
 def estimate(grades: Grades) -> Estimate:
     """The mean over seeds and questions with Wilson's interval, for as many independent answers as would have the same
     error: it holds near 0 and 1, too. Raises `ValueError` for seeds with other numbers of questions, or none."""
@@ -103,6 +70,20 @@ def estimate(grades: Grades) -> Estimate:
 def estimate_of(values: Sequence[float]) -> Estimate:
     """The mean of one number per seed, such as a drift, between the least and the most of them; of one seed alone."""
     return Estimate(fmean(values), *((min(values), max(values)) if len(values) > 1 else (None, None)))
+
+
+def mean_of(values: Sequence[float]) -> Estimate:
+    """The mean of one or more independent numbers, such as one per row, with Student's interval; a single one has none.
+
+    Example:
+        >>> found = mean_of([1.0, 2.0, 3.0])
+        >>> f"{found.mean} ({found.low:.2f} to {found.high:.2f})"
+        '2.0 (-0.48 to 4.48)'
+    """
+    drawn = np.asarray(values, dtype=np.float64)
+    mean, (error, free) = float(drawn.mean()), _error(drawn)
+    width = _quantile(free) * error
+    return Estimate(mean, mean - width, mean + width) if len(drawn) > 1 else Estimate(mean, None, None)
 
 
 def paired(a: Grades, b: Grades, *, both_trained: bool = False) -> Paired:
