@@ -22,7 +22,12 @@ _NAME = re.compile(r"(?!self$|wordllama$|(?:domain|random):)([\w.-]+(?:/[\w.-]+)
 
 
 def split_revision(name: str) -> tuple[str, str | None]:
-    """A name, and the branch, tag or commit that stands after its last `@`; none is the main branch."""
+    """A name, and the branch, tag or commit that stands after its last `@`; none is the main branch.
+
+    Example:
+        >>> split_revision("owner/model@v2"), split_revision("owner/model")
+        (('owner/model', 'v2'), ('owner/model', None))
+    """
     if exists(home(name)):
         return name, None
     named, *revisions = name.split("@")

@@ -56,7 +56,13 @@ class Paired:
 
 def estimate(grades: Grades) -> Estimate:
     """The mean over seeds and questions with Wilson's interval, for as many independent answers as would have the same
-    error: it holds near 0 and 1, too. Raises `ValueError` for seeds with other numbers of questions, or none."""
+    error: it holds near 0 and 1, too. Raises `ValueError` for seeds with other numbers of questions, or none.
+
+    Example:
+        >>> found = estimate([[1] * 8 + [0] * 2])
+        >>> f"{found.mean:.0%} ({found.low:.0%} to {found.high:.0%})"
+        '80% (49% to 94%)'
+    """
     table_SQ = _table(grades)
     mean = float(table_SQ.mean())
     error, free = _error(table_SQ.mean(0), table_SQ.mean(1))
@@ -88,7 +94,13 @@ def mean_of(values: Sequence[float]) -> Estimate:
 
 def paired(a: Grades, b: Grades, *, both_trained: bool = False) -> Paired:
     """Whether a is better than b on the same questions. `both_trained`: a single seed has had luck, too, as much as
-    each of the other's; the base has had none. Raises `ValueError` where the questions differ in number."""
+    each of the other's; the base has had none. Raises `ValueError` where the questions differ in number.
+
+    Example:
+        >>> found = paired([[1, 1, 1, 1, 1, 1, 1, 0]], [[1, 0, 0, 0, 0, 0, 0, 0]])  # one seed each, eight questions
+        >>> found.difference.mean, found.only_a, found.only_b, found.p
+        (0.75, 6, 0, 0.03125)
+    """
     first_SQ, second_SQ = _tables(a, b)
     wins = first_SQ.mean(0) > 0.5, second_SQ.mean(0) > 0.5
     only_a, only_b = int((wins[0] & ~wins[1]).sum()), int((wins[1] & ~wins[0]).sum())

@@ -54,6 +54,8 @@ class Activity(StrEnum):
 
 @dataclass
 class ActorState:
+    """What the pipeline knows of one rollout or teacher actor."""
+
     name: str
     handle: Any
     node: str = "?"

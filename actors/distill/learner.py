@@ -66,6 +66,7 @@ class Interrupted(Exception):
 
 
 def train_loop(arguments: dict[str, Any]) -> None:
+    """What Ray Train runs on each rank, also after a restart. `arguments["task"]` is the `LearnerTask`."""
     task: LearnerTask = arguments["task"]
     context = ray.train.get_context()
     log_to_file(Path(task.run_dir), f"learner-{context.get_world_rank()}")

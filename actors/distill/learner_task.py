@@ -15,6 +15,8 @@ from raft_ray.runs.trained import Trained
 
 @dataclass
 class LearnerTask:
+    """All that the driver hands to the learners, the same for every rank."""
+
     config: Config
     folder: str
     table: list[ray.ObjectRef]

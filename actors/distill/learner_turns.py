@@ -89,6 +89,7 @@ def park(engine: Any) -> Parked:
 
 
 def restore(parked: Parked) -> None:
+    """Move what `park` has moved to host memory back to its device."""
     for storage, copies in parked:
         storage.resize_(sum(copy.nbytes for copy in copies))
         for piece, copy in zip(_bytes(storage).split(PIECE), copies, strict=True):

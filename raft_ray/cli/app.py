@@ -263,6 +263,7 @@ def _check_questions(file: str, config: Config, overrides: list[str]) -> None:
 
 
 def say(what: str, path: Path) -> None:
+    """Print where a command's result is."""
     print(printable(f"{what}: {path}"))
 
 

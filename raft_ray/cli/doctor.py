@@ -50,6 +50,8 @@ _PACKAGED = (
 
 @dataclass(frozen=True)
 class Finding:
+    """A line of `raft-ray doctor`: what was checked, what was found, and the fix."""
+
     status: Literal["ok", "warn", "fail"]
     """`warn`: a run may work, or be slow, or lack one part; `fail`: no run can work."""
     what: str

@@ -51,7 +51,14 @@ def fapm(
     - Where the two have different precisions, the base is taken in the tuned model's.
 
     Raises `ModelError` where names or shapes differ or a weight is not finite, `ConfigError` for a sparsity outside 0
-    to 1."""
+    to 1.
+
+    Example:
+        >>> import torch
+        >>> base, tuned = torch.tensor([1.0, 3.0]), torch.tensor([2.0, 4.0])
+        >>> fapm({"w": base}, {"w": tuned}, sparsity=0.5)  # The same change costs less beside a large weight.
+        {'w': tensor([1., 4.])}
+    """
     if base_state.keys() != tuned_state.keys():
         odd = sorted(base_state.keys() ^ tuned_state.keys())
         raise ModelError(f"FAPM: base and tuned model have different parameters, such as {odd[0]}")

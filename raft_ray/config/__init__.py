@@ -26,26 +26,21 @@ from raft_ray.config.common import (
     RunConfig,
     Tracker,
 )
+from raft_ray.config.method import Balance, DistillConfig, Loss, Method, RehearsalKind, Target
 from raft_ray.config.refine import RefineConfig, RefineGuardsConfig, RefineModelConfig, SimilarityOn
 from raft_ray.config.training import (
-    Balance,
-    DistillConfig,
     Graphs,
     LearnerConfig,
     LoraBase,
     LoraConfig,
-    Loss,
-    Method,
     Offload,
     OnLongReference,
     Optimizer,
-    RehearsalKind,
     RolloutConfig,
     Schedule,
     SyncAdapter,
     SyncBackend,
     SyncConfig,
-    Target,
     TeacherConfig,
     TeacherPlace,
 )

@@ -52,6 +52,8 @@ class Tracker(StrEnum):
 
 @dataclass
 class RunConfig:
+    """Section `run`: the run's folder, seed, cluster, baselines and trackers."""
+
     dir: str = "runs/raft"
     """The run folder. Must be new or empty, unless a run there is resumed."""
     seed: Seed = 0
@@ -83,6 +85,8 @@ class RunConfig:
 
 @dataclass
 class ModelConfig:
+    """Section `model`: the original model, and how it is loaded."""
+
     path: str = DEFAULT_MODEL
     """A Hugging Face folder or name, or `random:tiny`, which has two random layers and needs no download."""
     revision: str | None = None
@@ -131,6 +135,8 @@ class ColumnsConfig:
 
 @dataclass
 class DataConfig:
+    """Section `data`: where training rows and test questions come from."""
+
     train: str | list[str] = "???"
     """A file (`.jsonl`, `.json`, `.csv`, `.tsv`, also `.gz` or `.zst`; `.parquet`, `.arrow`), a glob, a folder, a
     Hugging Face data set (`owner/name` or `owner/name:configuration`), `domain:NAME` or `domain:NAME:COUNT` (chemistry,
@@ -185,6 +191,8 @@ class Keep(StrEnum):
 
 @dataclass
 class EvalConfig:
+    """Section `eval`: what is measured after a training, and during it."""
+
     enabled: bool = True
     """Off: `raft-ray run` ends without an evaluation; `raft-ray eval RUN` can take it later."""
     domain_rows: PositiveInt | None = None

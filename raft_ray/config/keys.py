@@ -41,6 +41,7 @@ def hints(section: Any) -> dict[str, Any]:
 
 
 def is_section(kind: Any) -> bool:
+    """Whether a type is that of a section of the config, which has keys of its own."""
     return isinstance(kind, type) and is_dataclass(kind)
 
 
@@ -172,7 +173,12 @@ def nearest_key(key: str) -> str:
 
 
 def assigned(key: str, value: Any) -> str:
-    """`KEY=VALUE` as users write it."""
+    """`KEY=VALUE` as users write it.
+
+    Example:
+        >>> assigned("data.test", None)
+        'data.test=null'
+    """
     return f"{key}={typed(value)}"
 
 

@@ -92,6 +92,8 @@ class RefineGuardsConfig:
 
 @dataclass
 class RefineConfig:
+    """Section `refine`: stage 1 (Eqs. 1-4)."""
+
     enabled: bool = True
     """Off: the data already holds the answers to train on. Methods that train on gold answers have no stage 1."""
     tau: Fraction = 0.8

@@ -85,7 +85,12 @@ def load(preset_or_path: str, overrides: list[str] | None = None) -> Config:
     """The config of a preset, YAML file or run folder, with `key=value` overrides applied last. What came from the
     environment (`${oc.env:NAME}`) is there resolved, as a `raft_ray.config.references.Reference`. Keys without a value
     keep `MISSING`; `raft_ray.checks.check` refuses those that a run needs. Raises `ConfigError`: one line that
-    names file, key, what the key takes and the nearest valid name."""
+    names file, key, what the key takes and the nearest valid name.
+
+    Example:
+        >>> load("raft", ["learner.lr=1e-4"]).learner.lr
+        0.0001
+    """
     made = as_written(preset_or_path, overrides)
     # A preset may compare with the very method that the user trains now.
     made.run.baselines = [name for name in dict.fromkeys(made.run.baselines) if name != made.distill.method.value]
@@ -129,14 +134,25 @@ def to_yaml(config: Config) -> str:
 
 
 def flatten(config: Config) -> dict[str, Any]:
-    """Dotted key -> value as it is written and compared: references for what came from the environment."""
+    """Dotted key -> value as it is written and compared: references for what came from the environment.
+
+    Example:
+        >>> flatten(Config())["distill.top_k"]
+        512
+    """
     return {key: shown(attrgetter(key)(config)) for key in keys()}
 
 
 def for_method(config: Config, method: str, overrides: dict[str, Any] | None = None) -> Config:
     """`config` as it is for training `method` beside others: with `overrides`, or else its `run.overrides`. Another
     method than the config's own is `as_named` but for its overrides. One that trains on gold answers has no stage 1.
-    Raises `ConfigError` if those overrides have unknown keys or wrong values."""
+    Raises `ConfigError` if those overrides have unknown keys or wrong values.
+
+    Example:
+        >>> baseline = for_method(load("raft"), "sft")
+        >>> baseline.target.value, baseline.refine.enabled
+        ('gold', False)
+    """
     distill = replace(config.distill, method=Method(method))
     if distill.method is not config.distill.method:
         distill = as_named(distill)

@@ -239,13 +239,23 @@ def words(text: str) -> list[str]:
 
 
 def count_words(text: str) -> int:
-    """How long a text is: what white space parts, and every two letters of a script without spaces."""
+    """How long a text is: what white space parts, and every two letters of a script without spaces.
+
+    Example:
+        >>> count_words("two words"), count_words("你好世界")
+        (2, 2)
+    """
     return len(regex.sub(f"{UNSPACED}{{1,2}}", " x ", text).split())
 
 
 def token_keys(text: str, *, answer: bool = False) -> list[str]:
     """What of `text` is compared: the tokens' keys without articles; a text of nothing but articles keeps them. An
-    `answer` may open with a capital article, which elsewhere is a name (vitamin A)."""
+    `answer` may open with a capital article, which elsewhere is a name (vitamin A).
+
+    Example:
+        >>> token_keys("The Eiffel Tower!") == token_keys("eiffel tower")
+        True
+    """
     found = tokens(text)
     kept = [
         token.key

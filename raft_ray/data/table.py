@@ -145,7 +145,13 @@ class RowTable:
 
 def read_table(source: Source, config: DataConfig, *, split: Split, check: Check | None = None) -> RowTable:
     """The rows of `source`, read and checked in one pass. `check`: what a good row must pass besides. Raises
-    `DataError` when the source is missing, of an unknown kind or broken, and as `check_rows` does."""
+    `DataError` when the source is missing, of an unknown kind or broken, and as `check_rows` does.
+
+    Example:
+        >>> rows = read_table("domain:chemistry", DataConfig(limit=3), split="train")
+        >>> len(rows), rows[2].where, rows.bad
+        (3, 'row 3', [])
+    """
     table = RowTable()
     table.write(iterate(source, config, split=split, unread=table.unread, check=check))
     check_rows(table, table.bad, config, source, split)

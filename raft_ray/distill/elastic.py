@@ -31,7 +31,7 @@ class Load:
 
     @property
     def enough(self) -> int:
-        """Members that would do the same work without being full."""
+        """Actors that would do the same work without being full."""
         return max(1, math.ceil(self.actors * self.busy / FULL))
 
 

@@ -33,6 +33,8 @@ from raft_ray.errors import RaftError
 
 @dataclass
 class StepRecord:
+    """What the ledger knows of one step's rows."""
+
     sample_ids: list[SampleId]
     """In the order of the batch."""
     missing: set[SampleId]

@@ -56,6 +56,12 @@ def topk_kl(
         mask: [B, L] bool or 0/1, the positions that count.
 
     Returns a float32 scalar.
+
+    Example:
+        >>> teacher = torch.tensor([[[0.6, 0.2, 0.1, 0.1]]]).log().topk(2)  # 3/4 and 1/4 of its two tokens
+        >>> undecided = torch.zeros(1, 1, 4)
+        >>> topk_kl(undecided, teacher.indices, teacher.values, torch.ones(1, 1), temperature=1.0)
+        tensor(0.1308)
     """
     weight = token_weights(mask)
     return _weighted_kl(temperature, student_logits, teacher_ids, teacher_logprobs, weight, weight)[0]
@@ -86,6 +92,13 @@ def topk_kl_from_hidden(
         head: what `head_weight` belongs to, where logits have a bias, a scale or a soft cap.
 
     Returns a float32 scalar.
+
+    Example:
+        >>> mask = torch.tensor([[True, False]])
+        >>> hidden_BLD, head_VD = torch.zeros(1, 2, 8), torch.ones(4, 8)
+        >>> ids, logprobs = torch.tensor([[0, 1]]), torch.tensor([[0.6, 0.2]]).log()
+        >>> topk_kl_from_hidden(hidden_BLD[mask], head_VD, ids, logprobs, token_weights(mask)[mask], temperature=1.0)
+        tensor(0.1308)
     """
     targets = (teacher_ids, teacher_logprobs, token_weight)
     return measured_kl(hidden, head or Head(head_weight), *targets, temperature, chunk_size)[0]
@@ -159,6 +172,10 @@ def sft_loss(
         loss: what each token's cross-entropy is weighted with beside `token_weight`.
 
     Returns a float32 scalar.
+
+    Example:
+        >>> sft_loss(torch.zeros(2, 8), torch.ones(4, 8), torch.tensor([3, 0]), torch.tensor([0.5, 0.5]))  # log 4
+        tensor(1.3863)
     """
     cross_entropy = partial(_weighted_cross_entropy, loss)
     return _in_chunks(cross_entropy, head or Head(head_weight), chunk_size, hidden, labels, token_weight)
@@ -221,6 +238,11 @@ class EmaBalancer(Balancer):
         beta: β in [0, 1).
         eps: ε.
         max_lambda: cap on λ; a KL near 0 makes the ratio explode.
+
+    Example:
+        >>> balancer = EmaBalancer(beta=0.5)
+        >>> [round(balancer.update(sft, kl=0.5), 3) for sft in (2.0, 0.5)]
+        [4.0, 2.0]
     """
 
     _kept = ("steps", "sft", "kl")

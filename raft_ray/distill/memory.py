@@ -101,6 +101,8 @@ class Device:
 
 @dataclass(frozen=True)
 class Plan:
+    """The memory that a run takes on each device, and the largest settings that fit."""
+
     parameters: int
     trained: int
     devices: list[Device]

@@ -26,7 +26,17 @@ import numpy as np
 @dataclass
 class Capacity:
     """Admission of rows: `in_flight + ready ≤ (max_staleness + 1) · batch`. `batch`: rows per step. `max_staleness`: S
-    ≥ 0."""
+    ≥ 0.
+
+    Example:
+        >>> slots = Capacity(batch=4, max_staleness=1)
+        >>> slots.admit(4), slots.admit(4), slots.admit(4)
+        (True, True, False)
+        >>> slots.scored(4)
+        >>> slots.release(4)
+        >>> slots.admit(4)
+        True
+    """
 
     batch: int
     max_staleness: int

@@ -25,6 +25,7 @@ _TOKENIZERS = {"tokenizer.json", "tokenizer.model", "tiktoken.model", "vocab.jso
 
 
 def model_error(folder: str, what: str) -> ModelError:
+    """The error that says `what` is wrong with the model in `folder`."""
     return ModelError(f"model.path={folder}: {what}")
 
 

@@ -120,8 +120,12 @@ class PromptEncoder:
     """Makes the token ids that student and teacher read of a row.
 
     Example:
-        encoder = PromptEncoder(chat, 2048, max_new_tokens=64, teacher_template=load_teacher_template(config.teacher))
-        row = encoder.row(0, [{"role": "user", "content": "What is ice?"}], "Frozen water.")
+        >>> from raft_ray import config, models
+        >>> chat = models.load_chat(models.resolve(models.TINY), config.ModelConfig())
+        >>> encoder = PromptEncoder(chat, context=512, max_new_tokens=64, teacher_template="{prompt} Hint: {answer}")
+        >>> row = encoder.row(0, [{"role": "user", "content": "What is ice?"}], "Frozen water.")
+        >>> ["Frozen water." in chat.text(ids) for ids in (row.prompt, row.answer, row.teacher_prompt)]
+        [False, True, True]
     """
 
     chat: Chat

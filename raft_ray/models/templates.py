@@ -43,7 +43,12 @@ def load_prompt(name_or_path: str, fields: tuple[str, ...], key: str) -> str:
 
 
 def fill(template: str, **values: str) -> str:
-    """`template` with every `{name}` of `values` replaced by its value; all other text stays as it is."""
+    """`template` with every `{name}` of `values` replaced by its value; all other text stays as it is.
+
+    Example:
+        >>> fill("{prompt} Hint: {answer}", prompt="What is {answer}?", answer="42")
+        'What is {answer}? Hint: 42'
+    """
     pattern = re.compile("{(" + "|".join(map(re.escape, values)) + ")}")
     return pattern.sub(lambda match: values[match.group(1)], template)
 

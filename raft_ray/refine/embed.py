@@ -118,7 +118,12 @@ def semantic_filter(
 ) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.bool_]]:
     """Eqs. 2-3: `s = cos(φ(y), φ(ỹ))`, and which rows have `s ≥ τ`. `gold`, `rewrite`: φ(y) and φ(ỹ), `[N, d]`. Returns
     similarity `[N]` float64 in [-1, 1], 0 where either vector is zero; accepted `[N]` bool. Raises `ValueError` for
-    shapes that differ or are not `[N, d]`, for embeddings that are not finite, and for a τ that is NaN."""
+    shapes that differ or are not `[N, d]`, for embeddings that are not finite, and for a τ that is NaN.
+
+    Example:
+        >>> semantic_filter([[1, 0], [1, 0]], [[4, 3], [3, 4]], tau=0.8)
+        (array([0.8, 0.6]), array([ True, False]))
+    """
     if np.isnan(tau):
         raise ValueError("tau must be a number, got NaN")
     gold_ND = np.asarray(gold, dtype=np.float64)

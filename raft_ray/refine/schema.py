@@ -62,6 +62,8 @@ _NOT_IN_THE_ROWS = ("actors", "workers", "max_workers", "gap", "models", *_PROMP
 
 
 class Score(TypedDict):
+    """One judge's score of a candidate."""
+
     judge: str
     score: float | None
     """None where the judge failed or answered nonsense: it is left out of the mean."""
@@ -82,6 +84,8 @@ class Candidate(TypedDict):
 
 
 class RefinedRow(TypedDict):
+    """A row as stage 1 writes it (`docs/design.md`, A refined row)."""
+
     row: int
     messages: list[Message]
     prompt: str
@@ -181,6 +185,7 @@ def read_refined(files: Iterable[Path], columns: list[str] | None = None) -> Ite
 
 
 def write_summary(folder: Path, summary: dict[str, Any]) -> None:
+    """Write the summary of a refined folder, which marks stage 1 as finished. Raises `RaftError`."""
     write_whole(folder / SUMMARY, json.dumps(summary, indent=2, ensure_ascii=False) + "\n")
 
 

@@ -54,6 +54,8 @@ class TableRow:
 
 @dataclass(frozen=True)
 class Table:
+    """A table of a report, whose first column names its rows."""
+
     columns: Sequence[str]
     """The names' included."""
     lines: Sequence[TableRow]

@@ -36,6 +36,8 @@ class Claim:
 
 @dataclass(frozen=True)
 class Verdict:
+    """What a report begins with: a headline, and the sentences that bear it out."""
+
     headline: str
     claims: Sequence[Claim] = ()
 

@@ -136,6 +136,12 @@ def test_no_two_modules_have_one_name() -> None:
     assert [name for name, count in names.items() if count > 1] == ["__init__"]
 
 
+def test_every_public_class_and_function_says_what_it_is_for() -> None:
+    kinds = ast.ClassDef | ast.FunctionDef | ast.AsyncFunctionDef
+    public = (node for path in MODULES.values() for node in ast.parse(path.read_text()).body if isinstance(node, kinds))
+    assert not [node.name for node in public if not node.name.startswith("_") and not ast.get_docstring(node)]
+
+
 def test_the_name_of_a_type_or_public_function_has_one_meaning() -> None:
     defined: dict[str, list[str]] = {}
     for module, path in MODULES.items():
@@ -190,3 +196,4 @@ def test_other_programs_find_the_method_by_these_names(name: str, parameters: li
     found = pkgutil.resolve_name(name)
 
     assert list(inspect.signature(found).parameters)[: len(parameters)] == parameters
+    assert ">>> " in found.__doc__  # `test_examples` runs it.

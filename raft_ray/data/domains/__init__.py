@@ -44,6 +44,8 @@ class Wording(NamedTuple):
 
 @dataclass(frozen=True)
 class Fact:
+    """A fact of a built-in domain, for which training and test questions ask in other words."""
+
     kind: str
     subject: str
     """What the question is about, as it stands in a sentence."""

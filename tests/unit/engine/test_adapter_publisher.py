@@ -12,7 +12,7 @@ from actors.engine import weight_sync
 from actors.engine.weight_sync import Publisher
 from actors.engine.weights import adapter_tensors
 from raft_ray.config import Config, LoraConfig, SyncAdapter, conflicts
-from raft_ray.config.training import RehearsalConfig
+from raft_ray.config.method import RehearsalConfig
 from raft_ray.models.adapters import add_adapter
 
 

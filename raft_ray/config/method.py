@@ -1,0 +1,133 @@
+"""Section `distill`: what stage 2 computes. The processes that compute it are in `training`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+from raft_ray.config.kinds import (
+    DecayRate,
+    Fraction,
+    NonNegativeFloat,
+    NonNegativeInt,
+    PositiveFloat,
+    PositiveInt,
+)
+
+
+class Method(StrEnum):
+    """What stage 2 trains (`distill.method`)."""
+
+    sft = "sft"
+    """Cross-entropy on the gold answers: no rollouts, no teacher."""
+    sdft = "sdft"
+    """Cross-entropy on the model's own accepted rewrites (stage 1 without fusion): no rollouts, no teacher."""
+    opd = "opd"
+    """On-policy distillation: as `raft`, but the teacher does not see the answer."""
+    raft = "raft"
+    """Cross-entropy on the fused answers plus answer-conditioned on-policy distillation."""
+
+
+class Target(StrEnum):
+    """Which answer the cross-entropy is taken on (`distill.target`)."""
+
+    auto = "auto"
+    """The method's own: `sft` gold, `sdft` rewrite, `opd` and `raft` fused."""
+    gold = "gold"
+    rewrite = "rewrite"
+    fused = "fused"
+
+
+class Loss(StrEnum):
+    """What any method takes of the answers' tokens (`distill.loss`). The weights are constants for the gradient."""
+
+    ce = "ce"
+    """Cross-entropy, `-log p_t`."""
+    dft = "dft"
+    """DFT (arXiv 2508.05629): weighted by the token's own probability, `-p_t log p_t`."""
+    eaft = "eaft"
+    """EAFT (arXiv 2601.02151): weighted by the entropy of the student's 20 likeliest tokens, renormalised, over its
+    largest value: `-H_t / ln 20 · log p_t`. (The authors' code divides by 3.)"""
+
+
+class Balance(StrEnum):
+    """Where λ of `L = L_SFT + λ L_KL` comes from (`distill.balance`)."""
+
+    ema = "ema"
+    """Eqs. 11-12: the ratio of the two losses' bias-corrected moving averages."""
+    fixed = "fixed"
+    """`distill.fixed_lambda`."""
+    budget = "budget"
+    """`distill.drift_budget`: `L = L_SFT + λ (L_KL + w L_rehearsal)`, λ steered by the drift of the steps before;
+    above 1 it divides the learning rate by √λ."""
+
+
+class RehearsalKind(StrEnum):
+    """Whose answers to general prompts are learned from, and how (`distill.rehearsal.kind`)."""
+
+    rollout = "rollout"
+    """The student's: the KL of the original model's next tokens to the student's, on-policy."""
+    replay = "replay"
+    """The original model's, written once into `rehearsal.jsonl` at `rollout.temperature`: `distill.loss`, without
+    rollouts or a teacher. For methods that have none either."""
+    replay_kl = "replay_kl"
+    """The same answers, off-policy: the KL of the original model's next tokens to the student's on them."""
+
+
+@dataclass
+class RehearsalConfig:
+    """Rows of a second kind: general prompts, to which the student's answers shall stay as they were."""
+
+    rows: NonNegativeInt = 0
+    """General prompts per step, beside `learner.global_batch_size`. The student answers them, and the original model,
+    which reads the same, scores the answers: KL alone, with any method. 0 is off."""
+    every: PositiveInt = 1
+    """Only the first of so many steps rehearses, so that the others do not wait for long general answers. It has so
+    many times the weight, of which `learner.grad_clip` takes some back; a drift budget reacts so much more slowly."""
+    kind: RehearsalKind = RehearsalKind.rollout
+    prompts: str = "self"
+    """`self`: the original model writes them, once, into `rehearsal.jsonl` of the run folder. Else a source of the
+    kinds that `data.train` takes, with fields of the usual names: the prompts of its first `count` rows."""
+    split: str = "train"
+    """The split of `prompts`, where that is a data set or a folder."""
+    count: PositiveInt = 1000
+    """Prompts to have; each is answered once before any is answered again."""
+    forms: Fraction = 0.5
+    """Share of the prompts that also ask for a form: a list, JSON, a title, letter case, length, a language, .."""
+    max_new_tokens: PositiveInt = 128
+    """The token limit of an answer: general ones are longer than most of a domain's."""
+    weight: PositiveFloat = 2.0
+    """w of `L = L_SFT + λ L_KL + w L_rehearsal`, which does not fall with λ as the domain is learned."""
+    front_load: Fraction = 0.0
+    """Share of a row's weight in L_rehearsal that its t-th token gets in proportion to 1/t; the rest is spread evenly.
+    A domain of short answers changes how answers begin, which a mean over a long answer hardly sees: try 0.5 there."""
+
+
+@dataclass
+class DistillConfig:
+    """Section `distill`: the method, its losses and their balance (Eqs. 5-12)."""
+
+    method: Method = Method.raft
+    target: Target = Target.auto
+    loss: Loss = Loss.ce
+    temperature: PositiveFloat = 1.5
+    """T of Eqs. 8-10: of teacher and student in the KL."""
+    top_k: PositiveInt = 512
+    """K: how many of the teacher's tokens carry the target."""
+    balance: Balance = Balance.ema
+    drift_budget: PositiveFloat = 0.05
+    """With `distill.balance=budget` and rehearsal: how far the student may go from the original model, as their KL on
+    rehearsal rows at temperature 1 within the original's `top_k` tokens, in nats per token. While a moving average is
+    above it, λ grows and the learning rate falls. It is an aim, not a limit: a training that ends more than a fifth
+    above it says so."""
+    ema_beta: DecayRate = 0.9
+    """β of the moving averages, of the losses or of the drift."""
+    fixed_lambda: NonNegativeFloat = 1.0
+    """λ of `distill.balance=fixed`; 0 trains without distillation."""
+    max_lambda: PositiveFloat | None = None
+    """Cap on λ: a student close to its teacher has a KL near 0, and the ratio explodes. Null is no cap, but
+    1000 with a drift budget."""
+    off_policy: bool = False
+    """The KL of `opd` is taken on the answer's own tokens, which nobody samples. On gold answers, with `loss=dft` and
+    a fixed λ, it is ASFT (arXiv 2509.23753; the authors' code has λ = 0.1, T = 1 and the whole vocabulary)."""
+    rehearsal: RehearsalConfig = field(default_factory=RehearsalConfig)
