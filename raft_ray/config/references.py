@@ -138,8 +138,7 @@ def check_no_credentials(values: Mapping[str, Any]) -> None:
         written = (*path, value) if re.match(r"[\w-]+[:=](?!//)", str(value)) else path
         if found := re.match(r"(?i)[^:=]*?api[_-]?key(?=$|[.:=])", ".".join(map(str, written))):
             raise ConfigError(f"{found[0]}: a config holds no API key; export it, and name the variable in api_key_env")
-        is_name = not isinstance(value, str) or value in os.environ or (value.isidentifier() and value.isupper())
-        if path[-1] == "api_key_env" and not is_name:
+        if path[-1] == "api_key_env" and isinstance(value, str) and not _is_variable(value):
             raise ConfigError(
                 f"{'.'.join(map(str, path))}: takes the name of an environment variable, such as STRONG_API_KEY, and "
                 "what it has is none; if that is the API key itself, export it under such a name"
@@ -150,6 +149,12 @@ def check_no_credentials(values: Mapping[str, Any]) -> None:
                 "would be written into the run folder; leave them out of the URI and give them in the environment "
                 "(such as AWS_ACCESS_KEY_ID)"
             )
+
+
+def _is_variable(name: str) -> bool:
+    """Whether a text is the name of an environment variable, or looks like one."""
+    # Looking up what the locale cannot encode would raise.
+    return (name.isascii() and name in os.environ) or (name.isidentifier() and name.isupper())
 
 
 def _secret_in(uri: str) -> str | None:

@@ -8,12 +8,12 @@ together is for `checks`.
 from __future__ import annotations
 
 import re
+import sys
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import date
 from functools import cache
-from itertools import product
 from operator import attrgetter, eq
 from pathlib import Path
 from typing import Any
@@ -47,12 +47,6 @@ _KEY = re.compile(r"[A-Za-z_][\w-]{0,63}")
 
 _RESOLVER = re.compile(r"\$\{(?!\s*oc\.env\s*:|[\w.\[\] -]+\})")
 """OmegaConf's other resolvers make sections of texts, in which no check would see an endpoint or a secret."""
-
-_NO_TEXT = {
-    "\0": "a NUL character; write a text with backslashes in single quotes",
-    "[\ud800-\udfff]": "bytes that are not UTF-8; write it in UTF-8, and rename a file that is called so",
-}
-"""What no path or UTF-8 file can hold, and what is said of it."""
 
 _MISREAD = re.compile(r"[-+]?0\d|.*:")
 """Numbers that YAML 1.1 reads otherwise than they look: `010` as 8, `1:30` as 90. As texts pydantic makes 10 of the
@@ -193,8 +187,8 @@ def make(below: Config, layers: list[_Layer]) -> Config:
             key = getattr(error, "full_key", None) or ""
             raise ConfigError(f"{where(tuple(key.split('.')))}{key}: {first_line(error)}") from error
     check_no_credentials(resolved)
-    for (at, value), (unfit, what) in product(leaves(resolved), _NO_TEXT.items()):
-        if isinstance(value, str) and re.search(unfit, value):
+    for at, value in leaves(resolved):
+        if isinstance(value, str) and (what := _unfit(value)):
             raise ConfigError(f"{where(at)}{'.'.join(map(str, at))}: has {what}")
     for at, value in leaves(resolved):
         if value in ("None", "none") and without_null(kind := type_at(at)) != kind:  # It would name a file or folder.
@@ -210,6 +204,20 @@ def make(below: Config, layers: list[_Layer]) -> Config:
     check_not_varied(raw, made.compare.grid, {"run": made.run.baselines, "compare": made.compare.methods})
     keep_references(made, raw)
     return made
+
+
+def _unfit(text: str) -> str | None:
+    """What of a text no path or UTF-8 file can hold, with the fix."""
+    if "\0" in text:
+        return "a NUL character; write a text with backslashes in single quotes"
+    encoding = sys.getfilesystemencoding()
+    try:
+        text.encode(encoding)
+    except UnicodeEncodeError:
+        if encoding == "utf-8":
+            return "bytes that are not UTF-8; write it in UTF-8, and rename a file that is called so"
+        return f"characters that the locale's encoding ({encoding}) lacks; set PYTHONUTF8=1 in the environment"
+    return None
 
 
 @cache

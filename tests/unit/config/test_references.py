@@ -170,9 +170,20 @@ def test_a_file_that_is_no_config_is_named_and_never_quoted(
 
 
 @pytest.mark.parametrize(
-    ("value", "said"), [('"D:\\01"', "a NUL character"), ("caf\udce9", "bytes that are not UTF-8")]
+    ("value", "encoding", "said"),
+    [
+        ('"D:\\01"', "utf-8", "a NUL character"),
+        ("caf\udce9", "utf-8", "bytes that are not UTF-8"),
+        ("half \ud800", "utf-8", "bytes that are not UTF-8"),
+        ("café", "ascii", "characters that the locale's .* set PYTHONUTF8=1"),
+        ("caf\udcc3\udca9", "ascii", "characters that the locale's .* set PYTHONUTF8=1"),  # as an argument has it
+        ("数据", "iso8859-1", "characters that the locale's .* set PYTHONUTF8=1"),
+    ],
 )
-def test_no_text_key_takes_what_no_path_or_file_can_hold(value: str, said: str) -> None:
+def test_no_text_key_takes_what_no_path_or_file_can_hold(
+    value: str, encoding: str, said: str, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("sys.getfilesystemencoding", lambda: encoding)
     texts = [key for key, kind in keys().items() if takes(kind).startswith("text")]
     assert {"run.dir", "data.train", "model.path"} <= set(texts)
     for key in texts:
