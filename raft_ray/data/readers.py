@@ -175,7 +175,8 @@ def _array(stream: io.BufferedReader) -> Records:
         if number:
             if mark != ",":
                 raise broken("no comma between two elements of the array")
-            after(1)
+            if after(1) == "]":
+                raise broken("a comma stands after the last element of the array; remove it")
         number += 1
         end = 0
         while not end:

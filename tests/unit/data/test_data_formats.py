@@ -230,7 +230,7 @@ def test_what_no_row_can_honour_is_one_line_with_file_line_and_field(tmp_path: P
         ("data.jsonl.gz", LINE, "zlib inflate failed: incorrect header check; make the file readable"),
         ("data.jsonl.gz", gzip.compress(LINE * 9, mtime=0)[:30], "Truncated compressed stream"),
         ("data.json", b"[" + LINE + LINE + b"]", "data.json: line 2: not JSON: no comma between two elements of the"),
-        ("data.json", b"[" + LINE + b",\n]", "data.json: line 3: not JSON: Expecting value"),
+        ("data.json", b"[" + LINE + b",\n]", "data.json: line 3: not JSON: a comma stands after the last element"),
         ("data.json", b"[" + LINE, "data.json: line 2: not JSON: the array is not closed"),
         ("data.json", b"[" + LINE + b"]\n\n]", "data.json: line 4: not JSON: something stands after the array"),
         ("data.json", b'[\n{"prompt": "q\n', "data.json: line 2: not JSON: Invalid control character"),
