@@ -128,6 +128,21 @@ def train_workers(task: LearnerTask, watch: Watch) -> None:
         task = replace(task, start=task.storage.recover(learner.keep, read_key(Path(task.run_dir))))
 
 
+@contextmanager
+def _giving_back(await_checkpoint: Callable[[], None]) -> Iterator[None]:
+    """Free the learners' resources however the block fails, since the job may go on with another training; after an
+    interrupt once they have written their checkpoint."""
+    held = placements()
+    try:
+        yield
+    except (KeyboardInterrupt, Exception) as error:
+        if is_up():  # `timeout`, Slurm and systemd signal the processes of a local Ray as well.
+            if isinstance(error, KeyboardInterrupt):
+                await_checkpoint()
+            give_back(placements() - held)
+        raise
+
+
 def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
     """As `train_workers`, under one controller of Ray Train, which restarts learners that have begun so many times.
     Raises `StartFailed` for those that have not."""
@@ -181,20 +196,13 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
     # from the environment, where what the user has set counts.
     if not (given := HEALTH_VARIABLE in os.environ):
         os.environ[HEALTH_VARIABLE] = f"{min(learner.timeout, SILENCE):g}"
-    held = placements()
     try:
-        trainer.fit()
-    except KeyboardInterrupt:
-        if is_up():  # `timeout`, Slurm and systemd signal the processes of a local Ray as well.
-            watch.await_checkpoint(task.storage.steps, learner.checkpoint_grace)
-            give_back(placements() - held)
-        raise
+        with _giving_back(partial(watch.await_checkpoint, task.storage.steps, learner.checkpoint_grace)):
+            trainer.fit()
     except ray.exceptions.RayActorError as error:
-        give_back(placements() - held)  # The job may go on with another training.
         # What happens to learners comes as an error of Ray Train's own.
         raise ActorLost(f"Ray Train's controller died ({gist(error)}); go on with --resume") from error
     except TrainingFailedError as error:
-        give_back(placements() - held)
         if isinstance(cause := getattr(error, "controller_failure", None), ray.exceptions.RayError):
             why = last_line(cause) if isinstance(cause, ray.exceptions.RayTaskError) else gist(cause)
             raise StartFailed(f"a learner failed while starting: {why}") from error
