@@ -11,7 +11,6 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from contextlib import suppress
 from datetime import date as Date
 from datetime import datetime, time
 from functools import cached_property, lru_cache
@@ -70,8 +69,8 @@ class Chat:
         where: opens error messages: which model this is.
 
     Raises `ModelError` for a template that cannot be used: one that does not compile, refuses a question, leaves out
-    what it is given, opens no assistant's turn, opens a block of thinking that nobody asked for, or cannot be told to
-    think.
+    what it is given, opens no assistant's turn, opens a block of thinking that nobody asked for, cannot be told to
+    think, or writes a token that the model lacks.
     """
 
     def __init__(
@@ -112,13 +111,17 @@ class Chat:
         """The token that ends an assistant's turn."""
         self.stop_ids: list[int] = sorted({*stops, *ends})
         """The tokens on which generation stops: those of generation config, tokenizer and template together."""
-        with suppress(DataError):  # Rows will say it.
-            lead, said, _ = self.text(self.turn([{"role": "user", "content": _QUESTION}], _ANSWER)).partition(_ANSWER)
-            if said and lead.strip():
-                raise ModelError(
-                    f"{where}: its chat template writes {lead!r} before an answer, which would count as a part of "
-                    "every answer; let it write that where add_generation_prompt is true"
-                )
+        question = [{"role": "user", "content": _QUESTION}]
+        try:
+            self.prompt(question)
+            lead, said, _ = self.text(self.turn(question, _ANSWER)).partition(_ANSWER)
+        except DataError as error:  # What fails for this row fails for all, through no fault of theirs.
+            raise ModelError(f"{where}: {error}") from error
+        if said and lead.strip():
+            raise ModelError(
+                f"{where}: its chat template writes {lead!r} before an answer, which would count as a part of "
+                "every answer; let it write that where add_generation_prompt is true"
+            )
 
     def __repr__(self) -> str:
         """Its tokenizer's folder and its settings, by which `TokenCache` tells chats apart."""

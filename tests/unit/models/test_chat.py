@@ -385,10 +385,16 @@ def test_other_models_do_not_wait_for_the_import_of_mistrals_tokenizer(
 def test_a_token_that_the_model_has_no_row_for_is_refused() -> None:
     tokenizer = TOKENIZERS["plain"]()
     tokenizer.add_special_tokens({"additional_special_tokens": ["<|domain|>"]})
-    tokenizer.chat_template = "<|domain|>" + str(tokenizer.chat_template)
+    template, lacks = str(tokenizer.chat_template), r"writes <\|domain\|> \(512\), and the model has 512 tokens"
+    # Written for some rows, it is theirs; written for all, it is the model's fault.
+    tokenizer.chat_template = "{% if messages[0].role == 'system' %}<|domain|>{% endif %}" + template
     made = Chat(tokenizer, size=512)
-    with pytest.raises(DataError, match=r"writes <\|domain\|> \(512\), and the model has 512 tokens"):
-        made.prompt([{"role": "user", "content": "What?"}])
+    with pytest.raises(DataError, match=lacks):
+        made.prompt([{"role": "system", "content": "Be brief."}, {"role": "user", "content": "What?"}])
+    for written in ("{% if add_generation_prompt %}<|domain|>{% endif %}", "<|domain|>"):
+        tokenizer.chat_template = written + template
+        with pytest.raises(ModelError, match=f"^model.path=mine: the tokenizer {lacks}"):
+            Chat(tokenizer, size=512, where="model.path=mine")
     assert Chat(tokenizer, size=513).prompt([{"role": "user", "content": "What?"}])[0] == 512
 
 
