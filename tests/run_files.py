@@ -1,4 +1,4 @@
-"""What a run leaves behind, as the tests compare it."""
+"""A training, and what it leaves behind as the tests compare it."""
 
 from __future__ import annotations
 
@@ -6,6 +6,15 @@ import json
 import shutil
 from pathlib import Path
 from typing import Any
+
+from raft_ray.config import Config
+
+
+def run(config: Config) -> Path:
+    """Train, and return the run folder."""
+    from actors.run import train
+
+    return train(config).parent
 
 
 def lines(path: Path) -> list[dict[str, Any]]:

@@ -14,7 +14,7 @@ from typing import Any
 import numpy as np
 import pytest
 import torch
-from run_files import lines, without_times
+from run_files import lines, run, without_times
 
 from actors.distill.storage import Storage
 from actors.runtime.cluster import actor_options
@@ -239,12 +239,6 @@ def test_a_rank_killed_in_the_middle_of_a_checkpoint_goes_on_from_the_one_before
             assert_equal(found["saved"], whole[rank]["saved"])
             # Nothing was drawn between the seed and the checkpoint.
             assert found["random"] == torch.rand(1, generator=torch.manual_seed(100 + rank))
-
-
-def run(config: Config) -> Path:
-    from actors.run import train
-
-    return train(config).parent
 
 
 def metrics(folder: Path) -> list[dict[str, Any]]:

@@ -7,19 +7,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from run_files import outcome
+from run_files import outcome, run
 
 from raft_ray.config import Config
 from raft_ray.errors import RaftError
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 MakeConfig = Callable[..., Config]
-
-
-def run(config: Config) -> Path:
-    from actors.run import train
-
-    return train(config).parent
 
 
 def test_a_resumed_run_equals_the_uninterrupted_one_bit_for_bit(

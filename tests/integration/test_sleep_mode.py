@@ -1,5 +1,5 @@
 """Engines and learners that take turns (`rollout.sleep_mode`), for real: the run without turns bit for bit. Turns with
-evaluations and deaths are in test_validation."""
+evaluations and deaths are in `tests/faults/test_validation.py`."""
 
 from __future__ import annotations
 
@@ -7,19 +7,13 @@ from collections.abc import Callable
 from pathlib import Path
 
 import pytest
-from run_files import outcome
+from run_files import outcome, run
 
 from raft_ray.config import Config
 
 pytestmark = [pytest.mark.usefixtures("ray_cluster"), pytest.mark.timeout(1200)]
 MakeConfig = Callable[..., Config]
 TURNS = "rollout.sleep_mode=true"
-
-
-def run(config: Config) -> Path:
-    from actors.run import train
-
-    return train(config).parent
 
 
 def test_two_ranks_whose_engines_swap_adapters_take_turns(make_config: MakeConfig, tmp_path: Path) -> None:

@@ -9,7 +9,7 @@ from typing import Any
 
 import pytest
 import torch
-from run_files import lines
+from run_files import lines, run
 from safetensors.torch import load_file
 
 from raft_ray.config import Config, Dtype, ModelConfig, RolloutConfig
@@ -21,12 +21,6 @@ pytestmark = pytest.mark.usefixtures("ray_cluster")
 MakeConfig = Callable[..., Config]
 CHUNKS = "rollout.batch_rows=2"
 ONE = (CHUNKS, "learner.max_steps=2", "learner.max_tokens_per_microbatch=80")
-
-
-def run(config: Config) -> Path:
-    from actors.run import train
-
-    return train(config).parent
 
 
 def checkpointed(folder: Path, step: int) -> dict[str, torch.Tensor]:

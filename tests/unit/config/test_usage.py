@@ -1,4 +1,4 @@
-"""Keys of parts that are off. That they change no training is shown by resumed runs, in `tests/integration`."""
+"""Keys of parts that are off. That they change no training is shown by resumed runs, in `tests/faults`."""
 
 from __future__ import annotations
 

@@ -11,7 +11,7 @@ from typing import Any
 
 import pytest
 from listener import Listener, Said, first_of, once
-from run_files import lines, outcome
+from run_files import lines, outcome, run
 
 from actors.distill.storage import locate
 from raft_ray.config import Config
@@ -23,12 +23,6 @@ MakeConfig = Callable[..., Config]
 SMALL = ["eval.general_rows=3", "eval.general_max_new_tokens=12", "eval.domain_max_new_tokens=8"]
 WATCH = [*SMALL, "eval.every=1", "eval.validation_ifeval_rows=2", "eval.ifeval_max_new_tokens=8"]
 FOUR = ["learner.max_steps=4", "learner.checkpoint_every=2"]
-
-
-def run(config: Config) -> Path:
-    from actors.run import train
-
-    return train(config).parent
 
 
 def evaluations(folder: Path) -> list[dict[str, Any]]:
