@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import ast
 import os
 import re
 import subprocess
@@ -9,6 +10,7 @@ import sys
 import tomllib
 import zipfile
 from contextlib import chdir
+from importlib.metadata import packages_distributions
 from pathlib import Path
 from typing import Any
 
@@ -285,3 +287,30 @@ def test_the_launcher_file_says_what_to_change_for_machines_of_ones_own() -> Non
 def test_every_package_is_required_once() -> None:
     names = [canonicalize_name(Requirement(one).name) for one in PROJECT["project"]["dependencies"]]
     assert sorted(names) == sorted(set(names))
+
+
+def imports() -> list[tuple[str, str]]:
+    """Of both packages: each file, with every dotted name that it imports."""
+    found = []
+    for file in (file for package in ("raft_ray", "actors") for file in (ROOT / package).rglob("*.py")):
+        for node in ast.walk(ast.parse(file.read_text())):
+            if isinstance(node, ast.Import | ast.ImportFrom):
+                module = f"{node.module}." if isinstance(node, ast.ImportFrom) else ""
+                found += [(str(file.relative_to(ROOT)), module + alias.name) for alias in node.names]
+    return found
+
+
+def test_every_package_that_is_imported_is_required() -> None:
+    project = PROJECT["project"]
+    named = [*project["dependencies"], *(one for extra in project["optional-dependencies"].values() for one in extra)]
+    required = {canonicalize_name(Requirement(one).name) for one in named}
+    of_module = packages_distributions() | {"mlflow": ["mlflow-skinny"]}
+    others = {name.partition(".")[0] for _, name in imports()} - sys.stdlib_module_names - {"raft_ray", "actors"}
+    assert {"torch", "wandb"} <= others
+    assert not [name for name in others if required.isdisjoint(map(canonicalize_name, of_module.get(name, [name])))]
+
+
+def test_the_files_that_import_rays_private_names_are_listed_for_the_next_upgrade() -> None:
+    private = {file for file, name in imports() if name.startswith("ray.") and "._" in name}
+    listed = (ROOT / "CONTRIBUTING.md").read_text().partition("Ray has no public way")[2].partition("\n\n")[0]
+    assert private == set(re.findall(r"`(actors/\S+\.py)`", listed))
