@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import importlib.util
 import os
 import tempfile
 from collections.abc import Iterator
@@ -12,15 +13,39 @@ from urllib.parse import SplitResult, urlsplit
 from raft_ray.errors import ConfigError, RaftError, first_line
 
 
+@contextmanager
+def replacing(path: Path, prefix: str = "") -> Iterator[Path]:
+    """A new file for the block to write, `PREFIX + NAME.new` beside `path`, which then takes its place: who reads it
+    meanwhile, or after a death in between, finds the file before.
+
+    Example:
+        >>> with replacing(Path("notes.txt")) as new:
+        ...     _ = new.write_text("whole")
+        ...     Path("notes.txt").exists()
+        False
+        >>> Path("notes.txt").read_text()
+        'whole'
+    """
+    new = path.with_name(f"{prefix}{path.name}.new")
+    new.unlink(missing_ok=True)  # In another person's folder it may be a link to a file of this user.
+    yield new
+    new.replace(path)
+
+
 def write_whole(path: Path, text: str, *, errors: str = "strict") -> None:
-    """Write a text file anew, in UTF-8: who reads it meanwhile, or after a death in between, finds the text before.
-    `PATH.new` beside it is overwritten. `errors` is for lone surrogates, which JSON carries and UTF-8 cannot; as for
-    `str.encode`. Raises `RaftError` where the file system does not take it."""
-    new = path.with_name(f"{path.name}.new")
-    with writing(path):
-        new.unlink(missing_ok=True)  # In another person's folder it may be a link to a file of this user.
+    """Write a text file anew, in UTF-8, as `replacing` does. `errors` is for lone surrogates, which JSON carries and
+    UTF-8 cannot; as for `str.encode`. Raises `RaftError` where the file system does not take it."""
+    with writing(path), replacing(path) as new:
         new.write_text(text, encoding="utf-8", errors=errors)
-        new.replace(path)
+
+
+def package_folder(name: str) -> Path | None:
+    """The folder of an installed package, which is not imported for that; none where it is missing."""
+    try:
+        spec = importlib.util.find_spec(name)
+    except ModuleNotFoundError:  # of the package around it
+        return None
+    return next(map(Path, (spec and spec.submodule_search_locations) or ()), None)
 
 
 def check_writable(place: Path, where: str) -> None:

@@ -1,4 +1,4 @@
-"""JSON read back: the one reader of objects by line, for data sets and for a run's files, and one of whole files."""
+"""JSON files: the one reader and writer of objects by line, for data sets and a run's files, and of whole files."""
 
 from __future__ import annotations
 
@@ -14,7 +14,7 @@ from typing import Any
 import jiter
 
 from raft_ray.errors import RaftError
-from raft_ray.files import writing
+from raft_ray.files import write_whole, writing
 
 _DIGITS = 4300
 
@@ -128,6 +128,12 @@ def drop_steps(
         file.truncate(stop)
     append_lines(path, stay[-2::-1] if settled else stay[::-1])
     return stay
+
+
+def write_lines(path: Path, lines: Iterable[dict[str, Any]]) -> None:
+    """Write a JSONL file anew, whole or not at all. Raises `RaftError`."""
+    text = "".join(json.dumps(line, ensure_ascii=False) + "\n" for line in lines)
+    write_whole(path, text, errors="backslashreplace")  # which is how JSON writes a lone surrogate
 
 
 def append_lines(path: Path, lines: Iterable[dict[str, Any]]) -> None:

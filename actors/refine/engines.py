@@ -171,7 +171,7 @@ class RefineEngine:
 
 
 @dataclass(frozen=True)
-class _Engine:
+class _Handle:
     who: str
     """Name and node, for messages."""
     handle: Any
@@ -187,7 +187,7 @@ class EnginePool:
         self._plan = plan
         self._options = options
         self._run_dir = run_dir
-        self._free: asyncio.Queue[_Engine | RaftError] = asyncio.Queue()
+        self._free: asyncio.Queue[_Handle | RaftError] = asyncio.Queue()
         """In place of an engine that never started is the reason."""
         self._starting: list[asyncio.Task[RaftError | None]] = []
         self._limits = Limits()
@@ -209,7 +209,7 @@ class EnginePool:
             self._free.put_nowait(engine)
 
     async def _generated(
-        self, engine: _Engine, requests: Sequence[Request], options: dict[str, Any]
+        self, engine: _Handle, requests: Sequence[Request], options: dict[str, Any]
     ) -> list[Completion]:
         """An engine's answer. One that hangs is killed; Ray starts it again, and repeats the call by itself."""
         own = self._plan.resources
@@ -258,7 +258,7 @@ class EnginePool:
         except RaftError as error:
             self._free.put_nowait(error)
             return error
-        self._free.put_nowait(_Engine(who + node, handle, round(time.monotonic() - begun)))
+        self._free.put_nowait(_Handle(who + node, handle, round(time.monotonic() - begun)))
         return None
 
 

@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import json
 import math
-import os
 import time
 from collections.abc import Iterator
 from functools import partial
@@ -27,7 +26,7 @@ from actors.runtime.cluster import log_to_file, sized_by, use_threads
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.errors import DataError, RaftError
-from raft_ray.files import write_whole
+from raft_ray.files import replacing, write_whole
 from raft_ray.hashing import text_hash
 from raft_ray.models import load_chat, load_model, model_context, settled, source
 from raft_ray.models.locations import model_identity
@@ -57,15 +56,13 @@ def measure_gap(config: Config, folder: Path, progress: Progress = lambda done, 
     sizes = [pq.read_metadata(file).num_rows for file in files]
     total, done = sum(sizes), 0
     progress(done, total)
-    partial_file = folder / f"{VALUES}.partial"
-    with pq.ParquetWriter(partial_file, VALUES_SCHEMA) as writer:
+    with replacing(folder / VALUES) as new, pq.ParquetWriter(new, VALUES_SCHEMA) as writer:
         for values in _values(config, folder, files, max(sizes), template):
             writer.write_table(values)
             done += values.num_rows
             progress(done, total)
-    if done != total:
-        raise RaftError(f"{folder}: {done} of {total} rows came back from the measurement of the gap; run it again")
-    os.replace(partial_file, folder / VALUES)
+        if done != total:
+            raise RaftError(f"{folder}: {done} of {total} rows came back from the measurement of the gap; run it again")
     result = {
         "model": shown(source(config.model)),
         **summarise_gap(pq.ParquetFile(folder / VALUES).read()),

@@ -234,7 +234,7 @@ def tokens(text: str) -> tuple[Token, ...]:
 
 
 def words(text: str) -> list[str]:
-    """Words and numbers of `text`, in their own case: what lengths are counted in."""
+    """Words and numbers of `text`, in their own case, without signs and marks; `count_words` counts those too."""
     return [token.text for token in tokens(text) if not token.is_symbol]
 
 

@@ -8,7 +8,6 @@ Knows nothing about models: lengths come from a function that the caller passes.
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sized
 from dataclasses import dataclass, field, replace
@@ -23,7 +22,7 @@ from raft_ray.data.readers import SourceOffset, ending
 from raft_ray.data.record import MISCOUNTED, is_numbered, row_fields, unread_fields
 from raft_ray.data.sources import DOMAIN, Source, Split, records
 from raft_ray.errors import DataError
-from raft_ray.json_files import Unusable
+from raft_ray.json_files import Unusable, write_lines
 from raft_ray.printable import one_line
 
 CountTokens = Callable[[Messages, str], tuple[int, int]]
@@ -183,7 +182,7 @@ def write_bad_rows(bad: Iterable[BadRow], path: str | Path) -> None:
     path = Path(path)
     path.parent.mkdir(parents=True, exist_ok=True)
     lines = ({**({"file": row.file} if row.file else {}), "line": row.line, "reason": row.reason} for row in bad)
-    path.write_text("".join(json.dumps(line, ensure_ascii=False) + "\n" for line in lines), encoding="utf-8")
+    write_lines(path, lines)
 
 
 def _some(bad: list[BadRow]) -> str:

@@ -13,7 +13,6 @@ prompts end with a wish for the answer's form: the layouts that a domain's answe
 
 from __future__ import annotations
 
-import json
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
@@ -32,8 +31,7 @@ from raft_ray.data.record import prompt_of, unread_beside_prompt
 from raft_ray.data.rows import LOOKED_AT, BadRow, with_source
 from raft_ray.data.sources import records
 from raft_ray.errors import DataError, RaftError
-from raft_ray.files import write_whole
-from raft_ray.json_files import Unusable, read_lines
+from raft_ray.json_files import Unusable, read_lines, write_lines
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRow
 
@@ -224,7 +222,7 @@ def with_forms(prompts: Iterable[Messages], share: float, seed: int) -> list[dic
 
 def write_prompts(folder: Path, lines: Sequence[dict[str, Any]]) -> None:
     """Write `rehearsal.jsonl` of a run folder, whole or not at all."""
-    write_whole(folder / FILE, "".join(json.dumps(line, ensure_ascii=False) + "\n" for line in lines))
+    write_lines(folder / FILE, lines)
 
 
 def read_prompts(folder: Path, count: int) -> list[Messages]:

@@ -8,7 +8,6 @@ the other prompts nor on the call: the random letter that the verifier draws for
 from __future__ import annotations
 
 import importlib
-import importlib.util
 import random
 import sys
 import types
@@ -22,6 +21,7 @@ from typing import Any
 from raft_ray.data.readers import read_all
 from raft_ray.errors import ConfigError
 from raft_ray.evaluate.subset import subset
+from raft_ray.files import package_folder
 from raft_ray.hashing import text_seed
 from raft_ray.stats import estimate, on_base
 
@@ -174,13 +174,9 @@ def verifiers() -> types.ModuleType:
 
 
 def _package(name: str, distribution: str) -> Path:
-    try:
-        spec = importlib.util.find_spec(name)
-    except ModuleNotFoundError:
-        spec = None
-    if spec is None or not spec.submodule_search_locations:
-        raise _missing(f"the package {distribution} is missing")
-    return Path(next(iter(spec.submodule_search_locations)))
+    if folder := package_folder(name):
+        return folder
+    raise _missing(f"the package {distribution} is missing")
 
 
 def _missing(what: str) -> ConfigError:

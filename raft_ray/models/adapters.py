@@ -102,7 +102,7 @@ def add_adapter(model: Any, lora: LoraConfig, seed: int) -> None:
     """Put a new adapter into a model on the CPU and freeze all else; what the model computes stays the same, bit for
     bit in float32. A is drawn from `seed` alone, so that all ranks draw the same. A model without values (on the meta
     device) gets its shapes. Raises `ModelError` without peft, and for layers that cannot be adapted."""
-    if find_spec("peft") is None:
+    if find_spec("peft") is None:  # `checks` has looked on the driver's node alone.
         raise ModelError(
             f"learner.lora.rank={lora.rank}: the package peft is not installed; pip install 'raft-ray[lora]', or set "
             "learner.lora.rank=0 to train all weights"

@@ -24,7 +24,7 @@ from raft_ray.refine.generation import Completion, Generate, Request
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case, Judge, conversation, filter_cases, make_judges
 from raft_ray.refine.key_facts import TERSE_WORDS
-from raft_ray.refine.schema import CODE, OFF, Candidate, RefinedRow
+from raft_ray.refine.schema import BELOW_TAU, CODE, OFF, Candidate, RefinedRow
 
 
 @dataclass(frozen=True)
@@ -88,7 +88,7 @@ class Refiner:
             row["rewrite"] = case.candidate or None
             row["similarity"] = float(similarity)
             unusable = completion.trouble or fired_guard(case, self.config)
-            row["refused"] = unusable or (None if passed else "similarity")
+            row["refused"] = unusable or (None if passed else BELOW_TAU)
             row["accepted"] = row["refused"] is None
             row["fused"] = case.candidate if row["accepted"] else row["answer"]
 

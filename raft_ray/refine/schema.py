@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import os
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import asdict
@@ -24,7 +23,7 @@ from raft_ray.config import Config
 from raft_ray.data import Slice
 from raft_ray.data.sources import SUMMARY
 from raft_ray.errors import DataError, ResumeError, first_line
-from raft_ray.files import write_whole, writing
+from raft_ray.files import replacing, write_whole, writing
 from raft_ray.hashing import text_hash
 from raft_ray.models.locations import model_identity
 from raft_ray.refine.generation import Message
@@ -33,6 +32,8 @@ OFF = "off"
 """`refused` of rows that were never refined (`refine.enabled=false`)."""
 CODE = "code"
 """`refused` of rows that are not rewritten: the gold answer has code outside of backticks, which no guard can check."""
+BELOW_TAU = "similarity"
+"""`refused` of rows that passed the guards and failed Eq. 3."""
 FAILED = "failed"
 """`refused` of rows whose rewriter gave no text although all retries were used up."""
 
@@ -131,10 +132,9 @@ def write_part(table: pa.Table, part: Slice, settings: str, folder: Path) -> Non
         raise ValueError(f"rows {rows[:1]} to {rows[-1:]} came for the slice of {part.count} rows from {part.first} on")
     table = table.select(REFINED_SCHEMA.names).cast(REFINED_SCHEMA)
     metadata = {_SETTINGS: settings, _DIGEST: f"{part.digest:x}", _CONTENT: _content(table)}
-    unfinished = folder / f"_{part_name(part)}.partial"
-    with writing(folder / part_name(part)):
-        pq.write_table(table.replace_schema_metadata(metadata), unfinished)
-        os.replace(unfinished, folder / part_name(part))
+    path = folder / part_name(part)
+    with writing(path), replacing(path, prefix="_") as new:  # Readers of the folder pass over such names.
+        pq.write_table(table.replace_schema_metadata(metadata), new)
 
 
 def sort_out(folder: Path, slices: Iterable[Slice], settings: str, *, used: bool = False) -> list[Slice]:
@@ -225,7 +225,7 @@ def describe_summary(summary: dict[str, Any], folder: Path) -> str:
     said += describe_copies(summary["rows"], summary["accepted"], summary.get("sources", {}))
     if refused := ", ".join(f"{reason} {count:,}" for reason, count in summary["refused"].items()):
         said += f"; the others keep the gold answer ({refused})"
-    if 2 * summary["refused"].get("similarity", 0) > summary["rows"]:
+    if 2 * summary["refused"].get(BELOW_TAU, 0) > summary["rows"]:
         said += "; most are below refine.tau: of long English answers wordllama wants 0.6 (docs/refinement.md)"
     if summary["refused"].get(CODE) == summary["rows"]:
         said += "; code and JSON are not reworded: refine.enabled=false distill.target=gold saves this stage"

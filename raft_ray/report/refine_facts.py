@@ -29,8 +29,6 @@ NEAREST = 4
 """Rows kept on each side of τ."""
 SAMPLES = 4
 """Rows kept of each kind: accepted, and refused, by reason."""
-BELOW_TAU = "similarity"
-"""`refused` of rows that passed the guards and failed Eq. 3."""
 LEAST_LIKELIHOOD = -20.0
 """Nats per token; what is less likely counts as this."""
 SEGMENT = 100
@@ -104,16 +102,16 @@ def style(texts: Sequence[str]) -> dict[str, float | None]:
     sentences = [sum(bool(part.strip()) for part in _SENTENCE_END.split(text)) for text in texts]
     return {
         "texts": len(texts),
-        "words_mean": _share(len(row), len(texts)),
+        "words_mean": _per(len(row), len(texts)),
         "words_median": median_low(lengths) if lengths else None,
-        "sentences_mean": _share(sum(sentences), len(texts)),
-        "words_per_sentence": _share(len(row), sum(sentences)),
-        "variety": _share(sum(len(set(some)) for some in segments), SEGMENT * len(segments)),
-        "unfinished": _share(len(cut_off), len(texts)),
+        "sentences_mean": _per(sum(sentences), len(texts)),
+        "words_per_sentence": _per(len(row), sum(sentences)),
+        "variety": _per(sum(len(set(some)) for some in segments), SEGMENT * len(segments)),
+        "unfinished": _per(len(cut_off), len(texts)),
     }
 
 
-def _share(part: float, whole: float) -> float | None:
+def _per(part: float, whole: float) -> float | None:
     return part / whole if whole else None
 
 

@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 from typing import Any
 
 from raft_ray.refine.gap import CONDITIONED, describe, describe_reference
-from raft_ray.refine.schema import answer_source, describe_copies
+from raft_ray.refine.schema import BELOW_TAU, answer_source, describe_copies
 from raft_ray.report.charts import Series, line_chart, stacked_bars
 from raft_ray.report.inputs import Record, Run
 from raft_ray.report.parts import Bar, Column, Example, Figure, Part, Section, Table, TableRow, drawn, empty_section
-from raft_ray.report.refine_facts import BELOW_TAU, SEGMENT, STYLED, Facts, Histogram, used_range
+from raft_ray.report.refine_facts import SEGMENT, STYLED, Facts, Histogram, used_range
 from raft_ray.report.verdict import Claim, Verdict
 from raft_ray.report.words import ABSENT, exact_percent, format_duration, format_number, last_part, whole_percent
 
@@ -122,7 +122,7 @@ def _spelled(reason: str) -> str:
     return "below τ" if reason == BELOW_TAU else reason.replace("_", " ")
 
 
-def _share(text: str, count: int, rows: int, css: str = "s-first") -> Bar:
+def _bar(text: str, count: int, rows: int, css: str = "s-first") -> Bar:
     """A bar for so many of all rows."""
     return Bar(text, css, f"{count:,}", count / rows, whole_percent(count / rows))
 
@@ -132,15 +132,15 @@ def _funnel(facts: Facts) -> list[Figure]:
     rows = facts.rows
     guards = [(reason, count) for reason, count in facts.refused.most_common() if reason != BELOW_TAU]
     became = [
-        _share("rows", rows, rows),
-        *(_share(f"no rewrite: {_spelled(why)}", n, rows, "s-bad") for why, n in facts.unwritten.most_common()),
-        _share("rewritten", facts.rewritten, rows),
-        *(_share(f"refused: {_spelled(why)}", n, rows, "s-bad") for why, n in guards),
-        _share("past the guards", facts.rewritten - sum(count for _, count in guards), rows),
-        _share("refused: below τ", facts.refused[BELOW_TAU], rows, "s-bad"),
-        _share("past τ: accepted", facts.accepted, rows, "s-good"),
+        _bar("rows", rows, rows),
+        *(_bar(f"no rewrite: {_spelled(why)}", n, rows, "s-bad") for why, n in facts.unwritten.most_common()),
+        _bar("rewritten", facts.rewritten, rows),
+        *(_bar(f"refused: {_spelled(why)}", n, rows, "s-bad") for why, n in guards),
+        _bar("past the guards", facts.rewritten - sum(count for _, count in guards), rows),
+        _bar("refused: below τ", facts.refused[BELOW_TAU], rows, "s-bad"),
+        _bar("past τ: accepted", facts.accepted, rows, "s-good"),
     ]
-    used = [_share(name, facts.sources[key], rows) for key, name in SOURCES.items() if facts.sources[key]]
+    used = [_bar(name, facts.sources[key], rows) for key, name in SOURCES.items() if facts.sources[key]]
     return [
         Figure("From rows to answers", "What became of each row's rewrite, step by step.", bars=became),
         Figure("Refined answers", "Whose text ŷ is, on which RAFT trains.", bars=used),
@@ -152,7 +152,7 @@ def _rounds(facts: Facts) -> Figure | None:
     note = f"{candidates:,} candidates; {unjudged:,} of them went unjudged, refused by a guard or by every judge."
     note = f"Of the accepted rows. {note if candidates else 'No candidates were judged.'}"
     bars = [
-        _share("1 round" if rounds == 1 else f"{rounds} rounds", count, facts.accepted)
+        _bar("1 round" if rounds == 1 else f"{rounds} rounds", count, facts.accepted)
         for rounds, count in sorted(facts.rounds.items())
     ]
     return Figure("Rounds of fusion", note, bars=bars) if bars else None

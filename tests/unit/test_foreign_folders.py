@@ -12,11 +12,13 @@ from raft_ray.cli.app import named_config
 from raft_ray.cli.export import export_run
 from raft_ray.config import ModelConfig, settings
 from raft_ray.config.scope import Scope
+from raft_ray.data import BadRow, write_bad_rows
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.files import write_whole
 from raft_ray.models import check_weights
 from raft_ray.models.locations import copy_files
 from raft_ray.preflight import preflight
+from raft_ray.runs.folders import check_run_dir
 
 
 @pytest.fixture
@@ -73,6 +75,28 @@ def test_nothing_is_written_through_a_link(tmp_path: Path, secret: Path, link: s
     (tmp_path / link).symlink_to(secret)
     write_whole(tmp_path / "report.html", "page")
     assert (secret.read_text(), (tmp_path / "report.html").read_text()) == ("secret", "page")
+
+
+@pytest.mark.parametrize(
+    "link", ["events.jsonl", "methods/sft/metrics.jsonl", "logs/driver.log", "refine_cache.sqlite", "a.sqlite-wal"]
+)
+@pytest.mark.parametrize("target", ["keys.json", "not there yet"])
+def test_no_run_goes_on_that_would_write_through_a_link(tmp_path: Path, secret: Path, link: str, target: str) -> None:
+    config = settings.load("smoke", [f"run.dir={tmp_path}/run", "run.resume=true"])
+    (path := tmp_path / "run" / link).parent.mkdir(parents=True)
+    settings.save(config, tmp_path / "run/config.yaml")
+    (tmp_path / "run/checkpoints").symlink_to(secret.parent)  # Folders may lie on other disks.
+    check_run_dir(config)
+    path.symlink_to(secret.with_name(target))
+    with pytest.raises(ConfigError, match=f"{link} is a link to .*{target}, and a run writes"):
+        check_run_dir(config)
+
+
+def test_the_list_of_bad_rows_replaces_a_link_and_takes_any_files_name(tmp_path: Path, secret: Path) -> None:
+    (path := tmp_path / "bad_rows.jsonl").symlink_to(secret)
+    write_bad_rows([BadRow(3, file="caf\udce9.csv", reason="is empty")], path)
+    assert secret.read_text() == "secret"
+    assert json.loads(path.read_text()) == {"file": "caf\udce9.csv", "line": 3, "reason": "is empty"}
 
 
 @pytest.mark.parametrize("link", ["keys.json", "vocab_extra", "additional_chat_templates/a.jinja"])

@@ -25,6 +25,7 @@ from typing import Any, Literal, NamedTuple
 import yaml
 
 from raft_ray.errors import DataError
+from raft_ray.files import package_folder
 
 Split = Literal["train", "test"]
 QUESTIONS: dict[Split, int] = {"train": 1, "test": 2}
@@ -178,10 +179,9 @@ def _geography(tables: dict[str, Any]) -> Iterator[Fact]:
 
 def _package(domain: str, name: str, install: str) -> Path:
     """The folder of a package. Raises `DataError` if it is missing."""
-    spec = importlib.util.find_spec(name)
-    if spec is None or spec.origin is None:
-        raise DataError(f"domain:{domain}: the package {name} is missing; pip install {install}")
-    return Path(spec.origin).parent
+    if folder := package_folder(name):
+        return folder
+    raise DataError(f"domain:{domain}: the package {name} is missing; pip install {install}")
 
 
 DOMAINS: dict[str, Callable[[dict[str, Any]], Iterator[Fact]]] = {"chemistry": _chemistry, "geography": _geography}
