@@ -79,7 +79,8 @@ def estimate_of(values: Sequence[float]) -> Estimate:
 
 
 def mean_of(values: Sequence[float]) -> Estimate:
-    """The mean of one or more independent numbers, such as one per row, with Student's interval; a single one has none.
+    """The mean of one or more independent numbers, such as one per row, with Student's interval; there is none of a
+    single number, nor where one is infinite.
 
     Example:
         >>> found = mean_of([1.0, 2.0, 3.0])
@@ -87,9 +88,11 @@ def mean_of(values: Sequence[float]) -> Estimate:
         '2.0 (-0.48 to 4.48)'
     """
     drawn = np.asarray(values, dtype=np.float64)
-    mean, (error, free) = float(drawn.mean()), _error(drawn)
-    width = _quantile(free) * error
-    return Estimate(mean, mean - width, mean + width) if len(drawn) > 1 else Estimate(mean, None, None)
+    mean = float(drawn.mean())
+    if len(drawn) == 1 or not math.isfinite(mean):
+        return Estimate(mean, None, None)
+    width = _quantile(len(drawn) - 1) * float(drawn.std(ddof=1)) / math.sqrt(len(drawn))
+    return Estimate(mean, mean - width, mean + width)
 
 
 def paired(a: Grades, b: Grades, *, both_trained: bool = False) -> Paired:

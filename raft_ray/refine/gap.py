@@ -101,7 +101,7 @@ def _intervals(frame: Any) -> dict[str, dict[str, float | None]]:
     result: dict[str, dict[str, float | None]] = {}
     for name, column in frame.items():
         values = column.dropna().to_numpy()
-        ends = asdict(mean_of(values)) if len(values) else dict.fromkeys(("mean", "low", "high"))
+        ends = dict.fromkeys(("mean", "low", "high")) if math.isnan(column.mean()) else asdict(mean_of(values))
         result[name] = ends | {"n": len(values)}
     return result
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import copy
 import json
+import math
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -157,6 +158,11 @@ def measured(values: list[tuple[bool | float | None, ...]]) -> dict[str, Any]:
     keys = ("accepted", *KINDS, CONDITIONED)
     rows = [{"row": i, **dict(zip(keys, v, strict=False))} for i, v in enumerate(values)]
     return summarise_gap(pa.Table.from_pylist(rows, schema=VALUES_SCHEMA))
+
+
+def test_an_answer_without_any_probability_leaves_a_mean_without_an_interval() -> None:
+    gold = measured([(True, -math.inf, -2.0, -1.0), (True, -4.0, -6.0, -4.0)])["all"]["gold"]
+    assert gold == {"mean": -math.inf, "low": None, "high": None, "n": 2}
 
 
 def test_differences_are_paired_and_accepted_rows_are_counted_apart() -> None:
