@@ -7,6 +7,7 @@ then reads the model and the rows themselves.
 
 from __future__ import annotations
 
+import sys
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass
 from datetime import date
@@ -81,6 +82,8 @@ def _check_vllm(config: Config, scope: Scope) -> None:
     for one in (each for each in chain(*stages(config, scope)) if each.section in engines):
         if lacks_libnuma():
             raise ConfigError(f"{one.section}: vLLM cannot start without libnuma here; apt-get install libnuma1")
+        if (encoding := sys.getfilesystemencoding()) != "utf-8":  # torch reads its own files in the locale's.
+            raise ConfigError(f"{one.section}: vLLM needs UTF-8, and the locale has {encoding}; export PYTHONUTF8=1")
         if on_gpus and not one.gpus:
             others = ", and teacher.num_gpus=0.2 learner.num_gpus=0.4 where these shall not compute on the CPU"
             raise ConfigError(

@@ -203,6 +203,8 @@ def _vllm() -> Finding:
         return Finding("fail", finding.what, wrong, "make clean env" if for_cpu else "install torch's CUDA build")
     if lacks_libnuma():
         return Finding("fail", finding.what, f"{finding.found}, but no libnuma", "apt-get install libnuma1")
+    if (encoding := sys.getfilesystemencoding()) != "utf-8":
+        return Finding("fail", finding.what, f"{finding.found}, but the locale has {encoding}", "export PYTHONUTF8=1")
     return finding
 
 

@@ -216,7 +216,7 @@ def _unfit(text: str) -> str | None:
     except UnicodeEncodeError:
         if encoding == "utf-8":
             return "bytes that are not UTF-8; write it in UTF-8, and rename a file that is called so"
-        return f"characters that the locale's encoding ({encoding}) lacks; set PYTHONUTF8=1 in the environment"
+        return f"characters that the locale's encoding ({encoding}) lacks; export PYTHONUTF8=1"
     return None
 
 

@@ -328,6 +328,12 @@ def test_engines_without_a_gpu_are_refused_where_vllm_computes_on_gpus_alone(mon
     assert_refused("run smoke", ["rollout.num_gpus=0: the vllm", "set rollout.num_gpus=0.4"])
 
 
+def test_engines_are_refused_in_a_locale_without_utf_8(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("sys.getfilesystemencoding", lambda: "ascii")
+    assert_refused("run smoke", ["rollout: vLLM needs UTF-8, and the locale has ascii", "export PYTHONUTF8=1"])
+    assert "export PYTHONUTF8=1" in [finding.fix for finding in doctor.examine() if finding.status == "fail"]
+
+
 def test_engines_on_the_cpu_are_refused_without_libnuma(monkeypatch: pytest.MonkeyPatch) -> None:
     load = ctypes.CDLL
     monkeypatch.setattr("ctypes.CDLL", lambda name, *a, **k: load(name and name.replace("numa", "none"), *a, **k))

@@ -175,9 +175,9 @@ def test_a_file_that_is_no_config_is_named_and_never_quoted(
         ('"D:\\01"', "utf-8", "a NUL character"),
         ("caf\udce9", "utf-8", "bytes that are not UTF-8"),
         ("half \ud800", "utf-8", "bytes that are not UTF-8"),
-        ("café", "ascii", "characters that the locale's .* set PYTHONUTF8=1"),
-        ("caf\udcc3\udca9", "ascii", "characters that the locale's .* set PYTHONUTF8=1"),  # as an argument has it
-        ("数据", "iso8859-1", "characters that the locale's .* set PYTHONUTF8=1"),
+        ("café", "ascii", "characters that the locale's .* export PYTHONUTF8=1"),
+        ("caf\udcc3\udca9", "ascii", "characters that the locale's .* export PYTHONUTF8=1"),  # as an argument has it
+        ("数据", "iso8859-1", "characters that the locale's .* export PYTHONUTF8=1"),
     ],
 )
 def test_no_text_key_takes_what_no_path_or_file_can_hold(
