@@ -39,6 +39,14 @@ def write_whole(path: Path, text: str, *, errors: str = "strict") -> None:
         new.write_text(text, encoding="utf-8", errors=errors)
 
 
+def not_linked(path: Path) -> Path:
+    """`path`, of a file that is added to or changed in place. Raises `RaftError` for a link: in another person's run
+    folder it may lead to any file of this user."""
+    if path.is_symlink():
+        raise RaftError(f"{path}: is a link to {path.readlink()}; a run writes through none, so put a copy there")
+    return path
+
+
 def package_folder(name: str) -> Path | None:
     """The folder of an installed package, which is not imported for that; none where it is missing."""
     try:

@@ -14,7 +14,7 @@ from typing import Any
 import jiter
 
 from raft_ray.errors import RaftError
-from raft_ray.files import write_whole, writing
+from raft_ray.files import not_linked, write_whole, writing
 
 _DIGITS = 4300
 
@@ -111,7 +111,7 @@ def drop_steps(
     stay: list[dict[str, Any]] = []
     if not path.exists() or not path.stat().st_size:
         return stay
-    with writing(path), path.open("r+b") as file:
+    with writing(path), not_linked(path).open("r+b") as file:
         with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as content:
             stop, settled = len(content), False
             while stop and not settled:
@@ -138,7 +138,7 @@ def write_lines(path: Path, lines: Iterable[dict[str, Any]]) -> None:
 
 def append_lines(path: Path, lines: Iterable[dict[str, Any]]) -> None:
     """Append objects to a JSONL file, in place of a last line that was left unfinished. Raises `RaftError`."""
-    with writing(path), path.open("a+b") as file:
+    with writing(path), not_linked(path).open("a+b") as file:
         if size := file.tell():
             file.seek(-1, 2)
             if file.read() != b"\n":

@@ -32,7 +32,7 @@ from raft_ray.checks import gpus_needed, required_resources, stages
 from raft_ray.config import Config
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, RaftError
-from raft_ray.files import home, writing
+from raft_ray.files import home, not_linked, writing
 from raft_ray.hashing import text_hash
 from raft_ray.interrupts import interrupts
 from raft_ray.machine import cores, gpu_users
@@ -307,7 +307,7 @@ def log_to_file(run_dir: Path, name: str) -> None:
     folder = run_dir / "logs"
     with writing(f"{folder} on {here()}"):
         folder.mkdir(parents=True, exist_ok=True)
-        with (folder / f"{name}.log").open("ab") as log:
+        with not_linked(folder / f"{name}.log").open("ab") as log:
             os.dup2(log.fileno(), 1)
             os.dup2(log.fileno(), 2)
     if run := os.environ.get(_TMP):
@@ -326,11 +326,12 @@ def notices_logged(run_dir: Path) -> Iterator[None]:
     between the progress bars. What Python writes there stays on the terminal."""
     folder = run_dir / "logs"
     folder.mkdir(exist_ok=True)
+    path = not_linked(folder / "driver.log")
     before, terminal = os.dup(2), sys.stderr
     with suppress(OSError):  # of a stream that is no file
         if terminal.fileno() == 2:  # Never closed: whoever logs from the block on has it.
             terminal = os.fdopen(os.dup(2), "w", buffering=1, errors="backslashreplace")
-    with (folder / "driver.log").open("a") as log, redirect_stderr(terminal):
+    with path.open("a") as log, redirect_stderr(terminal):
         os.dup2(log.fileno(), 2)
         try:
             yield

@@ -115,7 +115,7 @@ class Chat:
         try:
             self.prompt(question)
             lead, said, _ = self.text(self.turn(question, _ANSWER)).partition(_ANSWER)
-        except DataError as error:  # What fails for this row fails for all, through no fault of theirs.
+        except DataError as error:  # No row is simpler, so the fault is the model's.
             raise ModelError(f"{where}: {error}") from error
         if said and lead.strip():
             raise ModelError(

@@ -23,6 +23,7 @@ from typing import Any, Protocol, Unpack
 
 from raft_ray.config import RefineConfig, RefineModelConfig
 from raft_ray.errors import RaftError
+from raft_ray.files import not_linked
 from raft_ray.hashing import text_hash
 from raft_ray.refine.generation import Completion, Generate, Request, Sampling
 
@@ -57,7 +58,7 @@ class CompletionStore:
     @cached_property
     def _base(self) -> sqlite3.Connection:
         self._path.parent.mkdir(parents=True, exist_ok=True)
-        uri = self._path.absolute().as_uri()
+        uri = not_linked(self._path).absolute().as_uri()
         with TemporaryFile(dir=self._path.parent) as probe:
             try:
                 fcntl.lockf(probe, fcntl.LOCK_EX)

@@ -18,7 +18,6 @@ from raft_ray.runs.trained import FILE
 _OF_JOBS = "working_dir_files"
 """The folder in which Ray keeps the files that came with a submitted job, among which that works, until it has no room
 for them or is ended."""
-_CHANGED_IN_PLACE = (".jsonl", ".log", ".sqlite")
 _TRAININGS = "methods/*/**/seed*/config.yaml"
 
 
@@ -60,7 +59,6 @@ def check_run_dir(config: Config) -> None:
             f"run.dir={folder}: the folder is not empty; go on with the run there with --resume, "
             "or choose another folder with --run-dir"
         )
-    _check_no_links(folder)
     # The rows of a comparison, which have these sections for themselves, are looked at one by one.
     of_rows = ("rollout.", "teacher.", "learner.", "distill.", "sync.") if is_comparison(folder) else ()
     check_same_run(config, folder, apart=of_rows)
@@ -90,17 +88,6 @@ def _check_own(folder: Path) -> None:
             f"run.dir={folder}: its {name} was not written by a run, which would replace it; choose another folder "
             "with --run-dir"
         )
-
-
-def _check_no_links(folder: Path) -> None:
-    """Refuse links in the place of files that a run adds to or cuts: in another person's folder they may lead to any
-    file of this user. All others are replaced whole."""
-    for path in folder.rglob("*"):
-        if path.suffix.startswith(_CHANGED_IN_PLACE) and path.is_symlink():
-            raise ConfigError(
-                f"run.dir={folder}: {path.relative_to(folder)} is a link to {path.readlink()}, and a run writes to "
-                "such files; put a copy in its place, or remove it"
-            )
 
 
 def is_comparison(folder: Path) -> bool:

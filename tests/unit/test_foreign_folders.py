@@ -4,21 +4,24 @@ from __future__ import annotations
 
 import json
 import shutil
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
 
+from actors.runtime import cluster
 from raft_ray.cli.app import named_config
 from raft_ray.cli.export import export_run
 from raft_ray.config import ModelConfig, settings
 from raft_ray.config.scope import Scope
 from raft_ray.data import BadRow, write_bad_rows
-from raft_ray.errors import ConfigError, ModelError
+from raft_ray.errors import ConfigError, ModelError, RaftError
 from raft_ray.files import write_whole
+from raft_ray.json_files import append_lines, drop_steps
 from raft_ray.models import check_weights
 from raft_ray.models.locations import copy_files
 from raft_ray.preflight import preflight
-from raft_ray.runs.folders import check_run_dir
+from raft_ray.refine.cache import CompletionStore
 
 
 @pytest.fixture
@@ -77,19 +80,25 @@ def test_nothing_is_written_through_a_link(tmp_path: Path, secret: Path, link: s
     assert (secret.read_text(), (tmp_path / "report.html").read_text()) == ("secret", "page")
 
 
-@pytest.mark.parametrize(
-    "link", ["events.jsonl", "methods/sft/metrics.jsonl", "logs/driver.log", "refine_cache.sqlite", "a.sqlite-wal"]
-)
-@pytest.mark.parametrize("target", ["keys.json", "not there yet"])
-def test_no_run_goes_on_that_would_write_through_a_link(tmp_path: Path, secret: Path, link: str, target: str) -> None:
-    config = settings.load("smoke", [f"run.dir={tmp_path}/run", "run.resume=true"])
-    (path := tmp_path / "run" / link).parent.mkdir(parents=True)
-    settings.save(config, tmp_path / "run/config.yaml")
-    (tmp_path / "run/checkpoints").symlink_to(secret.parent)  # Folders may lie on other disks.
-    check_run_dir(config)
-    path.symlink_to(secret.with_name(target))
-    with pytest.raises(ConfigError, match=f"{link} is a link to .*{target}, and a run writes"):
-        check_run_dir(config)
+IN_PLACE: dict[str, Callable[[Path], object]] = {
+    "events.jsonl": lambda path: append_lines(path, [{"step": 0}]),
+    "metrics.jsonl": lambda path: drop_steps(path, 0),
+    "refine_cache.sqlite": lambda path: CompletionStore(path).counts(),
+    "logs/driver.log": lambda path: cluster.notices_logged(path.parents[1]).__enter__(),
+    "logs/learner-0.log": lambda path: cluster.log_to_file(path.parents[1], "learner-0"),
+}
+"""Every way in which a run changes a file in place."""
+
+
+@pytest.mark.parametrize("link", IN_PLACE)
+def test_no_file_is_changed_in_place_through_a_link(tmp_path: Path, secret: Path, link: str) -> None:
+    for folder in ("run", "elsewhere"):
+        (tmp_path / folder).mkdir()
+    (tmp_path / "run/logs").symlink_to(tmp_path / "elsewhere")  # Folders may lie on other disks.
+    (path := tmp_path / "run" / link).symlink_to(secret)
+    with pytest.raises(RaftError, match=rf"{link}: is a link to .*keys\.json; .* put a copy there"):
+        IN_PLACE[link](path)
+    assert secret.read_text() == "secret"
 
 
 def test_the_list_of_bad_rows_replaces_a_link_and_takes_any_files_name(tmp_path: Path, secret: Path) -> None:
