@@ -1,4 +1,4 @@
-"""JSON files: the one reader and writer of objects by line, for data sets and a run's files, and of whole files."""
+"""JSON files: objects by line, read for data sets and read and written for a run, and the reader of whole files."""
 
 from __future__ import annotations
 
