@@ -7,6 +7,9 @@ apart:                           prompt | answer ŷ                   two sequen
                                  prompt | response z
 ```
 
+On a CPU, a model that can read a prefix tree (`raft_ray.models.prefix_tree`) gets one in place of the shared layout.
+Rows then also share what they have in common with each other, such as a system prompt, and nothing is padded.
+
 A rehearsal row is prompt and response, or prompt and replayed answer, in either layout. Micro-batches hold rows of one
 kind.
 
@@ -39,6 +42,7 @@ from raft_ray.distill.trajectory import Sample
 from raft_ray.models.adapters import adapter_off, add_adapter, load_adapter
 from raft_ray.models.head import Head, Pair, decoder_of, last_hidden, micro_batches, pad_right
 from raft_ray.models.load_checks import attend_by, checkpoint_layers
+from raft_ray.models.prefix_tree import PrefixTree, build_tree, tree_hidden
 from raft_ray.models.prompts import EncodedRow
 
 SDPA_FLOAT32 = "sdpa_float32"
@@ -132,6 +136,8 @@ class MicroBatch:
     """Of the KL; n = tokens of the responses."""
     targets: tuple[Tensor, Tensor] | None = None
     """Of the responses: the teacher's ids, [n, K] int32, and its log-probabilities, [n, K] float16."""
+    tree: PrefixTree | None = None
+    """The tree whose flat sequence `input_ids` is, if the rows are laid out as one."""
 
     def to(self, device: torch.device) -> MicroBatch:
         return MicroBatch(**tree_map_only(Tensor, lambda each: each.to(device), vars(self)))
@@ -180,8 +186,17 @@ class Student(nn.Module):
             mask = torch.zeros(mask.shape, dtype=self.model.dtype, device=mask.device).masked_fill_(~mask, lowest)
         # Checkpointed layers save their inputs where this sees it, too.
         with save_on_cpu(pin_memory=batch.input_ids.is_cuda) if self.offloads else nullcontext():
-            hidden_BLD = last_hidden(self.model, batch.input_ids, attention_mask=mask, position_ids=batch.position_ids)
-        return [hidden_BLD[at.sequences, at.columns] for at in (batch.answers, batch.responses) if at is not None]
+            if batch.tree is not None:
+                hidden_BLD = tree_hidden(self.model, batch.tree)
+            else:
+                hidden_BLD = last_hidden(
+                    self.model, batch.input_ids, attention_mask=mask, position_ids=batch.position_ids
+                )
+        # A token of a tree may be picked several times. On a CPU, only `index_select` adds up its gradients in a fixed
+        # order, which a resumed run needs to equal a whole one.
+        length = hidden_BLD.shape[1]
+        wanted = [at.sequences * length + at.columns for at in (batch.answers, batch.responses) if at is not None]
+        return [hidden_BLD.flatten(0, 1).index_select(0, indices) for indices in wanted]
 
 
 @torch.no_grad()
@@ -225,6 +240,7 @@ def make_micro_batches(
     tokens: int,
     share_prompt: bool,
     front_load: float = 0.0,
+    tree_depth: int = 0,
 ) -> list[MicroBatch]:
     """Cut a rank's rows of one kind into micro-batches.
 
@@ -235,6 +251,7 @@ def make_micro_batches(
         tokens: padded tokens per micro-batch (a longer row stands alone).
         share_prompt: the layout, see above.
         front_load: for rehearsal rows alone, see `front_loaded`.
+        tree_depth: a micro-batch is laid out as a prefix tree unless one of its rows has more tokens than this.
     """
     responses = [s.trajectory.token_ids.tolist() for s in samples] if samples is not None else None
     lengths = []
@@ -248,9 +265,10 @@ def make_micro_batches(
         replies = None if responses is None else [responses[i] for i in group]
         rehearses = rows[group[0]].rehearses
         shared = share_prompt and replies is not None and not rehearses
-        batch = _pack(
-            [rows[i] for i in group], replies, total, shared=shared, front_load=front_load if rehearses else 0.0
-        )
+        pack: Callable[..., MicroBatch] = partial(_pack, shared=shared)
+        if lengths[group[0]] <= tree_depth:  # A group's first row is its longest.
+            pack = _pack_tree
+        batch = pack([rows[i] for i in group], replies, total, front_load=front_load if rehearses else 0.0)
         if samples is not None:
             # A copy: the object store's memory is read-only.
             ids = torch.cat([torch.from_numpy(samples[i].teacher_ids.copy()) for i in group])
@@ -267,6 +285,22 @@ def empty_micro_batch(*, scored: bool) -> MicroBatch:
     if scored:
         batch.responses = at
         batch.targets = torch.zeros(1, 1, dtype=torch.int32), torch.zeros(1, 1, dtype=torch.float16)
+    return batch
+
+
+def _pack_tree(
+    rows: Sequence[EncodedRow], responses: Sequence[list[int]] | None, total: int, *, front_load: float
+) -> MicroBatch:
+    """Lays the rows' answers and responses out as one prefix tree."""
+    pairs = [(row.prompt, row.answer) for row in rows]
+    if responses is not None:
+        pairs += [(row.prompt, response) for row, response in zip(rows, responses, strict=True)]
+    tree, predicting = build_tree(pairs)
+    spots = [(0, columns) for columns in predicting]
+    labels = torch.tensor([token for row in rows for token in row.answer], dtype=torch.long)
+    batch = MicroBatch(tree.input_ids, Positions.of(spots[: len(rows)], total, front_load), labels, tree=tree)
+    if responses is not None:
+        batch.responses = Positions.of(spots[len(rows) :], total, front_load)
     return batch
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copy
+from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
@@ -18,6 +19,7 @@ from raft_ray.distill.order import SampleId
 from raft_ray.distill.student import Student, make_micro_batches, sharing_error
 from raft_ray.distill.teacher import score
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
+from raft_ray.models import prefix_tree
 from raft_ray.models.adapters import adapter_files, add_adapter, persistent_buffers
 from raft_ray.models.head import Head
 from raft_ray.models.probe import model_logprobs
@@ -100,6 +102,36 @@ def test_losses_and_gradients_are_those_of_the_models_own_logits(named: tuple[st
     for one, other in zip(got, want, strict=True):
         if one is not None or other is not None:
             assert torch.allclose(one, other, rtol=1e-2, atol=1e-4 * float(other.abs().max()) + 1e-7)
+
+
+def test_a_prefix_tree_gives_the_losses_gradients_and_targets_of_plain_sequences_or_is_not_used(
+    named: tuple[str, Any, Path], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    name, model, _ = named
+    monkeypatch.setattr(prefix_tree, "MIN_BLOCK", 7)
+    model = copy.deepcopy(model)
+    found, responses = rows()
+    found[1] = replace(found[1], prompt=found[0].prompt[:4] + found[1].prompt)
+    responses[0][:2] = found[0].answer[:2]
+    scored = samples(make_model(name, seed=1), found, responses, 32)
+
+    def computed():
+        depth = prefix_tree.tree_depth(model)
+        (batch,) = make_micro_batches(found, scored, total=2, tokens=1000, share_prompt=False, tree_depth=depth)
+        model.zero_grad()
+        losses = Student(model, T)(batch)[:2]
+        losses.sum().backward()
+        gradient = torch.cat([each.grad.flatten() for each in model.parameters() if each.grad is not None])
+        targets = prefix_tree.predicting_hidden(model, [(row.prompt, row.answer) for row in found])
+        return batch.tree, (losses.detach(), gradient, targets.detach())
+
+    _, plain = computed()
+    prefix_tree.enable_prefix_trees(model)
+    tree, values = computed()
+    if name in ("llama", "qwen2", "qwen3"):
+        assert tree is not None
+    for value, wanted in zip(values, plain, strict=True):
+        assert (value - wanted).norm() <= 1e-5 * wanted.norm()
 
 
 def test_sharing_is_shown_or_refused_by_what_it_does_to_a_long_row(named: tuple[str, Any, Path]) -> None:
