@@ -60,8 +60,9 @@ help:
 	@echo 'make env          only build .venv'
 	@echo 'make clean        remove .venv, caches and builds; runs/ stays'
 
+DEMO := data.train=domain:chemistry:40 data.test=domain:chemistry:40 "run.baselines=[sft]" run.dir=runs/demo
 demo: env
-	$(BIN)/python -m raft_ray run demo $(ARGS)
+	$(BIN)/python -m raft_ray run auto $(DEMO) $(ARGS)
 
 test: env browser
 	$(PYTEST) $(TESTS) $(ARGS)

@@ -24,7 +24,7 @@ from actors.distill.storage import locate
 from actors.distill.trackers import track_evaluations
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.results import check_inputs, measured_before, write_evaluation
-from actors.run import console, prepare, refined_rows, running, tell, trained
+from actors.run import console, prepare, refined_rows, running, settle_choices, tell, trained
 from actors.runtime.cluster import actor_options, use_threads
 from actors.runtime.progress import Bars
 from actors.runtime.remote import run_task, timeout_of
@@ -58,7 +58,7 @@ from raft_ray.evaluate.subset import subset
 from raft_ray.files import writing
 from raft_ray.models import source, weights_folder
 from raft_ray.notes import rounded_models
-from raft_ray.preflight import Prepared
+from raft_ray.preflight import Prepared, drop_missing_nli
 from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights, unscored
 from raft_ray.report.inputs import Run, at, read_metrics
@@ -73,6 +73,9 @@ def compare(config: Config) -> Path:
     """Train and evaluate what `compare.*` names; returns the path of `compare.html`. Raises `RaftError` if none of it
     could be trained and evaluated."""
     run_dir = Path(config.run.dir).absolute()
+    scope = Scope.ALL if config.compare.methods else Scope.EVALUATE
+    settle_choices(config, scope)
+    tell(drop_missing_nli([config], scope))  # Before the rows copy the config.
     trainings = plan(config, run_dir)
     own = {each.name: (each.config, each.folder) for each in trainings if each.config}
     configs = [each for each, _ in own.values()]

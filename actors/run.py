@@ -7,7 +7,7 @@ leaves its result in the run folder, and a resumed run takes up a finished stage
 from __future__ import annotations
 
 import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext, suppress
 from dataclasses import replace
 from functools import partial
@@ -22,6 +22,7 @@ from rich.console import Console
 from actors.distill.checkpoint import check_resumable, newest_kept
 from actors.distill.evaluations import check_continues
 from actors.distill.learner_task import LearnerTask
+from actors.distill.reference_trial import try_references, with_turns
 from actors.distill.start import finishing, start_pipeline, train_workers
 from actors.distill.storage import check_storage, locate, make_key, read_key
 from actors.distill.trackers import check_node, track_evaluations
@@ -30,7 +31,8 @@ from actors.engine.support import check_packages
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.results import check_inputs, check_same_models, described, measured_before, write_evaluation
 from actors.refine.gap_actor import measure_gap
-from actors.refine.rehearsal_prompts import rehearsal_prompts
+from actors.refine.rehearsal_prompts import original_model, rehearsal_prompts
+from actors.refine.reworded_rows import training_rewordings
 from actors.refine.stage1 import refine_rows
 from actors.runtime import attach
 from actors.runtime.cluster import address_of, cluster, here, notices_logged, own_tmp
@@ -40,13 +42,16 @@ from actors.runtime.progress import Bars
 from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
 from actors.runtime.watch import Watch
 from raft_ray import data
+from raft_ray.auto import choose_settings
 from raft_ray.checks import needs_stage1
-from raft_ray.config import Config, OnBadRow, settings
+from raft_ray.config import Config, OnBadRow, ShowReference, settings
 from raft_ray.config.references import shown
 from raft_ray.config.scope import Scope
 from raft_ray.config.usage import unused
 from raft_ray.distill.memory import check_memory
 from raft_ray.distill.order import RowOrder
+from raft_ray.distill.reference import FILE as REFERENCE_FILE
+from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
 from raft_ray.distill.rehearsal import encode_prompts, read_answers
 from raft_ray.errors import ConfigError, RaftError, ResumeError
 from raft_ray.evaluate.answers import keep, remove_answers
@@ -57,15 +62,17 @@ from raft_ray.machine import this_machine
 from raft_ray.models import load_chat, other_base, settled, source
 from raft_ray.models.prompts import EncodedRow, rows_digest
 from raft_ray.notes import rounded_models, rounded_serving
-from raft_ray.preflight import MANY, Prepared, check_targets, encode, preflight, teacher_folder
+from raft_ray.preflight import MANY, Prepared, check_targets, encode, encode_rewordings, preflight, teacher_folder
 from raft_ray.printable import plain
+from raft_ray.refine.generation import Generate
 from raft_ray.refine.schema import SUMMARY, describe_summary
 from raft_ray.report import write_refine_report, write_report
+from raft_ray.report.advice import advise
 from raft_ray.report.details import chosen_weights, summary_table, unscored
-from raft_ray.report.inputs import read_evaluation
+from raft_ray.report.inputs import read_evaluation, read_run
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
-from raft_ray.runs.records import missing_steps, write_event
+from raft_ray.runs.records import has_begun, missing_steps, write_event
 from raft_ray.runs.trained import Trained, hashed, what_decides
 
 console = Console(soft_wrap=True, emoji=False)
@@ -74,6 +81,7 @@ console = Console(soft_wrap=True, emoji=False)
 
 def run(config: Config) -> Path:
     """Refine, train the baselines and the method, evaluate all, report. Returns the path of `report.html`."""
+    settle_choices(config, Scope.ALL)
     baselines = {name: settings.for_method(config, name) for name in config.run.baselines}
     config.refine.enabled &= needs_stage1(config)
     prepared = prepare(config, Scope.ALL, baselines.values())
@@ -94,16 +102,25 @@ def run(config: Config) -> Path:
             tell(track_evaluations(placed, measured, run_dir))
     tell(rounded_serving(config))
     with console.status("writes the report"):
-        report = write_report(run_dir)
+        content = read_run(run_dir)
+        report = write_report(run_dir, content)
     console.print(f"Report: {plain(report)}", highlight=False)
     console.print(f"Model:  {plain(run_dir / 'model')}", highlight=False)
     if (run_dir / "eval.json").exists():
         _show(read_evaluation(run_dir / "eval.json"))
+        tell(advise(content))
     return report
+
+
+def settle_choices(config: Config, scope: Scope) -> None:
+    """Chooses and prints the keys of `run.auto`, unless the command line has done so."""
+    for line in choose_settings(config, scope):
+        console.print(plain(line), highlight=False)
 
 
 def prepare(config: Config, scope: Scope, others: Iterable[Config] = ()) -> Prepared:
     """`preflight`, which of many rows takes minutes and says how many it has checked."""
+    settle_choices(config, scope)
     status = console.status("")
 
     def checked(rows: int) -> None:
@@ -271,13 +288,19 @@ def trained(
     phase = f"Stage 2: {name or config.distill.method.value}"
     order = RowOrder(len(rows), learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps)
     check_targets(config, rows)
+    reference = _reference_trial(config, prepared, rows, bars, root, run_dir)
+    encoding = with_turns(config, reference.turns) if reference else config
     encoded, unfit = encode(
-        config, prepared.folder, bars.over(f"{phase}, rows", rows, len(rows), MANY), prepared.tokens
+        encoding, prepared.folder, bars.over(f"{phase}, rows", rows, len(rows), MANY), prepared.tokens
     )
-    if rehearsal := config.distill.rehearsal.rows:
-        rehearsed = _rehearsal(config, prepared, bars, root, run_dir, len(rows))
-        encoded.extend(rehearsed.values())
-        order = order.with_rehearsal(len(rehearsed), rehearsal, config.distill.rehearsal.every)
+    with original_model(config, root) as original:
+        if rehearsal := config.distill.rehearsal.rows:
+            rehearsed = _rehearsal(config, prepared, bars, root, run_dir, len(rows), original)
+            encoded.extend(rehearsed.values())
+            order = order.with_rehearsal(len(rehearsed), rehearsal, config.distill.rehearsal.every)
+        if config.distill.rewordings:
+            for row in _reworded(encoding, prepared, rows, bars, run_dir, original):
+                encoded.add_wording(row)
     digest = rows_digest(encoded)
     decisive = what_decides(config)
     goal = Trained(order.steps, digest, hashed(decisive | what_selects(config, prepared.validation)))
@@ -288,6 +311,10 @@ def trained(
         run_dir.mkdir(parents=True, exist_ok=True)
     if not (run_dir / "config.yaml").exists():  # One that is there stays until its checkpoint has taken the new one.
         settings.save(config, run_dir / "config.yaml")
+    if reference:
+        reference.write(run_dir)
+    else:
+        (run_dir / REFERENCE_FILE).unlink(missing_ok=True)
     (run_dir / "gold_rows.jsonl").unlink(missing_ok=True)
     if unfit:
         data.write_bad_rows(unfit, run_dir / "gold_rows.jsonl")
@@ -355,12 +382,50 @@ def trained(
     return str(folder)
 
 
+def _reference_trial(
+    config: Config, prepared: Prepared, rows: data.RowTable, bars: Bars, root: Path, run_dir: Path
+) -> ReferenceTrial | None:
+    """Returns how well the teacher follows the reference. A training that has begun keeps its earlier result."""
+    if not config.shows_reference:
+        return None
+    chooses = config.teacher.reference is ShowReference.auto
+    if has_begun(run_dir):
+        stored = read_reference_trial(run_dir)
+        if stored or not chooses:
+            return stored
+    elif not chooses and config.learners_score and config.trains_on_quantised:
+        return None  # The whole model may fit nowhere in such a run.
+    bars.update("Trial of the teacher", 0, 1)
+    trial = try_references(config, prepared.folder, rows, root)
+    bars.update("Trial of the teacher", 1, 1)
+    console.print(f"The teacher follows the reference in {trial.describe()}", highlight=False)
+    tell(filter(None, [trial.warning()]))
+    return trial
+
+
+def _reworded(
+    config: Config, prepared: Prepared, rows: data.RowTable, bars: Bars, run_dir: Path, original: Callable[[], Generate]
+) -> Iterator[EncodedRow]:
+    """Returns the training rows in the other wordings of their questions."""
+    chat = load_chat(prepared.folder, config.model)
+    found = training_rewordings(config, chat, rows, run_dir, original, bars.track("Stage 2: rewordings"))
+    count = sum(map(len, found.values()))
+    console.print(f"Rewordings: {count:,} passed, for {len(found):,} of {len(rows):,} questions", highlight=False)
+    return encode_rewordings(config, prepared.folder, rows, found)
+
+
 def _rehearsal(
-    config: Config, prepared: Prepared, bars: Bars, root: Path, run_dir: Path, first: int
+    config: Config,
+    prepared: Prepared,
+    bars: Bars,
+    root: Path,
+    run_dir: Path,
+    first: int,
+    original: Callable[[], Generate],
 ) -> dict[int, EncodedRow]:
     """The rehearsal rows of a training, numbered from `first` on."""
     chat, tokens = load_chat(prepared.folder, config.model), config.distill.rehearsal.max_new_tokens
-    prompts, told = rehearsal_prompts(config, chat, prepared.context, root, run_dir, bars.track)
+    prompts, told = rehearsal_prompts(config, chat, prepared.context, root, run_dir, bars.track, original)
     if told:
         console.print(f"Rehearsal: {plain(told)}", highlight=False)
     answers, scored = read_answers(run_dir) if config.keeps_answers else None, not config.uses_replay

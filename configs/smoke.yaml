@@ -17,6 +17,8 @@ data:
   limit: 16
 
 refine:
+  # Nothing is downloaded.
+  entailment_model: null
   attempts: 1
   candidates: 1
   rounds: 1
@@ -39,6 +41,7 @@ distill:
   top_k: 64
 
 eval:
+  entailment_model: null
   domain_rows: 8
   domain_max_new_tokens: 8
   # 0 leaves IFEval out.

@@ -17,7 +17,7 @@ from itertools import chain
 from operator import attrgetter
 from typing import Any
 
-from raft_ray.config import Config, LearnerConfig, LoraBase, Method, Optimizer, Target
+from raft_ray.config import Config, DomainMetric, LearnerConfig, LoraBase, Method, Optimizer, Target
 from raft_ray.config.conflicts import conflicts
 from raft_ray.config.keys import assigned, nearest
 from raft_ray.config.scope import Scope
@@ -47,6 +47,8 @@ def check(config: Config, scope: Scope = Scope.ALL) -> None:
         check_refine(config)
     if config.eval.enabled:
         check_judges(config)
+        if config.eval.domain_metric is DomainMetric.math and find_spec("math_verify") is None:
+            raise ConfigError("eval.domain_metric=math: math-verify is not installed; pip install 'raft-ray[math]'")
     _check_vllm(config, scope)
     for made in _methods(config):
         if trains:
@@ -146,7 +148,7 @@ def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]
             yield [_processes("teacher", config.teacher, config.teacher.actors)]
     for made in _methods(config) if Scope.TRAIN in scope else ():
         yield stage2(made)
-        if made.keeps_answers:  # An engine writes prompts and answers before the learners start.
+        if made.keeps_answers or made.distill.rewordings:  # An engine writes these before the learners start.
             yield [_processes("rollout", made.rollout)]
     if config.eval.enabled:
         # An engine as rollout actors have it, a model as teachers have it, and the judges.

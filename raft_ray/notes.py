@@ -12,11 +12,16 @@ from raft_ray.config.keys import assigned
 from raft_ray.config.settings import as_written, flatten, presets
 from raft_ray.config.usage import unread
 from raft_ray.data import Row, RowTable
+from raft_ray.data.answer_kinds import AnswerKind, answer_kind
+from raft_ray.data.code import marked_results
+from raft_ray.data.languages import may_be_english
 from raft_ray.data.messages import Messages
 from raft_ray.data.rows import LONG, LOOKED_AT, too_long_to_match
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.rehearsal import GivenPrompts
+from raft_ray.evaluate.grading import matched_literally
 from raft_ray.files import home
+from raft_ray.hub import COMMIT
 from raft_ray.models.loading import stretched_context
 from raft_ray.models.weight_files import stored_config
 from raft_ray.refine.embed import Embed, semantic_filter
@@ -61,9 +66,23 @@ def short_rewrites(config: Config, rows: RowTable, encode: Callable[[str], Sized
 def short_responses(config: Config, test: RowTable, encode: Callable[[str], Sized]) -> str | None:
     """A note on test answers that a response has no room for."""
     asked = [row for row in _sample(test) if not row.choices]
-    tokens = [min(len(encode(answer)) for answer in row.answers) for row in asked]
+    tokens = [_response_tokens(row, encode) for row in asked]
     limit = config.eval.domain_max_new_tokens
     return _short_limit("eval.domain_max_new_tokens", limit, tokens, "responses are scored as they are cut")
+
+
+def _response_tokens(row: Row, encode: Callable[[str], Sized]) -> int:
+    """Returns the tokens that a right response needs. A worked solution reaches its result only at its end."""
+    return min(len(encode(answer)) for answer in ([row.answer] if marked_results(row.answer) else row.answers))
+
+
+def foreign_answers(key: str, rows: RowTable, effect: str) -> str | None:
+    """Returns a note on sentence answers that the NLI model named by `key` is not asked about."""
+    answers = [row.answer for row in _sample(rows)]
+    foreign = sum(answer_kind(answer) is AnswerKind.prose and not may_be_english(answer) for answer in answers)
+    if not foreign:
+        return None
+    return f"{key}: reads English only; {foreign} of {len(answers)} sampled answers seem not to be, and {effect}"
 
 
 def _sample(rows: RowTable) -> list[Row]:
@@ -94,7 +113,7 @@ def known_questions(asked: Mapping[str, set[str]], chats: Iterable[Messages], wh
 
 def long_answers(config: Config, test: list[Row]) -> str | None:
     """A note on test answers that no response has word for word."""
-    long = too_long_to_match(row for row in test if not row.choices)
+    long = too_long_to_match(row for row in matched_literally(config.eval, test) if not row.choices)
     if 2 * long < len(test) or config.eval.domain_metric is DomainMetric.judged:
         return None
     return (
@@ -112,7 +131,8 @@ def idle_keys(methods: list[Config]) -> Iterator[str]:
         (key, values[key], needs)
         for values, idle in each
         for key, needs in idle.items()
-        if values.get(key) != default.get(key) and all(key in off for own, off in each if own[key] == values[key])
+        if _unpinned(values.get(key)) != default.get(key)
+        and all(key in off for own, off in each if own[key] == values[key])
     ]
     inherited = [flatten(as_written(name)) for name in presets()] if given else []
     by_part: dict[str, dict[str, None]] = {}
@@ -121,6 +141,11 @@ def idle_keys(methods: list[Config]) -> Iterator[str]:
             by_part.setdefault(needs, {})[assigned(key, value)] = None
     for needs, keys in by_part.items():
         yield f"{', '.join(keys)}: without effect; needs {needs}"
+
+
+def _unpinned(value: object) -> object:
+    """Returns a value without the commit that a run adds to names of the hub."""
+    return COMMIT.sub("", value) if isinstance(value, str) else value
 
 
 def unlike_presets(methods: list[Config]) -> Iterator[str]:

@@ -6,11 +6,12 @@ Loads tokenizers, configs and the embedder, never a language model's weights. Wh
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from operator import attrgetter
+from pathlib import Path
 
 from raft_ray import models
 from raft_ray.config import Config, DomainMetric, Method, OnBadRow, Target
@@ -25,13 +26,15 @@ from raft_ray.evaluate.questions import Questions, asked_questions, load_questio
 from raft_ray.evaluate.validation import check_matchable, validation_rows
 from raft_ray.files import home
 from raft_ray.models.chat import Chat
+from raft_ray.models.entailment import nli_model
 from raft_ray.models.locations import check_copied, whole_path
-from raft_ray.models.prompts import EncodedRows, PromptEncoder, load_teacher_template
+from raft_ray.models.prompts import EncodedRow, EncodedRows, PromptEncoder, load_teacher_template
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.models.token_cache import TokenCache
 from raft_ray.notes import (
     blind_filters,
     few_steps,
+    foreign_answers,
     idle_keys,
     known_questions,
     long_answers,
@@ -97,6 +100,7 @@ def preflight(
     # Test rows are read also where a later command evaluates: validation rows must be none of them.
     tests = (scope | Scope.EVALUATE).of(config).eval.enabled
     whole = [config, *others]  # What another command reads is not without effect.
+    missing = drop_missing_nli(whole, scope)
     methods, trains = [scope.of(each) for each in whole], Scope.TRAIN in scope
     config = methods[0]
     name = models.source(config.model)
@@ -104,6 +108,7 @@ def preflight(
     if Scope.TRAIN in scope:
         check_copied(name)
     notes = [models.check_adapter(name, each) for each in methods if trains]
+    notes += missing
     # Of other models nothing says that they are fine-tuned.
     ours = [path for path in (config.model.path, config.teacher.path) if path and (home(path) / trained.FILE).is_file()]
     notes += [*rounded_models(config, *ours), *stretched_adapters(methods if trains else [])]
@@ -126,6 +131,8 @@ def preflight(
         test, unfit = list(questions), with_source(questions.bad, config.data.test)
         notes += [unread_passages(f"data.test={config.data.test}", questions), long_answers(config, test)]
         notes.append(short_responses(config, questions, chat.content))
+        if config.eval.entailment_model and config.eval.domain_metric in (DomainMetric.auto, DomainMetric.entailment):
+            notes.append(foreign_answers("eval.entailment_model", questions, "are matched word for word"))
     train, validation, rehearsed = RowTable(), list[Row](), dict[str, GivenPrompts]()
     asked = asked_questions(config, replace(measured, domain=test or []))
     tokens = TokenCache() if trains else None
@@ -138,6 +145,8 @@ def preflight(
         train = _training_rows(methods, encoders, tokens, rewriters, checked)
         notes += [unread_passages(f"data.train={config.data.train}", train), *blind_filters(methods, train, embedder)]
         notes += [short_rewrites(each, train, chat.content) for each in methods]
+        if any(each.refine.enabled and each.refine.entailment_model for each in methods):
+            notes.append(foreign_answers("refine.entailment_model", train, "their rewrites pass the other guards only"))
     if trains:
         if config.eval.every:
             train, validation = validation_rows(config, train, partial(_count, chat), test or ())
@@ -157,6 +166,35 @@ def preflight(
     notes += unlike_presets(whole) if Scope.TRAIN in scope else []
     told = [note for note in dict.fromkeys([models.other_base(name), *notes, *idle_keys(whole)]) if note]
     return Prepared(whole_path(folder), context, train, test, told, validation, scope, tokens)
+
+
+def drop_missing_nli(methods: list[Config], scope: Scope) -> list[str]:
+    """Sets each key that names an unavailable NLI model to null in `methods`, and returns a notice for it.
+
+    Raises `ModelError` instead if the measure was asked for by name, or if a resumed run has used the model.
+    """
+    notices = []
+    for config in methods:
+        running = scope.of(config)
+        grades = (running.eval.enabled and config.data.test) or (Scope.TRAIN in scope and config.eval.every)
+        for section, is_used, effect in (
+            ("refine", running.refine.enabled, "rewrites are not checked for reversed statements"),
+            ("eval", grades, "sentence answers are matched word for word"),
+        ):
+            name = getattr(config, section).entailment_model
+            try:
+                if is_used and name:
+                    nli_model(name)
+            except ModelError as error:
+                problem, fix = f"{section}.entailment_model={error}", "download it, or name an NLI model's folder"
+                is_resumed = config.run.resume and Path(config.run.dir, "config.yaml").exists()
+                if is_resumed or (section == "eval" and config.eval.domain_metric is DomainMetric.entailment):
+                    raise ModelError(f"{problem}; {fix}") from error
+                notices.append(f"{problem}, so {effect}; {fix}")
+                for other in (getattr(each, section) for each in methods):
+                    if other.entailment_model == name:
+                        other.entailment_model = None
+    return notices
 
 
 def check_lengths(config: Config, context: int, *, trains: bool = True) -> None:
@@ -218,6 +256,7 @@ def _make_encoder(config: Config, chat: Chat) -> PromptEncoder:
         load_teacher_template(config.teacher) if config.distill.method is Method.raft else None,
         config.teacher.on_long_reference,
         teacher,
+        config.teacher.earlier_turns,
     )
 
 
@@ -372,6 +411,19 @@ def encode(
             raise DataError(f"data.train={config.data.train}: {row.where}: {error}") from error
         encoded.extend([found])
     return encoded, unfit
+
+
+def encode_rewordings(
+    config: Config, folder: str, rows: RowTable, rewordings: Mapping[int, list[str]]
+) -> Iterator[EncodedRow]:
+    """Yields a row, under its own index, for each of its reworded questions that fits the context."""
+    encoder = _make_encoder(config, models.load_chat(folder, config.model))
+    for index, questions in rewordings.items():
+        row = rows[index]
+        for question in questions:
+            messages = [*row.messages[:-1], {"role": "user", "content": question}]
+            with suppress(DataError):
+                yield encoder.row(index, messages, _answer(row, config.target))
 
 
 def check_targets(config: Config, rows: RowTable) -> None:

@@ -20,7 +20,7 @@ import hypothesis
 import pytest
 from filelock import FileLock
 
-from raft_ray.config import DEFAULT_MODEL, Config, settings
+from raft_ray.config import DEFAULT_MODEL, DEFAULT_NLI_MODEL, Config, settings
 
 USERS_ENVIRONMENT = dict(os.environ)
 # Before any test imports transformers or datasets, which read these once.
@@ -80,22 +80,23 @@ def pytest_configure(config: pytest.Config) -> None:
     os.environ["HF_HUB_CACHE"] = f"{own}/hub"
     tempfile.tempdir = own
     config.add_cleanup(lambda: shutil.rmtree(own, ignore_errors=True))
-    downloaded = _default_model()
     Path(own, "hub").mkdir()
-    Path(own, "hub", downloaded.name).symlink_to(downloaded)
+    for downloaded in _default_models():
+        Path(own, "hub", downloaded.name).symlink_to(downloaded)
     if not (Path.home() / ".ray" / "auth_token").exists():
         command = [str(Path(sys.executable).parent / "ray"), "get-auth-token", "--generate"]
         subprocess.run(command, check=True, capture_output=True)
 
 
-def _default_model() -> Path:
-    """Its folder in the user's own cache of the hub, to which the first session downloads it."""
+def _default_models() -> list[Path]:
+    """The folders of the default model and NLI model in the user's hub cache, which the first session fills."""
     code = "from raft_ray import config, models; model = config.ModelConfig(); "
-    code += "print(models.weights_folder(model.path, model))"
+    code += "print(models.weights_folder(model.path, model)); "
+    code += "from raft_ray.models.entailment import nli_folder; print(nli_folder(config.DEFAULT_NLI_MODEL))"
     done = subprocess.run([sys.executable, "-c", code], env=USERS_ENVIRONMENT, capture_output=True, text=True)
     if done.returncode:
-        raise pytest.UsageError(f"tests need {DEFAULT_MODEL}: {done.stderr.splitlines()[-1]}")
-    return Path(done.stdout.splitlines()[-1]).parents[1]
+        raise pytest.UsageError(f"tests need {DEFAULT_MODEL} and {DEFAULT_NLI_MODEL}: {done.stderr.splitlines()[-1]}")
+    return [Path(line).parents[1] for line in done.stdout.splitlines()[-2:]]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

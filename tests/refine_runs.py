@@ -36,6 +36,7 @@ TINY_REFINE: dict[str, Any] = {
     "similarity_on": SimilarityOn.question_answer,
     "require_key_facts": False,
     "refuse_invented": False,
+    "entailment_model": None,
     "guards": RefineGuardsConfig(repetition=1.0, shortest=0.0, longest=1000.0, leaks=[], language=0.0, script=1.0),
     "candidates": 2,
     "rounds": 2,

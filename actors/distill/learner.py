@@ -46,13 +46,14 @@ from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import Graphs, Keep
 from raft_ray.distill.losses import BudgetBalancer, make_balancer
-from raft_ray.distill.order import Phase, balanced_shards
+from raft_ray.distill.order import Phase, SampleId, balanced_shards
 from raft_ray.distill.step import StepLosses, learning_rate, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, make_micro_batches
 from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.errors import RaftError
 from raft_ray.models.adapters import adapter_files
-from raft_ray.models.prompts import EncodedRow, EncodedRows
+from raft_ray.models.prefix_tree import tree_depth
+from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
 
 T = TypeVar("T")
 PATIENCE = 1.5
@@ -151,7 +152,7 @@ class Rank:
                 self._call(self.task.pipeline.scored.remote(step, self.rank, [info for info, _ in batch]))
                 clock.lap("teacher")
 
-            rows = self._unsampled(step) + [(self.table[info.sample_id.row], sample) for info, sample in batch]
+            rows = self._unsampled(step) + [(self._row(info.sample_id), sample) for info, sample in batch]
             batches = self._micro_batches(rows, rehearsal=False)
             rehearsal = self._micro_batches(rows, rehearsal=True) if self.rehearses else []
             lr = learning_rate(learner, step, steps) * self.balancer.lr_factor
@@ -249,12 +250,15 @@ class Rank:
                 found[ref] = self._call(ref)
         return found
 
+    def _row(self, sample: SampleId) -> EncodedRow:
+        return row_in_epoch(self.table, sample.row, sample.epoch)
+
     def _unsampled(self, step: int) -> list[tuple[EncodedRow, Any]]:
         """This rank's rows of a step that nobody samples, balanced by tokens over ranks, each without a sample."""
         if self.config.uses_distillation:
             return []
         order, rehearses = self.task.order, self.config.uses_rollouts
-        rows = [self.table[each.row] for each in order.batch_of(step) if order.owns(each) or not rehearses]
+        rows = [self._row(each) for each in order.batch_of(step) if order.owns(each) or not rehearses]
         shards = balanced_shards([len(row.prompt) + len(row.answer) for row in rows], self.ranks)
         return [(rows[i], None) for i in shards[self.rank]]
 
@@ -269,6 +273,7 @@ class Rank:
             tokens=self.config.learner.max_tokens_per_microbatch,
             share_prompt=self.share_prompt,
             front_load=self.config.distill.rehearsal.front_load,
+            tree_depth=tree_depth(self.student.model),
         )
         return batches + [empty_micro_batch(scored=scored)] * (self.most(len(batches)) - len(batches))
 

@@ -23,7 +23,7 @@ from raft_ray.distill.trajectory import RolloutBatch, SampleInfo, Trajectory, wi
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.answers import Answer
 from raft_ray.models.chat import Chat
-from raft_ray.models.prompts import EncodedRows
+from raft_ray.models.prompts import EncodedRows, row_in_epoch
 
 
 class RolloutActor(WeightReceiver):
@@ -89,7 +89,7 @@ class RolloutActor(WeightReceiver):
         with self._one:
             self.held()  # refused before vLLM has requests
             rollout, in_flight = self._config.rollout, self._config.sync.in_flight
-            rows = [self._table[sample_id.row] for sample_id in batch.sample_ids]
+            rows = [row_in_epoch(self._table, sample_id.row, sample_id.epoch) for sample_id in batch.sample_ids]
             rehearsal = self._config.distill.rehearsal.max_new_tokens
             if not in_flight:
                 note_version([0] * len(batch.sample_ids))

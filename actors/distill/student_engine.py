@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import copyreg
+import logging
 from functools import partial
 from typing import Any
 
@@ -15,6 +16,7 @@ from raft_ray.distill.learner_memory import BUCKET
 from raft_ray.distill.student import Student, as_trained, training_dtype
 from raft_ray.models.head import Head
 from raft_ray.models.load_checks import use_liger
+from raft_ray.models.prefix_tree import enable_prefix_trees
 from raft_ray.models.rounding import Noise, dither
 
 
@@ -57,6 +59,8 @@ def make_engine(config: Config, folder: str, universal: bool = False) -> Any:
     # DeepSpeed clips plain float32 too, but tells nobody the norm.
     plain = not half and learner.zero_stage == 0
     model = load_student(config, folder)
+    reads_trees = not on_gpu and learner.share_prompt is not False and enable_prefix_trees(model)
+    logging.info("rows are laid out as %s", "prefix trees" if reads_trees else "padded sequences")
     trained = sum(parameter.numel() for parameter in model.parameters() if parameter.requires_grad)
     on_host = {"device": "cpu", "pin_memory": on_gpu}
     settings = {

@@ -8,10 +8,8 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import Any
 
 from actors.runtime.cluster import here, log_to_file, use_threads
-from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.distill.trajectory import Sample, Trajectory
@@ -25,11 +23,11 @@ class TeacherActor:
         log_to_file(Path(run_dir), name)
         import torch
 
+        from raft_ray.distill.teacher import load_teacher
+
         use_threads(config.teacher.threads)
         self.name, self._config, self._table = name, config, table
-        device = "cuda" if config.teacher.num_gpus > 0 else "cpu"
-        model: Any = models.load_model(folder, config.model)
-        self._model = model.to(device).eval().requires_grad_(False)
+        self._model = load_teacher(config, folder, on_gpu=config.teacher.num_gpus > 0)
         torch.set_grad_enabled(False)
 
     def ready(self) -> str:

@@ -14,11 +14,12 @@ from typing import Any
 from actors.runtime.cluster import log_to_file
 from raft_ray import models as sources
 from raft_ray.announce import announce
-from raft_ray.config import Config
+from raft_ray.config import Config, DomainMetric
 from raft_ray.config.references import shown
 from raft_ray.data.options import options_of
-from raft_ray.evaluate import domain, ifeval
+from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answers import Answer, Calls, answer_lengths, truncated_shares
+from raft_ray.evaluate.grading import Grader, written_metric
 from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
 from raft_ray.evaluate.questions import KINDS, AnswerId, Questions, sampled
 from raft_ray.evaluate.subset import equal_parts, subset
@@ -47,6 +48,8 @@ class EvalActor:
         folder, model = self.folder, self.config.model
         self.token_limits = self.asked.token_limits(self.config.eval)
         self.domain_options = options_of(self.asked.domain)
+        metrics = (DomainMetric.contains, DomainMetric.exact, written_metric(self.config.eval, self.asked.domain))
+        self.graders = {metric.value: Grader(metric, self.config.eval.entailment_model) for metric in metrics}
         self._read(sources.load_chat(folder, model))
         # No longer than needed: the KV cache must hold one whole context. A first answer, decoded and read again, may
         # have more tokens than it was written in: twice as much room.
@@ -70,6 +73,7 @@ class EvalActor:
                 self._read(chat)
         self.identity, self.known = sources.model_identity(folder), known
         self.answers = dict.fromkeys(self.token_limits, Answer())
+        self.grades = {name: [False] * len(self.asked.domain) for name in self.graders}
 
     def answer(self, batch: int) -> Calls:
         """Answer one batch of the questions; batches are in order. Returns what was not known."""
@@ -97,7 +101,15 @@ class EvalActor:
         written = self.known.pop(call, None) or new[call]
         for key, (ids, cut) in zip(prompts, written, strict=True):
             self.answers[key] = Answer(self.chat.text(ids), ids, cut)
+            if key.kind == "domain":
+                self._grade(key.question, self.answers[key].text)
         return new
+
+    def _grade(self, question: int, response: str) -> None:
+        """Grades a response as soon as it is written, so that a slow measure counts toward its batch's time limit."""
+        answers, options = self.asked.domain[question].answers, self.domain_options[question]
+        for name, grader in self.graders.items():
+            self.grades[name][question] = grader(response, answers, options)
 
     def _read(self, chat: Chat) -> None:
         """Tokenise the questions as a model reads them: each may have a chat template of its own."""
@@ -125,11 +137,8 @@ class EvalActor:
             "truncated": truncated_shares(written),
         }
         if asked.domain:
-            texts, right = self._texts("domain"), [row.answers for row in asked.domain]
-            result["domain"] = {
-                "contains": list(map(domain.contains, texts, right, self.domain_options)),
-                "exact": list(map(domain.exact, texts, right)),
-            }
+            texts = self._texts("domain")
+            result["domain"] = self.grades
             result["answers"] = self._shown(
                 {"prompt": row.prompt, "gold": row.answer, "answer": text}
                 for text, row in zip(texts, asked.domain, strict=True)

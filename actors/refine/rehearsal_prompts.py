@@ -11,7 +11,8 @@ all of a comparison's rows; what a text says depends on the run's seed and its n
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
-from contextlib import AbstractContextManager, contextmanager, nullcontext
+from contextlib import ExitStack, contextmanager, nullcontext
+from functools import cache
 from pathlib import Path
 from typing import Any
 
@@ -40,7 +41,7 @@ from raft_ray.refine.embed import make_embedder
 from raft_ray.refine.generation import Generate, Request
 from raft_ray.refine.roles import SELF
 from raft_ray.runs.folders import is_comparison
-from raft_ray.runs.records import steps_done, write_event
+from raft_ray.runs.records import has_begun, write_event
 
 TURN_TOKENS = 256
 """Of a user's turn, at most half of the context."""
@@ -49,28 +50,33 @@ PATIENCE = 8
 
 
 def rehearsal_prompts(
-    config: Config, chat: Chat, context: int, root: Path, run_dir: Path, track: Callable[[str], Progress]
+    config: Config,
+    chat: Chat,
+    context: int,
+    root: Path,
+    run_dir: Path,
+    track: Callable[[str], Progress],
+    original: Callable[[], Generate] | None = None,
 ) -> tuple[list[Messages], str]:
     """The prompts in `rehearsal.jsonl` of `run_dir`, which is written until training has begun, and where they come
     from, in words (blank where they were there, unless their source has others now). `chat`, `context`: of the original
     model. `root`: the run folder whose cache keeps what the model writes, of which `run_dir` may be a part. `track`:
     takes the name of a phase, and returns what is called with (done, wanted). Raises `RaftError` where too few can be
-    had, and where the file has gone from a training that has begun.
+    had, and where the file has gone from a training that has begun. `original`: an `original_model` that the caller
+    shares with other work; by default one is started here.
     """
     rehearsal, seed = config.distill.rehearsal, config.run.seed
     told = ""
-    begun = (run_dir / "model").exists() or steps_done(run_dir)
+    begun = has_begun(run_dir)
     if not (begun and (run_dir / FILE).exists()):
         if begun:
             raise RaftError(
                 f"{run_dir / FILE}: gone, and the training that is there goes on with no other prompts; put it back, "
                 "or start anew with another --run-dir"
             )
-        writes = rehearsal.prompts == SELF or config.keeps_answers
-        models: AbstractContextManager[dict[str, Generate]] = _models(config, root) if writes else nullcontext({})
-        with models as generate:
+        with nullcontext(original) if original else original_model(config, root) as model:
             if rehearsal.prompts == SELF:
-                texts, refused = _self_written(config, chat, context, generate[SELF], track("Stage 2: prompts"))
+                texts, refused = _self_written(config, chat, context, model(), track("Stage 2: prompts"))
                 prompts = [[{"role": "user", "content": text}] for text in texts]
                 told = f"{len(prompts)} prompts that the model wrote, {refused}"
             else:
@@ -79,7 +85,7 @@ def rehearsal_prompts(
             lines = with_forms(prompts, rehearsal.forms, seed)
             told += f"; {sum(line['form'] is not None for line in lines)} end with a form"
             if config.keeps_answers:
-                lines = _answered(config, lines, generate[SELF], track("Stage 2: answers"))
+                lines = _answered(config, lines, model(), track("Stage 2: answers"))
                 told += f"; the model answered them, {sum(line['truncated'] for line in lines)} up to the token limit"
         with writing(run_dir):
             run_dir.mkdir(parents=True, exist_ok=True)
@@ -96,10 +102,17 @@ def rehearsal_prompts(
 
 
 @contextmanager
+def original_model(config: Config, root: Path) -> Iterator[Callable[[], Generate]]:
+    """Yields a function that returns the original model. Its actors start at the first call and end with the block."""
+    with ExitStack() as stack:
+        yield cache(lambda: stack.enter_context(_models(config, root))[SELF])
+
+
+@contextmanager
 def _models(config: Config, root: Path) -> Iterator[dict[str, Generate]]:
     """The original model under its name; it writes nothing twice for a run folder."""
-    with cache_actor(root, "refine") as cache, single_model(config, SELF, str(root)) as model:
-        yield {SELF: CachedGenerate(model, identity(config, SELF), cache, "rehearsal", scope="rehearsal")}
+    with cache_actor(root, "refine") as store, single_model(config, SELF, str(root)) as model:
+        yield {SELF: CachedGenerate(model, identity(config, SELF), store, "rehearsal", scope="rehearsal")}
 
 
 def _answered(

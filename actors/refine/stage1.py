@@ -16,9 +16,10 @@ from __future__ import annotations
 import logging
 import time
 import warnings
+from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cache, partial
 from itertools import groupby
 from pathlib import Path
@@ -32,21 +33,26 @@ from ray.data.exceptions import ExecutionTimeoutError, UserCodeException
 from actors.refine.engines import engine_pools, identity, light, model_of, plan_pool
 from actors.refine.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating, texts_counted
 from actors.runtime.cluster import here, log_to_file
-from actors.runtime.remote import last_line, understood, written
+from actors.runtime.remote import last_line, run_task, timeout_of, understood, written
 from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.config.settings import load
 from raft_ray.data import RowTable, Slice
+from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.hashing import text_hash
 from raft_ray.refine.cache import CachedGenerate, Counts, spending
-from raft_ray.refine.embed import make_embedder
+from raft_ray.refine.embed import Embed, make_embedder
 from raft_ray.refine.gap import GAP, VALUES
 from raft_ray.refine.generation import Generate
 from raft_ray.refine.refiner import Refiner, unrefined
 from raft_ray.refine.roles import NONE, load_templates, local_models, models_used
 from raft_ray.refine.schema import (
+    LABEL,
+    OFF,
     SUMMARY,
+    TRIAL,
+    RefinedRow,
     fingerprint,
     part_files,
     read_refined,
@@ -59,6 +65,11 @@ from raft_ray.refine.schema import (
 from raft_ray.runs.records import steps_done
 
 Progress = Callable[[int, int], None]
+
+TRIAL_ROWS = 16
+LEAST_ACCEPTED = 0.1
+"""With `refine.by_kind`, all rows keep their gold answers if a smaller share of the trial's rewrites is accepted."""
+ACCEPTED = "accepted"
 
 
 def refine_rows(
@@ -100,15 +111,24 @@ def refine_rows(
     started = time.monotonic()
     plans = [plan_pool(config, name) for name in local_models(config.refine)]
     done = len(rows) - sum(part.count for part in pending)
+    by_kind = config.refine.enabled and config.refine.by_kind
+    has_labels = by_kind and table_kind([row.answer for row in rows.sample(KIND_SAMPLE)]) is AnswerKind.labels
     with cache_actor(out.parent, "refine") as store, engine_pools(plans, str(out.parent)) as pools:
         before: Counts = store.counts()
-        if not before:  # No text is known, so that all engines are needed: they start while the workers do.
+        if (
+            not before and not has_labels
+        ):  # No text is known, so that all engines are needed: they start while the workers do.
             for pool in pools.values():
                 pool.start.remote()
         setup = Setup(config, prompts, names, pools, store, str(out.parent))
         progress(done, len(rows))
         with hung_workers_killed(store.actor), texts_counted(store.actor, meanwhile):
-            for count in _refined(rows, pending, setup, settings, out) if pending else ():
+            trial = _try_sample(rows, setup) if by_kind and not has_labels else Counter[str]()
+            if has_labels or trial[ACCEPTED] < LEAST_ACCEPTED * trial.total():
+                finished = _kept(rows, pending, LABEL if has_labels else TRIAL, settings, out)
+            else:
+                finished = _refined(rows, pending, setup, settings, out)
+            for count in finished if pending else ():
                 done += count
                 progress(done, len(rows))
         counts: Counts = store.counts()
@@ -120,6 +140,8 @@ def refine_rows(
         "seconds": round(time.monotonic() - started, 3),
         "prompts": hashes,
     }
+    if trial:
+        result["trial"] = dict(trial.most_common())
     write_summary(out, result)
     return out
 
@@ -129,6 +151,31 @@ def _trained_on(out: Path) -> bool:
     row = out.name.partition("-")[2]
     folders = (path.parent for path in (out.parent / "methods" / row if row else out.parent).glob("**/config.yaml"))
     return any(steps_done(folder) and load(str(folder / "config.yaml")).refine.enabled for folder in folders)
+
+
+def _try_sample(rows: RowTable, setup: Setup) -> Counter[str]:
+    """Rewrites a sample of the rows once, in a Ray task. Returns how many were `ACCEPTED`, and refused by reason."""
+    config = setup.config
+    once = replace(setup, config=replace(config, refine=replace(config.refine, attempts=1)))
+    work = partial(_rewrite_sample, once, [unrefined(row) for row in rows.sample(TRIAL_ROWS)])
+    # The engine starts and loads its model twice, then writes; the guards take their time as well.
+    limit = timeout_of(config, "rollout") * (4 + config.refine.max_new_tokens / config.rollout.max_new_tokens)
+    return Counter(run_task(work, light(), limit, "stage 1's trial (a Ray task)", own_process=True))
+
+
+def _rewrite_sample(setup: Setup, sample: list[RefinedRow]) -> list[str]:
+    log_to_file(Path(setup.run_dir), "refine-trial")
+    model = partial(model_of, setup.config, pools=setup.pools)
+    # With the cache scope of the first batch, a small table's texts are not written twice.
+    setup.refiner(make_embedder(setup.config.refine.embedder), model, first=0).rewrite(sample)
+    return [row["refused"] or ACCEPTED for row in sample]
+
+
+def _kept(table: RowTable, pending: list[Slice], reason: str, settings: str, out: Path) -> Iterator[int]:
+    """Writes the slices `pending` with their gold answers, and yields the number of rows of each."""
+    for part in pending:
+        write_part(read_slice(table, part, reason), part, settings, out)
+        yield part.count
 
 
 def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str, out: Path) -> Iterator[int]:
@@ -203,6 +250,14 @@ class Setup:
     store: RemoteStore
     run_dir: str
 
+    def refiner(self, embed: Embed, model: Callable[[str], Generate], first: int) -> Refiner:
+        """Returns the refiner for the batch that begins with row `first`. `model` gives the model of a name."""
+
+        def cached(role: str, name: str) -> Generate:
+            return CachedGenerate(model(name), self.identities[name], self.store, f"{role} {name}", scope=str(first))
+
+        return Refiner(self.config.refine, self.config.run.seed, embed, self.prompts, cached)
+
 
 class _Worker:
     """Refines slices as `Refiner` does."""
@@ -225,20 +280,10 @@ class _Worker:
         for _, some in groupby(rows, key=lambda row: row["row"] // size):
             batch = list(some)
             announce(f"refine-{self.stage}", "working", batch[0]["row"])
-            getattr(self._refiner(batch[0]["row"]), self.stage)(batch)
+            getattr(self._setup.refiner(self._embed, self._model, batch[0]["row"]), self.stage)(batch)
         spent = {(self.stage, "rows"): len(rows), (self.stage, "seconds"): time.monotonic() - start}
         self._setup.store.put({}, spent)
         return refined_table(rows)
-
-    def _refiner(self, first: int) -> Refiner:
-        """For the batch that begins with row `first`."""
-        setup = self._setup
-
-        def model(role: str, name: str) -> Generate:
-            identity, whose = setup.identities[name], f"{role} {name}"
-            return CachedGenerate(self._model(name), identity, setup.store, whose, scope=str(first))
-
-        return Refiner(setup.config.refine, setup.config.run.seed, self._embed, setup.prompts, model)
 
 
 class RewriteWorker(_Worker):
@@ -253,9 +298,9 @@ class FuseWorker(_Worker):
     stage = "fuse"
 
 
-def read_slice(rows: RowTable, part: Slice) -> pa.Table:
+def read_slice(rows: RowTable, part: Slice, reason: str = OFF) -> pa.Table:
     """A slice of the training set, not refined yet."""
-    return refined_table([unrefined(row) for row in rows.rows(part.first, part.count)])
+    return refined_table([unrefined(row, reason) for row in rows.rows(part.first, part.count)])
 
 
 def read_here(read: Callable[[Any], pa.Table], parts: Sequence[Any], workers: int) -> Any:

@@ -147,15 +147,24 @@ def get_task(ref: Any, timeout: float, who: str) -> Any:
         raise
 
 
-def run_task(work: Callable[[], Any], options: dict[str, Any], timeout: float, who: str, retries: int = 3) -> Any:
+def run_task(
+    work: Callable[[], Any],
+    options: dict[str, Any],
+    timeout: float,
+    who: str,
+    retries: int = 3,
+    own_process: bool = False,
+) -> Any:
     """As `get_task`, of `work` in a new task with Ray's `options`; it is repeated if its process dies. Ray's own
-    `max_retries` does not count kills for memory, so that what is too large would be tried until its time is over."""
+    `max_retries` does not count kills for memory, so that what is too large would be tried until its time is over.
+    With `own_process`, the task's process ends with it and gives its memory back."""
+    remote: Any = ray.remote(max_calls=1) if own_process else ray.remote
     try:
-        return get_task(ray.remote(lambda: work()).options(**options, max_retries=0).remote(), timeout, who)
+        return get_task(remote(lambda: work()).options(**options, max_retries=0).remote(), timeout, who)
     except Died as error:
         if not retries:  # Of another class, so that no caller repeats the repetitions.
             raise ActorLost(str(error)) from error
-    return run_task(work, options, timeout, who, retries - 1)
+    return run_task(work, options, timeout, who, retries - 1, own_process)
 
 
 def paced(limits: Limits, kind: str, ref: Any, most: float, who: str) -> Any:

@@ -17,6 +17,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from raft_ray import __version__
+from raft_ray.auto import choose_settings
 from raft_ray.checks import check, check_values, needs_stage1
 from raft_ray.config import Config, settings
 from raft_ray.config.keys import assigned
@@ -26,6 +27,7 @@ from raft_ray.config.scope import Scope
 from raft_ray.config.settings import names
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.interrupts import interrupts
+from raft_ray.machine import Machine
 from raft_ray.printable import one_line, printable
 from raft_ray.runs.folders import check_kind, check_run_dir, is_new
 from raft_ray.runs.trackers import check_trackers
@@ -98,7 +100,7 @@ app = typer.Typer(
         "  raft-ray run smoke    every part once, in about a minute\n"
         "  raft-ray run demo     a real model, a real domain, and a report\n\n"
         "[bold]Configs[/bold] are presets, YAML files or folders of runs. Keys are set after them:\n"
-        "  raft-ray run raft data.train=train.jsonl learner.lr=1e-5\n"
+        "  raft-ray run auto data.train=train.csv data.test=test.csv\n"
         "  raft-ray show-config raft --explain    all keys and what they mean"
     ),
 )
@@ -221,6 +223,7 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
         raise ConfigError(lost)
     if Scope.TRAIN in scope:
         check_trackers(loaded.run.trackers)
+    print_choices(loaded, scope)
     if command == "run":  # A stage 1 that will not run needs no models and no API keys.
         check_values(loaded)
         loaded.refine.enabled &= needs_stage1(loaded)
@@ -235,6 +238,12 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     if lost:
         print(lost)
     return loaded
+
+
+def print_choices(config: Config, scope: Scope, machine: Machine | None = None) -> None:
+    """Chooses the keys of `run.auto` in place, and prints their values with the reasons."""
+    for line in choose_settings(config, scope, machine):
+        print(printable(line), flush=True)
 
 
 def _lost_baseline(config: Config) -> str | None:

@@ -23,7 +23,7 @@ from packaging.requirements import Requirement
 from rich.console import Console
 from rich.table import Column, Table
 
-from raft_ray.cli.app import BEFORE, Overrides, command, named_config
+from raft_ray.cli.app import BEFORE, Overrides, command, named_config, print_choices
 from raft_ray.config import Config, ModelConfig
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.files import home
@@ -110,8 +110,9 @@ def _plan(config: Config, gpu_gib: float | None) -> None:
     from raft_ray.distill.memory import check_memory, make_plan
     from raft_ray.preflight import check_lengths, teacher_folder
 
-    check_values(config, Scope.NONE)
     machine = this_machine()
+    print_choices(config, Scope.ALL, None if gpu_gib is None else Machine(machine.memory, [round(gpu_gib * GIB)]))
+    check_values(config, Scope.NONE)
     if gpu_gib is not None:
         # Of GPUs that processes share, one at most stays more than half empty.
         most = 2 * math.ceil(required_resources(stages(config))[1]) + 1

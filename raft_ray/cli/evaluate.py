@@ -9,7 +9,7 @@ from typing import Annotated
 import typer
 
 from raft_ray.checks import check
-from raft_ray.cli.app import Overrides, Resume, RunDir, command, named_config, say
+from raft_ray.cli.app import Overrides, Resume, RunDir, command, named_config, print_choices, say
 from raft_ray.config import Config
 from raft_ray.config.references import at_commit
 from raft_ray.config.resume import check_repeated, settle_names
@@ -59,6 +59,7 @@ def evaluate(
     config, named, has_base = _read(target, overrides or [], model, base, run_dir)
     config.run.resume |= resume
     settle_names(config, overrides or [])
+    print_choices(config, Scope.EVALUATE)
     check(config, Scope.EVALUATE)
     check_run_dir(config)
     check_repeated(config, overrides or [])

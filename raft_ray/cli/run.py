@@ -15,7 +15,7 @@ def run(
 
     [bold]Examples[/bold]
       raft-ray run demo
-      raft-ray run raft data.train=train.jsonl data.test=test.jsonl
+      raft-ray run auto data.train=train.csv data.test=test.csv
       raft-ray run demo "run.baselines=\[sft,opd]" --run-dir runs/three
       raft-ray run runs/three --resume
     """

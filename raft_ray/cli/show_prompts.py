@@ -9,8 +9,8 @@ from rich.console import Console
 from rich.text import Text
 
 from raft_ray.checks import check, needs_stage1
-from raft_ray.cli.app import BEFORE, ConfigArgument, Overrides, command, named_config
-from raft_ray.config import Config
+from raft_ray.cli.app import BEFORE, ConfigArgument, Overrides, command, named_config, print_choices
+from raft_ray.config import Config, ShowReference
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
 from raft_ray.printable import plain, printable
@@ -43,6 +43,7 @@ def show_prompts(
     loaded = named_config(config, overrides)
     for model in loaded.refine.models.values():
         model.api_key_env = None  # No endpoint is asked.
+    print_choices(loaded, _SHOWN)
     check(loaded, _SHOWN)
     print_prompts(loaded, row, Console())
 
@@ -51,8 +52,8 @@ def print_prompts(config: Config, row: int, console: Console) -> None:
     """Takes the row's fused answer or rewrite where the file has one, else its gold answer. Raises as `preflight`
     does."""
     from raft_ray import models
-    from raft_ray.models.templates import asking
     from raft_ray.preflight import encode, preflight
+    from raft_ray.refine.rewrite_prompts import rewrite_chat
     from raft_ray.refine.roles import is_local_model, load_templates, model_config
 
     prepared = preflight(config, _SHOWN)
@@ -61,10 +62,12 @@ def print_prompts(config: Config, row: int, console: Console) -> None:
     chosen = prepared.train[row]
     encoded, _ = encode(config, prepared.folder, [chosen])
     print_row(models.load_chat(prepared.folder, config.model), encoded[row], console)
+    if config.shows_reference and config.teacher.reference is ShowReference.auto:
+        console.print("A run tries the teacher first, and may use what teacher.reference=turn shows.", highlight=False)
     if not (config.refine.enabled and needs_stage1(config)):
         return
     name = config.refine.rewriter
-    asked = asking(load_templates(config.refine)["rewrite"], chosen.messages, answer=chosen.answer)
+    asked, _ = rewrite_chat(load_templates(config.refine), chosen.messages, chosen.answer)
     if is_local_model(config.refine, name):
         model = model_config(config, name)
         chat = models.load_chat(models.source(model), model)

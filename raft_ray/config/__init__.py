@@ -14,6 +14,7 @@ from typing import ClassVar
 
 from raft_ray.config.common import (
     DEFAULT_MODEL,
+    DEFAULT_NLI_MODEL,
     ColumnsConfig,
     CompareConfig,
     DataConfig,
@@ -38,6 +39,7 @@ from raft_ray.config.training import (
     Optimizer,
     RolloutConfig,
     Schedule,
+    ShowReference,
     SyncAdapter,
     SyncBackend,
     SyncConfig,
@@ -77,6 +79,11 @@ class Config:
         """The method has rollouts and a teacher for the rows of the training set."""
         switched_off = self.distill.balance is Balance.fixed and self.distill.fixed_lambda == 0
         return self.distill.method in (Method.opd, Method.raft) and not switched_off
+
+    @property
+    def shows_reference(self) -> bool:
+        """The teacher reads the reference answer before it scores a response."""
+        return self.uses_distillation and self.distill.method is Method.raft
 
     @property
     def uses_rollouts(self) -> bool:

@@ -18,6 +18,8 @@ from raft_ray.config.kinds import (
 
 DEFAULT_MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 """An instruction model that two CPU cores can train: 270 MB, Apache-2.0."""
+DEFAULT_NLI_MODEL = "cross-encoder/nli-deberta-v3-xsmall"
+"""A natural language inference model for English: 280 MB, Apache-2.0."""
 
 
 class Dtype(StrEnum):
@@ -81,6 +83,9 @@ class RunConfig:
     """Wait for nodes that the cluster lacks, where an autoscaler adds them; off: roles without room are refused."""
     local_cpus: PositiveInt | None = None
     """Logical CPUs of a local Ray; null takes as many as training asks for, and at least the machine's cores."""
+    auto: list[str] = field(default_factory=list)
+    """The keys whose values are chosen from the data, the model and the machine when the run starts; the preset `auto`
+    lists all that can be. A key that you set is not chosen. The run's `config.yaml` stores the chosen values."""
 
 
 @dataclass
@@ -167,7 +172,7 @@ class DomainMetric(StrEnum):
     """Which measure is called domain accuracy (`eval.domain_metric`); all that apply are in `eval.json`."""
 
     auto = "auto"
-    """`choice` where every test row names choices, else `contains`."""
+    """`choice` where every test row names choices, `entailment` where answers are sentences, else `contains`."""
     contains = "contains"
     """The response contains one of the right answers."""
     exact = "exact"
@@ -179,6 +184,11 @@ class DomainMetric(StrEnum):
     """The letter of the right choice is the most likely response to the question with lettered choices."""
     judged = "judged"
     """More than half of `eval.judges` say that the response is right."""
+    entailment = "entailment"
+    """The response entails every statement of a right answer and contradicts none (`eval.entailment_model`). Rows with
+    a terse answer, with code or in another language than English are graded by `contains`."""
+    math = "math"
+    """The response's final result equals a right answer by computer algebra (`pip install 'raft-ray[math]'`)."""
 
 
 class Keep(StrEnum):
@@ -255,6 +265,9 @@ class EvalConfig:
     least drift counts."""
     patience: PositiveInt | None = None
     """Training ends after so many evaluations without a better one, once an answer is right; null trains to the end."""
+    entailment_model: str | None = DEFAULT_NLI_MODEL
+    """The NLI model, by name or folder, that grades English sentence answers and recognises a denied answer ("not in
+    Paris"). With null, responses are only matched word for word."""
 
 
 @dataclass

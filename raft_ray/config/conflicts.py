@@ -64,6 +64,9 @@ def _data(config: Config) -> Mapping[str, bool]:
         "$data.columns.answer: data.columns.prompt is the same; name another, or $reset": (
             data.columns.answer == data.columns.prompt
         ),
+        "$eval.domain_metric: needs an NLI model; name one in eval.entailment_model, or $reset": (
+            config.eval.domain_metric is DomainMetric.entailment and config.eval.entailment_model is None
+        ),
         "$refine.max_workers: below $refine.workers; raise it, or $reset": (refine.max_workers or 0) < refine.workers,
         f"eval.mmlu_shots={shots}: must be different numbers from 0 on, such as [0, 5]": (
             config.eval.enabled and config.eval.mmlu is not None and not distinct
@@ -77,7 +80,7 @@ def _evaluations(config: Config) -> Mapping[str, bool]:
     if not asked.every:
         nothing = "nothing is evaluated while a method trains; set eval.every to a number of steps, or $reset"
         return {f"$eval.{key}: {nothing}": True for key in ("validation", "keep", "max_drift", "patience")}
-    generated = (DomainMetric.auto, DomainMetric.contains, DomainMetric.exact)
+    generated = (DomainMetric.auto, DomainMetric.contains, DomainMetric.exact, DomainMetric.entailment)
     return {
         "$eval.max_drift: decides nothing; set eval.keep=best or eval.patience, or $reset": (
             asked.keep is Keep.last and asked.patience is None

@@ -131,3 +131,7 @@ class DistillConfig:
     """The KL of `opd` is taken on the answer's own tokens, which nobody samples. On gold answers, with `loss=dft` and
     a fixed λ, it is ASFT (arXiv 2509.23753; the authors' code has λ = 0.1, T = 1 and the whole vocabulary)."""
     rehearsal: RehearsalConfig = field(default_factory=RehearsalConfig)
+    rewordings: NonNegativeInt = 0
+    """How many rewordings of each short question the original model writes before training. From the second epoch on,
+    a row is asked in each wording that passed in turn, so that its answer is learned for more than one. The run
+    folder's `rewordings.jsonl` lists them. 0 is off."""

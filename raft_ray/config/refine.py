@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from raft_ray.config.common import DEFAULT_NLI_MODEL
 from raft_ray.config.kinds import (
     EntryName,
     Fraction,
@@ -156,6 +157,13 @@ class RefineConfig:
     """Most workers of a stage: Ray Data adds some where batches wait. Null keeps `refine.workers`."""
     batch: PositiveInt = 64
     """Rows per call of an engine. Each batch has a seed of its own, so another size gives other texts."""
+    by_kind: bool = False
+    """Fit stage 1 to the answers. Labels stay as they are. Terse facts and prose each get a prompt with examples,
+    unless `rewrite_prompt` is set, and terse facts are embedded with their question. A sample is tried first; if next
+    to none of it passes, all rows keep their gold answers."""
+    entailment_model: str | None = DEFAULT_NLI_MODEL
+    """The NLI model, by name or folder, that refuses an English rewrite or fused answer which contradicts the gold
+    answer or drops one of its statements. It runs on the CPU in each of `refine.workers`. Null turns this guard off."""
 
     @property
     def roles(self) -> list[str]:

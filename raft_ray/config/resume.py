@@ -10,9 +10,11 @@ from __future__ import annotations
 import os
 from collections.abc import Collection, Mapping
 from contextlib import suppress
+from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
+from raft_ray.compat.added_keys import ADDED_KEYS
 from raft_ray.config import Config, Keep, Schedule, settings
 from raft_ray.config.keys import assigned, typed
 from raft_ray.config.references import at_commit, texts
@@ -32,7 +34,10 @@ _CHECKPOINT = {
     *("eval.every", "eval.validation", "eval.validation_rows"),
     *(f"learner.lora.{name}" for name in ("rank", "alpha", "target_modules", "rslora", "dora", "base")),
 }
-_FROM_FIRST_STEP = {"learner.beta1", "learner.beta2", "distill.ema_beta", "teacher.template"}
+_FROM_FIRST_STEP = {
+    *("learner.beta1", "learner.beta2", "distill.ema_beta", "distill.rewordings"),
+    *("teacher.template", "teacher.reference", "teacher.reference_turns"),
+}
 """A moving average is corrected for its start with the β that made it; the teacher's prompts are part of the rows."""
 _LOSS = ("distill.target", "distill.loss", "distill.off_policy")
 _RESOURCES = {"actors", "num_cpus", "num_gpus", "threads", "tokens", "timeout", "max_restarts", "max_failures"}
@@ -52,13 +57,16 @@ _WITHOUT_EFFECT = {
     },
     "sync": {"backend", "checksum"},
 }
-_OF_HUB = {"path": "model", "embedder": "model"} | dict.fromkeys(("train", "test", "validation", "prompts"), "dataset")
+_OF_HUB = {
+    **dict.fromkeys(("path", "embedder", "entailment_model"), "model"),
+    **dict.fromkeys(("train", "test", "validation", "prompts"), "dataset"),
+}
 """Last parts of keys whose texts may name something of the hub, and what."""
 _LENGTH = {"learner.epochs", "learner.max_steps"}
 _SELECTING = {"eval.keep", "eval.max_drift", "eval.patience"}
 """Which of the weights of a training become its model, where it is evaluated meanwhile."""
 _SCORING = {
-    *("eval.domain_metric", "eval.domain_max_new_tokens"),
+    *("eval.domain_metric", "eval.domain_max_new_tokens", "eval.entailment_model"),
     *("eval.general", "eval.general_rows", "eval.general_max_new_tokens"),
 }
 """The accuracy and the drift by which they are selected."""
@@ -77,6 +85,12 @@ def settle_names(config: Config, overrides: list[str]) -> None:
         before = {key: text for key, _, text in texts(saved)}
         if not names(overrides, "model.date"):
             config.model.date = saved.model.date
+        keep_choices(config)
+        # The run may have begun before a key existed, or without the model that its default names.
+        for added, earlier in ADDED_KEYS.items():
+            value_of = attrgetter(added)
+            if value_of(saved) == earlier and value_of(config) == value_of(Config()) and not names(overrides, added):
+                settings.set_value(config, added, value_of(saved))
     for key, owner, text in texts(config):
         there = os.path.abspath(home(before.get(key, "")))
         if key in before and os.path.abspath(home(text)) in (there, COMMIT.sub("", there)):
@@ -85,6 +99,21 @@ def settle_names(config: Config, overrides: list[str]) -> None:
         name = "path" if key[:2] == ("compare", "models") else [part for part in key if isinstance(part, str)][-1]
         if name in _OF_HUB:
             owner[key[-1]] = at_commit(text, _OF_HUB[name])
+
+
+def keep_choices(config: Config) -> None:
+    """Gives the keys of `run.auto` the values with which a resumed run began, so that none is chosen anew."""
+    path = Path(config.run.dir) / "config.yaml"
+    if config.run.auto and config.run.resume and path.is_file():
+        saved = _saved(path)
+        for key in config.run.auto:
+            settings.set_value(config, key, attrgetter(key)(saved))
+        config.run.auto = []
+
+
+def implied_values() -> dict[str, Any]:
+    """Returns the value that each key had for a checkpoint or model which does not record it."""
+    return settings.flatten(Config()) | ADDED_KEYS
 
 
 def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: tuple[str, ...] = ()) -> None:
@@ -168,7 +197,7 @@ def changed(
 
 def changes(before: Mapping[str, Any], now: Mapping[str, Any], config: Config) -> list[str]:
     """`KEY=VALUE (was VALUE)` of each key that had another value `before` and decides what `config` trains."""
-    found = changed(before, now, unused(config), settings.flatten(Config()))
+    found = changed(before, now, unused(config), implied_values())
     return [f"{assigned(key, value)} (was {typed(was)})" for key, (was, value) in sorted(found.items())]
 
 
@@ -181,7 +210,7 @@ def _saved(path: Path) -> Config:
 
 def _rehearsed(config: Config) -> set[str]:
     """Keys with which the model wrote rehearsal's prompts and answers, which are kept from the first step on."""
-    prompts = {"refine.embedder", "refine.batch"} if config.invents_prompts else set()
+    prompts = {"refine.embedder", "refine.batch"} if config.invents_prompts or config.distill.rewordings else set()
     answers = {"refine.batch", "rollout.temperature", "distill.rehearsal.max_new_tokens"}
     return prompts | answers if config.keeps_answers else prompts
 

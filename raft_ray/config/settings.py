@@ -25,8 +25,19 @@ from omegaconf.errors import OmegaConfBaseException
 from pydantic import TypeAdapter, ValidationError
 
 import raft_ray
+from raft_ray.compat.added_keys import ADDED_KEYS
 from raft_ray.config import Balance, Config, DistillConfig, Dtype, Loss, Method, ModelConfig, Target
-from raft_ray.config.keys import is_section, key_at, keys, nearest, number_for_boolean, refusal, type_at, without_null
+from raft_ray.config.keys import (
+    hints,
+    is_section,
+    key_at,
+    keys,
+    nearest,
+    number_for_boolean,
+    refusal,
+    type_at,
+    without_null,
+)
 from raft_ray.config.references import (
     at_revision,
     check_no_credentials,
@@ -95,15 +106,58 @@ def load(preset_or_path: str, overrides: list[str] | None = None) -> Config:
     # All that is encoded for a run names the same day.
     made.model.date = made.model.date or date.today().isoformat()
     if made.model.dtype is Dtype.auto:
-        on_gpu = any(role.num_gpus for role in (made.rollout, made.teacher, made.learner))
-        made.model.dtype = of_cpu() if not on_gpu else Dtype.float32 if gpus_lack_bfloat16() else Dtype.bfloat16
+        made.model.dtype = device_dtype(made)
     return made
+
+
+def device_dtype(config: Config) -> Dtype:
+    """Returns what `model.dtype=auto` means on the devices that `config` uses."""
+    if not any(role.num_gpus for role in (config.rollout, config.teacher, config.learner)):
+        return of_cpu()
+    return Dtype.float32 if gpus_lack_bfloat16() else Dtype.bfloat16
 
 
 def as_written(preset_or_path: str, overrides: list[str] | None = None) -> Config:
     """The same without what `load` finds out of day, machine and user: for a file that others read later, elsewhere."""
     layers = [*_files(_find(preset_or_path)), *(("", _parse(each)) for each in overrides or [])]
-    return make(Config(model=ModelConfig(dtype=Dtype.auto)), layers)
+    defaults = Config(model=ModelConfig(dtype=Dtype.auto))
+    made = make(defaults, layers)
+    if made.run.auto:
+        made.run.auto = _left_to_choose(made, defaults, layers)
+    return made
+
+
+def _left_to_choose(config: Config, defaults: Config, layers: list[_Layer]) -> list[str]:
+    """Returns the keys of `run.auto` that the user has not set. A file that `show-config` wrote lists these keys and
+    holds their defaults as well, so in the file with the list only another value counts as set."""
+    set_later: set[str] = set()
+    for _, values in reversed(layers):
+        if "auto" in values.get("run", {}):
+            break
+        set_later.update(".".join(map(str, path)) for path, _ in leaves(values))
+    values, usual = flatten(config), flatten(defaults)
+    for key in config.run.auto:
+        if key not in values:
+            raise ConfigError(f"run.auto: there is no key {key}{nearest(key, list(values))}")
+    return [key for key in config.run.auto if key not in set_later and values[key] == usual[key]]
+
+
+def set_value(config: Config, key: str, value: Any) -> None:
+    """Sets a dotted key of `config` in place, without validating the value."""
+    section, _, name = key.rpartition(".")
+    setattr(attrgetter(section)(config), name, value)
+
+
+def _nested(values: dict[str, Any]) -> dict[str, Any]:
+    """Turns `{"learner.lr": 1e-4}` into `{"learner": {"lr": 1e-4}}`."""
+    root: dict[str, Any] = {}
+    for key, value in values.items():
+        *sections, name = key.split(".")
+        place = root
+        for section in sections:
+            place = place.setdefault(section, {})
+        place[name] = value
+    return root
 
 
 def of_cpu() -> Dtype:
@@ -158,10 +212,10 @@ def for_method(config: Config, method: str, overrides: dict[str, Any] | None = N
 
 
 def as_named(distill: DistillConfig) -> DistillConfig:
-    """A method as its name says: without a target, loss, rehearsal, drift budget or `off_policy` of its own."""
+    """A method as its name says: without a target, loss, rehearsal, rewordings, drift budget or `off_policy`."""
     balance = Balance.ema if distill.balance is Balance.budget else distill.balance
     distill = replace(distill, balance=balance, rehearsal=replace(distill.rehearsal, rows=0))
-    return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False)
+    return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False, rewordings=0)
 
 
 def make(below: Config, layers: list[_Layer]) -> Config:
@@ -264,6 +318,9 @@ def _files(path: Path, inner: tuple[Path, ...] = ()) -> list[_Layer]:
         raise ConfigError(f"{inner[0]}: extends goes round in a circle ({names})")
     content = read(path)
     base = content.pop("extends", None)
+    if base is None and path.name == "config.yaml" and content.keys() == hints(Config).keys():
+        # A run stores every key, so a key that is missing is newer than the run.
+        return [(f"{path}: ", _nested(ADDED_KEYS)), (f"{path}: ", content)]
     if base is None:
         return [(f"{path}: ", content)]
     if not isinstance(base, str):

@@ -28,6 +28,19 @@ class TeacherPlace(StrEnum):
     between sampling and training. No other copy of the model, less overlap."""
 
 
+class ShowReference(StrEnum):
+    """How the teacher is shown the reference answer (`teacher.reference`)."""
+
+    template = "template"
+    """Inside the user's turn, by `teacher.template` (Eq. 7)."""
+    turn = "turn"
+    """As the teacher's own earlier answer to the same question, `teacher.reference_turns` times. A row that is too long
+    for this gets fewer turns, and at last the template."""
+    auto = "auto"
+    """The shortest of these prompts with which the teacher repeats the reference, as measured on a sample of the
+    training rows before step 0. The run folder's `teacher.json` stores the result."""
+
+
 class OnLongReference(StrEnum):
     """What happens when the teacher's prompt does not fit the context (`teacher.on_long_reference`)."""
 
@@ -172,6 +185,14 @@ class TeacherConfig:
     model's drift and weight distance, and for the making of a derived one."""
     max_restarts: NonNegativeInt = 10
     """Restarts of each actor."""
+    reference: ShowReference = ShowReference.template
+    reference_turns: PositiveInt = 2
+    """How many earlier turns show the reference with `teacher.reference=turn`, and the most that `auto` tries."""
+
+    @property
+    def earlier_turns(self) -> int:
+        """The number of earlier turns that show the reference. It is 0 for the template, and for `auto` untried."""
+        return self.reference_turns if self.reference is ShowReference.turn else 0
 
 
 class LoraBase(StrEnum):
@@ -239,7 +260,8 @@ class LearnerConfig:
     """Tokens per micro-batch (padded)."""
     share_prompt: bool | None = None
     """Answer and response of a row share one pass over the prompt: less work. Null does so where a measurement at the
-    start finds that the model computes the same; true refuses a model that does not."""
+    start finds that the model computes the same; true refuses a model that does not. On a CPU, learners and teachers
+    also compute a prefix that several rows have in common once, unless this is false."""
     dropout: bool = False
     """Keep the dropout that the model's own config has. Without it, losses do not depend on chance or packing."""
     lora: LoraConfig = field(default_factory=LoraConfig)

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from raft_ray.config import Balance, Config, Method, Target
+from raft_ray.config import Balance, Config, Method, ShowReference, Target
 from raft_ray.config.keys import keys
 
 
@@ -41,6 +41,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
     method_has_kl, uses_kl = distill.method in (Method.opd, Method.raft), config.uses_distillation
     rehearses, ema = distill.rehearsal.rows > 0, uses_kl and distill.balance is Balance.ema
     budget = rehearses and distill.balance is Balance.budget
+    writes_prompts = config.invents_prompts or distill.rewordings > 0
     stage1 = "stage 1 (refine.enabled=true), which methods that train on gold answers do not have"
     teacher, sampling = "a teacher, as with distill.method=raft", "rollouts, as with distill.method=raft"
     of_rows = "rollouts of the training rows, as with distill.method=raft"
@@ -49,8 +50,8 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
     return [
         (config.target is not Target.gold, stage1, "refine.enabled"),
         (refines, stage1, "refine."),
-        (refines or config.invents_prompts, stage1, "refine.embedder"),
-        (refines or config.invents_prompts or config.keeps_answers, stage1, "refine.batch"),
+        (refines or writes_prompts, stage1, "refine.embedder"),
+        (refines or writes_prompts or config.keeps_answers, stage1, "refine.batch"),
         (
             refines and config.refine.fuser != "none",
             "stage 1 with fusion (refine.fuser=self)" if refines else stage1,
@@ -62,9 +63,14 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (uses_kl, of_rows, "rollout.max_new_tokens"),
         (config.uses_rollouts, teacher, "teacher. distill.temperature distill.top_k"),
         (
-            uses_kl and distill.method is Method.raft,
+            config.shows_reference,
             "a teacher that reads the answer (distill.method=raft)",
-            "teacher.template teacher.on_long_reference teacher.reference_dropout",
+            "teacher.template teacher.on_long_reference teacher.reference",
+        ),
+        (
+            config.shows_reference and config.teacher.reference is not ShowReference.template,
+            "distill.method=raft with teacher.reference=turn or auto",
+            "teacher.reference_turns",
         ),
         (method_has_kl or rehearses, teacher, "distill.balance distill.off_policy"),
         (

@@ -58,6 +58,12 @@ def marked_results(text: str) -> list[str]:
     return list(dict.fromkeys(filter(visible, map("".join, _RESULT.findall("\n" + text.rstrip())))))
 
 
+def with_marked_result(answers: list[str]) -> list[str]:
+    """Returns the distinct `answers`, and the result that the first one marks. One of several is no whole answer."""
+    results = marked_results(answers[0])
+    return list(dict.fromkeys([*answers, *(results if len(results) == 1 else ())]))
+
+
 def has_code(response: str, answer: str, *, alone: bool) -> bool | None:
     """Whether `response` has `answer` whole, and if `alone` nothing but backticks around it; none for prose.
 

@@ -27,6 +27,11 @@ def is_english(text: str) -> bool:
     return likelihoods(text).get("en", 1.0) >= 0.5
 
 
+def may_be_english(text: str) -> bool:
+    """Returns whether English cannot be ruled out. Short English texts with names often fail `is_english`."""
+    return likelihoods(text).get("en", 1.0) >= 0.02
+
+
 @lru_cache(maxsize=64)
 def likelihoods(text: str) -> dict[str, float]:
     """Languages (ISO 639) and how likely `text` is in them, together 1. None of a few words, which may all be names."""

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from decimal import Decimal
-from itertools import pairwise, zip_longest
+from itertools import pairwise, takewhile, zip_longest
+from string import ascii_letters, digits
 
 import regex
 
@@ -84,7 +85,38 @@ def _myriads_in_digits(found: regex.Match[str]) -> str:
 
 def _part_in_digits(text: str) -> str:
     text = _SPELLED.sub(lambda found: _group_in_digits(found[0]), _GROUPS.sub(_groups_in_digits, text))
-    return _PARTED.sub(_fraction_in_digits, text)
+    return _PARTED.sub(_fraction_in_digits, _decimals_in_digits(text))
+
+
+def _decimals_in_digits(text: str) -> str:
+    """Turns `three point five` into `3.5`. Whole numbers of several words are in digits already."""
+    first, *rest = text.split(" point ")
+    parts = [first]
+    for behind in rest:
+        stem = parts[-1].rstrip(ascii_letters + digits)
+        word = parts[-1][len(stem) :].lower()
+        whole = _VALUES.get(word, word)
+        decimals, behind_decimals = _leading_digits(behind)
+        if whole.isdigit() and decimals and parts[-1].lower().split()[-2:] != ["at", "one"]:
+            parts[-1] = f"{stem}{whole}.{decimals}{behind_decimals}"
+        else:
+            parts.append(behind)
+    return " point ".join(parts)
+
+
+def _leading_digits(text: str) -> tuple[str, str]:
+    """Returns the digits that `text` begins with, spelled or not, and the text behind them."""
+    found, end = "", -1
+    for written in text.split(" "):
+        word = "".join(takewhile(str.isalnum, written))
+        value = _VALUES.get(word.lower(), word)
+        if not value.isdigit():
+            break
+        found += value
+        end += 1 + len(word)
+        if word != written:
+            break
+    return found, text[max(0, end) :]
 
 
 def _groups_in_digits(spelled: regex.Match[str]) -> str:

@@ -56,6 +56,8 @@ _IS = r"(?i)\.?[^.\n]{0,60}?(?:\bis|[-:]) \**"
 _CONFIRMED = re.compile(rf"{_IS}(?:the )?(?:correct|right|best|answer)\b")
 _REJECTED = re.compile(rf"{_IS}(?:incorrect|wrong|not (?:the )?(?:correct|right))\b| does not fit")
 _WINDOW = 200  # characters before an option in which these are looked for
+_CLAUSE_ENDS = ("\n", ". ", ", ", "; ", " because ", " since ")
+_STATED_WORDS = 3  # of a stated number with its unit
 
 Keys = tuple[str, ...]
 
@@ -141,6 +143,39 @@ def offered(chat: str, answers: Sequence[str]) -> Options:
     lists += _lists(chat, min(len(answer.split()) for answer in answers))
     items = [item for items in lists if len(items) > 1 and right & {*map(_keys, items)} for item in items]
     return Options([*items, *answers] if items else (), lettered=lettered)
+
+
+def stated_answer(response: str, *, number: bool) -> str | None:
+    """Returns what a response calls its answer after its working, or `None` if it calls nothing so.
+
+    Args:
+        number: whether a number is asked for. Only the clause of the stated number is returned then. Otherwise the
+            stated answer must begin like a name, and all text from there on is returned.
+
+    Example:
+        >>> stated_answer("There are 3 plates. The answer is 4, since 12 are shared.", number=True)
+        '4'
+    """
+    folded = fold(response)
+    if "answer" not in folded.lower():
+        return None
+    for token in reversed(tokens(response)):
+        is_number = token.is_number or token.key.isdigit()
+        if not (is_number if number else token.text[:1].isupper()):
+            continue
+        cue = _ANSWERS.search(folded, max(0, token.start - _WINDOW), token.start)
+        if cue is None or not cue[0].lower().startswith("answer"):
+            continue
+        stated = folded[token.start :]
+        if not number:
+            return stated
+        for end in _CLAUSE_ENDS:
+            stated = stated.partition(end)[0]
+        # `Answer: 12 plums are shared ..` and `the answer:` above a numbered list begin the working.
+        begins_list = "\n" in cue[0] and folded.startswith((". ", ") "), token.end)
+        if not begins_list and (len(stated.split()) <= _STATED_WORDS or ":" not in cue[0]):
+            return stated
+    return None
 
 
 def _lettered(chat: str) -> dict[str, str]:

@@ -22,7 +22,7 @@ from typing import Any
 
 from raft_ray.config import ColumnsConfig
 from raft_ray.config.references import leaves
-from raft_ray.data.code import marked_results
+from raft_ray.data.code import with_marked_result
 from raft_ray.data.messages import Messages, checked, read_chat
 from raft_ray.data.normalise import Passage, count_words, token_keys
 from raft_ray.json_files import Unusable, fields_once
@@ -83,11 +83,10 @@ def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: 
     else:
         right = [said]
     right += _texts(record[others], others) if others else []
-    results = marked_results(right[0])  # One of several is no whole answer.
     return {
         "messages": messages,
         "answer": right[0],
-        "answers": list(dict.fromkeys([*right, *(results if len(results) == 1 else ())])),
+        "answers": with_marked_result(right),
         "choices": _choices(right[0], labels, choices, question) if with_choices else None,
         "rewrite": None if _is_false(record.get("accepted")) else _optional(record, "rewrite"),
         "fused": _optional(record, "fused"),

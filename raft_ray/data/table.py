@@ -9,6 +9,7 @@ from __future__ import annotations
 
 import json
 import os
+import random
 import tempfile
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator
@@ -98,6 +99,10 @@ class RowTable:
             for record in batch.to_pylist():
                 yield Row(index=place, **record)
                 place += 1
+
+    def sample(self, count: int) -> list[Row]:
+        """Returns up to `count` rows in their order, drawn at random but the same at every call."""
+        return [self[index] for index in sorted(random.Random(0).sample(range(len(self)), min(count, len(self))))]
 
     def chats(self) -> Iterator[Messages]:
         """The `messages` of all rows, without the work of making the rows."""

@@ -14,11 +14,13 @@ import numpy as np
 import torch
 from torch import Tensor
 
+from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.distill.losses import CHUNK_SIZE
 from raft_ray.distill.order import SampleId
-from raft_ray.models.head import Head, Pair, micro_batches, response_hidden
-from raft_ray.models.prompts import EncodedRow
+from raft_ray.models.head import Head, Pair, micro_batches
+from raft_ray.models.prefix_tree import enable_prefix_trees, predicting_hidden
+from raft_ray.models.prompts import EncodedRow, row_in_epoch
 
 PADDING = 256
 """Tokens of padding in a forward pass at most: a further pass costs less than more of them."""
@@ -27,10 +29,19 @@ TopK = tuple[np.ndarray, np.ndarray, float]
 """Of a response: `(ids [L, K] int32, log-probabilities at temperature 1 [L, K] float16, mean top-K mass)`."""
 
 
+def load_teacher(config: Config, folder: str, *, on_gpu: bool) -> Any:
+    """Returns the frozen model in `folder`, ready to score on its device. Raises `ModelError`."""
+    model: Any = models.load_model(folder, config.model)
+    model = model.to("cuda" if on_gpu else "cpu").eval().requires_grad_(False)
+    if not on_gpu and config.learner.share_prompt is not False:
+        enable_prefix_trees(model)
+    return model
+
+
 def teacher_prompt(table: Mapping[int, EncodedRow], sample: SampleId, config: Config) -> list[int]:
     """What the teacher reads before a sample's response: the prompt with the reference answer (Eq. 7) or, with
     probability `teacher.reference_dropout`, the student's own. The run's seed, the epoch and the row alone decide."""
-    row = table[sample.row]
+    row = row_in_epoch(table, sample.row, sample.epoch)
     # A stream of its own: the order of rows is seeded by the same numbers.
     random = np.random.default_rng(np.random.SeedSequence([config.run.seed, sample.epoch], spawn_key=[sample.row]))
     return row.prompt if random.random() < config.teacher.reference_dropout else row.teacher_prompt
@@ -46,7 +57,7 @@ def targets(model: Any, pairs: Sequence[Pair], top_k: int) -> list[TopK]:
     """The targets of some rows by one forward pass, without gradients only, of a causal model in evaluation mode.
     `pairs`: what the teacher reads before each response, and the response. `top_k`: K; more than V gives all V."""
     head, lengths = Head.of(model), [len(response) for _, response in pairs]
-    top = top_logprobs(response_hidden(model, pairs), head, min(top_k, head.rows))
+    top = top_logprobs(predicting_hidden(model, pairs), head, min(top_k, head.rows))
     top_ids, top_values = (each.cpu() for each in top)
     return [
         (ids.numpy(), values.to(torch.float16).numpy(), float(values.exp().sum(-1).mean()))

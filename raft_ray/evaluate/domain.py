@@ -16,6 +16,7 @@ response side by side, numbers with their sign and unit. Three things need more 
 
 Code, JSON and formulas have rules of their own (`raft_ray.data.code`, `raft_ray.data.formulas`). A number inside a
 formula is no result, and where a response marks its result (a box, `#### 7`), no other number or formula counts.
+Likewise a stated answer ("The answer is 4") decides over the numbers and names of the working.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from raft_ray.data.formulas import has_latex, missing_formulas, only_formulas, w
 from raft_ray.data.languages import reader_of
 from raft_ray.data.normalise import OPPOSITES, Passage, has_symbol, is_short, token_keys, tokens, visible
 from raft_ray.data.number_words import in_digits
-from raft_ray.data.options import Options
+from raft_ray.data.options import Options, stated_answer
 from raft_ray.errors import DataError
 
 _SI = re.compile(r"(?i)\bs[íì]\b")
@@ -73,15 +74,17 @@ def exact(response: str, answers: Sequence[str]) -> bool:
 def domain_scores(grades: Mapping[str, Sequence[bool]], metric: DomainMetric) -> dict[str, Any]:
     """The `domain` part of `eval.json`: every measure that was taken, and the one that counts. `grades`: for each
     measure (`contains`, `exact`, `choice`, `choice_norm`, `letter`, `judged`), whether each question was answered
-    right. `metric`: the measure that `accuracy` and `correct` are of; `auto` takes `choice` where it was taken, else
-    `contains`. Returns `{"accuracy", "n", "correct", "metric", "metrics": {measure: {"accuracy", "correct"}}}`. Raises
+    right. `metric`: the measure that `accuracy` and `correct` are of; `auto` takes `choice` or `entailment` where
+    it was taken, else `contains`.
+
+    Returns `{"accuracy", "n", "correct", "metric", "metrics": {measure: {"accuracy", "correct"}}}`. Raises
     `ValueError` where the measures differ in length or nothing was asked."""
     counts = {len(rights) for rights in grades.values()}
     if len(counts) != 1 or 0 in counts:
         raise ValueError(f"domain measures over {sorted(counts)} questions")
     chosen = metric.value
     if metric is DomainMetric.auto:
-        chosen = "choice" if "choice" in grades else "contains"
+        chosen = next((name for name in ("choice", "entailment") if name in grades), "contains")
     metrics = {name: {"accuracy": fmean(rights), "correct": list(rights)} for name, rights in grades.items()}
     return {**metrics[chosen], "n": counts.pop(), "metric": chosen, "metrics": metrics}
 
@@ -101,11 +104,21 @@ def _is_right(response: str, answer: str, *, alone: bool) -> bool:
     value = _IMPLIED.sub("", answer)
     boxes = _boxes(response) if is_formula or is_number or len(tokens(value)) == 1 < len(tokens(answer)) else ""
     response = boxes or response
+    if not (boxes or alone or is_formula) and (is_number or _is_name(answer)):
+        response = stated_answer(_NEXT_QUESTION.split(response)[0], number=is_number) or response
     if (boxes or _LATEX.search(answer)) and has_latex(response, value if boxes and "=" not in boxes else answer):
         return True
     if missing_formulas(answer, response):
         return False
     return is_formula or _contains(without_operands(response) if is_number else response, answer)
+
+
+def _is_name(answer: str) -> bool:
+    """Returns whether `answer` is a name. Symbols, yes and no have rules of their own."""
+    wanted = tokens(answer)
+    return (
+        answer.istitle() and not is_short(wanted) and not any(one.key in pair for one in wanted for pair in OPPOSITES)
+    )
 
 
 def _boxes(response: str) -> str:

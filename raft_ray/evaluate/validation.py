@@ -26,6 +26,7 @@ from raft_ray.data.rows import LONG, CountTokens, too_long_to_match
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import domain, ifeval
 from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
+from raft_ray.evaluate.grading import Grader, matched_literally, written_metric
 from raft_ray.evaluate.subset import subset
 from raft_ray.hashing import text_hash
 
@@ -58,12 +59,14 @@ class Question:
     """An answer that says more than these is wrong."""
     options: Options | None = None
     ifeval: ifeval.IfevalPrompt | None = None
+    grader: Grader = field(default_factory=Grader)
+    """Grades a domain question that is not `exact`."""
 
     def correct(self, text: str) -> bool:
         """Whether a domain question is answered right, or IFEval's prompt followed strictly."""
         if self.ifeval:
             return ifeval.accuracies([self.ifeval], [text])["correct"][0]
-        return domain.exact(text, self.answers) if self.exact else domain.contains(text, self.answers, self.options)
+        return domain.exact(text, self.answers) if self.exact else self.grader(text, self.answers, self.options)
 
 
 @dataclass(frozen=True)
@@ -96,7 +99,7 @@ class ValidationSet:
         return {
             "accuracy": fmean(one.correct for one in given["domain"]),
             # No other measure is taken while a method trains.
-            "metric": "exact" if self.metric is DomainMetric.exact else "contains",
+            "metric": "exact" if self.metric is DomainMetric.exact else self._of("domain")[0][1].grader.metric.value,
             "ifeval": fmean(one.correct for one in given["ifeval"]) if given["ifeval"] else None,
             "words": answer_lengths(given["general"])["words_mean"],
             "truncated": truncated_shares(given),
@@ -177,8 +180,9 @@ def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence
         for text in subset(general_prompts(asked.general), asked.general_rows, seed)
     ]
     exact, limit = asked.domain_metric is DomainMetric.exact, asked.domain_max_new_tokens
+    grader = Grader(written_metric(asked, rows), asked.entailment_model)
     questions += [
-        Question("domain", chat.prompt(row.messages), limit, row.answers, exact, options)
+        Question("domain", chat.prompt(row.messages), limit, row.answers, exact, options, grader=grader)
         for row, options in zip(rows, options_of(rows), strict=True)
     ]
     questions.sort(key=lambda question: -question.limit)
@@ -190,7 +194,7 @@ def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence
 def check_matchable(asked: EvalConfig, rows: Sequence[Row]) -> str | None:
     """A note on validation answers that no response has word for word. Raises `ConfigError` where their accuracy is to
     choose weights: it would stay at 0, and of equals the earliest, least trained ones are taken."""
-    long = too_long_to_match(rows)
+    long = too_long_to_match(matched_literally(asked, rows))
     if 2 * long < len(rows):
         return None
     said = (

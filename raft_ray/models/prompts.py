@@ -1,8 +1,9 @@
 """What the student and the teacher read, as token ids, and the exact join of prompt and response.
 
 Student: the chat, then its response. Teacher: the same chat with the last question put into the teacher template
-together with the reference answer (Eq. 7), then the *student's* response ids, verbatim. Nothing is ever decoded
-and encoded again, so both read the same tokens at every response position.
+together with the reference answer (Eq. 7), or asked again after the reference as an earlier turn
+(`teacher.reference`), then the *student's* response ids, verbatim. Nothing is ever decoded and encoded
+again, so both read the same tokens at every response position.
 
 `raft_ray.models.chat` turns a chat into ids.
 """
@@ -13,7 +14,7 @@ import hashlib
 import sys
 from array import array
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from itertools import pairwise
 from typing import Any
 
@@ -24,6 +25,7 @@ from raft_ray.data.messages import Messages
 from raft_ray.errors import DataError
 from raft_ray.models.chat import Chat
 from raft_ray.models.templates import asking, load_prompt
+from raft_ray.models.thinking import without_thinking
 
 
 @dataclass(frozen=True)
@@ -60,7 +62,20 @@ class EncodedRows(Mapping[int, EncodedRow]):
         self._ends: Any = array("q", [0])
         """In `_ids`, of four parts of each row: prompt, answer, teacher's prompt and response."""
         self._replayed: Any = array("b")
+        self._wordings: dict[int, list[int]] = {}
+        """For a row with reworded questions, the indices of all its wordings, its own first."""
         self.extend(rows)
+
+    def add_wording(self, row: EncodedRow) -> None:
+        """Adds another wording of the row with the index `row.row`. It is stored after all other rows."""
+        index = self._first + len(self)
+        self._wordings.setdefault(row.row, [row.row]).append(index)
+        self.extend([replace(row, row=index)])
+
+    def wording(self, row: int, epoch: int) -> int:
+        """Returns the index of a row's wording in an epoch: its own in the first epoch, then all of them in turn."""
+        wordings = self._wordings.get(row, [row])
+        return wordings[(epoch + row) % len(wordings)] if epoch else row
 
     def extend(self, rows: Iterable[EncodedRow]) -> None:
         """Add rows after the others; not to what was pickled."""
@@ -101,6 +116,11 @@ class EncodedRows(Mapping[int, EncodedRow]):
         return len(self._replayed)
 
 
+def row_in_epoch(table: Mapping[int, EncodedRow], row: int, epoch: int) -> EncodedRow:
+    """Returns a row in the wording that rollouts, teacher and learners all use for it in `epoch`."""
+    return table[table.wording(row, epoch) if isinstance(table, EncodedRows) else row]
+
+
 def load_teacher_template(teacher: TeacherConfig) -> str:
     """The text of `teacher.template`, with `{prompt}` and `{answer}` in it. Raises `ConfigError`."""
     return load_prompt(teacher.template, ("prompt", "answer"), "teacher.template")
@@ -138,6 +158,8 @@ class PromptEncoder:
     on_long_reference: OnLongReference = OnLongReference.error
     teacher: Chat | None = None
     """Of a teacher that is another model, with the same tokens; none reads chats as the student does."""
+    reference_turns: int = 0
+    """How many earlier turns show the reference, as far as they fit; 0 puts it into `teacher_template`."""
 
     def teacher_prompt(self, messages: Messages, reference: str) -> list[int]:
         """Ids that the teacher reads before the response: Eq. 7's reference and question in the last user turn. A
@@ -147,6 +169,12 @@ class PromptEncoder:
         if self.teacher_template is None:
             return chat.prompt(messages)
         room = self.context - self.max_new_tokens
+        # Chat templates drop the thinking of earlier turns.
+        answered = [{"role": "assistant", "content": without_thinking(reference) or reference}, messages[-1]]
+        for turns in range(self.reference_turns, 0, -1):
+            ids = chat.prompt([*messages, *answered * turns])
+            if len(ids) <= room:
+                return ids
         ids = self._with_reference(messages, reference)
         shortens = self.on_long_reference is OnLongReference.shorten
         tokens = chat.content(reference) if shortens and len(ids) > room else []

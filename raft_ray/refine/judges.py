@@ -17,6 +17,7 @@ import numpy.typing as npt
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
 from raft_ray.config import RefineConfig, SimilarityOn
+from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.models.templates import fill
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.embed import Embed, semantic_filter
@@ -67,21 +68,24 @@ def conversation(messages: Sequence[Message]) -> str:
 
 
 def filter_cases(
-    cases: Sequence[Case], embed: Embed, on: SimilarityOn, tau: float
+    cases: Sequence[Case], embed: Embed, on: SimilarityOn, tau: float, by_kind: bool = False
 ) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.bool_]]:
-    """`semantic_filter` of candidates and gold answers: at least one, with their questions where `on` says so."""
+    """`semantic_filter` of candidates and gold answers: at least one, with their questions where `on` says so. With
+    `by_kind`, terse facts are always embedded with their questions, since a name alone is similar to no sentence."""
+
+    def text_of(case: Case, answer: str) -> str:
+        is_terse = by_kind and answer_kind(case.gold) is AnswerKind.facts
+        return f"{case.question}\n{answer}" if is_terse or on is SimilarityOn.question_answer else answer
 
     def embedded(answers: list[str]) -> npt.NDArray[np.float32]:
-        if on is SimilarityOn.question_answer:
-            answers = [f"{case.question}\n{answer}" for case, answer in zip(cases, answers, strict=True)]
-        return embed(answers)
+        return embed(list(map(text_of, cases, answers)))
 
     return semantic_filter(embedded([case.gold for case in cases]), embedded([case.candidate for case in cases]), tau)
 
 
-def judge_meaning(cases: Sequence[Case], embed: Embed, on: SimilarityOn) -> list[float | None]:
+def judge_meaning(cases: Sequence[Case], embed: Embed, on: SimilarityOn, by_kind: bool = False) -> list[float | None]:
     """Agreement in meaning with the gold answer: the cosine of Eq. 2, negative values as 0."""
-    return [max(0.0, float(value)) for value in filter_cases(cases, embed, on, tau=0.0)[0]]
+    return [max(0.0, float(value)) for value in filter_cases(cases, embed, on, tau=0.0, by_kind=by_kind)[0]]
 
 
 def judge_key_facts(cases: Sequence[Case]) -> list[float | None]:
@@ -169,7 +173,7 @@ def make_judges(
 ) -> dict[str, Judge]:
     """The judges that `refine.judges` names, in order. `template`: text of the prompt file of judges that are models.
     `generate`: the model of a name."""
-    meaning = partial(judge_meaning, embed=embed, on=refine.similarity_on)
+    meaning = partial(judge_meaning, embed=embed, on=refine.similarity_on, by_kind=refine.by_kind)
     rules: dict[str, Judge] = dict(zip(JUDGES, (meaning, judge_key_facts, judge_identity), strict=True))
     return {
         name: rules.get(name) or LlmJudge(generate(name), template, refine.judge_max_new_tokens).score

@@ -149,6 +149,11 @@ def _subject(text: str) -> str | None:
     return found[1] if found and found[1].lower() not in _FUNCTION_WORDS | _CHOICE_WORDS else None
 
 
+def negated_parts(text: str) -> list[str]:
+    """Returns the text behind each English negation, up to the end of its clause."""
+    return [part for clause in _CLAUSE.split(text) for part in _NEGATION.split(clause)[1:]]
+
+
 def contradicts(answer: str, text: str) -> bool:
     """Whether one text denies a word (`is not safe`) that the other has and never denies (`is safe`), or has the
     other side of its bound (`below 30`, `> 30`). In other languages than English a negation counts

@@ -24,6 +24,8 @@ from raft_ray.refine.generation import Completion, Generate, Request
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case, Judge, conversation, filter_cases, make_judges
 from raft_ray.refine.key_facts import TERSE_WORDS
+from raft_ray.refine.meaning import changed_meaning
+from raft_ray.refine.rewrite_prompts import rewrite_chat
 from raft_ray.refine.schema import BELOW_TAU, CODE, OFF, Candidate, RefinedRow
 
 
@@ -79,16 +81,17 @@ class Refiner:
 
     def _rewrite_once(self, rows: list[RefinedRow], attempt: int) -> None:
         """One rewrite of each of `rows`, generated together, with its similarity and whether it is accepted."""
-        template = self.prompts["rewrite"]
-        requests = [Request(asking(template, row["messages"], answer=row["answer"]), attempt) for row in rows]
-        completions = self._ask("rewriter", requests, self.config.temperature)
-        cases = [_case(row, _text(one), template) for row, one in zip(rows, completions, strict=True)]
-        filtered = filter_cases(cases, self.embed, self.config.similarity_on, self.config.tau)
+        chats, templates = zip(
+            *(rewrite_chat(self.prompts, row["messages"], row["answer"]) for row in rows), strict=True
+        )
+        completions = self._ask("rewriter", [Request(chat, attempt) for chat in chats], self.config.temperature)
+        cases = list(map(_case, rows, map(_text, completions), templates))
+        filtered = filter_cases(cases, self.embed, self.config.similarity_on, self.config.tau, self.config.by_kind)
         for row, completion, case, similarity, passed in zip(rows, completions, cases, *filtered, strict=True):
             row["rewrite"] = case.candidate or None
             row["similarity"] = float(similarity)
             unusable = completion.trouble or fired_guard(case, self.config)
-            row["refused"] = unusable or (None if passed else BELOW_TAU)
+            row["refused"] = unusable or (changed_meaning(case, self.config.entailment_model) if passed else BELOW_TAU)
             row["accepted"] = row["refused"] is None
             row["fused"] = case.candidate if row["accepted"] else row["answer"]
 
@@ -106,7 +109,9 @@ class Refiner:
             candidate = _candidate(_text(completion), "fuse", number)
             row["rounds"] = number
             row["candidates"].append(candidate)
-            if not (completion.trouble or fired_guard(_case(row, candidate["text"], template), self.config)):
+            case = _case(row, candidate["text"], template)
+            unusable = completion.trouble or fired_guard(case, self.config)
+            if not (unusable or changed_meaning(case, self.config.entailment_model)):
                 usable.append((row, candidate))
         self._judge(usable)
 
@@ -130,8 +135,8 @@ class Refiner:
             candidate["score"] = sum(given) / len(given) if given else 0.0
 
 
-def unrefined(row: Row) -> RefinedRow:
-    """The row as it is when nothing refines it: its gold answer is what training uses."""
+def unrefined(row: Row, reason: str = OFF) -> RefinedRow:
+    """The row as it is when nothing refines it: its gold answer is what training uses. `reason` says why."""
     return {
         "row": row.index,
         "messages": [{"role": message["role"], "content": message["content"]} for message in row.messages],
@@ -141,7 +146,7 @@ def unrefined(row: Row) -> RefinedRow:
         "rewrite": None,
         "similarity": None,
         "accepted": False,
-        "refused": OFF,
+        "refused": reason,
         "candidates": [],
         "rounds": 0,
         "fused": row.answer,

@@ -21,6 +21,7 @@ from raft_ray.errors import ConfigError
 from raft_ray.files import split_uri
 from raft_ray.models.templates import load_prompt
 from raft_ray.refine.judges import JUDGE_FIELDS, JUDGES
+from raft_ray.refine.rewrite_prompts import EXAMPLES, load_examples
 
 SELF = "self"
 NONE = "none"
@@ -126,14 +127,19 @@ def api_key(key: str, config: RefineModelConfig) -> str:
 
 def load_templates(refine: RefineConfig) -> dict[str, str]:
     """The texts of the prompt files that the roles of `refine` need, fields unfilled: `rewrite`, with a fuser `fuse`,
-    and `judge` where a judge is a model. Raises `ConfigError` naming the key of one that is amiss."""
+    `judge` where a judge is a model, and `examples` with `refine.by_kind`.
+
+    Raises `ConfigError` naming the key of one that is amiss."""
     fields: dict[str, tuple[str, ...]] = {"rewrite": ("prompt", "answer")}
     if refine.fuser != NONE:
         fields["fuse"] = ("prompt", "answer", "rewrite")
         if not set(refine.judges) <= set(JUDGES):
             fields["judge"] = JUDGE_FIELDS
     keys = {name: f"{name}_prompt" for name in fields}
-    return {name: load_prompt(getattr(refine, key), fields[name], f"refine.{key}") for name, key in keys.items()}
+    texts = {name: load_prompt(getattr(refine, key), fields[name], f"refine.{key}") for name, key in keys.items()}
+    if refine.by_kind and refine.rewrite_prompt == RefineConfig.rewrite_prompt:
+        texts[EXAMPLES] = load_examples()
+    return texts
 
 
 def _check_names(key: str, names: Sequence[str], known: list[str]) -> None:

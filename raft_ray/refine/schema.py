@@ -19,6 +19,7 @@ from typing import Any, TypedDict
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from raft_ray.compat.added_keys import ADDED_KEYS
 from raft_ray.config import Config
 from raft_ray.data import Slice
 from raft_ray.data.sources import SUMMARY
@@ -30,6 +31,10 @@ from raft_ray.refine.generation import Message
 
 OFF = "off"
 """`refused` of rows that were never refined (`refine.enabled=false`)."""
+LABEL = "label"
+"""`refused` of rows that are not rewritten because the table's answers are labels (`refine.by_kind`)."""
+TRIAL = "trial"
+"""`refused` of rows that are not rewritten because next to no rewrite of a sample passed (`refine.by_kind`)."""
 CODE = "code"
 """`refused` of rows that are not rewritten: the gold answer has code outside of backticks, which no guard can check."""
 BELOW_TAU = "similarity"
@@ -115,6 +120,8 @@ def fingerprint(config: Config, prompts: Mapping[str, str], identities: Mapping[
     """A hash of all but the rows that decides what is in a part file. `prompts`: hashes of the prompt files.
     `identities`: by name, of the models that have a role."""
     refine = {name: value for name, value in asdict(config.refine).items() if name not in _NOT_IN_THE_ROWS}
+    # Rows that were refined before a key existed keep their fingerprint.
+    refine = {name: value for name, value in refine.items() if (f"refine.{name}", value) not in ADDED_KEYS.items()}
     embedder = model_identity(config.refine.embedder)
     text = json.dumps([refine, embedder, config.run.seed, dict(prompts), dict(identities)], sort_keys=True, default=str)
     return text_hash(text)
@@ -229,6 +236,14 @@ def describe_summary(summary: dict[str, Any], folder: Path) -> str:
         said += "; most are below refine.tau: of long English answers wordllama wants 0.6 (docs/refinement.md)"
     if summary["refused"].get(CODE) == summary["rows"]:
         said += "; code and JSON are not reworded: refine.enabled=false distill.target=gold saves this stage"
+    if LABEL in summary["refused"]:
+        said += "; the answers are labels, which stay as they are"
+    if TRIAL in summary["refused"]:
+        outcomes = ", ".join(f"{outcome} {count}" for outcome, count in summary.get("trial", {}).items())
+        said += (
+            f"; next to no rewrite of a sample passed ({outcomes}), so no more were written: name a stronger "
+            "refine.rewriter, or set refine.by_kind=false to try every row"
+        )
     for role, what in summary.get("mostly", {}).items():
         limit = "judge_max_new_tokens" if role.startswith("judge ") else "max_new_tokens"
         said += {

@@ -3,7 +3,7 @@
 `report.html` is about the run; `refine_report.html` about stage 1, also of a run that only refined.
 
     inputs.py   reads and checks the run folder; refine_facts.py the refined rows, in one pass
-    verdict.py  what eval.json says, in words; details.py in tables and samples
+    verdict.py  what eval.json says, in words; details.py in tables and samples; advice.py what to try
     figures.py  values -> charts, drawn by charts.py; timing.py likewise
     page.py, refine_page.py     a page's sections, of the parts in parts.py
     report.html.j2, report.css  how every page looks
@@ -28,15 +28,16 @@ REPORT = "report.html"
 REFINE_REPORT = "refine_report.html"
 
 
-def write_report(run_dir: Path) -> Path:
+def write_report(run_dir: Path, run: Run | None = None) -> Path:
     """Write `run_dir/report.html` and return its path; and stage 1's report, where there are refined rows. The pages
     hold their own style and charts and load nothing. Sections whose files are missing say so. Raises `RaftError` for a
-    folder without a run, for a comparison's, or naming file and line (or key) of a malformed file."""
+    folder without a run, for a comparison's, or naming file and line (or key) of a malformed file. `run` is the
+    folder's content, if the caller has read it."""
     from raft_ray.report.inputs import read_run
     from raft_ray.report.page import facts, sections, title
     from raft_ray.runs.folders import is_comparison
 
-    run = read_run(Path(run_dir))
+    run = run or read_run(Path(run_dir))
     if run.refined is not None:
         write_refine_report(run_dir, run)
     # Each of a comparison's models has a seed in its name.

@@ -20,6 +20,7 @@ from annotated_types import MinLen
 from pydantic import BaseModel, StrictBool, StrictFloat, StrictInt, StrictStr, ValidationError, create_model
 
 from raft_ray.config import settings
+from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
 from raft_ray.errors import RaftError
 from raft_ray.json_files import read_json, read_lines
 from raft_ray.refine.gap import read_gap
@@ -78,6 +79,8 @@ class Run:
     """By method, `raft_ray.json` of its model."""
     written: str | None = None
     """When the newest of the files was written."""
+    reference: ReferenceTrial | None = None
+    """How well the main method's teacher follows the reference answer, if that was measured."""
 
     @property
     def budget(self) -> Any:
@@ -134,6 +137,7 @@ def read_run(folder: Path) -> Run:
         evaluation=evaluation.get("methods", {}),
         trained=each(lambda place: vars(made) if (made := read_trained(place / "model")) else {}),
         written=f"{datetime.fromtimestamp(max(written), UTC):%Y-%m-%d %H:%M} UTC" if written else None,
+        reference=read_reference_trial(folder),
     )
 
 

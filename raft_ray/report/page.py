@@ -6,6 +6,7 @@ from __future__ import annotations
 from typing import Any
 
 from raft_ray.evaluate.comparison import measured
+from raft_ray.report.advice import advise
 from raft_ray.report.charts import Format
 from raft_ray.report.details import answers, chosen_weights, details, kinds_table, results
 from raft_ray.report.figures import (
@@ -103,6 +104,8 @@ def facts(run: Run) -> dict[str, Any]:
         found["Loss"] = set_to("distill.loss")
     if any(row.get("teacher_mass") is not None for row in rows):
         found["Teacher"] = set_to("teacher.path")
+    if run.reference:
+        found["Teacher follows the reference"] = run.reference.describe()
     balance = set_to("distill.balance")
     if run.config and any(row.get("kl_loss") is not None for row in rows):
         weight = {"fixed": f"λ = {set_to('distill.fixed_lambda')}", "budget": "λ by the drift"}
@@ -138,7 +141,10 @@ def _verdict(run: Run) -> list[Part]:
         most = max(values.values(), default=0.0) or 1.0
         bars = [Bar(*labelled(name), form(value), max(0.0, value) / most) for name, value in values.items()]
         figures.append(Figure(title, note, bars=bars) if bars else None)
-    return [("verdict", verdict(run.main, methods, run.budget)), *drawn(*figures)]
+    parts: list[Part] = [("verdict", verdict(run.main, methods, run.budget))]
+    if causes := advise(run):
+        parts += [("heading", "What to try"), *(("advice", cause) for cause in causes)]
+    return [*parts, *drawn(*figures)]
 
 
 COUNTS = {

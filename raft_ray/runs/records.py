@@ -215,6 +215,11 @@ def _scores(block: Mapping[str, Any]) -> dict[str, Any]:
     return found | {"mmlu": mmlu}
 
 
+def has_begun(folder: Path) -> bool:
+    """Returns whether the training in `folder` has taken a step, after which its inputs must stay as they are."""
+    return (folder / "model").exists() or steps_done(folder) > 0
+
+
 def steps_done(run_dir: str | Path) -> int:
     """Optimizer steps that `metrics.jsonl` of a run folder has on record; 0 without one. Raises `RaftError`."""
     return sum(1 for _ in read_lines(Path(run_dir) / "metrics.jsonl", ["step"]))

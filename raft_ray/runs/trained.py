@@ -15,8 +15,7 @@ from typing import Any
 
 from raft_ray import __version__
 from raft_ray.config import Config
-from raft_ray.config.resume import changed, deciding
-from raft_ray.config.settings import flatten
+from raft_ray.config.resume import changed, deciding, implied_values
 from raft_ray.errors import ConfigError, RaftError, ResumeError
 from raft_ray.files import home, write_whole
 from raft_ray.hashing import text_hash
@@ -56,7 +55,7 @@ class Trained:
         if found is None:
             return False
         anew = "put that back, or start a new run with --run-dir"
-        if keys := changed(found.settings, self.settings, unused, hashed(flatten(Config()))):
+        if keys := changed(found.settings, self.settings, unused, hashed(implied_values())):
             raise ResumeError(f"{', '.join(sorted(keys))}: the model in {model} was trained with other values; {anew}")
         if found.rows != self.rows:
             raise ResumeError(f"data.train: the model in {model} was trained on other rows; {anew}")

@@ -21,9 +21,11 @@ ROOT = Path(__file__).parents[2]
 
 BELOW: dict[str, str] = {
     # Of raft_ray: what each room may import, beside itself.
-    "cli": "compare report evaluate refine distill runs models data config checks preflight base",
+    "cli": "auto compare report evaluate refine distill runs models data config checks preflight base",
+    "api": "evaluate refine models data config base",
+    "auto": "preflight checks distill models data config base",
     "preflight": "notes evaluate refine runs distill models data config checks base",
-    "notes": "refine distill models data config base",
+    "notes": "evaluate refine distill models data config base",
     "compare": "report evaluate runs models data config checks base",
     "checks": "evaluate refine models config base",
     "report": "evaluate refine distill runs models data config base",

@@ -72,6 +72,7 @@ class Run:
             "make_engine": lambda *_, **__: engine,
             "Publisher": lambda *_: self.publisher,
             "may_share_prompts": lambda *_: (True, None),
+            "tree_depth": lambda _: 0,
             "make_probe": lambda *_: "probe",
             "score_with_base": self._score,
             "adapter_tensors": lambda *_: [],

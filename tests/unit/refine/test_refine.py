@@ -52,7 +52,7 @@ def refiner(
     models = {"self": model, "other": fuser, **dict(zip("xy", judges, strict=False))}
     names = {"fuser": "other" if fuser else "none", "judges": ["x", "y"][: len(judges)]}
     prompts = {"rewrite": REWRITE, "fuse": FUSE, "judge": "{candidate}"}
-    config = RefineConfig(**({"tau": -1.0} | names | changes))
+    config = RefineConfig(**({"tau": -1.0, "entailment_model": None} | names | changes))
     return Whole(config, seed, letters, prompts, lambda _, name: models[name])
 
 

@@ -1,0 +1,47 @@
+"""Runs the trial of `raft_ray.distill.reference` before step 0, in a Ray task that has the teacher's resources."""
+
+from __future__ import annotations
+
+from dataclasses import replace
+from functools import partial
+from pathlib import Path
+
+from actors.runtime.cluster import log_to_file, role_options, use_threads
+from actors.runtime.remote import run_task, timeout_of
+from raft_ray.config import Config, ShowReference
+from raft_ray.data import RowTable
+from raft_ray.distill.reference import SAMPLE_ROWS, ReferenceTrial, choose_reference, follow_rate, reference_ways
+from raft_ray.distill.teacher import load_teacher
+from raft_ray.models.head import Pair
+from raft_ray.preflight import encode, teacher_folder
+
+
+def with_turns(config: Config, turns: int) -> Config:
+    """Returns a copy of `config` that shows the reference as `turns` earlier turns, or for 0 in the template."""
+    if turns == 0:
+        return replace(config, teacher=replace(config.teacher, reference=ShowReference.template))
+    return replace(config, teacher=replace(config.teacher, reference=ShowReference.turn, reference_turns=turns))
+
+
+def try_references(config: Config, folder: str, rows: RowTable, run_dir: Path) -> ReferenceTrial:
+    """Scores the ways that `teacher.reference` allows on a sample of `rows`. Raises `RaftError`."""
+    sample = [replace(row, index=index) for index, row in enumerate(rows.sample(SAMPLE_ROWS))]
+    pairs = {}
+    for turns in reference_ways(config.teacher):
+        encoded, _ = encode(with_turns(config, turns), folder, sample)
+        pairs[turns] = [(row.teacher_prompt, row.answer) for row in encoded.values()]
+    options = role_options(config, "learner" if config.learners_score else "teacher")
+    work = partial(_score_ways, config, teacher_folder(config, folder), pairs, options["num_gpus"] > 0, run_dir)
+    who = f"the teacher's trial ({run_dir / 'logs' / 'trial.log'})"
+    trial: ReferenceTrial = run_task(work, options, timeout_of(config, "teacher") * len(pairs), who, own_process=True)
+    return trial
+
+
+def _score_ways(
+    config: Config, folder: str, pairs: dict[int, list[Pair]], on_gpu: bool, run_dir: Path
+) -> ReferenceTrial:
+    log_to_file(run_dir, "trial")
+    use_threads(config.teacher.threads)
+    model = load_teacher(config, folder, on_gpu=on_gpu)
+    rows = len(pairs[min(pairs)])
+    return choose_reference(list(pairs), lambda turns: follow_rate(model, pairs[turns], config.teacher.tokens), rows)

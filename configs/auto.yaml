@@ -1,0 +1,64 @@
+# RAFT with rehearsal, fitted to your data, model and machine (docs/auto.md):
+#   raft-ray run auto data.train=train.csv data.test=test.csv
+# The run's first lines say what was chosen and why. Any key that you set wins.
+run:
+  dir: runs/auto
+  auto:
+    # From the answers' kind and the lengths of the rows.
+    - distill.target
+    - distill.rewordings
+    - rollout.max_new_tokens
+    - refine.max_new_tokens
+    - distill.rehearsal.max_new_tokens
+    - eval.domain_max_new_tokens
+    - data.max_prompt
+    - data.max_answer
+    - model.context
+    # From the number of rows and the model's size.
+    - learner.global_batch_size
+    - learner.epochs
+    - learner.warmup_steps
+    - learner.lr
+    - distill.rehearsal.count
+    # From the machine.
+    - model.dtype
+    - rollout.num_gpus
+    - rollout.gpu_memory_utilization
+    - rollout.sleep_mode
+    - rollout.kv_cache_gib
+    - teacher.num_gpus
+    - teacher.place
+    - learner.num_gpus
+    - learner.num_workers
+    - learner.zero_stage
+    - learner.gradient_checkpointing
+    - learner.lora.rank
+    - learner.lora.base
+    - eval.batch
+    - eval.ifeval_rows
+    - eval.ifeval_max_new_tokens
+    - eval.general_max_new_tokens
+
+refine:
+  by_kind: true
+  attempts: 2
+  # Fusion pays only with a stronger model than the student (refine.models).
+  fuser: none
+  # The teacher's trial below says whether the reference is used.
+  gap: false
+
+teacher:
+  reference: auto
+  on_long_reference: shorten
+
+learner:
+  schedule: linear
+
+distill:
+  method: raft
+  # The paper's balance gives the KL as much weight as the cross-entropy, which slows the learning of new facts.
+  max_lambda: 0.25
+  rehearsal:
+    rows: 4
+    weight: 4.0
+    front_load: 0.5

@@ -1,0 +1,99 @@
+"""raft-ray's functions for Python programs. Importing this module loads no model and no heavy package."""
+
+from __future__ import annotations
+
+import warnings
+from collections.abc import Sequence
+from functools import cache
+
+from raft_ray.config import DEFAULT_NLI_MODEL, DomainMetric, RefineConfig
+from raft_ray.errors import DataError, ModelError
+
+__all__ = ["check_rewrite", "grade"]
+
+
+def grade(
+    question: str, response: str, answers: str | Sequence[str], *, entailment_model: str | None = DEFAULT_NLI_MODEL
+) -> bool:
+    """Returns whether a response is right, as the evaluation decides with `eval.domain_metric=auto`.
+
+    A response must contain a terse answer. If all answers are English sentences, it must instead entail every statement
+    of one of them and contradict none.
+
+    Args:
+        question: the question, from which any listed options are read.
+        response: the text to grade.
+        answers: the right answer, or several alternatives.
+        entailment_model: the NLI model's name or folder. If it cannot be loaded, or the answers are in another
+            language, a warning is issued and sentences are matched word for word.
+
+    Raises:
+        DataError: if there is no answer, or one is blank.
+
+    Example:
+        >>> grade("Where is the Louvre?", "It is in Paris.", ["Paris"])
+        True
+    """
+    from raft_ray.data.code import with_marked_result
+    from raft_ray.data.options import offered
+    from raft_ray.evaluate.grading import Grader
+    from raft_ray.models.thinking import without_thinking
+
+    right = [answers] if isinstance(answers, str) else list(answers)
+    if not right:
+        raise DataError("answers is empty; pass at least one right answer")
+    right = with_marked_result(right)
+    grader = Grader(DomainMetric.entailment, _usable(entailment_model, right[0]))
+    return grader(without_thinking(response), right, offered(question, right))
+
+
+def check_rewrite(
+    question: str, gold: str, rewrite: str, *, entailment_model: str | None = DEFAULT_NLI_MODEL
+) -> str | None:
+    """Returns the reason for which stage 1's guards refuse a rewrite, or `None` if they accept it.
+
+    The cosine filter (`refine.tau`) is not applied. `docs/refinement.md` lists the reasons.
+
+    Args:
+        question: the question that both texts answer.
+        gold: the given answer.
+        rewrite: the text that would be trained on in its place.
+        entailment_model: as for `grade`.
+
+    Example:
+        >>> check_rewrite("When is the tablet taken?", "Take the tablet before meals.", "Take the tablet after meals.")
+        'contradiction'
+    """
+    from raft_ray.data.code import marked_results
+    from raft_ray.refine.guards import fired_guard
+    from raft_ray.refine.judges import Case
+    from raft_ray.refine.meaning import changed_meaning
+
+    case = Case(question, gold, rewrite, right=tuple(marked_results(gold)))
+    return fired_guard(case, RefineConfig()) or changed_meaning(case, _usable(entailment_model, gold))
+
+
+def _usable(model: str | None, gold: str) -> str | None:
+    """Returns `model`, or `None` with a warning if it is missing or cannot read `gold`."""
+    from raft_ray.data.answer_kinds import AnswerKind, answer_kind
+    from raft_ray.data.languages import may_be_english
+
+    if model is None:
+        return None
+    is_foreign = answer_kind(gold) is AnswerKind.prose and not may_be_english(gold)
+    problem = "the answer is not in English" if is_foreign else _load_error(model)
+    if problem:
+        warnings.warn(f"entailment is not checked: {problem}", stacklevel=3)
+        return None
+    return model
+
+
+@cache
+def _load_error(model: str) -> str | None:
+    from raft_ray.models.entailment import nli_model
+
+    try:
+        nli_model(model)
+    except ModelError as error:
+        return str(error)
+    return None

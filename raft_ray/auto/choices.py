@@ -1,0 +1,27 @@
+"""Applies proposed values to a config, except for the keys that the user has set, and records the reasons."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from dataclasses import dataclass, field
+from typing import Any
+
+from raft_ray.config import Config, settings
+from raft_ray.config.keys import assigned
+from raft_ray.config.references import shown
+
+
+@dataclass
+class Chooser:
+    """Changes `config` in place. Later proposals read the values that earlier ones, or the user, have set."""
+
+    config: Config
+    lines: list[str] = field(default_factory=list)
+
+    def propose(self, values: Mapping[str, Any], reason: str) -> None:
+        """Sets those of `values` whose keys are in `run.auto`, and adds a line that names them with the reason."""
+        taken = {key: value for key, value in values.items() if key in self.config.run.auto}
+        for key, value in taken.items():
+            settings.set_value(self.config, key, value)
+        if taken:
+            self.lines.append(f"{reason}: {' '.join(assigned(key, shown(value)) for key, value in taken.items())}")

@@ -1,0 +1,93 @@
+"""Measures a sample of a run's rows, and its model, for the preset `auto`. No weights are loaded."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass
+from heapq import nlargest
+
+from raft_ray import models
+from raft_ray.config import Config
+from raft_ray.config.scope import Scope
+from raft_ray.config.settings import MISSING
+from raft_ray.data import Row, RowTable, read_table
+from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
+from raft_ray.errors import DataError
+from raft_ray.models.chat import Chat
+from raft_ray.models.thinking import begins_with_thinking
+
+LONGEST_ROWS = 16
+"""The number of rows with the most characters that are tokenized beside the sample."""
+
+
+@dataclass(frozen=True)
+class Lengths:
+    """Token counts of a table's rows; 0 for an empty table."""
+
+    longest_prompt: int = 0
+    longest_answer: int = 0
+    usual_answer: int = 0
+    """The 95th percentile."""
+
+
+@dataclass(frozen=True)
+class InputProfile:
+    """The facts about a run's inputs from which its settings are chosen."""
+
+    folder: str
+    parameters: int
+    context: int
+    """The longest sequence that the model reads, or `model.context` if that is set."""
+    rows: int
+    """The number of training rows; 0 for a command that reads none."""
+    kind: AnswerKind | None
+    is_refined: bool
+    has_thinking: bool
+    """Whether answers begin with thinking."""
+    train: Lengths
+    test: Lengths
+
+
+def profile_inputs(config: Config, scope: Scope) -> InputProfile:
+    """Reads the rows and the model's config. Raises `DataError` or `ModelError`."""
+    folder = models.settled(models.source(config.model))
+    chat = models.load_chat(folder, config.model)
+    data = config.data
+    has_rows = scope.reads_rows and MISSING not in data.sources
+    train = read_table(data.train, data, split="train") if has_rows else RowTable()
+    test = read_table(data.test, data, split="test") if data.test else RowTable()
+    answers = [row.answer for row in train.sample(KIND_SAMPLE)]
+    return InputProfile(
+        folder=folder,
+        parameters=sum(parameter.numel() for parameter in models.empty_model(folder, config.model).parameters()),
+        context=models.model_context(folder, config.model),
+        rows=len(train),
+        kind=table_kind(answers) if answers else None,
+        is_refined=0 < train.fused == len(train),
+        has_thinking=any(map(begins_with_thinking, answers)),
+        train=_lengths(train, chat),
+        test=_lengths(test, chat),
+    )
+
+
+def _lengths(table: RowTable, chat: Chat) -> Lengths:
+    sampled = _token_counts(table.sample(KIND_SAMPLE), chat)
+    if not sampled:
+        return Lengths()
+    longest = []
+    if len(table) > KIND_SAMPLE:
+        longest += nlargest(LONGEST_ROWS, table, key=lambda row: len(row.answer))
+        longest += nlargest(LONGEST_ROWS, table, key=lambda row: sum(len(turn["content"]) for turn in row.messages))
+    prompts, answers = zip(*sampled, *_token_counts(longest, chat), strict=True)
+    usual = sorted(answer for _, answer in sampled)[int(0.95 * len(sampled))]
+    return Lengths(max(prompts), max(answers), usual)
+
+
+def _token_counts(rows: list[Row], chat: Chat) -> list[tuple[int, int]]:
+    """Returns the tokens of each row's prompt and answer. Rows that the template refuses are reported by preflight."""
+    counts = []
+    for row in rows:
+        with suppress(DataError):
+            answer = max(row.answer, row.fused or "", key=len)
+            counts.append((len(chat.prompt(row.messages)), len(chat.turn(row.messages, answer))))
+    return counts

@@ -1,0 +1,123 @@
+"""Chooses a run's target, token limits, batch size, passes and learning rate. `docs/auto.md` has the evidence."""
+
+from __future__ import annotations
+
+import math
+
+from raft_ray.auto.choices import Chooser
+from raft_ray.auto.input_profile import InputProfile
+from raft_ray.config import Method, Target
+from raft_ray.config.scope import Scope
+from raft_ray.data.answer_kinds import AnswerKind
+from raft_ray.distill.order import RowOrder
+
+MEASURED_PARAMETERS = 135e6
+MEASURED_RATE = 2.5e-4
+"""The learning rate that was measured to suit a model of `MEASURED_PARAMETERS`."""
+RATE_EXPONENT = 0.9
+"""The rate falls with this power of the model's size, to the customary 1.5e-5 at 3B parameters."""
+LORA_FACTOR = 10
+MAX_RATE = 1e-3
+
+MEMORISING_EPOCHS = 10
+"""Facts and prose are learned row by row, so each row must be seen often."""
+MEMORISED_ROWS = 2000
+"""Larger tables get fewer epochs, down to the paper's three."""
+MIN_STEPS = 50
+MAX_EPOCHS = 20
+REWORDINGS = 4
+THINKING_TOKENS = 1024
+"""Added to each token limit of a model that thinks before it answers."""
+
+
+def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
+    """Proposes the gold answers as targets where stage 1 would leave them as they are, or does not run."""
+    config = chooser.config
+    if not profile.rows or profile.is_refined or config.distill.method not in (Method.raft, Method.opd):
+        return
+    gold = {"distill.target": Target.gold}
+    if profile.kind is AnswerKind.labels:
+        chooser.propose(gold, "The answers are labels, which stay as they are")
+    elif profile.kind is AnswerKind.facts and config.refine.rewriter == "self" and Scope.TRAIN in scope:
+        # Among rewritten sentences, a fact whose rewrite was refused is learned bare and then not recalled.
+        chooser.propose(gold, "The answers are terse facts, which are recalled best if they all stay terse")
+    elif profile.kind is AnswerKind.formal or profile.has_thinking:
+        chooser.propose(gold, "The answers are code, formulas or worked solutions, which stay as they are")
+    elif not scope.of(config).refine.enabled:
+        chooser.propose(gold, "Stage 1 does not run")
+
+
+def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
+    """Proposes token limits that hold the answers, and a context that holds the teacher's longest prompt."""
+    config = chooser.config
+    prompt = max(profile.train.longest_prompt, profile.test.longest_prompt)
+    answer = max(profile.train.longest_answer, profile.test.longest_answer)
+    if not answer:
+        return
+    thinking = THINKING_TOKENS if config.model.thinking else 0
+    usual = profile.train.usual_answer
+
+    def limit(tokens: float) -> int:
+        return min(8 * math.ceil((tokens + thinking) / 8), profile.context // 2)
+
+    limits = {
+        # A step waits for its longest response. The cross-entropy covers the whole answer in any case.
+        "rollout.max_new_tokens": limit(max(usual / 2, 16)),
+        "distill.rehearsal.max_new_tokens": limit(32),
+        "eval.domain_max_new_tokens": limit(1.25 * answer + 32),
+    }
+    if config.target is not Target.gold:
+        limits["refine.max_new_tokens"] = limit(1.25 * usual + 24)
+    chooser.propose(limits, f"Most answers have up to {usual} tokens, and the longest has {answer}")
+    # The teacher reads the question and the reference once per earlier turn.
+    needed = (config.teacher.reference_turns + 1) * (prompt + answer) + config.longest_rollout
+    longest_general = max(config.eval.ifeval_max_new_tokens, config.eval.general_max_new_tokens)
+    needed = max(needed, prompt + config.eval.domain_max_new_tokens, longest_general + 512)
+    room = {"model.context": min(profile.context, 256 * math.ceil(needed / 256))}
+    if prompt > config.data.max_prompt:
+        room["data.max_prompt"] = room["model.context"]
+    if answer > config.data.max_answer:
+        room["data.max_answer"] = room["model.context"]
+    chooser.propose(room, f"The longest prompt has {prompt} tokens")
+
+
+def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
+    """Proposes the batch size, the epochs, and the amounts of rewording and rehearsal that go with them."""
+    if not (rows := profile.rows):
+        return
+    config, learner = chooser.config, chooser.config.learner
+    batch = 8 if rows <= 1000 else 16 if rows <= 10_000 else 32
+    batch = learner.num_workers * math.ceil(min(batch, rows) / learner.num_workers)
+    chooser.propose({"learner.global_batch_size": batch}, f"There are {rows:,} rows")
+
+    for_min_steps = min(MAX_EPOCHS, math.ceil(MIN_STEPS * learner.global_batch_size / rows))
+    if profile.kind in (AnswerKind.facts, AnswerKind.prose):
+        epochs = max(3, min(MEMORISING_EPOCHS, MEMORISING_EPOCHS * MEMORISED_ROWS // rows), for_min_steps)
+        reason = f"The answers are {profile.kind.value}, which are learned row by row"
+        chooser.propose({"learner.epochs": epochs}, reason)
+        if learner.epochs > 1 and epochs > 3 and config.distill.method is Method.raft:
+            chooser.propose(
+                {"distill.rewordings": REWORDINGS},
+                "Answers must also be recalled when they are asked for in other words",
+            )
+    else:
+        chooser.propose({"learner.epochs": max(2, for_min_steps)}, "The rows teach one skill together")
+
+    steps = RowOrder(rows, learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
+    schedule = {"learner.warmup_steps": min(steps // 15, 100)}
+    if rehearsed := config.distill.rehearsal.rows:
+        # Each prompt is answered about twice.
+        schedule["distill.rehearsal.count"] = max(rehearsed, min(rehearsed * steps // 2, 2000))
+    chooser.propose(schedule, f"The training has {steps:,} steps")
+
+
+def choose_rate(chooser: Chooser, profile: InputProfile) -> None:
+    """Proposes the peak learning rate for the model's size."""
+    if not profile.rows:
+        return
+    rate = MEASURED_RATE * (MEASURED_PARAMETERS / profile.parameters) ** RATE_EXPONENT
+    reason = f"The model has {profile.parameters / 1e6:,.0f} million parameters"
+    if chooser.config.learner.lora.rank:
+        rate *= LORA_FACTOR
+        reason += " and trains an adapter"
+    chooser.propose({"learner.lr": float(f"{min(rate, MAX_RATE):.2g}")}, reason)

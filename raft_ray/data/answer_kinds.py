@@ -1,0 +1,59 @@
+"""Tells labels, terse facts and prose apart. Stage 1, the evaluation and the preset `auto` treat each kind its way."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Sequence
+from enum import StrEnum
+
+from raft_ray.data.code import BACKTICKED, has_bare_code, marked_results
+from raft_ray.data.formulas import only_formulas
+from raft_ray.data.normalise import count_words
+
+SENTENCE_WORDS = 4
+"""An answer that ends like a sentence is prose from this many words on."""
+PHRASE_WORDS = 8
+"""Any answer with more words than this is prose."""
+KIND_SAMPLE = 2000
+"""The number of rows from which a table's kind is told."""
+
+
+class AnswerKind(StrEnum):
+    """The kind of an answer, or of most answers of a table."""
+
+    labels = "labels"
+    """Terse answers that recur, such as the classes of a classification task."""
+    facts = "facts"
+    """Names, numbers and short phrases."""
+    prose = "prose"
+    """One or more sentences."""
+    formal = "formal"
+    """Code, JSON, formulas, and solutions with a marked result."""
+
+
+def answer_kind(answer: str) -> AnswerKind:
+    """Returns the kind of one answer. Only a whole table can show that terse answers are labels.
+
+    Example:
+        >>> [answer_kind(text).value for text in ("Helena", "Hold the button for ten seconds.", '{"a": 1}')]
+        ['facts', 'prose', 'formal']
+    """
+    is_code = has_bare_code(answer) or "```" in answer or BACKTICKED.fullmatch(answer.strip())
+    if is_code or marked_results(answer) or only_formulas(answer):
+        return AnswerKind.formal
+    words = count_words(answer)
+    is_sentence = words >= SENTENCE_WORDS and answer.rstrip().endswith((".", "!", "。")) and not answer.istitle()
+    return AnswerKind.prose if is_sentence or words > PHRASE_WORDS else AnswerKind.facts
+
+
+def table_kind(answers: Sequence[str]) -> AnswerKind:
+    """Returns the most common kind of `answers`. Terse answers are labels if each occurs twice on average.
+
+    Example:
+        >>> table_kind(["spam", "ham", "spam", "spam"]).value
+        'labels'
+    """
+    kind = Counter(map(answer_kind, answers)).most_common(1)[0][0]
+    if kind is AnswerKind.facts and 2 * len(set(answers)) <= len(answers):
+        return AnswerKind.labels
+    return kind

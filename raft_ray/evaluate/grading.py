@@ -1,0 +1,97 @@
+"""Grades a written response to a domain question by each measure of `eval.domain_metric` that reads text.
+
+The matching rules are in `raft_ray.evaluate.domain`. This module adds the measures that need a model or a library.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+
+from raft_ray.config import DomainMetric, EvalConfig
+from raft_ray.data import Row
+from raft_ray.data.answer_kinds import AnswerKind, answer_kind
+from raft_ray.data.code import marked_results
+from raft_ray.data.languages import may_be_english
+from raft_ray.data.options import Options
+from raft_ray.data.sentences import split_sentences
+from raft_ray.evaluate import domain
+from raft_ray.models.entailment import Relation, nli_model
+from raft_ray.refine.key_facts import negated_parts
+
+
+@dataclass(frozen=True)
+class Grader:
+    """Says whether a response is right.
+
+    Args:
+        metric: `contains`, `exact`, `entailment` or `math`.
+        model: the name of the NLI model. Without one, only the matching rules apply.
+    """
+
+    metric: DomainMetric = DomainMetric.contains
+    model: str | None = None
+
+    def __call__(self, response: str, answers: Sequence[str], options: Options | None = None) -> bool:
+        if self.metric is DomainMetric.exact:
+            return domain.exact(response, answers)
+        if self.metric is DomainMetric.math:
+            return _same_value(response, answers)
+        if self.metric is DomainMetric.entailment and self.model and is_english_prose(answers):
+            return any(nli_model(self.model).compare(response, answer) is Relation.entailment for answer in answers)
+        return domain.contains(response, answers, options) and not self._denies(response, answers)
+
+    def _denies(self, response: str, answers: Sequence[str]) -> bool:
+        """Returns whether the response mentions right answers only to deny them, as in "It is not in Paris"."""
+        if self.model is None or not negated_parts(response) or not may_be_english(response):
+            return False
+        mentions = [
+            (sentence, answer)
+            for sentence in split_sentences(response)
+            for answer in answers
+            if domain.contains(sentence, [answer])
+        ]
+        for sentence, answer in mentions:
+            if not any(domain.contains(part, [answer]) for part in negated_parts(sentence)):
+                return False
+            if nli_model(self.model).relation(sentence, f"It is {answer}.") is not Relation.contradiction:
+                return False
+        return bool(mentions)
+
+
+def is_english_prose(answers: Sequence[str]) -> bool:
+    """Returns whether all right answers of a question are English sentences, which the NLI model can grade."""
+    return all(answer_kind(answer) is AnswerKind.prose and may_be_english(answer) for answer in answers)
+
+
+def written_metric(config: EvalConfig, rows: Iterable[Row]) -> DomainMetric:
+    """Returns the measure that grades written responses to `rows`, with `auto` resolved."""
+    if config.domain_metric in (DomainMetric.exact, DomainMetric.entailment, DomainMetric.math):
+        return config.domain_metric
+    may_entail = config.domain_metric is DomainMetric.auto and config.entailment_model is not None
+    if may_entail and any(is_english_prose(row.answers) for row in rows):
+        return DomainMetric.entailment
+    return DomainMetric.contains
+
+
+def matched_literally(config: EvalConfig, rows: Sequence[Row]) -> list[Row]:
+    """Returns the rows for which a response must repeat an answer word for word."""
+    metric = written_metric(config, rows)
+    if metric is DomainMetric.math:
+        return []
+    return [row for row in rows if metric is not DomainMetric.entailment or not is_english_prose(row.answers)]
+
+
+def _same_value(response: str, answers: Sequence[str]) -> bool:
+    """Compares the response's final result with each answer by the computer algebra of `math-verify`."""
+    from math_verify import parse, verify
+
+    def result(text: str) -> list[object]:
+        if marked := marked_results(text):
+            text = rf"\boxed{{{marked[-1]}}}"
+        elif "$" not in text and not any(len(word) > 2 and word.isalpha() for word in text.split()):
+            text = f"${text}$"  # The library finds a bare expression only between delimiters.
+        return list(parse(text))
+
+    said = result(response)
+    return any(verify(result(answer), said) for answer in answers)

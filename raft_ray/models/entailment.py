@@ -1,0 +1,135 @@
+"""Compares two English texts statement by statement with a natural language inference (NLI) model.
+
+Stage 1's entailment guard and the evaluation's measure for prose both use this module. NLI models are trained on
+premises of a few sentences, so a long text is never read whole: each statement is checked against the sentences of the
+other text that share the most words with it.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from enum import StrEnum
+from functools import cache, lru_cache
+from typing import Any
+
+from raft_ray.data.normalise import token_keys
+from raft_ray.data.sentences import statements
+from raft_ray.errors import ModelError, first_line
+from raft_ray.files import home
+from raft_ray.hub import fetch
+from raft_ray.json_files import read_json
+
+PREMISE_SENTENCES = 3
+"""The largest number of sentences in a premise."""
+SAME_SUBJECT = 0.5
+"""The share of its words that a sentence must have in common with a statement to count as contradicting it. NLI models
+tend to call unrelated sentences contradictory."""
+MAX_TOKENS = 512
+
+
+class Relation(StrEnum):
+    """How a premise bears on a hypothesis. The values are the labels of NLI models."""
+
+    entailment = "entailment"
+    neutral = "neutral"
+    contradiction = "contradiction"
+
+
+class NliModel:
+    """A sequence classifier with the three labels of `Relation`. It runs on the CPU, and is loaded at its first use.
+
+    Args:
+        name: a Hugging Face name or folder with safetensors weights.
+
+    Raises:
+        ModelError: if the model cannot be fetched or has other labels.
+    """
+
+    def __init__(self, name: str) -> None:
+        try:
+            self._folder = nli_folder(name)
+            labels = read_json(home(self._folder) / "config.json").get("id2label", {})
+        except Exception as error:  # The hub's client and a damaged folder can raise anything.
+            raise ModelError(f"the model cannot be loaded ({first_line(error)})") from error
+        if {label.lower() for label in labels.values()} != set(Relation):
+            raise ModelError(f"the model's labels are not {', '.join(Relation)}")
+        if not any(home(self._folder).glob("*.safetensors")):
+            raise ModelError("the model has no safetensors weights")
+        self._relations = {int(index): Relation(label.lower()) for index, label in labels.items()}
+        self.relation = lru_cache(maxsize=4096)(self._classify)
+
+    def _classify(self, premise: str, hypothesis: str) -> Relation:
+        """Returns the likeliest relation. Pairs are read one at a time, so a result never depends on a batch."""
+        import torch
+
+        if premise == hypothesis:
+            return Relation.entailment
+        tokenizer, model = _load_classifier(self._folder)
+        inputs = tokenizer(premise, hypothesis, truncation=True, max_length=MAX_TOKENS, return_tensors="pt")
+        with torch.inference_mode():
+            return self._relations[int(model(**inputs).logits.argmax())]
+
+    def compare(self, text: str, gold: str) -> Relation:
+        """Returns `entailment` if `text` entails every statement of `gold` and contradicts none of them. Otherwise
+        returns the relation of the first statement that fails."""
+        said, wanted = statements(text), statements(gold)
+        if not said:
+            return Relation.neutral
+        for statement in wanted:
+            relation = self._support(said, statement)
+            if relation is not Relation.entailment:
+                return relation
+        # A text may make a statement and go on to deny it.
+        for sentence in said:
+            related = any(_overlap(statement, sentence) >= SAME_SUBJECT for statement in wanted)
+            if related and self._support(wanted, sentence) is Relation.contradiction:
+                return Relation.contradiction
+        return Relation.entailment
+
+    def _support(self, sentences: Sequence[str], statement: str) -> Relation:
+        """Returns how `sentences` bear on `statement`: the nearest one alone, or else the nearest few together."""
+        if statement in sentences:
+            return Relation.entailment
+        nearest = sorted(range(len(sentences)), key=lambda index: -_overlap(sentences[index], statement))
+        relation = self.relation(sentences[nearest[0]], statement)
+        if relation is not Relation.neutral:
+            return relation
+        premise = " ".join(sentences[index] for index in sorted(nearest[:PREMISE_SENTENCES]))
+        return self.relation(premise, statement)
+
+
+def nli_folder(name: str) -> str:
+    """Returns the folder of an NLI model, which is downloaded if necessary. Raises what the hub's client raises."""
+    if home(name).is_dir():
+        return str(home(name))
+    return fetch(name, (".json", ".safetensors", ".model", ".txt"), lambda done, total: None)
+
+
+@cache
+def nli_model(name: str) -> NliModel:
+    """Returns this process's `NliModel` of the given name. Raises `ModelError`, which names the model."""
+    try:
+        return NliModel(name)
+    except ModelError as error:
+        raise ModelError(f"{name}: {error}") from error
+
+
+@cache
+def _load_classifier(folder: str) -> tuple[Any, Any]:
+    import torch
+    from transformers import AutoModelForSequenceClassification, AutoTokenizer
+
+    try:
+        tokenizer = AutoTokenizer.from_pretrained(folder, trust_remote_code=False)
+        model = AutoModelForSequenceClassification.from_pretrained(
+            folder, dtype=torch.float32, use_safetensors=True, trust_remote_code=False
+        )
+    except Exception as error:  # A damaged file can raise anything.
+        raise ModelError(f"{folder}: the NLI model is damaged ({first_line(error)}); download it again") from error
+    return tokenizer, model.eval()
+
+
+def _overlap(premise: str, hypothesis: str) -> float:
+    """Returns the share of the hypothesis's distinct words that also occur in the premise."""
+    words = set(token_keys(hypothesis))
+    return len(words.intersection(token_keys(premise))) / max(1, len(words))

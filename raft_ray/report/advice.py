@@ -1,0 +1,84 @@
+"""Names the likely causes, and the settings to try, where a run learned little."""
+
+from __future__ import annotations
+
+from statistics import fmean
+
+from raft_ray.evaluate.comparison import BASE, REFERENCE
+from raft_ray.report.inputs import Run, at
+from raft_ray.report.verdict import FAR_BEHIND
+from raft_ray.report.words import format_number, format_percent
+
+LITTLE_GAIN = 0.5
+"""A run learned little if it removed less than this share of the base's errors."""
+FITTED_LOSS = 0.15
+"""The cross-entropy, in nats per token, below which the training rows count as learned."""
+STILL_FALLING = 0.9
+"""A loss is still falling if its mean over the last fifth of the steps is below this share of the fifth before."""
+MANY_CUT = 0.2
+LOW_MASS = 0.8
+
+
+def advise(run: Run) -> list[str]:
+    """Returns one sentence per likely cause. It is empty if the main method learned enough or was not measured."""
+    if not _learned_little(run):
+        return []
+    causes = [run.reference.warning() if run.reference else None, _cut_answers(run), _low_mass(run), _fit(run)]
+    return [cause for cause in causes if cause]
+
+
+def _learned_little(run: Run) -> bool:
+    own, base, rival = (at(run.evaluation.get(name), "domain.accuracy") for name in (run.main, BASE, REFERENCE))
+    if own is None or base is None or run.main not in run.metrics:
+        return False
+    return bool(own - base < LITTLE_GAIN * (1 - base) or (rival is not None and rival - own >= FAR_BEHIND))
+
+
+def _series(run: Run, key: str) -> list[float]:
+    return [step[key] for step in run.metrics[run.main] if step.get(key) is not None]
+
+
+def _doubled(run: Run, key: str) -> str:
+    value = run.setting(key)
+    return f"{key}={2 * value:g}" if isinstance(value, int | float) else f"a higher {key}"
+
+
+def _fit(run: Run) -> str | None:
+    losses = _series(run, "sft_loss")
+    if len(losses) < 2:
+        return None
+    fifth = max(1, len(losses) // 5)
+    before, last = fmean(losses[-2 * fifth : -fifth]), fmean(losses[-fifth:])
+    loss = format_number(last, 2)
+    if last < FITTED_LOSS:
+        return (
+            f"The training rows are learned (cross-entropy {loss}), but little of that reaches the test questions; "
+            "check that the rows contain what the test asks for, and add rows that ask for it in other words."
+        )
+    if last < STILL_FALLING * before:
+        key = "learner.max_steps" if run.setting("learner.max_steps") == len(losses) else "learner.epochs"
+        return (
+            f"The cross-entropy was still falling at the end ({format_number(before, 2)} to {loss}); try "
+            f"{_doubled(run, key)}."
+        )
+    if last > fmean(losses[:fifth]):
+        return f"The cross-entropy rose to {loss}; try a lower learner.lr."
+    return f"The cross-entropy levelled off at {loss}, so the rows are not learned; try {_doubled(run, 'learner.lr')}."
+
+
+def _cut_answers(run: Run) -> str | None:
+    share = at(run.evaluation[run.main], "truncated.domain") or 0
+    if share < MANY_CUT or at(run.evaluation[run.main], "domain.metric") in ("choice", "letter"):
+        return None
+    fix = _doubled(run, "eval.domain_max_new_tokens")
+    return f"The token limit cut off {format_percent(share)} of the answers to test questions; try {fix}."
+
+
+def _low_mass(run: Run) -> str | None:
+    masses = _series(run, "student_mass")
+    if not masses or (mass := fmean(masses[len(masses) // 2 :])) >= LOW_MASS:
+        return None
+    return (
+        f"Only {format_percent(mass)} of the student's probability lies on the teacher's top tokens (student_mass), "
+        f"and the KL does not see the rest; try {_doubled(run, 'distill.top_k')}."
+    )

@@ -1,0 +1,139 @@
+"""The preset `auto`: what it chooses from rows, model and machine, and that users and stored runs overrule it."""
+
+import json
+import shutil
+from pathlib import Path
+
+import pytest
+
+from raft_ray.auto import choose_settings
+from raft_ray.checks import check_values
+from raft_ray.config import settings
+from raft_ray.config.scope import Scope
+from raft_ray.errors import ConfigError
+from raft_ray.machine import GIB, Machine
+
+pytestmark = pytest.mark.usefixtures("workspace")
+
+LABELS = ["spam", "ham"] * 120
+FACTS = [f"Room {number}" for number in range(60)]
+PROSE = [f"Hold the rear button for {number} seconds, and wait until the light turns green." for number in range(40)]
+JSON = [json.dumps({"room": number}) for number in range(40)]
+CPU = Machine(256 * GIB)
+
+
+def chosen(answers, *keys, preset="auto", machine=CPU, scope=Scope.ALL):
+    rows = ({"question": f"What about item {number}?", "answer": answer} for number, answer in enumerate(answers))
+    Path("train.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    config = settings.load(preset, ["model.path=random:tiny", "data.train=train.jsonl", *keys])
+    lines = choose_settings(config, scope, machine)
+    check_values(config)
+    return config, "\n".join(lines)
+
+
+@pytest.fixture
+def three_billion(tiny_model):
+    """The key that names a model with the config of 3B parameters."""
+    path = Path(shutil.copytree(tiny_model, "large"), "config.json")
+    sizes = {"hidden_size": 3072, "intermediate_size": 8192, "num_hidden_layers": 28, "vocab_size": 128256}
+    heads = {"num_attention_heads": 24, "num_key_value_heads": 8, "head_dim": 128, "max_position_embeddings": 8192}
+    path.write_text(json.dumps(json.loads(path.read_text()) | sizes | heads))
+    return "model.path=./large"
+
+
+@pytest.mark.parametrize(
+    ("answers", "target", "rewords"),
+    [(LABELS, "gold", False), (FACTS, "gold", True), (PROSE, "fused", True), (JSON, "gold", False)],
+)
+def test_the_kind_of_answers_decides_target_and_rewording_and_the_method_stays_raft(answers, target, rewords):
+    config, told = chosen(answers)
+
+    assert (config.target, config.distill.rewordings > 0) == (target, rewords)
+    assert config.shows_reference
+    assert config.samples
+    assert config.distill.rehearsal.rows > 0
+    assert config.learner.schedule == "linear"
+    assert f"learner.epochs={config.learner.epochs}" in told
+    assert config.run.auto == []
+
+
+def test_a_baseline_takes_the_same_steps_without_rehearsal_and_rewordings():
+    config, _ = chosen(FACTS)
+    baseline = settings.for_method(config, "sft")
+
+    assert baseline.learner == config.learner
+    assert (baseline.distill.rewordings, baseline.distill.rehearsal.rows) == (0, 0)
+
+
+def test_a_training_alone_takes_the_gold_answers_of_unrefined_rows():
+    assert chosen(PROSE, scope=Scope.TRAIN)[0].target == "gold"
+
+
+def test_the_evaluation_has_room_for_the_longest_answer(three_billion):
+    config, told = chosen([*PROSE, "We add one more roll. " * 150 + "\n#### 150"], three_billion)
+    longest = int(told.partition("the longest has ")[2].partition(":")[0])
+
+    assert 1024 < longest < config.eval.domain_max_new_tokens < config.model.context
+    assert config.data.max_answer >= longest
+    assert config.rollout.max_new_tokens < 100
+
+
+def test_a_key_that_the_user_sets_wins_even_at_its_default_and_later_choices_follow_it():
+    Path("mine.yaml").write_text("extends: auto\nlearner: {global_batch_size: 16}\n")
+    config, told = chosen(FACTS, "learner.epochs=3", "learner.lr=5e-6", preset="mine.yaml")
+
+    assert (config.learner.global_batch_size, config.learner.epochs, config.learner.lr) == (16, 3, 5e-6)
+    assert "The training has 12 steps" in told
+    assert "learner.lr" not in told
+
+
+def test_a_printed_preset_still_chooses_the_keys_that_were_not_edited():
+    Path("mine.yaml").write_text(settings.to_yaml(settings.as_written("auto")).replace("epochs: 3", "epochs: 7"))
+    config, _ = chosen(FACTS, preset="mine.yaml")
+
+    assert (config.learner.epochs, config.learner.global_batch_size) == (7, 8)
+
+
+def test_a_resumed_run_keeps_its_values_on_another_machine():
+    first, _ = chosen(FACTS, "run.dir=.")
+    settings.save(first, "config.yaml")
+    again, told = chosen(FACTS, "run.dir=.", "run.resume=true", machine=Machine(256 * GIB, [80 * GIB]))
+
+    assert settings.flatten(again) == settings.flatten(first) | {"run.resume": True}
+    assert told == ""
+
+
+@pytest.mark.parametrize(
+    ("memory", "gpus", "learner_gpus", "workers", "rank", "takes_turns"),
+    [
+        (256, [], 0, 1, 0, False),
+        (48, [], 0, 1, 16, False),
+        (256, [24], 0.35, 1, 16, True),
+        (256, [141], 0.6, 1, 0, False),
+        (512, [80] * 8, 1, 4, 0, False),
+    ],
+)
+def test_placement_and_rate_follow_machine_and_model(
+    three_billion, memory, gpus, learner_gpus, workers, rank, takes_turns
+):
+    config, _ = chosen(FACTS, three_billion, machine=Machine(memory * GIB, [size * GIB for size in gpus]))
+    learner = config.learner
+
+    assert (learner.num_gpus, learner.num_workers, learner.lora.rank) == (learner_gpus, workers, rank)
+    assert config.takes_turns == takes_turns
+    assert 1e-5 < learner.lr / (10 if rank else 1) < 2e-5
+    if gpus:
+        assert config.model.dtype == "bfloat16"
+
+
+@pytest.mark.parametrize("keys", [["learner.num_workers=3"], ["learner.max_steps=1"], ["data.limit=1"]])
+def test_choices_contradict_no_key_of_the_user(keys):
+    config, _ = chosen(FACTS, *keys)
+
+    assert config.learner.global_batch_size % config.learner.num_workers == 0
+    assert config.distill.rehearsal.count >= config.distill.rehearsal.rows
+
+
+def test_an_unknown_key_cannot_be_left_to_choose():
+    with pytest.raises(ConfigError, match=r"run\.auto: there is no key learner\.lrr"):
+        settings.load("raft", ["run.auto=[learner.lrr]"])

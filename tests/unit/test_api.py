@@ -1,0 +1,131 @@
+"""`grade` and `check_rewrite` with the real NLI model, and what a run says where that model is of no use."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from raft_ray.api import check_rewrite, grade
+from raft_ray.config import DEFAULT_NLI_MODEL, DomainMetric, EvalConfig, settings
+from raft_ray.config.resume import settle_names
+from raft_ray.data import Row
+from raft_ray.errors import DataError, ModelError
+from raft_ray.evaluate.grading import Grader, written_metric
+from raft_ray.preflight import preflight
+
+OVEN = "Open the vent before you light the oven."
+FEES = "Members pay 12 euros a month, and guests pay 30 euros a month."
+GERMAN = "Halten Sie die hintere Taste zehn Sekunden lang gedrückt."
+FILLER = " ".join(f"Shelf {number} holds the parts for the orders of week {number + 1}." for number in range(60))
+
+
+@pytest.mark.parametrize(
+    ("response", "answer", "right"),
+    [
+        ("Open up the vent before lighting the oven.", OVEN, True),
+        (f"Good question! {OVEN} I hope that helps.", OVEN, True),
+        ("Open the vent after you light the oven.", OVEN, False),
+        (f"{OVEN} Never open the vent before you light the oven.", OVEN, False),
+        (OVEN, f"{OVEN} {FEES}", False),
+        (OVEN, f"How do I start? {OVEN}", True),
+        ("", OVEN, False),
+        ("It is not in Paris.", "Paris", False),
+        ("It isn't in Lyon but in Paris.", "Paris", True),
+        ("There is no doubt that it is in Paris.", "Paris", True),
+        ("One might think of Paris. The answer is Lyon.", "Paris", False),
+        ("Three point five", "3", False),
+        ("It is twenty-three point five.", "23.5", True),
+        ("At one point two were left.", "2", True),
+        ("We fill 5 boxes with 8 eggs each. The answer is 8.", "5", False),
+        ("The answer is 8, since there are 5 boxes.", "5", False),
+        ("We fill 5 boxes. The answer is 8 eggs.", "8", True),
+        ("Answer: 40 eggs go into the boxes, which gives 8.", "8", True),
+        ("So 8 are left.", "We share 40 eggs among 5 boxes.\n#### 8", True),
+    ],
+)
+def test_a_response_is_graded_by_what_it_states(response, answer, right):
+    assert grade("What is the case?", response, [answer]) is right
+
+
+@pytest.mark.parametrize(
+    ("gold", "rewrite", "reason"),
+    [
+        (OVEN, "Open up the vent before lighting the oven.", None),
+        (OVEN, "Open the vent after you light the oven.", "contradiction"),
+        (FEES, "Members pay 30 euros a month, and guests pay 12 euros a month.", "contradiction"),
+        (f"{OVEN} Bread tastes best when it has cooled.", OVEN, "not_entailed"),
+        pytest.param(f"{FILLER} {OVEN}", f"{FILLER} {OVEN.replace('before', 'after')}", "contradiction", id="long"),
+        ("Helena", "Helena is the capital of Montana.", None),
+    ],
+)
+def test_a_rewrite_that_changes_the_meaning_is_refused(gold, rewrite, reason):
+    assert check_rewrite("What is the capital of Montana?", gold, rewrite) == reason
+
+
+def test_without_a_usable_model_sentences_are_matched_literally_with_a_warning(tiny_model):
+    with pytest.warns(UserWarning, match="labels are not entailment"):
+        assert not grade("How?", OVEN.replace("Open", "Open up"), OVEN, entailment_model=str(tiny_model))
+    with pytest.warns(UserWarning, match="not in English"):
+        assert grade("Wie?", GERMAN, GERMAN)
+    with pytest.raises(DataError, match="at least one"):
+        grade("How?", OVEN, [])
+
+
+@pytest.mark.parametrize(
+    ("answers", "metric"),
+    [([OVEN], "entailment"), ([OVEN, "vent"], "contains"), (["Paris"], "contains"), ([GERMAN], "contains")],
+)
+def test_auto_takes_entailment_for_english_sentences(answers, metric):
+    rows = [Row(0, 1, [{"role": "user", "content": "How?"}], answers[0], answers)]
+
+    assert written_metric(EvalConfig(), rows) == metric
+    assert written_metric(EvalConfig(entailment_model=None), rows) == "contains"
+
+
+@pytest.mark.parametrize(
+    ("response", "answer", "right"),
+    [
+        (r"So it is $\boxed{1 + x}$.", "x + 1", True),
+        ("The answer is 0.5", r"\frac{1}{2}", True),
+        ("x - 1", "x + 1", False),
+    ],
+)
+def test_the_measure_for_mathematics_does_algebra(response, answer, right):
+    assert Grader(DomainMetric.math)(response, [answer]) is right
+
+
+def run_config(answer, model, *keys):
+    for name in ("train", "test"):
+        Path(f"{name}.jsonl").write_text(json.dumps({"prompt": f"How do I {name}?", "answer": answer}))
+    files = ["data.train=train.jsonl", "data.test=test.jsonl", "eval.ifeval_rows=0"]
+    return settings.load("smoke", [*files, f"refine.entailment_model={model}", f"eval.entailment_model={model}", *keys])
+
+
+@pytest.mark.usefixtures("workspace")
+def test_a_run_goes_on_without_a_missing_model_unless_its_measure_was_asked_for():
+    config = run_config(OVEN, "acme/missing")
+    notes = "\n".join(preflight(config).notes)
+
+    assert "rewrites are not checked for reversed statements" in notes
+    assert "sentence answers are matched word for word" in notes
+    assert (config.refine.entailment_model, config.eval.entailment_model) == (None, None)
+    with pytest.raises(ModelError, match=r"eval\.entailment_model=acme/missing"):
+        preflight(run_config(OVEN, "acme/missing", "eval.domain_metric=entailment"))
+
+
+@pytest.mark.usefixtures("workspace")
+def test_a_run_notes_another_language_and_a_limit_that_cuts_worked_solutions():
+    assert sum("reads English only" in note for note in preflight(run_config(GERMAN, DEFAULT_NLI_MODEL)).notes) == 2
+    notes = preflight(run_config(f"{FEES}\n#### 42", "null")).notes
+    assert any(note.startswith("eval.domain_max_new_tokens=8: 100%") for note in notes)
+
+
+@pytest.mark.usefixtures("workspace")
+def test_a_run_that_began_before_the_entailment_keys_resumes_without_them():
+    stored = settings.to_yaml(settings.load("raft")).splitlines()
+    Path("config.yaml").write_text("\n".join(line for line in stored if "entailment_model" not in line))
+    by_preset = settings.load("raft", ["run.dir=.", "run.resume=true"])
+    settle_names(by_preset, [])
+
+    for config in (settings.load("."), by_preset):
+        assert (config.refine.entailment_model, config.eval.entailment_model) == (None, None)
