@@ -88,6 +88,11 @@ stage1-test: env
 compare-test: env
 	$(PYTEST) tests/comparison $(ARGS)
 
+# Names of the first release.
+.PHONY: elastic-test resume-test chaos-test
+resume-test: faults-test
+elastic-test chaos-test: faults-test cluster-test
+
 SEED ?= 0
 chaos: env
 	PYTHONPATH=tests $(BIN)/python benchmarks/chaos.py --seed $(SEED) $(ARGS)

@@ -24,7 +24,7 @@ from actors.distill.storage import locate
 from actors.distill.trackers import track_evaluations
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.results import check_inputs, measured_before, write_evaluation
-from actors.run import console, prepare, refined_rows, running, settle_choices, tell, trained
+from actors.run import complete_config, console, prepare, refined_rows, running, tell, trained
 from actors.runtime.cluster import actor_options, use_threads
 from actors.runtime.progress import Bars
 from actors.runtime.remote import run_task, timeout_of
@@ -74,7 +74,7 @@ def compare(config: Config) -> Path:
     could be trained and evaluated."""
     run_dir = Path(config.run.dir).absolute()
     scope = Scope.ALL if config.compare.methods else Scope.EVALUATE
-    settle_choices(config, scope)
+    complete_config(config, scope)
     tell(drop_missing_nli([config], scope))  # Before the rows copy the config.
     trainings = plan(config, run_dir)
     own = {each.name: (each.config, each.folder) for each in trainings if each.config}

@@ -44,6 +44,7 @@ from actors.runtime.watch import Watch
 from raft_ray import data
 from raft_ray.auto import choose_settings
 from raft_ray.checks import needs_stage1
+from raft_ray.compat.migration import migrate
 from raft_ray.config import Config, OnBadRow, ShowReference, settings
 from raft_ray.config.references import shown
 from raft_ray.config.scope import Scope
@@ -81,7 +82,7 @@ console = Console(soft_wrap=True, emoji=False)
 
 def run(config: Config) -> Path:
     """Refine, train the baselines and the method, evaluate all, report. Returns the path of `report.html`."""
-    settle_choices(config, Scope.ALL)
+    complete_config(config, Scope.ALL)
     baselines = {name: settings.for_method(config, name) for name in config.run.baselines}
     config.refine.enabled &= needs_stage1(config)
     prepared = prepare(config, Scope.ALL, baselines.values())
@@ -112,15 +113,16 @@ def run(config: Config) -> Path:
     return report
 
 
-def settle_choices(config: Config, scope: Scope) -> None:
-    """Chooses and prints the keys of `run.auto`, unless the command line has done so."""
+def complete_config(config: Config, scope: Scope) -> None:
+    """Migrates a resumed run's folder and chooses the keys of `run.auto`, unless the command line has done so."""
+    migrate(config)
     for line in choose_settings(config, scope):
         console.print(plain(line), highlight=False)
 
 
 def prepare(config: Config, scope: Scope, others: Iterable[Config] = ()) -> Prepared:
     """`preflight`, which of many rows takes minutes and says how many it has checked."""
-    settle_choices(config, scope)
+    complete_config(config, scope)
     status = console.status("")
 
     def checked(rows: int) -> None:
@@ -268,7 +270,7 @@ def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: st
     phase = f"Stage 1: {phase}"
     refine_rows(prepared.train, config, out, bars.track(phase), partial(bars.meanwhile, phase))
     console.print(plain(describe_summary(read_json(out / SUMMARY), out)), highlight=False)
-    if config.refine.gap:
+    if config.refine.enabled and config.refine.gap:
         measure_gap(config, out, bars.track("Stage 1: compatibility gap"))
 
 
@@ -340,7 +342,7 @@ def trained(
         if questions is not None:
             check_continues(config, run_dir, questions, step)
         settings.save(config, run_dir / "config.yaml")
-        if config.learner.num_gpus in (0, 1):  # Learners that share GPUs have theirs first, and call it themselves.
+        if not 0 < learner.num_gpus < 1:  # Learners that share GPUs have theirs first, and call it themselves.
             across_restarts(lambda: pipeline.prepare.remote(table, step), config.rollout.timeout + 120)
         # While engines start: a long run's records take minutes to read.
         tell(
@@ -393,12 +395,15 @@ def _reference_trial(
         stored = read_reference_trial(run_dir)
         if stored or not chooses:
             return stored
-    elif not chooses and config.learners_score and config.trains_on_quantised:
-        return None  # The whole model may fit nowhere in such a run.
+    elif config.teacher.reference is ShowReference.template:
+        # With nothing to choose, the rate is one of stage 1's measurements of the teacher.
+        refine = prepared.scope.of(config).refine
+        if not (refine.enabled and refine.gap and rows.fused):
+            return None
     bars.update("Trial of the teacher", 0, 1)
     trial = try_references(config, prepared.folder, rows, root)
     bars.update("Trial of the teacher", 1, 1)
-    console.print(f"The teacher follows the reference in {trial.describe()}", highlight=False)
+    console.print(f"The teacher follows the reference in {plain(trial.describe())}", highlight=False)
     tell(filter(None, [trial.warning()]))
     return trial
 

@@ -74,13 +74,18 @@ def main() -> None:
     parser.add_argument("run", type=Path)
     parser.add_argument("overrides", nargs="*", metavar="KEY=VALUE")
     parser.add_argument("--rates", type=float, nargs="+", required=True)
+    parser.add_argument("--drift-every", type=int, default=1, metavar="N", help="take drift on every Nth answer")
+    parser.add_argument("--own", action="store_true", help="first print the accuracy of the run's own model")
     arguments = parser.parse_args()
     config = settings.for_method(settings.load(str(arguments.run), arguments.overrides), "sft")
     if config.data.test is None:
         parser.error("the run has no test questions; add data.test=FILE")
     test = list(read_table(config.data.test, config.data, split="test"))
+    if arguments.own:
+        own = models.load_model(str(arguments.run / "model"), config.model, torch.float32).eval()
+        print(json.dumps({"model": str(arguments.run), "accuracy": accuracy(own, config, test)}), flush=True)
     base = models.load_model(models.source(config.model), config.model, torch.float32).eval()
-    pairs = json.loads((arguments.run / "base_answers.json").read_text())
+    pairs = json.loads((arguments.run / "base_answers.json").read_text())[:: arguments.drift_every]
     reference = DriftReference(base, pairs, tokens=config.teacher.tokens)
     for rate in arguments.rates:
         model = fine_tune(config, rate)

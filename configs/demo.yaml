@@ -1,4 +1,4 @@
-# `make demo`: RAFT and plain fine-tuning side by side on facts about the chemical elements, with a 135M model.
+# The paper's RAFT and plain fine-tuning side by side on facts about the chemical elements, with a 135M model.
 # Needs no GPU. The model is downloaded once (270 MB); without a way to the hub, set model.path to a folder with it.
 extends: raft
 
@@ -46,7 +46,7 @@ distill:
   # A student close to its teacher has a KL near 0, and λ = SFT / KL explodes.
   max_lambda: 20.0
   # Rehearsal keeps more (docs/results.md), but makes a step about twice as long: too much for a first try. With it:
-  #   make demo ARGS="distill.rehearsal.rows=4 distill.rehearsal.count=240 learner.lr=3e-4 learner.schedule=linear"
+  #   raft-ray run auto data.train=domain:chemistry:40 data.test=domain:chemistry:40
 
 eval:
   domain_max_new_tokens: 48

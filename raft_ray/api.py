@@ -61,7 +61,7 @@ def check_rewrite(
         entailment_model: as for `grade`.
 
     Example:
-        >>> check_rewrite("When is the tablet taken?", "Take the tablet before meals.", "Take the tablet after meals.")
+        >>> check_rewrite("How?", "Open the vent before you light the oven.", "Open the vent after you light the oven.")
         'contradiction'
     """
     from raft_ray.data.code import marked_results

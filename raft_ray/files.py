@@ -75,6 +75,11 @@ def home(path: str) -> Path:
     return Path(found)
 
 
+def cached_models() -> Path:
+    """Returns the folder of the models that raft-ray has made, in `$RAFT_RAY_CACHE` or `~/.cache/raft-ray`."""
+    return home(os.environ.get("RAFT_RAY_CACHE") or "~/.cache/raft-ray") / "models"
+
+
 def split_uri(text: str) -> SplitResult | None:
     """The parts of a URI or path; none where its host or port is none, as in `http://[HOST]:PORT`."""
     try:

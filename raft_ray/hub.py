@@ -17,7 +17,7 @@ _COPIES = ["*/*.safetensors", "*/*.bin", "consolidated*"]
 """Files that hold a model's weights once more, in other formats."""
 COMMIT = re.compile(r"@[0-9a-f]{40}\Z")
 """Ends a name whose commit is known."""
-_NAME = re.compile(r"(?!self$|wordllama$|(?:domain|random):)([\w.-]+(?:/[\w.-]+)?)(?::[\w.-]+)?")
+_NAME = re.compile(r"(?!self$|wordllama$|(?:domain|random|embedded):)([\w.-]+(?:/[\w.-]+)?)(?::[\w.-]+)?")
 """A model or data set, perhaps with a configuration; not what raft-ray itself calls by such names."""
 
 

@@ -135,6 +135,8 @@ def idle_keys(methods: list[Config]) -> Iterator[str]:
         and all(key in off for own, off in each if own[key] == values[key])
     ]
     inherited = [flatten(as_written(name)) for name in presets()] if given else []
+    if not any(method.refine.by_kind for method in methods):  # Then the config does not come from the preset `auto`.
+        inherited = [preset for preset in inherited if not preset["refine.by_kind"]]
     by_part: dict[str, dict[str, None]] = {}
     for key, value, needs in given:
         if all(value != preset[key] for preset in inherited):

@@ -14,6 +14,9 @@ from operator import attrgetter
 from pathlib import Path
 
 from raft_ray import models
+from raft_ray.compat.notices import warn_once
+from raft_ray.compat.old_names import moved_from
+from raft_ray.compat.tolerated import doubtful_settings
 from raft_ray.config import Config, DomainMetric, Method, OnBadRow, Target
 from raft_ray.config.scope import Scope
 from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_source
@@ -49,6 +52,8 @@ from raft_ray.notes import (
 from raft_ray.refine.embed import Embed, make_embedder
 from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
 from raft_ray.runs import trained
+
+__getattr__ = moved_from(__name__)
 
 MANY = 10_000
 """Rows whose tokens take seconds to find."""
@@ -108,7 +113,7 @@ def preflight(
     if Scope.TRAIN in scope:
         check_copied(name)
     notes = [models.check_adapter(name, each) for each in methods if trains]
-    notes += missing
+    notes += [*missing, *(warning for each in methods for warning in doubtful_settings(each))]
     # Of other models nothing says that they are fine-tuned.
     ours = [path for path in (config.model.path, config.teacher.path) if path and (home(path) / trained.FILE).is_file()]
     notes += [*rounded_models(config, *ours), *stretched_adapters(methods if trains else [])]
@@ -427,15 +432,15 @@ def encode_rewordings(
 
 
 def check_targets(config: Config, rows: RowTable) -> None:
-    """Refuse rows that lack the answers which a method trains on: a fused one, which stage 1 gives every row, or all of
-    them a rewrite. Single rows without one keep their gold answers, but all would be SFT. Raises `DataError`."""
+    """Raises `DataError` if a method trains on fused answers and a row has none. A row without a rewrite keeps its gold
+    answer; if no row has one, the method is plain SFT, and a warning says so."""
     target, source = config.target, f"data.train={config.data.train}"
     if target is Target.rewrite and not rows.rewrites:
         why = "stage 1 accepted none" if config.refine.enabled else "no stage 1 runs, and no row brings one along"
-        fix = "lower refine.tau, name another refine.rewriter" if config.refine.enabled else "train on refined rows"
-        raise DataError(
-            f"{source}: {config.distill.method.value} trains on accepted rewrites, and there are none ({why}); "
-            f"{fix}, or train on the gold answers with distill.target=gold"
+        fix = "lower refine.tau, or name another refine.rewriter" if config.refine.enabled else "train on refined rows"
+        warn_once(
+            f"{source}: {config.distill.method.value} trains on accepted rewrites, and there are none ({why}), so it "
+            f"trains on the gold answers; {fix}"
         )
     if target is Target.fused and rows.fused < len(rows):
         lacking = next(row for row in rows if row.fused is None)

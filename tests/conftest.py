@@ -20,6 +20,7 @@ import hypothesis
 import pytest
 from filelock import FileLock
 
+from raft_ray.compat.notices import warn_once
 from raft_ray.config import DEFAULT_MODEL, DEFAULT_NLI_MODEL, Config, settings
 
 USERS_ENVIRONMENT = dict(os.environ)
@@ -116,6 +117,12 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
 def anyio_backend() -> str:
     """What runs tests that are coroutines."""
     return "asyncio"
+
+
+@pytest.fixture(autouse=True)
+def _fresh_warnings() -> None:
+    """A line that a process prints once is printed once in each test."""
+    warn_once.cache_clear()
 
 
 @pytest.fixture

@@ -19,6 +19,7 @@ from __future__ import annotations
 import contextlib
 import logging
 import os
+import pickle
 import shutil
 import sys
 import tempfile
@@ -314,7 +315,13 @@ def weights_only() -> Iterator[None]:
     from deepspeed.runtime.zero.config import ZeroStageEnum
     from deepspeed.utils.tensor_fragment import fragment_address
 
-    own = [DynamicLossScaler, LossScaler, ZeroStageEnum, fragment_address]
+    def zero_stage(enum: Any, name: str) -> Any:
+        """Stands in for `getattr`, by which Python 3.11.2 pickled the ZeRO stage into checkpoints of format 1."""
+        if enum is not ZeroStageEnum:
+            raise pickle.UnpicklingError("a checkpoint may not call getattr")
+        return ZeroStageEnum[name]
+
+    own: list[Any] = [DynamicLossScaler, LossScaler, ZeroStageEnum, fragment_address, (zero_stage, "builtins.getattr")]
     forced = {"TORCH_FORCE_WEIGHTS_ONLY_LOAD": "1", "TORCH_FORCE_NO_WEIGHTS_ONLY_LOAD": "0"}
     with patch.dict(os.environ, forced), torch.serialization.safe_globals(own):
         yield

@@ -46,7 +46,7 @@ from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import Graphs, Keep
 from raft_ray.distill.losses import BudgetBalancer, make_balancer
-from raft_ray.distill.order import Phase, SampleId, balanced_shards
+from raft_ray.distill.order import Phase, balanced_shards
 from raft_ray.distill.step import StepLosses, learning_rate, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, make_micro_batches
 from raft_ray.distill.trajectory import SampleInfo
@@ -152,7 +152,9 @@ class Rank:
                 self._call(self.task.pipeline.scored.remote(step, self.rank, [info for info, _ in batch]))
                 clock.lap("teacher")
 
-            rows = self._unsampled(step) + [(self._row(info.sample_id), sample) for info, sample in batch]
+            rows = self._unsampled(step)
+            for info, sample in batch:
+                rows.append((row_in_epoch(self.table, info.sample_id.row, info.sample_id.epoch), sample))
             batches = self._micro_batches(rows, rehearsal=False)
             rehearsal = self._micro_batches(rows, rehearsal=True) if self.rehearses else []
             lr = learning_rate(learner, step, steps) * self.balancer.lr_factor
@@ -250,15 +252,16 @@ class Rank:
                 found[ref] = self._call(ref)
         return found
 
-    def _row(self, sample: SampleId) -> EncodedRow:
-        return row_in_epoch(self.table, sample.row, sample.epoch)
-
     def _unsampled(self, step: int) -> list[tuple[EncodedRow, Any]]:
         """This rank's rows of a step that nobody samples, balanced by tokens over ranks, each without a sample."""
         if self.config.uses_distillation:
             return []
         order, rehearses = self.task.order, self.config.uses_rollouts
-        rows = [self._row(each) for each in order.batch_of(step) if order.owns(each) or not rehearses]
+        rows = [
+            row_in_epoch(self.table, each.row, each.epoch)
+            for each in order.batch_of(step)
+            if order.owns(each) or not rehearses
+        ]
         shards = balanced_shards([len(row.prompt) + len(row.answer) for row in rows], self.ranks)
         return [(rows[i], None) for i in shards[self.rank]]
 

@@ -41,7 +41,7 @@ from typing import Any, BinaryIO
 from pyarrow.fs import FileSelector, FileSystem, SubTreeFileSystem
 
 from raft_ray.config import Config
-from raft_ray.errors import RaftError, first_line
+from raft_ray.errors import RaftError, ResumeError, first_line
 from raft_ray.files import write_whole, writing
 from raft_ray.json_files import read_json
 from raft_ray.runs.folders import copied_from, local_storage
@@ -52,6 +52,8 @@ KEY_FILE = "checkpoint.key"
 _REGISTERED = "registered"
 _NAME = re.compile(r"checkpoint_\d{8,}_[0-9a-f]{8}")
 """What has another name is not ours to delete: the folder may be a link to a user's scratch space."""
+_CONTENT = {"state", "state.json", "part-0.json"}
+"""Any of these makes a folder a checkpoint of some release."""
 _BLOCK = 8 << 20
 _BRING = "bring it along with the run folder, or start a new run with --run-dir: no checkpoint opens without it"
 
@@ -152,6 +154,11 @@ class Storage:
                     f"checkpoints {', '.join(registered)} in {self}: none is whole, files are missing, cut off, "
                     "changed, or of another run or version; put them back, or start a new run with --run-dir"
                 )
+            if not names and (foreign := self.foreign()):
+                raise ResumeError(
+                    f"{self}/{foreign[-1]}: this checkpoint is incomplete or of another version of raft-ray, and the "
+                    "training would begin at step 0; move it away if you want that, or go on with that version"
+                )
             self._delete_all_but([name for name in names if name in whole][-keep:])
             for info in self._listed():
                 if info.is_file and info.base_name.startswith("checkpoint_manager"):
@@ -186,6 +193,15 @@ class Storage:
         with self._reached():
             return bool(self._folders())
 
+    def foreign(self) -> list[str]:
+        """Returns the folders that hold a checkpoint under a name that this release does not give."""
+        with self._reached():
+            others = (
+                info.base_name for info in self._listed() if not (info.is_file or _NAME.fullmatch(info.base_name))
+            )
+            named = (name for name in others if name.startswith("checkpoint_"))
+            return sorted(name for name in named if _CONTENT & {info.base_name for info in self._listed(name)})
+
     def newest(self, key: bytes, step: int | None = None) -> str | None:
         """The newest whole checkpoint, or that of a `step`; changes nothing, and reads no weights."""
         with self._reached():
@@ -219,6 +235,11 @@ class Storage:
 
     def __str__(self) -> str:
         return f"{self.path.rstrip('/')}/{self.name}"
+
+    @property
+    def filesystem(self) -> Any:
+        """The pyarrow file system whose root is this folder."""
+        return self._files
 
     @cached_property
     def _files(self) -> Any:

@@ -48,7 +48,7 @@ def make_engine(config: Config, folder: str, universal: bool = False) -> Any:
     import deepspeed
     from deepspeed.runtime.zero.config import ZeroStageEnum
 
-    # Python 3.11.2, which Debian 12 has, pickles it as a call of `getattr`. No checkpoint is read that has one.
+    # Python 3.11.2, which Debian 12 has, pickles it as a call of `getattr`. Sealed checkpoints need no such call.
     copyreg.pickle(ZeroStageEnum, lambda stage: (ZeroStageEnum, (stage.value,)))
     learner = config.learner
     on_gpu = learner.num_gpus > 0
@@ -69,7 +69,8 @@ def make_engine(config: Config, folder: str, universal: bool = False) -> Any:
         "managed_gradient_accumulation": False,
         "gradient_clipping": 0.0 if plain else learner.grad_clip,
         "bf16": {"enabled": half},
-        "data_types": {"grad_accum_dtype": "fp32"},
+        # Without ZeRO, DeepSpeed has no accumulator of another precision than the model's.
+        "data_types": {"grad_accum_dtype": "bf16" if half and learner.zero_stage == 0 else "fp32"},
         "zero_optimization": {
             "stage": learner.zero_stage,
             # DeepSpeed takes a whole bucket of memory on a GPU, however few gradients there are.
@@ -105,7 +106,7 @@ def make_engine(config: Config, folder: str, universal: bool = False) -> Any:
     engine, *_ = deepspeed.initialize(model=student, optimizer=optimizer, config=settings)
     for buffer in student.buffers():  # which it leaves where they are if the model is sharded
         buffer.data = buffer.to(engine.device)
-    if half:
+    if half and learner.zero_stage > 0:
         dither_masters(student, learner.zero_stage)
     return engine
 

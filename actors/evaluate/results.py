@@ -11,7 +11,7 @@ from raft_ray import models as sources
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.data import Row
-from raft_ray.errors import ConfigError
+from raft_ray.errors import ConfigError, ResumeError
 from raft_ray.evaluate.answers import answers_file, remove_answers
 from raft_ray.evaluate.ifeval import measure_against_base
 from raft_ray.evaluate.judged import load_judge_prompts
@@ -28,6 +28,8 @@ def measured_before(run_dir: Path, folders: dict[str, str]) -> Blocks:
     is another."""
     path = run_dir / "eval.json"
     blocks = read_evaluation(path)["methods"] if path.exists() else {}
+    if unknown := [name for name in folders if name in blocks and not blocks[name].keys() & {"identity", "failed"}]:
+        raise ResumeError(f"{path}: does not say which model {unknown[0]} is; move it away to measure all models anew")
     same = {
         name: block
         for name, block in blocks.items()

@@ -48,7 +48,7 @@ def measure_gap(config: Config, folder: Path, progress: Progress = lambda done, 
         raise DataError(f"{folder}: no refined rows there (part-*.parquet); run `raft-ray refine` first")
     # A teacher that is another model uses the reference in its own way, which says nothing of the original's.
     template = load_teacher_template(config.teacher) if config.teacher.path is None else None
-    fingerprint = _fingerprint(config, files, template)
+    fingerprint = gap_fingerprint(config, files, template)
     known = read_gap(folder)
     if known is not None and known.get("fingerprint") == fingerprint and (folder / VALUES).exists():
         return known
@@ -122,7 +122,7 @@ def _values(config: Config, folder: Path, files: list[Path], most: int, template
             yield values.select(VALUES_SCHEMA.names).cast(VALUES_SCHEMA)
 
 
-def _fingerprint(config: Config, files: list[Path], template: str | None) -> str:
+def gap_fingerprint(config: Config, files: list[Path], template: str | None) -> str:
     """Tells whether a gap on record is that of these files, this model and this template."""
     facts = [(file.name, file.stat().st_size, file.stat().st_mtime_ns) for file in files]
     own = config.model

@@ -93,7 +93,7 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     for_min_steps = min(MAX_EPOCHS, math.ceil(MIN_STEPS * learner.global_batch_size / rows))
     if profile.kind in (AnswerKind.facts, AnswerKind.prose):
         epochs = max(3, min(MEMORISING_EPOCHS, MEMORISING_EPOCHS * MEMORISED_ROWS // rows), for_min_steps)
-        reason = f"The answers are {profile.kind.value}, which are learned row by row"
+        reason = f"A table of {profile.kind.value} is learned row by row"
         chooser.propose({"learner.epochs": epochs}, reason)
         if learner.epochs > 1 and epochs > 3 and config.distill.method is Method.raft:
             chooser.propose(

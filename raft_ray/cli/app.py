@@ -19,6 +19,8 @@ from typer.core import TyperCommand, TyperGroup
 from raft_ray import __version__
 from raft_ray.auto import choose_settings
 from raft_ray.checks import check, check_values, needs_stage1
+from raft_ray.compat.migration import migrate
+from raft_ray.compat.notices import warn_once
 from raft_ray.config import Config, settings
 from raft_ray.config.keys import assigned
 from raft_ray.config.references import leaves, shown
@@ -204,6 +206,7 @@ def _check_files(run: Path, config: Config, overrides: list[str]) -> None:
 def ready(command: str, config: str, overrides: list[str] | None, resume: bool, run_dir: str | None) -> Config:
     """The config of a run that passed all checks of its command which need neither data, model nor cluster."""
     loaded = named_config(config, overrides, resume, run_dir)
+    migrate(loaded, overrides)
     settle_names(loaded, overrides or [])
     compares, folder = command == "compare", Path(loaded.run.dir)
     scope = {"refine": Scope.REFINE, "train": Scope.TRAIN}.get(command, Scope.ALL)
@@ -214,7 +217,7 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
         for own, reader in (("run.baselines", "run"), ("compare", "compare")):
             if names([key], own) and command != reader and not key.endswith("=[]"):
                 instead = "name rows in compare.methods" if compares else "leave it out"
-                raise ConfigError(f"{key}: is for `raft-ray {reader}` alone; {instead}")
+                warn_once(f"{key}: is for `raft-ray {reader}` alone, and has no effect here; {instead}")
     for key in loaded.compare.grid if compares else ():
         if names(overrides or [], key):
             raise ConfigError(f"{key}: compare.grid names its values; set them there, or add compare.grid={{}}")
@@ -259,14 +262,14 @@ def _lost_baseline(config: Config) -> str | None:
 
 
 def _check_questions(file: str, config: Config, overrides: list[str]) -> None:
-    """Refuse the built-in test questions, which a preset may have brought along, for rows that are not of their domain,
+    """Warn of built-in test questions, which a preset may have brought along, for rows that are not of their domain,
     unless the user's own `file` or `overrides` ask for them."""
     asked, *trained = (source.split(":")[:2] for source in (str(config.data.test), *config.data.sources))
     own = Path(file).is_file() and "test" in (settings.read(Path(file)).get("data") or {})
     if asked[0] == "domain" and asked not in trained and not (own or names(overrides, "data.test")):
         key = assigned("data.test", config.data.test)
-        raise ConfigError(
-            f"{key}: asks of another domain than {assigned('data.train', config.data.train)} may be of; set "
+        warn_once(
+            f"{key}: the built-in test set may not match {assigned('data.train', config.data.train)}; set "
             f"data.test=FILE, data.test=null for no questions, or add {key} if you mean these"
         )
 

@@ -10,6 +10,8 @@ import typer
 
 from raft_ray.checks import check
 from raft_ray.cli.app import Overrides, Resume, RunDir, command, named_config, print_choices, say
+from raft_ray.compat.migration import folder_format, migrate
+from raft_ray.compat.old_models import available_model
 from raft_ray.config import Config
 from raft_ray.config.references import at_commit
 from raft_ray.config.resume import check_repeated, settle_names
@@ -58,6 +60,11 @@ def evaluate(
     """
     config, named, has_base = _read(target, overrides or [], model, base, run_dir)
     config.run.resume |= resume
+    migrate(config, overrides)
+    if folder_format(Path(target)) == 1 and not names(overrides or [], "model.thinking"):
+        from raft_ray.compat.format1 import template_thinks
+
+        config.model.thinking = template_thinks(config)
     settle_names(config, overrides or [])
     print_choices(config, Scope.EVALUATE)
     check(config, Scope.EVALUATE)
@@ -68,7 +75,7 @@ def evaluate(
 
     original = measured = models.source(config.model)
     if named:
-        measured = models.given(at_commit(named, "model"), config.model)
+        measured = models.given(at_commit(available_model(named), "model"), config.model)
         models.check_weights(measured, config.model)
         models.load_chat(measured, config.model)
         # The base that a run's config names may have been trained on since.
@@ -93,7 +100,7 @@ def _read(
                 f"{target}: holds no model (config.json), adapter (adapter_config.json) or run (config.yaml)"
             )
     else:  # A built-in name, or one of the hub, which has a slash.
-        named = target.startswith("random:") or target.count("/") == 1
+        named = target.startswith(("random:", "embedded:")) or target.count("/") == 1
         is_model = named and not path.exists() and path.suffix not in (".yaml", ".yml")
     if is_model:
         if model is not None:

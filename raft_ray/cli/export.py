@@ -8,6 +8,8 @@ from typing import Annotated
 import typer
 
 from raft_ray.cli.app import Overrides, command, named_config, say, there
+from raft_ray.compat.formats import named_format
+from raft_ray.compat.notices import warn_once
 from raft_ray.errors import ConfigError
 from raft_ray.runs.folders import check_one_training, check_stays
 
@@ -39,6 +41,7 @@ def export_run(
       raft-ray export runs/refined refined.jsonl
       raft-ray export runs/lora my-adapter --format adapter --step 100
     """
+    named_format(run)
     check_stays(out, f"OUT={out}")
     if form in ("adapter", "merged"):
         if not (run / "config.yaml").is_file():
@@ -51,10 +54,15 @@ def export_run(
     if step is not None or overrides:
         extra = " ".join(overrides or [f"--step {step}"])
         raise ConfigError(f"{extra}: refined rows have no steps or keys; leave it out, or add --format adapter")
+    from raft_ray.refine.export import FORMATS
     from raft_ray.refine.export import export as export_rows
     from raft_ray.refine.schema import part_files
 
+    ending = out.suffix[1:] if out.suffix[1:] in FORMATS else "hf"
     # A folder may be called `qwen3-0.6b` or `rows.v2`.
-    ending = out.suffix[1:] if out.suffix[1:].isalpha() else "hf"
+    if form is None and out.suffix[1:].isalpha() and out.suffix[1:] != ending:
+        warn_once(
+            f"{out}: is written as a folder for datasets.load_from_disk; for a file, end it with .jsonl or .parquet"
+        )
     count = export_rows(run if part_files(run) else run / "refined", form or ending, out)
     say(f"exported {count:,} rows", out)

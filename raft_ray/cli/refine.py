@@ -8,7 +8,7 @@ from typing import Annotated
 import typer
 
 from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, ready, say
-from raft_ray.errors import ConfigError
+from raft_ray.compat.notices import warn_once
 
 
 @command("refine")
@@ -34,7 +34,7 @@ def refine(
     """
     checked = ready("refine", config, overrides, resume, run_dir)
     if not checked.refine.enabled:
-        raise ConfigError("refine.enabled=false: every row would get its gold answer; set refine.enabled=true")
+        warn_once("refine.enabled=false: every row gets its gold answer; set refine.enabled=true to refine them")
     from raft_ray.refine import export as exports
 
     if export is not None:

@@ -16,6 +16,7 @@ from typing import Any
 
 from raft_ray import models
 from raft_ray.checks import SHARED, check
+from raft_ray.compat.notices import warn_once
 from raft_ray.config import Balance, CompareConfig, Config, Method, settings
 from raft_ray.config.keys import assigned
 from raft_ray.config.usage import unused
@@ -291,7 +292,7 @@ def _row_config(config: Config, row: str, point: dict[str, Any]) -> Config | Non
     overrides = copy.deepcopy(config.compare.overrides.get(row) or {})
     where = f"compare.overrides.{row}"
     if config.run.overrides.get(row) and row not in config.compare.overrides:
-        raise ConfigError(f"run.overrides.{row}: is for `raft-ray run`; set {where} to the same, or to {{}} for none")
+        warn_once(f"run.overrides.{row}: is for `raft-ray run` alone; set {where} to the same, or to {{}} for none")
     if row in DERIVED:
         if overrides:
             key = "compare.sparsity" if row == FAPM else "compare.alphas"

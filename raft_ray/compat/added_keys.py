@@ -15,3 +15,13 @@ ADDED_KEYS: dict[str, Any] = {
     "eval.entailment_model": None,
     "teacher.reference": "template",
 }
+
+ADDED_AFTER_FORMAT_1: dict[str, Any] = {"learner.dropout": True, "learner.checkpoint_minutes": None}
+"""`model.thinking` belongs here too, but follows from the chat template (`raft_ray.compat.old_models`)."""
+
+CHANGED_AFTER_FORMAT_1 = (
+    *ADDED_AFTER_FORMAT_1,
+    *("model.dtype", "model.thinking", "learner.zero_stage", "learner.share_prompt", "eval.batch", "run.overrides"),
+)
+"""Keys whose default, or value in a preset, has changed. A run that began in format 1 keeps its own values when it is
+resumed by the preset's name, unless an override names the key."""

@@ -12,6 +12,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from typing import ClassVar
 
+from raft_ray.compat.old_sections import add_old_spellings
 from raft_ray.config.common import (
     DEFAULT_MODEL,
     DEFAULT_NLI_MODEL,
@@ -168,3 +169,6 @@ class Config:
         """Tokens that the student may write after a prompt of either kind."""
         rehearsal = self.distill.rehearsal
         return max(self.rollout.max_new_tokens, rehearsal.max_new_tokens if rehearsal.rows else 0)
+
+
+add_old_spellings(Config())

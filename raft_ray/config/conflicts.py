@@ -101,17 +101,9 @@ def _learners(config: Config) -> Mapping[str, bool]:
         ),
         "$learner.num_gpus: ranks ($learner.num_workers) would share a GPU, and NCCL needs one of its own for each; "
         "set learner.num_gpus=0.6, or learner.num_workers=1": ranks > 1 and 0 < learner.num_gpus <= 0.5,
-        "$learner.num_gpus: a rank computes on one GPU; set learner.num_gpus=1, and learner.num_workers for more": (
-            learner.num_gpus > 1
-        ),
-        "$teacher.num_gpus: a teacher computes on one GPU; set teacher.num_gpus=1, and teacher.actors for more": (
-            config.teacher.num_gpus > 1
-        ),
         "$learner.warmup_steps: the warm-up would never end within $learner.max_steps; lower it": (
             learner.max_steps is not None and learner.warmup_steps >= learner.max_steps
         ),
-        "$learner.zero_stage: would add up the gradients of a model with $model.dtype in half precision; set "
-        "learner.zero_stage=1, or model.dtype=float32": stage == 0 and config.model.dtype is not Dtype.float32,
         "$learner.optimizer: pages a GPU's memory, and $learner.num_gpus; set learner.optimizer=adamw": (
             learner.optimizer is Optimizer.paged and no_gpus
         ),
@@ -185,7 +177,6 @@ def _answers(config: Config) -> Mapping[str, bool]:
         "(with distill.rehearsal.kind=rollout), or distill.balance=ema": (
             distill.balance is Balance.budget and (not rehearses or replays)
         ),
-        "$distill.top_k: the KL over one token is always 0; raise it": config.uses_rollouts and distill.top_k == 1,
         "$learner.dropout: $distill.balance would count its noise as drift; set distill.balance=ema, or $reset": (
             distill.balance is Balance.budget
         ),
@@ -226,7 +217,7 @@ def _engines(config: Config) -> Mapping[str, bool]:
     beside = config.beside_learners
     return {
         f"$rollout.tensor_parallel: needs as many GPUs per actor; set rollout.num_gpus={rollout.tensor_parallel}": (
-            max(rollout.tensor_parallel, rollout.num_gpus) > 1 and rollout.tensor_parallel != rollout.num_gpus
+            rollout.tensor_parallel > max(1, rollout.num_gpus)
         ),
         "rollout.max_actors is missing: rollout.min_actors is set, and each needs the other": least > 0 and most == 0,
         "rollout.min_actors is missing: rollout.max_actors is set, and each needs the other": most > 0 and least == 0,

@@ -22,10 +22,8 @@ ResourceUnits = Annotated[
     Predicate(lambda value: 1e-4 <= value < 1 or value == int(value)),
     "at least 0, and whole unless between 0.0001 and 1",
 ]
-# vLLM refuses a higher one, and takes 0.01 for a lower one.
-SamplingTemperature = Annotated[
-    float, Ge(0), Le(2), Predicate(lambda value: value == 0 or value >= 0.01), "0, or between 0.01 and 2"
-]
+# vLLM refuses a higher one.
+SamplingTemperature = Annotated[float, Ge(0), Le(2), "between 0 and 2"]
 # PyTorch takes no larger one.
 Seed = Annotated[int, Ge(0), Lt(2**64), "at least 0 and less than 2⁶⁴"]
 EntryName = Annotated[str, Predicate(lambda name: name.isascii() and name.replace("-", "_").isidentifier())]

@@ -14,8 +14,10 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
-from raft_ray.compat.added_keys import ADDED_KEYS
-from raft_ray.config import Config, Keep, Schedule, settings
+from raft_ray.compat.added_keys import ADDED_KEYS, CHANGED_AFTER_FORMAT_1
+from raft_ray.compat.formats import originals
+from raft_ray.compat.old_models import EMBEDDED
+from raft_ray.config import DEFAULT_MODEL, Config, Keep, Schedule, settings
 from raft_ray.config.keys import assigned, typed
 from raft_ray.config.references import at_commit, texts
 from raft_ray.config.settings import names
@@ -83,14 +85,8 @@ def settle_names(config: Config, overrides: list[str]) -> None:
     if config.run.resume and path.is_file():
         saved = _saved(path)
         before = {key: text for key, _, text in texts(saved)}
-        if not names(overrides, "model.date"):
-            config.model.date = saved.model.date
         keep_choices(config)
-        # The run may have begun before a key existed, or without the model that its default names.
-        for added, earlier in ADDED_KEYS.items():
-            value_of = attrgetter(added)
-            if value_of(saved) == earlier and value_of(config) == value_of(Config()) and not names(overrides, added):
-                settings.set_value(config, added, value_of(saved))
+        keep_earlier_values(config, overrides)
     for key, owner, text in texts(config):
         there = os.path.abspath(home(before.get(key, "")))
         if key in before and os.path.abspath(home(text)) in (there, COMMIT.sub("", there)):
@@ -99,6 +95,24 @@ def settle_names(config: Config, overrides: list[str]) -> None:
         name = "path" if key[:2] == ("compare", "models") else [part for part in key if isinstance(part, str)][-1]
         if name in _OF_HUB:
             owner[key[-1]] = at_commit(text, _OF_HUB[name])
+
+
+def keep_earlier_values(config: Config, overrides: list[str]) -> None:
+    """Gives a resumed run its stored values where today's defaults would change it, unless `overrides` name the key."""
+    folder = Path(config.run.dir)
+    saved, kept = _saved(folder / "config.yaml"), ["model.date"]
+    # The run may have begun before a key existed, or without the model that its default names.
+    for key, earlier in ADDED_KEYS.items():
+        value_of = attrgetter(key)
+        if value_of(saved) == earlier and value_of(config) == value_of(Config()):
+            kept.append(key)
+    if originals(folder, 1).exists():
+        kept += CHANGED_AFTER_FORMAT_1
+        if (saved.model.path, config.model.path) == (EMBEDDED, DEFAULT_MODEL):
+            kept.append("model.path")
+    for key in kept:
+        if not names(overrides, key):
+            settings.set_value(config, key, attrgetter(key)(saved))
 
 
 def keep_choices(config: Config) -> None:

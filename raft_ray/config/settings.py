@@ -13,10 +13,10 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import date
-from functools import cache
+from functools import cache, reduce
 from operator import attrgetter, eq
 from pathlib import Path
-from typing import Any
+from typing import Any, get_args
 
 import yaml
 from omegaconf import OmegaConf
@@ -25,7 +25,10 @@ from omegaconf.errors import OmegaConfBaseException
 from pydantic import TypeAdapter, ValidationError
 
 import raft_ray
-from raft_ray.compat.added_keys import ADDED_KEYS
+from raft_ray.compat.added_keys import ADDED_AFTER_FORMAT_1, ADDED_KEYS
+from raft_ray.compat.formats import config_format, named_format
+from raft_ray.compat.old_keys import modernised, translate
+from raft_ray.compat.old_models import EMBEDDED, available_model
 from raft_ray.config import Balance, Config, DistillConfig, Dtype, Loss, Method, ModelConfig, Target
 from raft_ray.config.keys import (
     hints,
@@ -46,6 +49,7 @@ from raft_ray.config.references import (
     keep_references,
     leaves,
     shown,
+    texts,
 )
 from raft_ray.errors import ConfigError, first_line
 from raft_ray.files import home, write_whole
@@ -103,11 +107,20 @@ def load(preset_or_path: str, overrides: list[str] | None = None) -> Config:
         made.run.dir = str(home(made.run.dir))
     if made.model.revision:
         made.model.path, made.model.revision = at_revision(made.model.path, made.model.revision), None
+    _replace_embedded(made)
     # All that is encoded for a run names the same day.
     made.model.date = made.model.date or date.today().isoformat()
     if made.model.dtype is Dtype.auto:
         made.model.dtype = device_dtype(made)
     return made
+
+
+def _replace_embedded(config: Config) -> None:
+    """Names the publisher's model where the first release's copy is gone, except in a run that began with that copy."""
+    stored = Path(config.run.dir, "config.yaml")
+    for path, owner, text in texts(config):
+        if text == EMBEDDED and not (config.run.resume and stored.is_file() and (path, text) in leaves(read(stored))):
+            owner[path[-1]] = available_model(text)
 
 
 def device_dtype(config: Config) -> Dtype:
@@ -117,9 +130,14 @@ def device_dtype(config: Config) -> Dtype:
     return Dtype.float32 if gpus_lack_bfloat16() else Dtype.bfloat16
 
 
-def as_written(preset_or_path: str, overrides: list[str] | None = None) -> Config:
-    """The same without what `load` finds out of day, machine and user: for a file that others read later, elsewhere."""
-    layers = [*_files(_find(preset_or_path)), *(("", _parse(each)) for each in overrides or [])]
+def as_written(preset_or_path: str, overrides: list[str] | None = None, *, warns: bool = True) -> Config:
+    """The same without what `load` finds out of day, machine and user: for a file that others read later, elsewhere.
+    `warns`: print a line for old spellings of keys."""
+    files, parsed = _files(_find(preset_or_path)), [_parse(each) for each in overrides or []]
+    # Overrides count as one source, in which the two spellings of a key must agree.
+    for where, values in [*files, ("", reduce(_merged, parsed, {}))] if warns else ():
+        modernised(values, where)
+    layers = [(where, translate(values, where)[0]) for where, values in [*files, *(("", each) for each in parsed)]]
     defaults = Config(model=ModelConfig(dtype=Dtype.auto))
     made = make(defaults, layers)
     if made.run.auto:
@@ -206,7 +224,8 @@ def for_method(config: Config, method: str, overrides: dict[str, Any] | None = N
         distill = as_named(distill)
     baseline = replace(config, run=replace(config.run, baselines=[], overrides={}), distill=distill)
     own = (f"run.overrides.{method}: ", shown(config.run.overrides.get(method) or {}))
-    made = make(baseline, [own if overrides is None else ("", shown(overrides))])
+    where, values = own if overrides is None else ("", shown(overrides))
+    made = make(baseline, [(where, modernised(values, where))])
     made.refine.enabled &= made.target is not Target.gold
     return made
 
@@ -233,7 +252,7 @@ def make(below: Config, layers: list[_Layer]) -> Config:
     resolved: Any = raw
     if "${" in str(raw):  # OmegaConf takes a while for all keys.
         for at, value in leaves(raw):
-            if _RESOLVER.search(str(value)):
+            if _RESOLVER.search(str(value)) and not _takes_number(in_row(at) or at):
                 raise ConfigError(f"{where(at)}{'.'.join(map(str, at))}: write ${{oc.env:NAME}} or ${{another.key}}")
         try:
             resolved = OmegaConf.to_container(OmegaConf.create(raw), resolve=True)
@@ -258,6 +277,11 @@ def make(below: Config, layers: list[_Layer]) -> Config:
     check_not_varied(raw, made.compare.grid, {"run": made.run.baselines, "compare": made.compare.methods})
     keep_references(made, raw)
     return made
+
+
+def _takes_number(path: tuple[Any, ...]) -> bool:
+    """Returns whether the key at `path` takes a number, in which no resolver can hide an endpoint or a secret."""
+    return get_args(without_null(type_at(path)))[:1] in ((int,), (float,))
 
 
 def _unfit(text: str) -> str | None:
@@ -318,9 +342,10 @@ def _files(path: Path, inner: tuple[Path, ...] = ()) -> list[_Layer]:
         raise ConfigError(f"{inner[0]}: extends goes round in a circle ({names})")
     content = read(path)
     base = content.pop("extends", None)
-    if base is None and path.name == "config.yaml" and content.keys() == hints(Config).keys():
+    if base is None and is_stored(path, content):
         # A run stores every key, so a key that is missing is newer than the run.
-        return [(f"{path}: ", _nested(ADDED_KEYS)), (f"{path}: ", content)]
+        earlier = ADDED_KEYS | (ADDED_AFTER_FORMAT_1 if config_format(content) == 1 else {})
+        return [(f"{path}: ", _nested(earlier)), (f"{path}: ", content)]
     if base is None:
         return [(f"{path}: ", content)]
     if not isinstance(base, str):
@@ -334,8 +359,15 @@ def _files(path: Path, inner: tuple[Path, ...] = ()) -> list[_Layer]:
     return [*_files(found, (*inner, path)), (f"{path}: ", content)]
 
 
+def is_stored(path: Path, content: dict[str, Any]) -> bool:
+    """Returns whether a file with this content is the `config.yaml` that a run has written."""
+    return path.name == "config.yaml" and content.keys() == hints(Config).keys()
+
+
 def read(path: Path) -> dict[str, Any]:
     """The mapping in a YAML file, references as they are written. Raises `ConfigError`."""
+    if path.name == "config.yaml":
+        named_format(path.parent)
     try:
         with _understood(str(path)):
             loader = _Loader(path.read_text(encoding="utf-8"))
@@ -379,7 +411,7 @@ def _fill_sections(node: yaml.Node, path: tuple[str, ...] = ()) -> None:
 def names(overrides: list[str], key: str) -> bool:
     """Whether one of `overrides` sets `key`, by itself or within its section (`eval={batch: 2}`). Raises `ConfigError`
     for one that cannot be read."""
-    found: list[Any] = list(map(_parse, overrides))
+    found: list[Any] = [translate(_parse(each))[0] for each in overrides]
     for name in key.split("."):
         found = [section[name] for section in found if isinstance(section, dict) and name in section]
     return bool(found)

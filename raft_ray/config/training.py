@@ -238,8 +238,8 @@ class LearnerConfig:
     num_workers: PositiveInt = 1
     """Data-parallel ranks (Ray Train workers)."""
     zero_stage: ZeroStage = 1
-    """DeepSpeed ZeRO stage 0-3; a resumed run keeps it, but may change `learner.num_workers`. Stage 0 would add
-    gradients up in half precision, so it takes `model.dtype=float32`."""
+    """DeepSpeed ZeRO stage 0-3; a resumed run keeps it, but may change `learner.num_workers`. Stage 0 adds
+    gradients up in the model's precision, so it is best with `model.dtype=float32`."""
     global_batch_size: PositiveInt = 16
     """Rows per step, over all ranks."""
     lr: PositiveFloat = 5e-6

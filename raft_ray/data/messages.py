@@ -8,6 +8,8 @@ from __future__ import annotations
 
 from typing import Any
 
+from raft_ray.compat.notices import warn_once
+from raft_ray.compat.old_fields import DROPPED_MESSAGE_FIELDS
 from raft_ray.data.normalise import visible
 from raft_ray.json_files import Unusable
 
@@ -25,11 +27,7 @@ METADATA = frozenset(
 _WEIGHTS = ("weight", "train", "training", "loss")
 """How formats name whether a message is trained on."""
 _TRAINED = {"1": True, "1.0": True, "true": True, "0": False, "0.0": False, "false": False}
-_FIXES = {
-    **dict.fromkeys(("tool_calls", "function_call"), "tool calls are not trained on; leave the row out"),
-    **dict.fromkeys(("reasoning_content", "reasoning"), "reasoning is not trained on; remove the field"),
-    "name": "chat templates know no names; remove the field, or write the name into the content",
-}
+_FIXES = dict.fromkeys(("tool_calls", "function_call"), "tool calls are not trained on; leave the row out")
 
 
 def read_chat(value: Any, field: str) -> Messages:
@@ -71,6 +69,9 @@ def _message(message: Any, number: int, is_last: bool) -> dict[str, str]:
     role_field, content_field = ("from", "value") if is_sharegpt else ("role", "content")
     for name, value in message.items():
         if name in (role_field, content_field) or value in (None, "", [], {}):
+            continue
+        if name in DROPPED_MESSAGE_FIELDS:
+            warn_once(f"messages have a field '{name}', which is left out; to train on it, write it into the content")
             continue
         if name in _WEIGHTS:
             trained = _TRAINED.get(str(value).strip().lower())

@@ -253,7 +253,7 @@ class EmaBalancer(Balancer):
         super().__init__(0.0)
         self.beta = beta
         self.eps = eps
-        self.max_lambda = math.inf if max_lambda is None else max_lambda
+        self.max_lambda: float | None = math.inf if max_lambda is None else max_lambda
         self.steps, self.sft, self.kl = 0, 0.0, 0.0
 
     def update(self, sft: float, kl: float) -> float:
@@ -265,7 +265,8 @@ class EmaBalancer(Balancer):
         self.sft = self.beta * self.sft + (1 - self.beta) * sft
         self.kl = self.beta * self.kl + (1 - self.beta) * kl
         correction = 1 - self.beta**self.steps
-        return min((self.sft / correction) / (self.kl / correction + self.eps), self.max_lambda)
+        ratio = (self.sft / correction) / (self.kl / correction + self.eps)
+        return ratio if self.max_lambda is None else min(ratio, self.max_lambda)
 
 
 class BudgetBalancer(Balancer):

@@ -14,8 +14,9 @@ from pathlib import Path
 
 from filelock import FileLock
 
+from raft_ray.compat.old_models import EMBEDDED, embedded_folder
 from raft_ray.errors import ModelError
-from raft_ray.files import home, writing
+from raft_ray.files import cached_models, writing
 from raft_ray.models.weight_files import finish_weights
 
 TINY = "random:tiny"
@@ -34,6 +35,8 @@ _MONTH = 30 * 24 * 3600
 def builtin_folder(path: str) -> str | None:
     """The folder of a built-in model, made if it is missing, safe among processes; none for other models. Raises
     `ModelError` for an unknown `random:` name."""
+    if path == EMBEDDED:
+        return str(embedded_folder())
     if not path.startswith(BUILT_IN):
         return None
     if path != TINY:
@@ -45,7 +48,7 @@ def cached(name: str, write: Callable[[Path], None]) -> str:
     """The folder `name` in the cache (`$RAFT_RAY_CACHE` or `~/.cache/raft-ray`), which `write` makes where it is
     missing: whole or not at all, safe among processes. Merged models that nobody used for a month go then. Raises
     `RaftError` where one is missing and nothing can be written."""
-    folder = home(os.environ.get("RAFT_RAY_CACHE") or "~/.cache/raft-ray") / "models" / name
+    folder = cached_models() / name
     if folder.exists():
         with suppress(OSError):  # another user's, in a cache that is shared, or one that can only be read
             os.utime(folder)

@@ -16,6 +16,7 @@ import numpy as np
 import numpy.typing as npt
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
+from raft_ray.compat.old_names import also_names_first
 from raft_ray.config import RefineConfig, SimilarityOn
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.models.templates import fill
@@ -168,6 +169,7 @@ JUDGES = ("embedding", "key_facts", "exact")
 """Those that are no models."""
 
 
+@also_names_first
 def make_judges(
     refine: RefineConfig, embed: Embed, template: str, generate: Callable[[str], Generate]
 ) -> dict[str, Judge]:

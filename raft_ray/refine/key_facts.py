@@ -14,6 +14,7 @@ from typing import NamedTuple
 
 import regex
 
+from raft_ray.compat.old_names import call_as_function
 from raft_ray.data.code import BACKTICKED
 from raft_ray.data.languages import is_english, likelihoods
 from raft_ray.data.normalise import (
@@ -345,3 +346,6 @@ def _name(run: list[_Word], text: str, german: bool) -> list[tuple[int, str]]:
         return []
     start = run[0].tokens[0].start
     return [(start, text[start : run[-1].tokens[-1].end])]
+
+
+call_as_function(__name__)

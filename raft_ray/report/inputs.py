@@ -10,6 +10,7 @@ from __future__ import annotations
 import reprlib
 from array import array
 from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
@@ -19,6 +20,8 @@ import numpy as np
 from annotated_types import MinLen
 from pydantic import BaseModel, StrictBool, StrictFloat, StrictInt, StrictStr, ValidationError, create_model
 
+from raft_ray.compat.old_fields import OLD_FILES, upgrade_evaluation
+from raft_ray.compat.old_keys import translate
 from raft_ray.config import settings
 from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
 from raft_ray.errors import RaftError
@@ -107,7 +110,7 @@ def read_run(folder: Path) -> Run:
         raise RaftError(f"{folder}: no such run folder")
     parts, left = part_files(folder / "refined"), folder / "refined" / SUMMARY
     named, measured = folder / "config.yaml", folder / "eval.json"
-    config = settings.read(named) if named.exists() else None
+    config = translate(settings.read(named))[0] if named.exists() else None
     evaluation = read_evaluation(measured) if measured.exists() else {}
     main = str(evaluation.get("main") or at(config, "distill.method") or "run")
     folders = {**{path.name: path for path in sorted(folder.glob("methods/*/"))}, main: folder}
@@ -163,13 +166,17 @@ def read_trace(path: Path) -> Trace | None:
 
 
 def _aside(folder: Path) -> dict[str, int]:
-    return {name: count for name in ASIDE if (count := sum(1 for _ in read_lines(folder / name)))}
+    files = {name: name if (folder / name).exists() else OLD_FILES.get(name, name) for name in ASIDE}
+    return {name: count for name, file in files.items() if (count := sum(1 for _ in read_lines(folder / file)))}
 
 
 def read_evaluation(path: Path) -> dict[str, Any]:
     """What an evaluation has written to `eval.json`, its methods `in_order`. Raises `RaftError`."""
     anew = "remove it to measure all models anew"
-    value = _checked(_EVALUATION, read_json(path, anew), str(path), anew)
+    value = read_json(path, anew)
+    with suppress(KeyError, TypeError, ValueError, AttributeError):  # The check names what a damaged file lacks.
+        upgrade_evaluation(value)
+    _checked(_EVALUATION, value, str(path), anew)
     return {**value, "methods": {name: value["methods"][name] for name in in_order(value["methods"])}}
 
 

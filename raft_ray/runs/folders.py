@@ -7,8 +7,8 @@ from contextlib import contextmanager, suppress
 from pathlib import Path
 from urllib.parse import unquote, urlsplit
 
+from raft_ray.compat.formats import write_format
 from raft_ray.config import Config, settings
-from raft_ray.config.keys import hints
 from raft_ray.config.resume import check_same_run
 from raft_ray.errors import ConfigError, ResumeError
 from raft_ray.files import check_writable, home, write_whole
@@ -28,6 +28,7 @@ def saved(config: Config, folder: Path) -> Iterator[None]:
     path = folder / "config.yaml"
     before = path.read_text(encoding="utf-8") if path.exists() else None
     settings.save(config, path)
+    write_format(folder)
     try:
         yield
     except ResumeError:
@@ -80,7 +81,7 @@ def _check_own(folder: Path) -> None:
     """Refuse a user's own folder that looks like a run's: a run would replace its config and its model."""
     config, model = folder / "config.yaml", folder / "model"
     foreign = {
-        "config.yaml": config.is_file() and settings.read(config).keys() != hints(Config).keys(),
+        "config.yaml": config.is_file() and not settings.is_stored(config, settings.read(config)),
         "model": (model / "config.json").exists() and not (model / FILE).exists(),
     }
     for name in filter(foreign.get, foreign):

@@ -52,6 +52,8 @@ class Trained:
         `unused`: keys that this training has no use for. Raises `ResumeError` for a model of other rows, other settings
         or more steps."""
         found = read_trained(model)
+        if found is None and (model / "config.json").exists():
+            raise ResumeError(f"{model}: has no {FILE}, so a training would replace it; put that back, or move it away")
         if found is None:
             return False
         anew = "put that back, or start a new run with --run-dir"

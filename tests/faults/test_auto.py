@@ -34,7 +34,7 @@ def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, monkeypatch
     assert "There are 4 rows: learner.global_batch_size=4" in told
     assert "next to no rewrite of a sample passed" in told
     assert "Rewordings: 1 passed" in told
-    assert "The teacher follows the reference in only 0%" in told
+    assert "The teacher follows the reference answer in only 0%" in told
     summary = json.loads((whole / "refined" / "_summary.json").read_text())
     assert (summary["refused"], summary["cache"]["misses"]) == ({"trial": 4}, 4)
     assert list(read_reference_trial(whole).rates) == [0, 1, 2]

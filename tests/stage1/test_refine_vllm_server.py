@@ -155,6 +155,7 @@ def test_stage_1_with_every_model_behind_the_server(base_url: str, tmp_path: Pat
         # Seeds follow from the server's port, and at times none of this model's 18 rewrites keeps to the facts.
         require_key_facts=False,
         refuse_invented=False,
+        entailment_model=None,
         attempts=3,
         candidates=1,
         rounds=1,

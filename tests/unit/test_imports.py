@@ -37,6 +37,8 @@ BELOW: dict[str, str] = {
     "data": "config base",
     "config": "base",
     "base": "",
+    # Every room may call it, and it reads what earlier releases left in any of them.
+    "compat": "compare report evaluate refine distill runs models data config checks preflight base",
 }
 CLUSTER: dict[str, str] = {
     # Of actors; each may import all of raft_ray but the command line.
@@ -50,6 +52,8 @@ CLUSTER: dict[str, str] = {
 }
 COMMANDS = "cli"
 """The one room of raft_ray that may import actors, inside its functions."""
+MIGRATIONS = "raft_ray.compat.format1"
+"""Modules that rewrite the files of actors. They are imported only when an old run is opened."""
 
 
 def modules() -> dict[str, Path]:
@@ -109,7 +113,7 @@ def test_every_room_imports_only_rooms_below_it() -> None:
         for other, _ in others:
             if name.split(".")[0] == other.split(".")[0]:
                 rooms = BELOW if name.startswith("raft_ray") else CLUSTER
-                if room(name) != room(other) and room(other) not in rooms[room(name)].split():
+                if room(other) not in (room(name), "compat", *rooms[room(name)].split()):
                     wrong.append(f"{name} imports {other}")
     assert not wrong
 
@@ -117,7 +121,7 @@ def test_every_room_imports_only_rooms_below_it() -> None:
 def test_the_method_knows_nothing_of_the_cluster_but_for_the_commands_inside_their_functions() -> None:
     for name, others in IMPORTS.items():
         for other, inside in others:
-            if name.startswith("raft_ray") and other.startswith("actors"):
+            if name.startswith("raft_ray") and other.startswith("actors") and not name.startswith(MIGRATIONS):
                 assert room(name) == COMMANDS, f"{name} imports {other}"
                 assert inside, f"{name} imports {other} when it is itself imported"
             if name.startswith("actors") and other.startswith("raft_ray"):

@@ -46,6 +46,7 @@ FILES: dict[str, tuple[str, tuple[str, ...]]] = {
     "model.adapter": ("./adapter", ()),
     "teacher.path": ("./model", ()),
     "refine.models.big.path": ("./model", ("refine.enabled=true", "refine.rewriter=big")),
+    "eval.entailment_model": ("./model", ("data.test=asked.jsonl", "eval.domain_metric=entailment")),
     "refine.embedder": ("./model", ("refine.enabled=true",)),
 }
 """By key: the name of a file or folder, and what else must be set for it to be read."""
@@ -64,8 +65,9 @@ NAMES = {
     *(f"data.columns.{name}" for name in ("prompt", "input", "answer", "answers", "choices", "messages")),
     *("refine.rewriter", "refine.fuser", "refine.models.big.base_url", "refine.models.big.model"),
     *("refine.models.big.api_key_env", "learner.lora.target_modules", "compare.source"),
+    "refine.entailment_model",
 }
-"""Keys with texts that name no file to read."""
+"""Keys with texts that name no file to read, or one without which a run goes on."""
 
 FAULTS: dict[str, Callable[[Path], object]] = {
     "missing": lambda path: None,

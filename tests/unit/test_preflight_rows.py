@@ -277,16 +277,18 @@ def test_mmlu_files_are_read_before_the_run(tmp_path: Path) -> None:
     "overrides",
     [["distill.method=sdft"], ["distill.method=sft", "run.baselines=[sdft]"], ["distill.target=rewrite"]],
 )
-def test_a_file_without_rewrites_is_refused_before_anything_starts(tmp_path: Path, overrides: list[str]) -> None:
+def test_a_file_without_rewrites_is_warned_of_before_anything_starts(
+    tmp_path: Path, overrides: list[str], capsys
+) -> None:
     config = on_rows(tmp_path, [PLAIN], "distill.target=auto", *overrides)
-    with pytest.raises(DataError, match=r"trains on accepted rewrites, and there are none \(no stage 1 runs"):
-        preflight(config, others=[settings.for_method(config, name) for name in config.run.baselines])
+    preflight(config, others=[settings.for_method(config, name) for name in config.run.baselines])
+    assert "trains on accepted rewrites, and there are none (no stage 1 runs" in capsys.readouterr().err
 
 
-def test_rewrites_that_were_all_refused_are_none(tmp_path: Path) -> None:
+def test_rewrites_that_were_all_refused_are_none(tmp_path: Path, capsys) -> None:
     refused = {**PLAIN, "rewrite": "That is this.", "accepted": False}
-    with pytest.raises(DataError, match=r"distill\.target=gold"):
-        preflight(on_rows(tmp_path, [refused], "distill.target=auto", "distill.method=sdft"))
+    preflight(on_rows(tmp_path, [refused], "distill.target=auto", "distill.method=sdft"))
+    assert "there are none" in capsys.readouterr().err
 
 
 @pytest.mark.parametrize(
@@ -303,10 +305,10 @@ def test_one_rewrite_is_enough_and_gold_answers_need_none(tmp_path: Path, overri
     assert prepared.train.rewrites == int(rewrite)
 
 
-def test_a_stage_1_that_accepted_nothing_is_refused_before_the_training(tmp_path: Path) -> None:
+def test_a_stage_1_that_accepted_nothing_is_warned_of_before_the_training(tmp_path: Path, capsys) -> None:
     config = on_rows(tmp_path, [PLAIN], "distill.target=auto", "distill.method=sdft", "refine.enabled=true")
-    with pytest.raises(DataError, match=r"there are none \(stage 1 accepted none\)"):
-        check_targets(config, preflight(config).train)
+    check_targets(config, preflight(config).train)
+    assert "there are none (stage 1 accepted none), so it trains on the gold answers" in capsys.readouterr().err
 
 
 def read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, template: str, split: str) -> None:

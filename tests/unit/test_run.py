@@ -136,7 +136,7 @@ def test_of_two_drivers_in_a_new_folder_the_second_is_refused_and_later_finds_a_
             config.run.resume = resume
             with pytest.raises(RaftError, match=r"process \d+ on .* is at work there"):
                 running(config, prepared(config)).__enter__()
-    assert {path.name for path in folder.iterdir()} == {"bad_rows.jsonl", "config.yaml", "logs"}
+    assert {path.name for path in folder.iterdir()} == {"bad_rows.jsonl", "config.yaml", "format.json", "logs"}
     config.run.resume = False
     with pytest.raises(ConfigError, match="is not empty; go on with the run there with --resume"):
         running(config, prepared(config)).__enter__()

@@ -355,9 +355,6 @@ def test_an_interrupted_evaluation_does_not_hold_up_what_is_meant(command: str, 
     [
         ("eval random:tiny", "model.path", "other", "would be measured in place of"),
         ("compare baselines", "learner.lr", "0.001", "compare.grid names its values"),
-        ("run smoke", "compare.seeds", "[1]", "is for `raft-ray compare` alone"),
-        ("run smoke", "compare.overrides", "{sft: {learner: {offload: []}}}", "is for `raft-ray compare` alone"),
-        ("compare smoke", "run.baselines", "[sft]", "is for `raft-ray run` alone"),
     ],
 )
 @pytest.mark.usefixtures("files")

@@ -17,14 +17,12 @@ from raft_ray.cli import doctor
 BAD_CONFIGS = """
 run smoke learner.lrr=1 | unknown key learner.lrr | did you mean learner.lr?
 run smoke distil.temp=2 | unknown key distil.temp | did you mean distill.temperature?
-run smoke learner.batch=8 | unknown key learner.batch | did you mean learner.global_batch_size?
 run smoke distill.ema_beta=1 | distill.ema_beta=1 | less than 1
 run smoke distill.balance=EMA | one of ema, fixed
 run smoke run.storage=ftp://host/raft | no file system ftp | known: file, s3, gs
 show-config smok | no preset is called smok
 eval smoke eval.general_rows=0 | eval.general_rows=0 | at least 1
 eval smoke eval.judge_max_new_tokens=0 | eval.judge_max_new_tokens=0 | at least 1
-run smoke rollout.tries=2 | unknown key rollout.tries | did you mean rollout.max_failures?
 run smoke distill.rehearsal.share=4 | unknown key distill.rehearsal.share | did you mean distill.rehearsal.rows?
 run smoke eval.batch_size=1 | unknown key eval.batch_size | did you mean eval.batch?
 run smoke teacher.model_name=1 | unknown key teacher.model_name | did you mean teacher.path?
@@ -34,7 +32,6 @@ run smoke learner.learning_rate=1 | unknown key learner.learning_rate | did you 
 run smoke data.max_response_length=9 | unknown key data.max_response_length | did you mean rollout.max_new_tokens?
 run smoke trainer.save_freq=10 | unknown key trainer.save_freq | did you mean learner.checkpoint_every?
 run smoke rollout.n=4 | unknown key rollout.n; rollout has actors, min_actors
-run smoke learner.workers=2 | unknown key learner.workers | did you mean learner.num_workers?
 run smoke actors=2 | did you mean refine.actors or rollout.actors or teacher.actors?
 run smoke learner.lr.x=1 | unknown key learner.lr.x | learner.lr takes a number
 run smoke learner=1 | learner is a section | learner.num_workers
@@ -109,9 +106,6 @@ run smoke refine.judges=[keyfacts] | refine.judges | key_facts
 run sft data.train=good.jsonl run.baselines=[raft] run.overrides.raft.teacher.template=nope | teacher.template=nope
     | no such prompt file
 run smoke rollout.tensor_parallel=2 | rollout.num_gpus=2
-run smoke rollout.num_gpus=2 | rollout.tensor_parallel=1 | set rollout.num_gpus=1
-run smoke learner.num_gpus=2 | learner.num_gpus=2 | set learner.num_gpus=1, and learner.num_workers
-run smoke teacher.num_gpus=2 | teacher.num_gpus=2 | set teacher.num_gpus=1, and teacher.actors
 run smoke sync.backend=nccl | sync.backend=nccl | learner.num_gpus=0 | sync.backend=object_store
 run smoke sync.in_flight=true | sync.in_flight=true | sync.max_staleness of 1 or more
 run smoke sync.backend=ipc learner.num_gpus=0.5 | sync.backend=ipc | rollout.num_gpus=0
@@ -141,11 +135,6 @@ run smoke data.train=${nope} | data.train | nope
 run smoke run.dir=${oc.env:HOME/x | run.dir=${oc.env:HOME/x:
 run smoke run.baselines=[sft | not valid YAML
 run smoke nonsense | nonsense: not an override | key=value
-run smoke data.train=good.jsonl | data.test=domain:chemistry: asks of another domain than data.train=good.jsonl
-compare smoke data.train=domain:geography | data.test=domain:chemistry: asks of another domain | data.test=FILE
-train smoke run.baselines=[opd] | run.baselines=[opd]: is for `raft-ray run` alone; leave it out
-run smoke compare.seeds=[0,1] | compare.seeds=[0,1]: is for `raft-ray compare` alone
-compare smoke run.baselines=[opd] | run.baselines=[opd]: is for `raft-ray run` alone; name rows in compare.methods
 run smoke good.jsonl | good.jsonl: not an override; write key=value, such as data.train=good.jsonl
 run learner.lr=1 | name a preset or YAML file before the overrides
 run raft | data.train is missing | data.train=FILE
@@ -166,7 +155,6 @@ run smoke --run-dir s3://bucket/run | run.dir=s3://bucket/run: takes a folder | 
 run smoke --run-dir good.jsonl | cannot write there (Not a directory)
 run smoke --run-dir good.jsonl/run | cannot write there
 run smoke --run-dir /proc/run | cannot write there
-run smoke --run-dir none --resume data.train=good.jsonl | data.test=domain:chemistry: asks of another domain
 run smoke run.storage='' | run.storage is empty | run.storage=null
 run smoke run.storage=abs://c@account/raft | no file system abs | did you mean abfs?
 run smoke run.storage=file://raft | run.storage=file://raft | file:///FOLDER
@@ -175,8 +163,8 @@ run smoke run.storage=s3:///raft | run.storage=s3:///raft | s3://BUCKET/FOLDER
 run smoke run.storage=good.jsonl/raft | run.storage=good.jsonl/raft | cannot write there
 run smoke run.storage=file:///proc/raft | run.storage=file:///proc/raft | cannot write there
 train smoke --run-dir used --resume | run.dir=used: holds files, but no run to resume
-eval smoke eval.temperature=-1 | eval.temperature=-1 | 0, or between 0.01 and 2
-run smoke rollout.temperature=3 | rollout.temperature=3 | 0, or between 0.01 and 2
+eval smoke eval.temperature=-1 | eval.temperature=-1 | between 0 and 2
+run smoke rollout.temperature=3 | rollout.temperature=3 | between 0 and 2
 eval smoke eval.judges=[slf] | eval.judges=slf: nobody of that name | did you mean self?
 eval smoke eval.judges=[exact] | eval.judges=exact: nobody of that name | refine.models
 eval smoke eval.judges=[self,self] | eval.judges | named twice
@@ -189,7 +177,6 @@ run smoke eval.patience=2 | eval.patience=2: nothing is evaluated
 run smoke eval.max_drift=0.1 | eval.max_drift=0.1: nothing is evaluated
 run smoke eval.validation=a.jsonl | eval.validation=a.jsonl: nothing is evaluated
 run smoke eval.every=5 eval.max_drift=0.1 | eval.max_drift=0.1: decides nothing; set eval.keep=best
-run smoke distill.top_k=1 | distill.top_k=1: the KL over one token is always 0
 run smoke eval.every=5 eval.domain_metric=letter | eval.domain_metric=letter: is not taken while
 run smoke eval.every=5 data.train=q.jsonl eval.validation=q.jsonl | eval.validation=q.jsonl: these are the training rows
 run smoke eval.every=5 data.test=q.jsonl eval.validation=q.jsonl | eval.validation=q.jsonl: these are the test
@@ -237,10 +224,8 @@ eval smoke eval.mmlu=folder eval.mmlu_shots=[-1] | eval.mmlu_shots=[-1]: must be
 BAD_INPUTS = """
 train smoke data.train=none.jsonl | data.train=none.jsonl | no such file
 train smoke data.train=[good.jsonl,rows.csv] | line 2 of rows.csv: has 3 fields
-train smoke data.prompt_field=q | data.prompt_field | did you mean data.columns.prompt?
 train smoke data.train=long.jsonl | line 2 | tokens
 refine smoke data.train=long.jsonl | line 2 | tokens
-refine smoke refine.enabled=false | gold answer | set refine.enabled=true
 refine smoke data.train=thinking.jsonl | line 2: thinking in answers is lost in stage 1; set refine.enabled=false
 train smoke data.train=domain:chemisty | domain:chemisty | did you mean domain:chemistry?
 run smoke data.train=good.jsonl data.test=empty.jsonl | data.test=empty.jsonl | empty

@@ -263,7 +263,6 @@ compare.methods=[sft,raft] compare.source=raft | compare.source=raft: is for fap
 compare.methods=[sft,wise] compare.alphas=[] | compare.alphas is empty; name at least one
 compare.alphas=[0.5,0.5] | compare.alphas=[0.5, 0.5]: names one twice
 compare.overrides={sft: 3} | compare.overrides.sft: must hold sections
-run.overrides.sft.learner.lr=1 | run.overrides.sft: is for `raft-ray run`; set compare.overrides.sft to the same
 compare.overrides={sft: {data: {limit: 3}}} | compare.overrides.sft.data: cannot differ
 refine.enabled=false compare.overrides={raft: {refine: {tau: 0.9}}} | raft.refine: refine.enabled=false
 compare.overrides={sft: {refine: {tau: 0.9}}} | sft.refine: it trains on gold answers; leave one of them out
@@ -403,3 +402,10 @@ def test_a_grid_of_variants_leaves_the_other_methods_what_their_names_say(grid: 
     assert [one.row for one in trainings] == ["sft", "opd", "raft", "raft"]
     for one in trainings[:2]:
         assert one.config.distill == settings.as_named(one.config.distill)
+
+
+def test_the_overrides_of_a_baseline_reach_no_row_and_are_warned_of(tmp_path, capsys):
+    (training,) = plan(settings.load("smoke", ["compare.methods=[sft]", "run.overrides.sft.learner.lr=1"]), tmp_path)
+
+    assert training.config.learner.lr == 1e-3
+    assert "set compare.overrides.sft to the same" in capsys.readouterr().err

@@ -9,6 +9,7 @@ import pytest
 import ray
 import torch
 
+from raft_ray.compat.tolerated import LOWEST_TEMPERATURE
 from raft_ray.config import settings
 from raft_ray.config.keys import keys
 from raft_ray.errors import ConfigError
@@ -20,7 +21,9 @@ def sampled_at(name: str, value: float) -> None:
     from vllm import SamplingParams
 
     name = name.removeprefix("fuse_")
-    assert getattr(SamplingParams(**{name: value}), name) == value
+    # A run warns of a temperature that vLLM raises.
+    taken = max(value, LOWEST_TEMPERATURE) if name == "temperature" and value else value
+    assert getattr(SamplingParams(**{name: value}), name) == taken
 
 
 def asked_of_ray(name: str, value: float) -> None:

@@ -179,8 +179,6 @@ BAD_LINES = [
     (chat(USER, {**REPLY, "content": None, "tool_calls": [{"id": "1"}]}), "message 2 has a field 'tool_calls'"),
     (chat(USER, {**REPLY, "function_call": {"name": "f"}}), "message 2 has a field 'function_call'"),
     (chat(USER, {"role": "tool", "content": "x"}, REPLY), "message 2 has role 'tool'"),
-    (chat(USER, {**REPLY, "reasoning_content": "x"}), "message 2 has a field 'reasoning_content': reasoning is not"),
-    (chat({**USER, "name": "Ann"}, REPLY), "message 1 has a field 'name'"),
     *(
         (chat(USER, {**REPLY, name: False}), f"message 2 has {name} False; an answer counts whole")
         for name in ("train", "training", "loss")

@@ -58,6 +58,7 @@ def test_every_setting_and_text_has_ids_of_its_own(encoder: PromptEncoder, tmp_p
         "teacher_template": "{prompt} {answer}",
         "on_long_reference": OnLongReference.shorten,
         "teacher": models.load_chat(str(tmp_path / "other"), ModelConfig()),
+        "reference_turns": 1,
     }
     assert list(others) == [each.name for each in fields(encoder)]
     changes = [*others.items(), ("chat", others["teacher"])]

@@ -154,8 +154,9 @@ def test_the_command_line_exports_a_run_and_refuses_before_it_refines(refined: P
     assert done.exit_code == 0
     assert f"exported 300 rows: {out}" in done.stdout.replace("\n", "")
     assert len(out.read_text().splitlines()) == ROWS
-    for name, code in (("qwen3-0.6b", 0), ("rows.csv", 2)):
-        assert CliRunner().invoke(app, ["export", str(refined), str(tmp_path / name)]).exit_code == code
+    for name, warns in (("qwen3-0.6b", False), ("rows.csv", True)):
+        done = CliRunner().invoke(app, ["export", str(refined), str(tmp_path / name)])
+        assert (done.exit_code, "is written as a folder" in done.stderr) == (0, warns)
     arguments = ["refine", "smoke", "--run-dir", str(tmp_path / "run"), "--export", "jsonl", str(out)]
     refused = CliRunner().invoke(app, arguments)
     assert refused.exit_code == 2

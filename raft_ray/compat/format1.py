@@ -1,0 +1,221 @@
+"""Migrates a run folder from format 1 to format 2.
+
+Format 1 recorded less about what its results were made from. The migration computes those records from the stored
+config and the rows, after checking the rows against what format 1 did record. Each step reads the original of a file,
+which it first copies to `format-1/`, so the whole migration can be repeated.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import json
+import shutil
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass, replace
+from datetime import date
+from pathlib import Path
+from typing import Any
+
+import numpy as np
+import pyarrow as pa
+import pyarrow.parquet as pq
+
+from actors.distill.storage import locate, make_key, read_key
+from actors.refine.engines import identity
+from actors.refine.gap_actor import gap_fingerprint
+from raft_ray import models
+from raft_ray.compare.plan import Training, grid_points, plan
+from raft_ray.compat.format1_checkpoints import newest_checkpoint, seal_checkpoint
+from raft_ray.compat.formats import config_format, originals
+from raft_ray.compat.old_fields import OLD_FILES
+from raft_ray.compat.old_keys import current_spelling
+from raft_ray.compat.old_models import thinks_by_default
+from raft_ray.config import Config, settings
+from raft_ray.config.scope import Scope
+from raft_ray.data import RowTable, read_table
+from raft_ray.distill.order import RowOrder
+from raft_ray.errors import ResumeError
+from raft_ray.files import not_linked, replacing, write_whole, writing
+from raft_ray.hashing import text_hash
+from raft_ray.json_files import read_json
+from raft_ray.models.prompts import EncodedRow, load_teacher_template, rows_digest
+from raft_ray.preflight import encode, preflight
+from raft_ray.refine.gap import GAP
+from raft_ray.refine.roles import load_templates, models_used
+from raft_ray.refine.schema import SUMMARY, fingerprint, part_files, part_name, read_refined, write_part
+from raft_ray.report.inputs import read_evaluation
+from raft_ray.runs.folders import is_comparison
+from raft_ray.runs.records import has_begun, steps_done
+from raft_ray.runs.trained import Trained, hashed, what_decides
+
+RELEASE = "a090f6c"
+_FIX = f"put the rows back, finish the run with release {RELEASE}, or start a new run with --run-dir"
+
+
+def migrate_format_1(folder: Path, command: Config) -> None:
+    """Migrates a run, a comparison or an evaluation. Raises `RaftError` if its rows or its model have changed.
+
+    Args:
+        command: the config of the resuming command. Only its permissions count, not those that the folder stores.
+    """
+    migration = _Migration(folder, command)
+    config = migration.stored_config(folder)
+    trainings = plan(config, folder) if is_comparison(folder) else []
+    renamed = migration.rename_points(trainings)
+    places = [folder, *(path.parent for path in sorted(folder.glob("methods/**/config.yaml")))]
+    configs = {place: migration.stored_config(place) for place in places if migration.is_old(place)}
+    begun = [place for place in configs if has_begun(place)]
+    if begun or any(folder.glob("refined*/part-*.parquet")):
+        rows = preflight(replace(config, refine=replace(config.refine, enabled=False)), Scope.REFINE).train
+        migration.refined_rows(folder / "refined", config, rows)
+        own_rows = {}
+        for training in trainings:
+            if training.refines and training.config:
+                own_rows[training.folder] = folder / f"refined-{training.row}"
+                migration.refined_rows(own_rows[training.folder], replace(training.config, run=config.run), rows)
+        for place in begun:
+            refined = own_rows.get(place, folder / "refined")
+            used = read_table(str(refined), config.data, split="train") if (refined / SUMMARY).exists() else rows
+            migration.training(place, configs[place], used)
+    migration.evaluation(config, renamed)
+    for place, stored in configs.items():
+        settings.save(stored, place / "config.yaml")
+
+
+def template_thinks(config: Config) -> bool:
+    """Returns the `model.thinking` of a run in format 1, which left that choice to the chat template."""
+    from transformers import AutoTokenizer
+
+    models.load_tokenizer(config.model.path, config.model)  # Reports a missing or damaged model in one line.
+    folder = models.base_folder(config.model.path)
+    return thinks_by_default(AutoTokenizer.from_pretrained(folder, trust_remote_code=config.model.trust_remote_code))
+
+
+@dataclass
+class _Migration:
+    folder: Path
+    command: Config
+
+    def original(self, path: Path) -> Path:
+        """Returns the copy of a file as format 1 left it, which is made at the first call."""
+        kept = originals(self.folder, 1) / path.relative_to(self.folder)
+        if not kept.exists():
+            _copy_whole(path, kept)
+        return kept
+
+    def is_old(self, place: Path) -> bool:
+        """Returns whether a training is in format 1. A baseline may have been resumed, and so migrated, by itself."""
+        return config_format(settings.read(self.original(place / "config.yaml"))) == 1
+
+    def stored_config(self, place: Path) -> Config:
+        """Returns a training's config, with the keys that format 1 left to the chat template and the calendar."""
+        config = settings.as_written(str(self.original(place / "config.yaml")), ["run.resume=false"], warns=False)
+        config.model.trust_remote_code &= self.command.model.trust_remote_code
+        config.model.allow_pickle &= self.command.model.allow_pickle
+        if config.run.storage != self.command.run.storage:
+            raise ResumeError(
+                f"run.storage: the run in {place} was started with {config.run.storage}; resume with that"
+            )
+        config.model.date = date.fromtimestamp(self.original(self.folder / "config.yaml").stat().st_mtime).isoformat()
+        config.model.thinking = template_thinks(config)
+        return config
+
+    def rename_points(self, trainings: list[Training]) -> dict[str, str]:
+        """Moves a comparison's trainings to the folders that today's keys name. Returns the new name of each."""
+        renamed = {}
+        for training in trainings:
+            old = next(self._old_names(training), training.name)
+            renamed[old] = training.name
+            source = self.folder / "methods" / old
+            if source.exists() and not training.folder.exists():
+                with writing(training.folder):
+                    training.folder.parent.mkdir(parents=True, exist_ok=True)
+                    source.rename(training.folder)
+        return renamed
+
+    def _old_names(self, training: Training) -> Iterator[str]:
+        """Yields a training's names in format 1, whose points also had the keys of the grid that a row does not use."""
+        grid = settings.read(self.original(self.folder / "config.yaml"))["compare"]["grid"]
+        for point, values in grid_points(grid).items():
+            spelled = (current_spelling(key, value) for key, value in values.items())
+            (today,) = grid_points({key: [value] for key, value in spelled})
+            if set(filter(None, training.point.split(","))) <= set(today.split(",")):
+                yield replace(training, point=point).name
+
+    def refined_rows(self, refined: Path, config: Config, rows: RowTable) -> None:
+        """Writes the part files again with today's metadata, and marks their gap as measured on them."""
+        if not (files := part_files(refined)):
+            return
+        prompts = {name: text_hash(text) for name, text in load_templates(config.refine).items()}
+        stamp = fingerprint(config, prompts, {name: identity(config, name) for name in models_used(config.refine)})
+        slices = {part_name(part): part for part in rows.slices(config.refine.batch)}
+        for file in files:
+            part, kept = slices.get(file.name), self.original(file)
+            stored = [(row["messages"], row["answer"]) for row in read_refined([kept], ["messages", "answer"])]
+            if part is None or stored != [(row.messages, row.answer) for row in rows.rows(part.first, part.count)]:
+                raise ResumeError(f"data.train={config.data.train}: has other rows than {file} was made of; {_FIX}")
+            table: pa.Table = pq.ParquetFile(kept).read()
+            write_part(table, part, stamp, refined)
+        if (refined / GAP).exists():
+            template = load_teacher_template(config.teacher) if config.teacher.path is None else None
+            gap = read_json(self.original(refined / GAP)) | {"fingerprint": gap_fingerprint(config, files, template)}
+            write_whole(refined / GAP, json.dumps(gap, indent=2) + "\n")
+
+    def training(self, place: Path, config: Config, rows: RowTable) -> None:
+        """Seals a training's newest checkpoint, and records what its model was trained with."""
+        for name, old_name in OLD_FILES.items():
+            if (place / old_name).exists():
+                _copy_whole(place / old_name, place / name)
+        learner = config.learner
+        steps = RowOrder(len(rows), learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
+        is_finished = (place / "model").exists() and steps_done(place) == steps
+        encoded, _ = encode(config, models.settled(config.model.path), rows)
+        digest, decisive = rows_digest(encoded), what_decides(config)
+        storage = locate(config, place)
+        for snapshot in place.glob("checkpoints/checkpoint_manager*"):  # A resumed run begins Ray Train's list anew.
+            self.original(snapshot)
+        if found := newest_checkpoint(storage):
+            name, state = found
+            if state["digest"] == _old_digest(encoded):
+                make_key(place)
+                state |= {"digest": digest, "settings": decisive}
+                seal_checkpoint(storage, name, state, read_key(place), originals(self.folder, 1) / "sealing")
+            elif not is_finished:
+                raise ResumeError(
+                    f"data.train={config.data.train}: its rows have other tokens than those that {storage}/{name} was "
+                    f"trained on; {_FIX}"
+                )
+        if (place / "model").exists():
+            # A model whose training was being extended does not say how many steps it had.
+            Trained(steps if is_finished else 0, digest, hashed(decisive)).write(place / "model")
+
+    def evaluation(self, config: Config, renamed: Mapping[str, str]) -> None:
+        """Records in `eval.json` which models it is of, so that none is measured again."""
+        path = self.folder / "eval.json"
+        if not path.exists():
+            return
+        evaluation = read_evaluation(self.original(path))
+        blocks: dict[str, Any] = {renamed.get(name, name): block for name, block in evaluation["methods"].items()}
+        for name, block in blocks.items():
+            place = self.folder if name == config.distill.method else self.folder / "methods" / name
+            given = {"base": config.model.path, "model": block["model"]}.get(name)
+            exists = given or (place / "model").exists()
+            block["identity"] = models.model_identity(given or str(place / "model")) if exists else None
+            block["scorer"] = RELEASE
+        write_whole(path, json.dumps(evaluation | {"methods": blocks}, indent=1, ensure_ascii=False), errors="replace")
+
+
+def _copy_whole(source: Path, target: Path) -> None:
+    with writing(target):
+        target.parent.mkdir(parents=True, exist_ok=True)
+        with replacing(target) as new:
+            shutil.copy2(not_linked(source), new)
+
+
+def _old_digest(table: Mapping[int, EncodedRow]) -> str:
+    """Returns format 1's hash of the training rows, which left out the teacher's prompts."""
+    digest = hashlib.sha256()
+    for row in table.values():
+        for ids in (row.prompt, row.answer):
+            digest.update(np.asarray([len(ids), *ids], np.int32).tobytes())
+    return digest.hexdigest()[:16]

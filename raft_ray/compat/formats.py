@@ -1,0 +1,45 @@
+"""The format number of a run folder, which `format.json` stores.
+
+Releases before that file existed are told apart by the keys of their `config.yaml`.
+"""
+
+from __future__ import annotations
+
+import json
+from pathlib import Path
+from typing import Any
+
+from raft_ray.errors import ConfigError
+from raft_ray.files import write_whole
+from raft_ray.json_files import read_json
+
+FORMAT = 2
+FILE = "format.json"
+
+
+def named_format(folder: Path) -> int | None:
+    """Returns the format that `folder` names, if any. Raises `ConfigError` for one that this release does not know."""
+    if not (folder / FILE).is_file():
+        return None
+    number = read_json(folder / FILE, "put it back as it was").get("format")
+    if type(number) is not int or not 1 <= number <= FORMAT:
+        raise ConfigError(
+            f"{folder}: has run folder format {number}, and this raft-ray reads formats 1 to {FORMAT}; upgrade raft-ray"
+        )
+    return number
+
+
+def write_format(folder: Path, number: int = FORMAT) -> None:
+    """Writes `format.json`."""
+    write_whole(folder / FILE, json.dumps({"format": number}) + "\n")
+
+
+def config_format(stored: dict[str, Any]) -> int:
+    """Returns the format of a run whose `config.yaml` has the content `stored`."""
+    learner = stored.get("learner")
+    return 1 if isinstance(learner, dict) and {"batch", "workers", "tokens"} <= learner.keys() else 2
+
+
+def originals(folder: Path, number: int) -> Path:
+    """Returns the folder in which the migration from format `number` keeps the files that it replaces."""
+    return folder / f"format-{number}"

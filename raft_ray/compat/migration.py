@@ -1,0 +1,42 @@
+"""Brings the folder of a run that is resumed to today's format. Commands that only read never call this."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from pkgutil import resolve_name
+
+from raft_ray.compat.formats import FORMAT, config_format, named_format, originals, write_format
+from raft_ray.compat.notices import warn_once
+from raft_ray.config import Config, settings
+from raft_ray.config.resume import keep_earlier_values
+from raft_ray.runs.lock import locked
+
+MIGRATIONS = {1: "raft_ray.compat.format1:migrate_format_1"}
+"""For each format, the function that turns a folder of it into one of the next. It takes the folder and the config of
+the command. It must keep what it replaces in `originals`, and give the same result if it is repeated after a kill."""
+
+
+def folder_format(folder: Path) -> int:
+    """Returns the format of a run folder; today's if no run is there. Raises `ConfigError` for a newer one."""
+    if number := named_format(folder):
+        return number
+    path = folder / "config.yaml"
+    if path.is_file() and settings.is_stored(path, content := settings.read(path)):
+        return config_format(content)
+    return FORMAT
+
+
+def migrate(config: Config, overrides: list[str] | None = None) -> None:
+    """Migrates `run.dir` if `config` resumes a run of an earlier format there, and gives `config` that run's values
+    for keys whose defaults have changed and which `overrides` do not name. Raises `RaftError`."""
+    folder = Path(config.run.dir).absolute()
+    if not config.run.resume or folder_format(folder) == FORMAT:
+        return
+    with locked(folder, print):
+        for number in range(folder_format(folder), FORMAT):
+            # After a kill, `config.yaml` may be the new one already.
+            write_format(folder, number)
+            resolve_name(MIGRATIONS[number])(folder, config)
+            write_format(folder, number + 1)
+            warn_once(f"{folder} is now in format {number + 1}; the replaced files are in {originals(folder, number)}")
+    keep_earlier_values(config, overrides or [])

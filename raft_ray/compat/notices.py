@@ -1,0 +1,14 @@
+"""Prints warnings about old names and settings. A config is read many times in a run, but each line appears once."""
+
+from __future__ import annotations
+
+import sys
+from functools import cache
+
+from raft_ray.printable import one_line
+
+
+@cache
+def warn_once(text: str) -> None:
+    """Prints `text` as one line on standard error, unless this process has done so before."""
+    print(f"warning: {one_line(text)}", file=sys.stderr)

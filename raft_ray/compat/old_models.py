@@ -1,0 +1,45 @@
+"""The first release's built-in model, and its way with chat templates that can think."""
+
+from __future__ import annotations
+
+from pathlib import Path
+from typing import Any
+
+from raft_ray.compat.notices import warn_once
+from raft_ray.errors import ModelError
+from raft_ray.files import cached_models
+
+EMBEDDED = "embedded:smollm2-135m-instruct"
+PUBLISHED = "HuggingFaceTB/SmolLM2-135M-Instruct"
+
+
+def embedded_folder() -> Path:
+    """Returns the copy that the first release converted from a 4-bit file. Raises `ModelError` if it is gone."""
+    folder = cached_models() / "SmolLM2-135M-Instruct"
+    if not folder.is_dir():
+        raise ModelError(
+            f"model.path={EMBEDDED}: its copy in {folder} is gone, and {PUBLISHED} has other weights; put that folder "
+            "back, or start a new run with --run-dir"
+        )
+    return folder
+
+
+def available_model(name: str) -> str:
+    """Returns `name`, or with a notice the publisher's model if it names the embedded one and that is gone."""
+    try:
+        if name == EMBEDDED:
+            embedded_folder()
+    except ModelError:
+        warn_once(f"{EMBEDDED} is not in the cache, so {PUBLISHED} is used; its weights differ from that 4-bit copy's")
+        return PUBLISHED
+    return name
+
+
+def thinks_by_default(tokenizer: Any) -> bool:
+    """Returns whether a publisher's chat template lets the model think when nothing is said about it."""
+
+    def rendered(**switches: bool) -> str:
+        chat = [{"role": "user", "content": "Hello"}]
+        return str(tokenizer.apply_chat_template(chat, tokenize=False, add_generation_prompt=True, **switches))
+
+    return rendered() != rendered(enable_thinking=False, thinking=False) or rendered().rstrip().endswith("<think>")

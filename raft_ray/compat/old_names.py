@@ -1,0 +1,171 @@
+"""Serves the Python names of earlier releases, each with a `DeprecationWarning`. A later move is one line in `MOVED`.
+
+A module that no longer exists is made by an import hook, which `raft_ray/__init__.py` installs. A module that still
+exists and has lost a name says `__getattr__ = moved_from(__name__)`.
+"""
+
+from __future__ import annotations
+
+import sys
+import warnings
+from collections.abc import Callable
+from functools import partial, wraps
+from importlib.abc import Loader, MetaPathFinder
+from importlib.machinery import ModuleSpec
+from pkgutil import resolve_name
+from types import ModuleType
+from typing import Any, TypeVar, cast
+
+AnyFunction = TypeVar("AnyFunction", bound=Callable[..., Any])
+
+
+def _all_moved(old: str, new: str, names: str) -> dict[str, str]:
+    return {f"{old}.{name}": f"{new}:{name}" for name in names.split()}
+
+
+MOVED = {
+    **_all_moved("raft_ray.losses", "raft_ray.distill.losses", "topk_kl topk_kl_from_hidden sft_loss token_weights"),
+    "raft_ray.losses.EmaBalancer": "raft_ray.distill.losses:EmaBalancer",
+    "raft_ray.prune.fapm": "raft_ray.compare:fapm",
+    "raft_ray.pipeline.Capacity": "raft_ray.distill:Capacity",
+    **_all_moved("raft_ray.settings", "raft_ray.config.settings", "MISSING configs_dir flatten for_method load"),
+    **_all_moved("raft_ray.settings", "raft_ray.config.settings", "presets save to_yaml"),
+    **_all_moved("raft_ray.settings", "raft_ray.config.keys", "keys explained"),
+    **_all_moved("raft_ray.settings", "raft_ray.checks", "check required_resources"),
+    **_all_moved("raft_ray.settings", "raft_ray.runs.folders", "check_run_dir local_storage"),
+    "raft_ray.settings.check_same_run": "raft_ray.config.resume:check_same_run",
+    "raft_ray.settings.load_saved": "raft_ray.config.settings:load",
+    "raft_ray.settings.distils": "raft_ray.config:Config.uses_distillation",
+    "raft_ray.refine.Generation": "raft_ray.refine.generation:Completion",
+    **_all_moved("raft_ray.refine", "raft_ray.refine.refiner", "Refiner unrefined"),
+    "raft_ray.refine.check_refine": "raft_ray.refine.roles:check_refine",
+    "raft_ray.refine.missing_facts": "raft_ray.refine.key_facts:missing_facts",
+    "raft_ray.refine.key_facts": "raft_ray.refine.key_facts:",
+    "raft_ray.refine.read_refined": "raft_ray.refine.schema:read_refined",
+    "raft_ray.refine.read_summary": "raft_ray.json_files:read_json",
+    "raft_ray.refine.prompts.RefinePrompts": "raft_ray.refine.roles:load_templates",
+    "raft_ray.domains.load": "raft_ray.data.domains:domain_records",
+    "raft_ray.domains.DOMAINS": "raft_ray.data.domains:DOMAINS",
+    "raft_ray.domains.chemistry.rows": "raft_ray.data.domains:domain_records",
+    "raft_ray.domains.geography.rows": "raft_ray.data.domains:domain_records",
+    **{f"raft_ray.cli.stages.{name}": f"raft_ray.cli.{name}:{name}" for name in ("run", "refine", "train", "compare")},
+    "raft_ray.cli.stages.evaluate": "raft_ray.cli.evaluate:evaluate",
+    "raft_ray.cli.stages.report": "raft_ray.cli.report:report",
+    "raft_ray.cli.stages.export_refined": "raft_ray.cli.export:export_run",
+    **{
+        f"raft_ray.cli.view.{name}": f"raft_ray.cli.{name}:{name}" for name in ("show_config", "show_prompts", "doctor")
+    },
+    **{f"raft_ray.cli.watch.{name}": f"raft_ray.cli.{name}:{name}" for name in ("status", "scale")},
+    "raft_ray.preflight.target_of": "raft_ray.config:Config.target",
+    "raft_ray.prompts.EncodedRow": "raft_ray.models.prompts:EncodedRow",
+    "raft_ray.step.train_step": "raft_ray.distill.step:train_step",
+    "actors.engine.Engine": "actors.engine.vllm_engine:Engine",
+    "actors.refine_engine.RefineEngine": "actors.refine.engines:RefineEngine",
+    "actors.rollout.RolloutActor": "actors.distill.rollout:RolloutActor",
+    "actors.teacher.TeacherActor": "actors.distill.teacher_actor:TeacherActor",
+    "actors.pipeline.PipelineActor": "actors.distill.pipeline:PipelineActor",
+}
+"""The successor of each old name. Where it is called differently, `raft_ray.compat.old_calls` has an adapter."""
+
+REMOVED = {
+    "raft_ray.losses.FixedBalancer": "raft_ray.distill.losses.Balancer",
+    "raft_ray.settings.ranges.RANGES": "the types in raft_ray.config.kinds",
+    "actors.weight_publish.Publisher": "actors.engine.weight_sync.Publisher, which takes other arguments",
+    "actors.weight_receive.Receiver": "actors.engine.weight_sync.WeightReceiver, which takes other arguments",
+    "actors.weight_source.DeepSpeedSource": "actors.engine.weight_push.WeightPush",
+}
+"""Names that cannot be served, each with its successor."""
+
+SCRIPTS = {"raft_ray.report.__main__": "from raft_ray.compat.old_calls import report_main; report_main()"}
+"""Modules that `python -m` ran, each with its code."""
+
+_MODULES = {name.rpartition(".")[0] for name in (*MOVED, *REMOVED)}
+
+
+def deprecate(old: str, new: str) -> None:
+    """Issues a `DeprecationWarning` for the caller of the function that calls this."""
+    warnings.warn(f"{old} is deprecated; use {new}", DeprecationWarning, stacklevel=3)
+
+
+def moved_from(module: str) -> Callable[[str], Any]:
+    """Returns the `__getattr__` of a module, which serves the names that it has lost."""
+    return partial(_old_attribute, module)
+
+
+def _old_attribute(module: str, name: str) -> Any:
+    old = f"{module}.{name}"
+    if old in REMOVED:
+        raise ImportError(f"{old} was removed; use {REMOVED[old]}")
+    if old in _MODULES or MOVED.get(old) == f"{old}:":
+        return resolve_name(f"{old}:")
+    if old not in MOVED:
+        raise AttributeError(f"module {module!r} has no attribute {name!r}")
+    deprecate(old, MOVED[old].replace(":", "."))
+    successor = resolve_name(MOVED[old])
+    return resolve_name("raft_ray.compat.old_calls:adapted_successor")(old, successor)
+
+
+def old_keywords(**renamed: str) -> Callable[[AnyFunction], AnyFunction]:
+    """Returns a decorator that lets a function take each old keyword in place of the new one that it maps to."""
+
+    def decorate(function: AnyFunction) -> AnyFunction:
+        @wraps(function)
+        def call(*arguments: Any, **keywords: Any) -> Any:
+            moved = {}
+            for old in renamed.keys() & keywords.keys():
+                deprecate(f"{function.__name__}({old}=)", f"{renamed[old]}=")
+                moved[renamed[old]] = keywords.pop(old)
+            return function(*arguments, **keywords, **moved)
+
+        vars(call)["old_keywords"] = renamed
+        return cast(AnyFunction, call)
+
+    return decorate
+
+
+def also_names_first(function: AnyFunction) -> AnyFunction:
+    """Lets `make_judges` be called with a list of names first, as in the first release."""
+
+    @wraps(function)
+    def call(*arguments: Any, **keywords: Any) -> Any:
+        if "names" not in keywords and not (arguments and isinstance(arguments[0], list | tuple)):
+            return function(*arguments, **keywords)
+        deprecate("make_judges(names, embedder)", "make_judges(refine, embed, template, generate)")
+        return resolve_name("raft_ray.compat.old_calls:named_judges")(*arguments, **keywords)
+
+    return cast(AnyFunction, call)
+
+
+class _CallableModule(ModuleType):
+    def __call__(self, *arguments: Any, **keywords: Any) -> Any:
+        name = self.__name__.rpartition(".")[2]
+        deprecate(f"calling {self.__name__}", f"{self.__name__}.{name}")
+        return getattr(self, name)(*arguments, **keywords)
+
+
+def call_as_function(module: str) -> None:
+    """Lets a module be called in place of its function of the same name, which its package used to offer."""
+    sys.modules[module].__class__ = _CallableModule
+
+
+class OldModules(MetaPathFinder, Loader):
+    """Makes the modules that no longer exist. It comes last in `sys.meta_path`, so it never hides a real one."""
+
+    def find_spec(self, fullname: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
+        if fullname not in _MODULES and fullname not in SCRIPTS:
+            return None
+        return ModuleSpec(fullname, self, is_package=fullname in _MODULES)
+
+    def exec_module(self, module: ModuleType) -> None:
+        names = [name for place, _, name in (old.rpartition(".") for old in MOVED) if place == module.__name__]
+        vars(module).update(__getattr__=moved_from(module.__name__), __all__=names)
+
+    def get_code(self, fullname: str) -> Any:
+        """Returns the code that `python -m` runs."""
+        return compile(SCRIPTS[fullname], fullname, "exec")
+
+
+def install_old_modules() -> None:
+    """Adds `OldModules` to Python's import system, once."""
+    if not any(isinstance(finder, OldModules) for finder in sys.meta_path):
+        sys.meta_path.append(OldModules())

@@ -1,0 +1,71 @@
+"""Runs that each release wrote on the tiny model go on with today's code, and nothing finished is done again."""
+
+import csv
+import json
+
+import pytest
+from released import FIRST, RELEASES, contents, unpack
+from released.record import KEYS
+from run_files import lines
+
+from actors.compare import compare
+from actors.run import run
+from raft_ray.cli.app import ready
+from raft_ray.cli.evaluate import evaluate
+
+pytestmark = pytest.mark.usefixtures("ray_cluster")
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_an_interrupted_run_goes_on_at_its_checkpoint(release, tmp_path):
+    folder, whole = (unpack(release, name, tmp_path) for name in ("interrupted", "finished"))
+    before, summary = lines(folder / "metrics.jsonl"), (folder / "refined" / "_summary.json").read_text()
+    run(ready("run", str(folder), ["eval.enabled=false"], True, None))
+    after, wanted = lines(folder / "metrics.jsonl"), lines(whole / "metrics.jsonl")
+
+    assert after[:2] == before[:2]
+    assert [line["step"] for line in after] == [0, 1, 2, 3]
+    # The first new step begins with the weights that the release itself went on with.
+    assert after[2]["sft_loss"] == pytest.approx(wanted[2]["sft_loss"], rel=1e-2)
+    assert (folder / "refined" / "_summary.json").read_text() == summary
+    assert (folder / "model" / "model.safetensors").exists()
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_finished_run_is_taken_as_it_is_also_by_its_first_command(release, tmp_path):
+    folder = unpack(release, "finished", tmp_path)
+    kept = contents(folder, "*.jsonl") | contents(folder, "model/*")
+    seconds = json.loads((folder / "eval.json").read_text())["seconds"]
+    run(ready("run", "smoke", KEYS, True, str(folder)))
+
+    assert kept.items() <= contents(folder).items()
+    assert json.loads((folder / "eval.json").read_text())["seconds"] == seconds
+    assert not [path for role in ("learner", "refine", "evaluate") for path in folder.glob(f"logs/{role}*")]
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_finished_comparison_keeps_its_models_scores_and_columns(release, tmp_path):
+    folder = unpack(release, "compared", tmp_path)
+
+    def state():
+        rows = list(csv.DictReader((folder / "compare.csv").read_text().splitlines()))
+        written = sorted(path.stat().st_mtime for path in folder.glob("methods/**/model.safetensors"))
+        return set(rows[0]), {(row["method"], row["measure"]): row["mean"] for row in rows}, written
+
+    old_columns, old_means, old_models = state()
+    compare(ready("compare", str(folder), [], True, None))
+    columns, means, models = state()
+
+    assert old_columns <= columns
+    assert old_means.items() <= means.items()
+    assert models == old_models
+    assert not list(folder.glob("logs/evaluate*"))
+
+
+def test_a_run_of_the_first_release_is_evaluated_without_a_change(tmp_path):
+    folder = unpack(FIRST, "finished", tmp_path)
+    before = contents(folder)
+    evaluate(str(folder), ["eval.ifeval_rows=0"])
+
+    assert json.loads((tmp_path / "finished-eval" / "eval.json").read_text())["methods"]["model"]["drift"]["kl"] > 0
+    assert contents(folder) == before

@@ -1,0 +1,20 @@
+"""What `record.py` has recorded of each release."""
+
+import tarfile
+from pathlib import Path
+
+FOLDER = Path(__file__).parent
+FIRST = "a090f6c"
+RELEASES = sorted(path.parent.name for path in FOLDER.glob("*/surface.json"))
+
+
+def unpack(release, name, folder):
+    """Returns a copy, in `folder`, of the release's run `finished`, `interrupted` or `compared`."""
+    with tarfile.open(FOLDER / release / "runs.tar.xz") as archive:
+        archive.extractall(folder, [member for member in archive if member.name.startswith(f"./{name}")])
+    return folder / name
+
+
+def contents(folder, pattern="**/*"):
+    """Returns the bytes of a folder's files by their relative paths."""
+    return {str(path.relative_to(folder)): path.read_bytes() for path in folder.glob(pattern) if path.is_file()}

@@ -1,0 +1,118 @@
+"""Run folders that each release wrote are read, migrated and protected. The tests of faults resume them."""
+
+import json
+import pickle
+import runpy
+import sys
+
+import pytest
+import torch
+from released import FIRST, RELEASES, contents, unpack
+from typer.testing import CliRunner
+
+from actors.distill.checkpoint import weights_only
+from actors.distill.storage import Storage
+from actors.evaluate.results import measured_before
+from raft_ray.cli import app
+from raft_ray.cli.app import ready
+from raft_ray.compat import migration
+from raft_ray.compat.formats import FORMAT, write_format
+from raft_ray.errors import ResumeError
+from raft_ray.runs.trained import Trained
+
+
+def invoke(*arguments):
+    return CliRunner().invoke(app, list(map(str, arguments)))
+
+
+@pytest.mark.parametrize("release", RELEASES)
+@pytest.mark.parametrize("name", ["finished", "interrupted"])
+def test_commands_that_read_open_a_run_and_change_nothing(release, name, workspace):
+    run = unpack(release, name, workspace)
+    before = contents(run)
+
+    assert "global_batch_size: 4" in invoke("show-config", run).stdout
+    assert "exported 8 rows" in invoke("export", run, "rows.data").stdout
+    assert invoke("report", run).exit_code == 0
+    assert ("Instructions followed" in (run / "report.html").read_text()) == (name == "finished")
+    assert {name: data for name, data in contents(run).items() if not name.endswith(".html")} == before
+
+
+@pytest.mark.filterwarnings("ignore::DeprecationWarning")
+def test_the_first_releases_readers_and_report_module_work(workspace, monkeypatch, capsys):
+    from raft_ray.refine import read_refined, read_summary
+
+    run = unpack(FIRST, "interrupted", workspace)
+    assert len(read_refined(run / "refined")) == read_summary(run / "refined")["rows"] == 8
+    monkeypatch.setattr(sys, "argv", ["report", str(run)])
+    runpy.run_module("raft_ray.report", run_name="__main__")
+    assert capsys.readouterr().out == f"{run / 'report.html'}\n"
+
+
+@pytest.mark.parametrize(
+    "line", ["show-config RUN", "report RUN", "eval RUN", "export RUN o.jsonl", "run RUN --resume"]
+)
+def test_a_newer_format_is_refused_in_one_line(line, workspace):
+    write_format(unpack(FIRST, "finished", workspace), FORMAT + 1)
+    (error,) = invoke(*line.replace("RUN", "finished").split()).stderr.splitlines()
+
+    assert f"format {FORMAT + 1}" in error
+    assert error.endswith("upgrade raft-ray")
+
+
+@pytest.mark.parametrize(("command", "name"), [("run", "finished"), ("compare", "compared")])
+def test_a_migration_keeps_every_file_and_can_be_repeated_after_a_kill(command, name, workspace):
+    run = unpack(FIRST, name, workspace)
+    before = contents(run)
+    config = ready(command, name, [], True, None)
+    once = contents(run)
+
+    assert set(before.values()) <= set(once.values())
+    assert (config.learner.dropout, config.learner.checkpoint_minutes, config.model.thinking) == (True, None, False)
+    write_format(run, 1)  # Killed before its last step.
+    ready(command, name, [], True, None)
+    # The gap names the part files by their times.
+    assert contents(run) | {"refined/_gap.json": b""} == once | {"refined/_gap.json": b""}
+    assert migration.folder_format(run) == FORMAT
+
+
+def test_rows_that_were_set_aside_stay_so(workspace):
+    run = unpack(FIRST, "interrupted", workspace)
+    (run / "set_aside.jsonl").write_text('{"row": 1, "step": 0, "cause": "died"}\n')
+    ready("run", str(run), [], True, None)
+
+    assert json.loads((run / "quarantined.jsonl").read_text())["row"] == 1
+
+
+def test_a_checkpoint_of_other_rows_is_not_migrated(workspace):
+    run = unpack(FIRST, "interrupted", workspace)
+    for state in run.glob("checkpoints/*/state.json"):
+        state.write_text(json.dumps(json.loads(state.read_text()) | {"digest": "0" * 16}))
+
+    with pytest.raises(ResumeError, match="other tokens"):
+        ready("run", str(run), [], True, None)
+    assert migration.folder_format(run) == 1
+
+
+def test_a_checkpoint_model_or_result_that_is_not_understood_stops_the_run(workspace):
+    run = unpack(FIRST, "finished", workspace)
+    before = contents(run)
+
+    with pytest.raises(ResumeError, match="would begin at step 0"):
+        Storage(str(run), "checkpoints").recover(2, bytes(32))
+    with pytest.raises(ResumeError, match="a training would replace it"):
+        Trained(4, "", {}).is_finished(run / "model")
+    with pytest.raises(ResumeError, match="does not say which model"):
+        measured_before(run, {"raft": str(run / "model")})
+    assert contents(run) == before
+
+
+class ReadsAttribute:
+    def __reduce__(self):
+        return getattr, ("text", "upper")
+
+
+def test_an_unsealed_checkpoint_reads_no_attribute_but_the_zero_stage(workspace):
+    torch.save(ReadsAttribute(), "state.pt")
+    with weights_only(), pytest.raises(pickle.UnpicklingError, match="may not call getattr"):
+        torch.load("state.pt")
