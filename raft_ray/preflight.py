@@ -191,7 +191,7 @@ def drop_missing_nli(methods: list[Config], scope: Scope) -> list[str]:
                 if is_used and name:
                     nli_model(name)
             except ModelError as error:
-                problem, fix = f"{section}.entailment_model={error}", "download it, or name an NLI model's folder"
+                problem, fix = f"{section}.entailment_model={error}", "name an NLI model of the hub, or its folder"
                 is_resumed = config.run.resume and Path(config.run.dir, "config.yaml").exists()
                 if is_resumed or (section == "eval" and config.eval.domain_metric is DomainMetric.entailment):
                     raise ModelError(f"{problem}; {fix}") from error

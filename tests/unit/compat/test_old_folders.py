@@ -108,11 +108,19 @@ def test_a_checkpoint_model_or_result_that_is_not_understood_stops_the_run(works
 
 
 class ReadsAttribute:
+    def __init__(self, *arguments):
+        self.arguments = arguments
+
     def __reduce__(self):
-        return getattr, ("text", "upper")
+        return getattr, self.arguments
 
 
 def test_an_unsealed_checkpoint_reads_no_attribute_but_the_zero_stage(workspace):
-    torch.save(ReadsAttribute(), "state.pt")
+    from deepspeed.runtime.zero.config import ZeroStageEnum
+
+    torch.save(ReadsAttribute(ZeroStageEnum, "gradients"), "stage.pt")
+    with weights_only():
+        assert torch.load("stage.pt") is ZeroStageEnum.gradients
+    torch.save(ReadsAttribute("text", "upper"), "state.pt")
     with weights_only(), pytest.raises(pickle.UnpicklingError, match="may not call getattr"):
         torch.load("state.pt")
