@@ -63,7 +63,7 @@ from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights, unscored
 from raft_ray.report.inputs import Run, at, read_metrics
 from raft_ray.report.words import in_order, method_label
-from raft_ray.runs.records import read_evaluations, steps_done
+from raft_ray.runs.records import has_begun, read_evaluations
 
 TOGETHER = 8
 """Models that are evaluated together."""
@@ -80,7 +80,7 @@ def compare(config: Config) -> Path:
     own = {each.name: (each.config, each.folder) for each in trainings if each.config}
     configs = [each for each, _ in own.values()]
     for each, folder in own.values() if config.run.resume else []:
-        if (folder / "model").exists() or steps_done(folder):
+        if has_begun(folder):
             check_same_run(each, folder, longer=False)
     # The config's own method may be none of the rows, whose answers then need not be there.
     first = replace(configs[0], run=config.run) if configs else config

@@ -115,9 +115,8 @@ def refine_rows(
     has_labels = by_kind and table_kind([row.answer for row in rows.sample(KIND_SAMPLE)]) is AnswerKind.labels
     with cache_actor(out.parent, "refine") as store, engine_pools(plans, str(out.parent)) as pools:
         before: Counts = store.counts()
-        if (
-            not before and not has_labels
-        ):  # No text is known, so that all engines are needed: they start while the workers do.
+        # If no text is known yet, all engines are needed, so they start while the workers do.
+        if not before and not has_labels:
             for pool in pools.values():
                 pool.start.remote()
         setup = Setup(config, prompts, names, pools, store, str(out.parent))
