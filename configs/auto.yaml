@@ -10,6 +10,7 @@ run:
     - rollout.max_new_tokens
     - refine.max_new_tokens
     - distill.rehearsal.max_new_tokens
+    - distill.rehearsal.weight
     - eval.domain_max_new_tokens
     - data.max_prompt
     - data.max_answer
@@ -60,5 +61,4 @@ distill:
   max_lambda: 0.25
   rehearsal:
     rows: 4
-    weight: 4.0
     front_load: 0.5

@@ -12,7 +12,7 @@ from raft_ray import models
 from raft_ray.auto.choices import Chooser
 from raft_ray.auto.input_profile import InputProfile
 from raft_ray.checks import gpus_needed, stage2
-from raft_ray.config import Config, LoraBase, TeacherPlace, settings
+from raft_ray.config import Config, Dtype, LoraBase, TeacherPlace, settings
 from raft_ray.config.conflicts import conflicts
 from raft_ray.distill.memory import check_memory
 from raft_ray.distill.student import training_dtype
@@ -101,6 +101,10 @@ def _apply(chooser: Chooser, layout: Placement) -> None:
     reason, values = layout
     chooser.propose(values, reason)
     chooser.propose({"model.dtype": settings.device_dtype(chooser.config)}, "The fastest precision of these devices")
+    learner = chooser.config.learner
+    is_alone = learner.num_workers == 1 and not (learner.num_gpus or learner.offload)
+    if is_alone and chooser.config.model.dtype is Dtype.float32:
+        chooser.propose({"learner.zero_stage": 0}, "A single learner in float32 has nothing to shard")
 
 
 def _applied(config: Config, layout: Placement) -> Config:

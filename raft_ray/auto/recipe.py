@@ -19,13 +19,16 @@ RATE_EXPONENT = 0.9
 LORA_FACTOR = 10
 MAX_RATE = 1e-3
 
-MEMORISING_EPOCHS = 10
+MEMORISING_EPOCHS = {AnswerKind.facts: 10, AnswerKind.prose: 14}
 """Facts and prose are learned row by row, so each row must be seen often."""
 MEMORISED_ROWS = 2000
 """Larger tables get fewer epochs, down to the paper's three."""
 MIN_STEPS = 50
 MAX_EPOCHS = 20
 REWORDINGS = 4
+TERSE_TOKENS = 10
+TERSE_WEIGHT = 4
+"""The weight of rehearsal beside answers of up to `TERSE_TOKENS` tokens."""
 THINKING_TOKENS = 1024
 """Added to each token limit of a model that thinks before it answers."""
 
@@ -63,12 +66,17 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
     limits = {
         # A step waits for its longest response. The cross-entropy covers the whole answer in any case.
         "rollout.max_new_tokens": limit(max(usual / 2, 16)),
-        "distill.rehearsal.max_new_tokens": limit(32),
+        # The student learns to stop where the domain's answers do, so rehearsal must reach that far.
+        "distill.rehearsal.max_new_tokens": limit(min(max(usual, 32), 128)),
         "eval.domain_max_new_tokens": limit(1.25 * answer + 32),
     }
     if config.target is not Target.gold:
         limits["refine.max_new_tokens"] = limit(1.25 * usual + 24)
     chooser.propose(limits, f"Most answers have up to {usual} tokens, and the longest has {answer}")
+    if config.distill.rehearsal.rows and usual:
+        # The cross-entropy is a mean over an answer's tokens, so each token of a long answer pulls less.
+        weight = float(min(max(round(TERSE_WEIGHT * TERSE_TOKENS / usual), 1), TERSE_WEIGHT))
+        chooser.propose({"distill.rehearsal.weight": weight}, "Rehearsal is weighted to balance answers of this length")
     # The teacher reads the question and the reference once per earlier turn.
     needed = (config.teacher.reference_turns + 1) * (prompt + answer) + config.longest_rollout
     longest_general = max(config.eval.ifeval_max_new_tokens, config.eval.general_max_new_tokens)
@@ -91,8 +99,8 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     chooser.propose({"learner.global_batch_size": batch}, f"There are {rows:,} rows")
 
     for_min_steps = min(MAX_EPOCHS, math.ceil(MIN_STEPS * learner.global_batch_size / rows))
-    if profile.kind in (AnswerKind.facts, AnswerKind.prose):
-        epochs = max(3, min(MEMORISING_EPOCHS, MEMORISING_EPOCHS * MEMORISED_ROWS // rows), for_min_steps)
+    if usual_epochs := MEMORISING_EPOCHS.get(profile.kind):
+        epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
         reason = f"A table of {profile.kind.value} is learned row by row"
         chooser.propose({"learner.epochs": epochs}, reason)
         if learner.epochs > 1 and epochs > 3 and config.distill.method is Method.raft:
