@@ -23,6 +23,7 @@ from raft_ray.distill.student import base_targets
 from raft_ray.distill.teacher import forward_passes, teacher_prompt
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.models.head import Pair
+from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow
 
 _IDLE: list[Pair] = [([0], [0])]
@@ -49,7 +50,7 @@ def score_with_base(
     passes: list[tuple[list[Trajectory], list[Pair]]] = []
     for part in by_batch.values():
         pairs = [(teacher_prompt(table, each.info.sample_id, config), each.token_ids.tolist()) for each in part]
-        for group in forward_passes(pairs, config.teacher.tokens):
+        for group in forward_passes(pairs, config.teacher.tokens, tree_depth(engine.module.model)):
             passes.append(([part[i] for i in group], [pairs[i] for i in group]))
     # Before the first pass: a rank that has none left would wait here for one that gathers.
     idle = most(len(passes)) - len(passes) if config.learner.zero_stage == 3 else 0

@@ -20,7 +20,7 @@ import logging
 import math
 from contextlib import suppress
 from dataclasses import replace
-from functools import partial
+from functools import cached_property, partial
 from pathlib import Path
 from time import monotonic
 from typing import Any, TypeVar
@@ -45,15 +45,18 @@ from actors.runtime.remote import ActorLost, DataLost, Hung, across_restarts, ro
 from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import Graphs, Keep
-from raft_ray.distill.losses import BudgetBalancer, make_balancer
+from raft_ray.distill.graph_room import GraphRoom, plan_graph_room
+from raft_ray.distill.losses import BudgetBalancer, EmaBalancer, make_balancer
 from raft_ray.distill.order import Phase, balanced_shards
 from raft_ray.distill.step import StepLosses, learning_rate, train_step
-from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, make_micro_batches
+from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_rehearsal, make_micro_batches
 from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.errors import RaftError
+from raft_ray.machine import this_machine
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
+from raft_ray.preflight import teacher_folder
 
 T = TypeVar("T")
 PATIENCE = 1.5
@@ -157,6 +160,10 @@ class Rank:
                 rows.append((row_in_epoch(self.table, info.sample_id.row, info.sample_id.epoch), sample))
             batches = self._micro_batches(rows, rehearsal=False)
             rehearsal = self._micro_batches(rows, rehearsal=True) if self.rehearses else []
+            if rehearsal:
+                joined = join_rehearsal(batches, rehearsal, learner.max_tokens_per_microbatch)
+                if not self.most(int(joined is None)) and joined is not None:  # All ranks join them, or none does.
+                    batches, rehearsal = [joined], []
             lr = learning_rate(learner, step, steps) * self.balancer.lr_factor
             for group in self.engine.optimizer.param_groups:
                 group["lr"] = lr
@@ -168,7 +175,7 @@ class Rank:
                 rehearsal=[each.to(self.device) for each in rehearsal],
                 rehearsal_weight=self.config.distill.rehearsal.weight * self.config.distill.rehearsal.every,
                 ranks=self.ranks,
-                keep_graph=learner.graphs is Graphs.keep_graph,
+                keep_graph=self._keeps_graphs(batches),
                 reduce=partial(self._reduced, step),
                 on_gradients=partial(clock.lap, "forward_backward"),
             )
@@ -280,6 +287,22 @@ class Rank:
         )
         return batches + [empty_micro_batch(scored=scored)] * (self.most(len(batches)) - len(batches))
 
+    def _keeps_graphs(self, batches: list[MicroBatch]) -> bool:
+        """Returns whether the step's graphs are kept until λ is known. All ranks decide alike."""
+        learner = self.config.learner
+        waits = self.config.uses_distillation and isinstance(self.balancer, EmaBalancer) and self.balancer.needs_losses
+        # The plan does not count what kept graphs would offload to the host.
+        if learner.graphs is not Graphs.auto or not waits or len(batches) == 1 or learner.offload:
+            return learner.graphs is Graphs.keep_graph
+        fits = self._graph_room.holds([batch.input_ids.numel() for batch in batches])
+        return not self.most(int(not fits))
+
+    @cached_property
+    def _graph_room(self) -> GraphRoom:
+        """Planning takes seconds, so it waits for the first step that has several micro-batches."""
+        teacher = teacher_folder(self.config, self.task.folder)
+        return plan_graph_room(self.config, self.task.folder, teacher, this_machine())
+
     def _reduced(self, step: int, sums: list[float]) -> list[float]:
         """The losses of all ranks; between the forward and the backward pass."""
         announce(self.name, "backward", step)
@@ -300,7 +323,8 @@ class Rank:
         return weights
 
     def _metrics(self, losses: StepLosses, batches: list[MicroBatch]) -> dict[str, Any]:
-        (tokens,) = self._sum([float(sum(batch.tokens for batch in batches))])
+        counts = sum(batch.tokens for batch in batches), sum(batch.input_ids.numel() for batch in batches)
+        tokens, input_tokens = self._sum([float(count) for count in counts])
         rehearsal: dict[str, float | None] = {}
         if self.rehearses and self.config.uses_rollouts:
             rehearsal = {"rehearsal_kl": losses.rehearsal, "drift": losses.drift}
@@ -316,6 +340,7 @@ class Rank:
             "ce_kl_ratio": losses.ce_kl_ratio,
             "student_mass": losses.topk_mass,
             "tokens": int(tokens),
+            "input_tokens": int(input_tokens),
             "grad_norm": float(self.engine.get_global_grad_norm()),
             "temperature": self.config.distill.temperature if self.config.uses_rollouts else None,
             **rehearsal,

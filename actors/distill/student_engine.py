@@ -59,7 +59,8 @@ def make_engine(config: Config, folder: str, universal: bool = False) -> Any:
     # DeepSpeed clips plain float32 too, but tells nobody the norm.
     plain = not half and learner.zero_stage == 0
     model = load_student(config, folder)
-    reads_trees = not on_gpu and learner.share_prompt is not False and enable_prefix_trees(model)
+    may_read_trees = learner.share_prompt is not False and not (on_gpu and (learner.dropout or learner.liger))
+    reads_trees = may_read_trees and enable_prefix_trees(model, on_gpu=on_gpu)
     logging.info("rows are laid out as %s", "prefix trees" if reads_trees else "padded sequences")
     trained = sum(parameter.numel() for parameter in model.parameters() if parameter.requires_grad)
     on_host = {"device": "cpu", "pin_memory": on_gpu}
@@ -104,6 +105,8 @@ def make_engine(config: Config, folder: str, universal: bool = False) -> Any:
         # Tensor by tensor: by itself DeepSpeed first moves the whole model to each GPU, which may not hold it.
         deepspeed.zero.Init(module=student, config_dict_or_path=settings)
     engine, *_ = deepspeed.initialize(model=student, optimizer=optimizer, config=settings)
+    if plain and torch.distributed.get_world_size() == 1:  # It would copy all gradients twice, to add nothing to them.
+        engine.enable_backward_allreduce = False
     for buffer in student.buffers():  # which it leaves where they are if the model is sharded
         buffer.data = buffer.to(engine.device)
     if half and learner.zero_stage > 0:

@@ -1,6 +1,6 @@
 """The teacher actor: the frozen original model, which reads the reference answer and scores the student's tokens.
 
-Holds no state but the model. Gets trajectories as an object reference and returns one object per row, so that
+A restart changes no result. Gets trajectories as an object reference and returns one object per row, so that
 learners fetch just their own rows and nothing passes through the pipeline.
 """
 
@@ -23,11 +23,13 @@ class TeacherActor:
         log_to_file(Path(run_dir), name)
         import torch
 
+        from raft_ray.distill.target_cache import cached_targets
         from raft_ray.distill.teacher import load_teacher
 
         use_threads(config.teacher.threads)
         self.name, self._config, self._table = name, config, table
         self._model = load_teacher(config, folder, on_gpu=config.teacher.num_gpus > 0)
+        self._cached = cached_targets(self._model, config, table)
         torch.set_grad_enabled(False)
 
     def ready(self) -> str:
@@ -41,13 +43,13 @@ class TeacherActor:
 
         announce(self.name, "scoring")
         start = time.perf_counter()
-        scored = score(
-            self._model,
-            [teacher_prompt(self._table, t.info.sample_id, self._config) for t in trajectories],
-            [t.token_ids for t in trajectories],
-            top_k=self._config.distill.top_k,
-            tokens=self._config.teacher.tokens,
-        )
+        prompts = [teacher_prompt(self._table, t.info.sample_id, self._config) for t in trajectories]
+        responses = [t.token_ids for t in trajectories]
+        if self._cached is not None:
+            scored = list(map(self._cached, map(tuple, prompts), (tuple(ids.tolist()) for ids in responses)))
+        else:
+            top_k, tokens = self._config.distill.top_k, self._config.teacher.tokens
+            scored = score(self._model, prompts, responses, top_k=top_k, tokens=tokens)
         samples = [Sample(t, ids, values) for t, (ids, values, _) in zip(trajectories, scored, strict=True)]
         infos = [sample.info(mass) for sample, (_, _, mass) in zip(samples, scored, strict=True)]
         return [(infos, time.perf_counter() - start), *samples]

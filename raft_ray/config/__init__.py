@@ -125,6 +125,11 @@ class Config:
         return self.uses_engines and self.rollout.sleep_mode
 
     @property
+    def merges_steps(self) -> bool:
+        """A single rollout actor samples the rows of several steps in one call."""
+        return self.sync.max_staleness > 0 and self.rollout.batch_rows is None and not self.sync.in_flight
+
+    @property
     def shares_gpus(self) -> bool:
         """These engines are on GPUs with processes of other roles."""
         return self.uses_engines and 0 < self.rollout.num_gpus < 1

@@ -135,3 +135,6 @@ class DistillConfig:
     """How many rewordings of each short question the original model writes before training. From the second epoch on,
     a row is asked in each wording that passed in turn, so that its answer is learned for more than one. The run
     folder's `rewordings.jsonl` lists them. 0 is off."""
+    ema_lag: bool = False
+    """Take λ from the moving averages up to the step before. This departs from Eq. 11, and saves the second forward
+    pass of a step whose graphs do not fit into memory together (`learner.graphs`)."""

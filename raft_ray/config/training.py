@@ -55,9 +55,11 @@ class Graphs(StrEnum):
 
     two_pass = "two_pass"
     """Forward every micro-batch without a graph for its losses, then again with one: least memory. Once is enough
-    where λ is known before (`distill.balance=budget` or `fixed`)."""
+    where λ is known before (`distill.balance=budget` or `fixed`, `distill.ema_lag`)."""
     keep_graph = "keep_graph"
     """Keep the graphs of all micro-batches until λ is known: fastest, memory grows with the batch."""
+    auto = "auto"
+    """Keep the graphs of each step for which the memory plan has room, and forward the other steps twice."""
 
 
 class Optimizer(StrEnum):
@@ -257,15 +259,15 @@ class LearnerConfig:
     schedule: Schedule = Schedule.constant
     """How the learning rate goes after the warm-up: `linear` and `cosine` fall to 0. With rehearsal, try `linear`."""
     max_tokens_per_microbatch: PositiveInt = 4096
-    """Tokens per micro-batch (padded)."""
+    """Tokens per micro-batch, counting padding, and counting a prefix that rows share once."""
     share_prompt: bool | None = None
     """Answer and response of a row share one pass over the prompt: less work. Null does so where a measurement at the
-    start finds that the model computes the same; true refuses a model that does not. On a CPU, learners and teachers
-    also compute a prefix that several rows have in common once, unless this is false."""
+    start finds that the model computes the same; true refuses a model that does not. Learners and teachers also
+    compute a prefix that several rows have in common once, unless this is false."""
     dropout: bool = False
     """Keep the dropout that the model's own config has. Without it, losses do not depend on chance or packing."""
     lora: LoraConfig = field(default_factory=LoraConfig)
-    graphs: Graphs = Graphs.two_pass
+    graphs: Graphs = Graphs.auto
     gradient_checkpointing: bool = False
     offload: list[Offload] = field(default_factory=list)
     """What lies in host memory: some of `optimizer`, `parameters`, `activations`. Less GPU memory, slower steps."""
@@ -298,7 +300,8 @@ class SyncConfig:
     """Section `sync`: how weights reach the engines, and how stale samples may be."""
 
     max_staleness: NonNegativeInt = 0
-    """Versions that a trajectory may be behind the step that trains on it; 0 is strictly on-policy."""
+    """Versions that a trajectory may be behind the step that trains on it; 0 is strictly on-policy. Above 0, a
+    single rollout actor samples all steps that the bound admits in one call, unless `rollout.batch_rows` is set."""
     backend: SyncBackend = SyncBackend.object_store
     checksum: bool = True
     """Compare the engine's weights with the learner's after every update."""

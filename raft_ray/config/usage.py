@@ -80,6 +80,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         ),
         (budget, "distill.balance=budget with distill.rehearsal.rows above 0", "distill.drift_budget"),
         (ema or budget, f"distill.balance=ema and {teacher}", "distill.ema_beta distill.max_lambda"),
+        (ema, f"distill.balance=ema and {teacher}", "distill.ema_lag"),
         (True, "", "distill.rehearsal.rows"),
         (rehearses, "rehearsal, as with distill.rehearsal.rows=4", "distill.rehearsal."),
         (rehearses and not config.invents_prompts, "rehearsal on distill.rehearsal.prompts", "distill.rehearsal.split"),

@@ -117,13 +117,34 @@ class Ledger:
             self._remaking.discard((batch.step, batch.index))
         return None
 
+    def take_admitted(self, *, waits: bool = False) -> RolloutBatch | None:
+        """Returns all rows that the staleness bound admits as one batch. A batch that came back goes first, alone.
+
+        Args:
+            waits: hand out no new rows while the learners have any left, so that the batch is as large as it can be.
+        """
+        if self._back:
+            return self.take(1)
+        if waits and self._version in self._records and not (self._cut and self._cut[0].step == self._version):
+            return None
+        parts: list[RolloutBatch] = []
+        while (part := self.take(1)) is not None:
+            parts.append(part)
+        if len(parts) < 2:
+            return parts[0] if parts else None
+        rows = tuple(each for part in parts for each in part.sample_ids)
+        return replace(parts[0], sample_ids=rows, merged=tuple(parts))
+
     def returned(self, batch: RolloutBatch) -> None:
         """Nobody works on `batch` any more, through no fault of its rows; it will be taken first."""
-        self._back.appendleft(batch)
+        self._back.extendleft(reversed(batch.parts))
 
     def failed(self, batch: RolloutBatch) -> list[int]:
         """An engine died on `batch`: it will be taken again, as a whole or row by row. Returns the rows that are now
         quarantined: a single one that an engine has died on alone, else none."""
+        if batch.merged:  # Its steps go on one by one, which shows whose rows are at fault.
+            self.returned(batch)
+            return []
         if batch.step not in self._records:
             return []
         failures = batch.failures + 1
@@ -144,21 +165,21 @@ class Ledger:
 
     def generated(self, batch: RolloutBatch, lengths: Iterable[int]) -> None:
         """The rollout batch's rows have these lengths, responses included; they go to a teacher now."""
-        record = self._records.get(batch.step)
-        if record is None:
-            return
-        for sample_id, length in zip(batch.sample_ids, lengths, strict=True):
-            record.lengths.setdefault(sample_id, length)
+        by_id = dict(zip(batch.sample_ids, lengths, strict=True))
+        for part in batch.parts:
+            if record := self._records.get(part.step):
+                for sample_id in part.sample_ids:
+                    record.lengths.setdefault(sample_id, by_id[sample_id])
 
     def scored(self, batch: RolloutBatch, samples: Iterable[tuple[SampleInfo, Any]]) -> None:
         """The batch's samples are ready for the learners; of a batch made again, those that were missing."""
-        record = self._records.get(batch.step)
-        if record is None:
-            return
+        part_of = {each: part for part in batch.parts for each in part.sample_ids}
         for info, sample in samples:
-            if info.sample_id in record.missing:
+            part = part_of[info.sample_id]
+            record = self._records.get(part.step)
+            if record is not None and info.sample_id in record.missing:
                 record.missing.remove(info.sample_id)
-                record.samples[info.sample_id] = info, sample, batch
+                record.samples[info.sample_id] = info, sample, part
                 self.capacity.scored(1)
         self._remaking.discard((batch.step, batch.index))
 

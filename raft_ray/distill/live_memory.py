@@ -23,6 +23,7 @@ from torch.nn import functional
 from torch.utils._python_dispatch import TorchDispatchMode
 from torch.utils._pytree import tree_leaves, tree_map_only
 
+from raft_ray.distill.head_products import CHUNK_SIZE
 from raft_ray.distill.losses import sft_loss, topk_kl_from_hidden
 from raft_ray.distill.teacher import top_logprobs
 from raft_ray.models.head import Head, last_hidden
@@ -117,6 +118,7 @@ def training_bytes(
     shared: bool,
     keeps: bool = True,
     host: HostTensors | None = None,
+    chunk_size: int = CHUNK_SIZE,
 ) -> int:
     """The most that a micro-batch's forward and backward pass hold beside the parameters.
 
@@ -127,6 +129,7 @@ def training_bytes(
         shared: rows bring their own mask (`learner.share_prompt`).
         keeps: gradients stay, in the parameters' dtype; else each is gone as soon as it is there.
         host: takes the model's saved tensors, which do not count.
+        chunk_size: positions that have logits at once.
 
     Raises whatever a model raises that needs values, such as one that routes tokens to experts.
     """
@@ -143,11 +146,11 @@ def training_bytes(
         head, half = Head.of(model), hidden.shape[0] // 2 if top_k else hidden.shape[0]
         weight = torch.empty(half, device="meta")
         labels = torch.empty(half, dtype=torch.long, device="meta")
-        loss = sft_loss(hidden[:half], head.weight, labels, weight, head=head)
+        loss = sft_loss(hidden[:half], head.weight, labels, weight, chunk_size, head)
         if top_k:
             ids = torch.empty(half, min(top_k, head.rows), dtype=torch.int32, device="meta")
             values = torch.empty(ids.shape, dtype=torch.float16, device="meta")
-            loss = loss + topk_kl_from_hidden(hidden[-half:], head.weight, ids, values, weight, 1.0, head=head)
+            loss = loss + topk_kl_from_hidden(hidden[-half:], head.weight, ids, values, weight, 1.0, chunk_size, head)
         loss.backward()
 
     try:

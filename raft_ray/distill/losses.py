@@ -9,18 +9,17 @@ whole batch.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable
 from functools import partial
 
 import torch
 from torch import Tensor
-from torch.utils.checkpoint import checkpoint
 
 from raft_ray.config import Balance, DistillConfig, Loss
+from raft_ray.distill.head_products import CHUNK_SIZE, prefers_sparse, selected_logits, sum_over_chunks
 from raft_ray.models.head import Head
 
-CHUNK_SIZE = 256
-"""Positions that have logits over the whole vocabulary at once."""
+MASS_POSITIONS = 64
+"""Where the KL is computed from sparse products, the mass is estimated from this many positions."""
 EAFT_TOP_K = 20
 """Of the student's tokens, how many EAFT's entropy is of."""
 
@@ -118,8 +117,19 @@ def measured_kl(
     probability of the teacher's set under the student (mass). `loss_weight`, [n] float, takes the place of
     `token_weight` in the loss alone, so that the drift stays in nats per token."""
     weights = token_weight, token_weight if loss_weight is None else loss_weight
-    kl = partial(_weighted_kl, temperature)
-    return _in_chunks(kl, head, chunk_size, hidden, teacher_ids, teacher_logprobs, *weights)
+    if not prefers_sparse(head, teacher_ids.shape[-1]):
+        kl = partial(_weighted_kl, temperature)
+        return sum_over_chunks(kl, head, chunk_size, hidden, teacher_ids, teacher_logprobs, *weights)
+    loss, drift = _selected_kl(temperature, selected_logits(head, hidden, teacher_ids), teacher_logprobs, *weights)
+    with torch.no_grad():
+        counted = token_weight.nonzero()[:, 0]
+        sample, weight = counted, token_weight[counted]
+        if len(counted) > MASS_POSITIONS:  # Each position is drawn in proportion to its weight.
+            share = weight.sum() / MASS_POSITIONS
+            sample = counted[torch.searchsorted(weight.cumsum(0), (torch.arange(MASS_POSITIONS) + 0.5) * share)]
+            weight = share.expand(MASS_POSITIONS)
+        mass = _weighted_mass(head.logits(hidden[sample]), teacher_ids[sample], teacher_logprobs[sample], weight)
+    return torch.stack([loss, drift, mass])
 
 
 def _weighted_kl(
@@ -131,10 +141,27 @@ def _weighted_kl(
     loss_weight: Tensor,
 ) -> Tensor:
     """`measured_kl` of logits [..., V]."""
+    selected = logits.gather(-1, teacher_ids.long())
+    loss, drift = _selected_kl(temperature, selected, teacher_logprobs, token_weight, loss_weight)
+    return torch.stack([loss, drift, _weighted_mass(logits, teacher_ids, teacher_logprobs, token_weight)])
+
+
+@torch.no_grad()
+def _weighted_mass(logits: Tensor, teacher_ids: Tensor, teacher_logprobs: Tensor, token_weight: Tensor) -> Tensor:
+    """Returns the weighted sum of the probability that logits [..., V] give the teacher's tokens."""
+    probabilities = logits.float().softmax(-1).gather(-1, teacher_ids.long())
+    counts = (teacher_logprobs != -math.inf) & (token_weight != 0).unsqueeze(-1)
+    return (token_weight * torch.where(counts, probabilities, 0.0).sum(-1)).sum()
+
+
+def _selected_kl(
+    temperature: float, selected: Tensor, teacher_logprobs: Tensor, token_weight: Tensor, loss_weight: Tensor
+) -> tuple[Tensor, Tensor]:
+    """Returns the loss and the drift, given the student's logits [..., K] of the teacher's tokens."""
     # A position that does not count may hold anything, NaN included: it must touch neither value nor gradient.
     keep = (token_weight != 0).unsqueeze(-1)
     teacher = torch.where(keep, teacher_logprobs.float(), 0.0)
-    student = torch.where(keep, logits.gather(-1, teacher_ids.long()).float(), 0.0)
+    student = torch.where(keep, selected.float(), 0.0)
     padded = teacher == -math.inf
     # Low enough to have no probability; the difference of two infinities would be no number.
     teacher, student = (each.masked_fill(padded, -1e9) for each in (teacher, student))
@@ -147,9 +174,7 @@ def _weighted_kl(
 
     loss = temperature**2 * kl(temperature, loss_weight)
     with torch.no_grad():
-        mass = (student.logsumexp(-1) - logits.logsumexp(-1)).exp()
-        drift, mean_mass = kl(1.0, token_weight), (token_weight * mass).sum()
-    return torch.stack([loss, drift, mean_mass])
+        return loss, kl(1.0, token_weight)
 
 
 def sft_loss(
@@ -178,7 +203,7 @@ def sft_loss(
         tensor(1.3863)
     """
     cross_entropy = partial(_weighted_cross_entropy, loss)
-    return _in_chunks(cross_entropy, head or Head(head_weight), chunk_size, hidden, labels, token_weight)
+    return sum_over_chunks(cross_entropy, head or Head(head_weight), chunk_size, hidden, labels, token_weight)
 
 
 def _weighted_cross_entropy(loss: Loss, logits: Tensor, labels: Tensor, token_weight: Tensor) -> Tensor:
@@ -189,20 +214,6 @@ def _weighted_cross_entropy(loss: Loss, logits: Tensor, labels: Tensor, token_we
         top = logits.detach().topk(min(EAFT_TOP_K, logits.shape[-1])).values.log_softmax(-1)
         token_weight = token_weight * -(top.exp() * top).sum(-1) / math.log(EAFT_TOP_K)
     return (losses * token_weight).sum()
-
-
-def _in_chunks(loss: Callable[..., Tensor], head: Head, chunk_size: int, hidden: Tensor, *others: Tensor) -> Tensor:
-    """The sum of a loss of logits over positions, of which `others` hold more. Each chunk's [chunk_size, V] logits are
-    made again in the backward pass instead of being kept."""
-
-    def of(hidden: Tensor, *others: Tensor) -> Tensor:
-        return loss(head.logits(hidden), *others)
-
-    total = hidden.new_zeros((), dtype=torch.float32)
-    for start in range(0, len(hidden), chunk_size):
-        part = (each[start : start + chunk_size] for each in (hidden, *others))
-        total = total + checkpoint(of, *part, use_reentrant=False)
-    return total
 
 
 class Balancer:
@@ -238,6 +249,7 @@ class EmaBalancer(Balancer):
         beta: β in [0, 1).
         eps: ε.
         max_lambda: cap on λ; a KL near 0 makes the ratio explode.
+        lags: a step takes the λ of the step before, which departs from Eq. 11. The first step has its own.
 
     Example:
         >>> balancer = EmaBalancer(beta=0.5)
@@ -247,12 +259,15 @@ class EmaBalancer(Balancer):
 
     _kept = ("steps", "sft", "kl")
 
-    def __init__(self, beta: float = 0.9, eps: float = 1e-8, max_lambda: float | None = None) -> None:
+    def __init__(
+        self, beta: float = 0.9, eps: float = 1e-8, max_lambda: float | None = None, lags: bool = False
+    ) -> None:
         if not 0 <= beta < 1:
             raise ValueError(f"beta={beta}: must be in [0, 1)")
         super().__init__(0.0)
         self.beta = beta
         self.eps = eps
+        self.lags = lags
         self.max_lambda: float | None = math.inf if max_lambda is None else max_lambda
         self.steps, self.sft, self.kl = 0, 0.0, 0.0
 
@@ -264,6 +279,15 @@ class EmaBalancer(Balancer):
         self.steps += 1
         self.sft = self.beta * self.sft + (1 - self.beta) * sft
         self.kl = self.beta * self.kl + (1 - self.beta) * kl
+        return self.ratio()
+
+    @property
+    def needs_losses(self) -> bool:
+        """Whether the next step's λ depends on that step's own losses."""
+        return not (self.lags and self.steps)
+
+    def ratio(self) -> float:
+        """Returns λ from the averages so far. At least one step must have been taken in."""
         correction = 1 - self.beta**self.steps
         ratio = (self.sft / correction) / (self.kl / correction + self.eps)
         return ratio if self.max_lambda is None else min(ratio, self.max_lambda)
@@ -335,5 +359,5 @@ def make_balancer(config: DistillConfig) -> Balancer:
     if config.balance is Balance.budget:
         return BudgetBalancer(config.drift_budget, config.ema_beta, config.max_lambda)
     if config.balance is Balance.ema:
-        return EmaBalancer(config.ema_beta, max_lambda=config.max_lambda)
+        return EmaBalancer(config.ema_beta, max_lambda=config.max_lambda, lags=config.ema_lag)
     return Balancer(config.fixed_lambda)

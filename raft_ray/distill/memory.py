@@ -30,6 +30,7 @@ import torch
 
 from raft_ray import models
 from raft_ray.config import Balance, Config, Dtype, Graphs, Offload, Optimizer, SyncBackend
+from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.learner_memory import PACKED_BYTES, LearnerBytes, learner_bytes
 from raft_ray.distill.live_memory import HostTensors, LiveTensors, scoring_bytes, training_bytes
 from raft_ray.distill.order import Phase
@@ -108,6 +109,8 @@ class Plan:
     devices: list[Device]
     most: dict[str, int] = field(default_factory=dict)
     """Key -> the largest value of it that fits beside all else; 0 where none does."""
+    bytes_per_token: float | None = None
+    """What one more token adds to a learner's graph; None if its passes were not counted."""
 
 
 Peaks = list[tuple[int, int]]
@@ -166,6 +169,9 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
         computes=False,
     )
     plan = Plan(total, trained, _devices(config, needs, on_host, machine, total))
+    if peaks := lines.get("learner"):
+        (few, small), (many, large) = peaks[-2:]
+        plan = replace(plan, bytes_per_token=(large - small) / (many - few))
     for role, key in (("learner", "learner.max_tokens_per_microbatch"), ("teacher", "teacher.tokens")):
         line = lines.get(role)
         if line is None or (role == "learner" and _keeps_graphs(config)):
@@ -269,7 +275,10 @@ def _training(config: Config, model: Any, tokens: int, length: int, held: Learne
     host = HostTensors() if config.learner.num_gpus and Offload.activations in config.learner.offload else None
     shared = config.uses_distillation and config.learner.share_prompt is not False
     top_k = config.distill.top_k if config.uses_rollouts else None
-    found = training_bytes(model, tokens, length=length, top_k=top_k, shared=shared, keeps=held.left > 0, host=host)
+    chunk = chunk_positions(Head.of(model), on_gpu=config.learner.num_gpus > 0)
+    found = training_bytes(
+        model, tokens, length=length, top_k=top_k, shared=shared, keeps=held.left > 0, host=host, chunk_size=chunk
+    )
     return max(0, found - held.left) + held.beside, host.bytes if host else 0
 
 

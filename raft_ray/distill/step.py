@@ -5,7 +5,7 @@ from the steps before, and none without distillation. λ of `EmaBalancer` needs 
 gradient that it weighs. So the micro-batches are first forwarded for their losses; after one all-reduce of two numbers
 every rank has the same λ; then the gradients are taken, λ a constant. `two_pass` forwards without a graph first and
 again with one (about a third more work), from the same random state, so that dropout hides the same; `keep_graph` keeps
-all graphs, as is always done with a single micro-batch.
+all graphs, as is always done with a single micro-batch. With `distill.ema_lag`, λ is known from the step before.
 
 Rehearsal rows add their part, of known weight: `L = L_SFT + λ L_KL + w L_rehearsal`, or under a drift budget
 `L = L_SFT + λ (L_KL + w L_rehearsal)`. Either way the gradient is exactly that of the whole batch.
@@ -25,7 +25,7 @@ from torch import Tensor
 
 from raft_ray.config import LearnerConfig, Schedule
 from raft_ray.distill.losses import Balancer, BudgetBalancer, EmaBalancer
-from raft_ray.distill.student import MicroBatch
+from raft_ray.distill.student import MEASURES, MicroBatch
 from raft_ray.errors import RaftError
 
 
@@ -69,7 +69,7 @@ def train_step(
 
     Args:
         engine: `engine(batch)` gives `[4]`, the batch's weighted (SFT, KL, drift, mass), of which only the first two
-            have gradients; it averages these over `ranks`.
+            have gradients; it averages these over `ranks`. Four more follow if rehearsal rows have joined the batch.
         batches: this rank's micro-batches of rows with answers.
         balancer: gives λ, from the losses of these rows alone; a drift budget gives it from the drift of the steps
             before, to methods without distillation too, and takes in this step's.
@@ -83,22 +83,23 @@ def train_step(
     """
     # ZeRO frees its gradients' buffer after each step. Activations that settle in that block would make it need two.
     torch.cuda.empty_cache()
-    own, rehearsed = [0.0] * 4, [0.0] * 4
+    measured = [0.0] * (2 * MEASURES)  # The sums of the rows with answers, then those of the rehearsal rows.
+    rehearses = bool(rehearsal) or any(batch.rehearsal is not None for batch in batches)
     uses_distillation = any(batch.responses is not None for batch in batches)
     budget = balancer if isinstance(balancer, BudgetBalancer) else None
     if budget:
         rehearsal_weight *= budget.weight
 
-    def counted(batch: MicroBatch, sums: list[float] = own) -> Tensor:
+    def counted(batch: MicroBatch, first: int = 0) -> Tensor:
         losses = engine(batch)
-        for i, value in enumerate(losses.detach().tolist()):
-            sums[i] += value
+        for i, value in enumerate(losses.detach().tolist(), first):
+            measured[i] += value
         return losses
 
     for batch in rehearsal:
         # One of the two is 0: such rows are sampled for the KL, or replayed for the cross-entropy. The engine averages
         # over ranks; the losses are parts of a sum.
-        engine.backward(rehearsal_weight * counted(batch, rehearsed)[:2].sum() * ranks)
+        engine.backward(rehearsal_weight * counted(batch, MEASURES)[:2].sum() * ranks)
 
     def again(batch: MicroBatch, state: dict[str, Tensor]) -> Tensor:
         set_random_state(state)
@@ -106,7 +107,7 @@ def train_step(
 
     def reduced() -> list[float]:
         """The step's sums, before an update is made of them."""
-        sft, kl, _, mass, replayed, sampled, drift, _ = reduce(own + rehearsed)
+        sft, kl, _, mass, replayed, sampled, drift, _ = reduce(list(measured))
         sums = {"sft": sft, "kl": kl, "mass": mass, "rehearsal": replayed + sampled, "drift": drift}
         if wrong := ", ".join(f"{name}={value}" for name, value in sums.items() if not math.isfinite(value)):
             raise RaftError(f"losses must be finite, got {wrong}; lower learner.lr")
@@ -115,8 +116,12 @@ def train_step(
     # Each graph is made when its gradient is taken, and gone before the next.
     graphs: Iterable[Tensor] = map(counted, batches)
     totals: list[float] = []
-    weight = balancer.weight
-    if uses_distillation and isinstance(balancer, EmaBalancer):
+    ema = balancer if uses_distillation and isinstance(balancer, EmaBalancer) else None
+    if ema is None:
+        weight = balancer.weight
+    elif not ema.needs_losses:
+        weight = ema.ratio()
+    else:
         keeps = keep_graph or len(batches) == 1
         first, states = [], []
         with torch.set_grad_enabled(keeps):
@@ -125,11 +130,14 @@ def train_step(
                 first.append(counted(batch))
         graphs = (first.pop(0) for _ in batches) if keeps else map(again, batches, states)
         totals = reduced()
-        weight = balancer.update(*totals[:2])
+        weight = ema.update(*totals[:2])
     for losses in graphs:
-        engine.backward((losses[0] + weight * losses[1]) * ranks)
+        joined_rehearsal = losses[MEASURES : MEASURES + 2].sum()
+        engine.backward((losses[0] + weight * losses[1] + rehearsal_weight * joined_rehearsal) * ranks)
     sft, kl, mass, general, drift = totals or reduced()
-    if budget and rehearsal:
+    if ema and not totals:
+        ema.update(sft, kl)
+    if budget and rehearses:
         budget.update(drift)
     on_gradients()
     engine.step()
@@ -139,8 +147,8 @@ def train_step(
         kl=kl if uses_distillation else None,
         weight=weight if uses_distillation or budget else None,
         topk_mass=mass if uses_distillation else None,
-        rehearsal=general if rehearsal else None,
-        drift=drift if rehearsal else None,
+        rehearsal=general if rehearses else None,
+        drift=drift if rehearses else None,
     )
 
 

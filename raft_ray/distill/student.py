@@ -7,11 +7,11 @@ apart:                           prompt | answer ŷ                   two sequen
                                  prompt | response z
 ```
 
-On a CPU, a model that can read a prefix tree (`raft_ray.models.prefix_tree`) gets one in place of the shared layout.
+A model that can read a prefix tree (`raft_ray.models.prefix_tree`) gets one in place of the shared layout.
 Rows then also share what they have in common with each other, such as a system prompt, and nothing is padded.
 
 A rehearsal row is prompt and response, or prompt and replayed answer, in either layout. Micro-batches hold rows of one
-kind.
+kind, unless `join_rehearsal` has put a whole step into one tree.
 
 Both layouts give the same losses where all that a layer knows of a sequence is who sees whom and at which position;
 `sharing_error` measures on a row whether that is so. Sharing saves the prompt's second pass. The losses are computed
@@ -24,9 +24,9 @@ Shapes: B sequences, L padded tokens, n predicting positions of all rows in one 
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from contextlib import nullcontext
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import partial
 from typing import Any, NamedTuple
 
@@ -36,17 +36,20 @@ from torch.autograd.graph import save_on_cpu
 from torch.utils._pytree import tree_map_only
 
 from raft_ray.config import Config, Dtype, Loss
+from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.losses import front_loaded, measured_kl, sft_loss
 from raft_ray.distill.teacher import TopK, targets
 from raft_ray.distill.trajectory import Sample
 from raft_ray.models.adapters import adapter_off, add_adapter, load_adapter
 from raft_ray.models.head import Head, Pair, decoder_of, last_hidden, micro_batches, pad_right
 from raft_ray.models.load_checks import attend_by, checkpoint_layers
-from raft_ray.models.prefix_tree import PrefixTree, build_tree, tree_hidden
+from raft_ray.models.prefix_tree import PrefixTree, build_tree, merge_trees, tree_groups, tree_hidden
 from raft_ray.models.prompts import EncodedRow
 
 SDPA_FLOAT32 = "sdpa_float32"
 """What transformers calls it (`attn_implementation`)."""
+MEASURES = 4
+"""The student returns this many numbers for each kind of rows: cross-entropy, KL, drift and mass."""
 
 
 def training_dtype(config: Config) -> torch.dtype:
@@ -138,14 +141,28 @@ class MicroBatch:
     """Of the responses: the teacher's ids, [n, K] int32, and its log-probabilities, [n, K] float16."""
     tree: PrefixTree | None = None
     """The tree whose flat sequence `input_ids` is, if the rows are laid out as one."""
+    rehearsal: MicroBatch | None = None
+    """Rehearsal rows whose positions lie in the same tree."""
 
     def to(self, device: torch.device) -> MicroBatch:
-        return MicroBatch(**tree_map_only(Tensor, lambda each: each.to(device), vars(self)))
+        moved = MicroBatch(**tree_map_only(Tensor, lambda each: each.to(device), vars(self)))
+        moved.rehearsal = self.rehearsal.to(device) if self.rehearsal else None
+        return moved
+
+    @property
+    def parts(self) -> list[MicroBatch]:
+        """The batch itself, followed by the rehearsal rows that have joined it."""
+        return [self, self.rehearsal] if self.rehearsal else [self]
+
+    @property
+    def positions(self) -> list[Positions]:
+        """For each part, the positions of its answers and then those of its responses, if it has any."""
+        return [at for part in self.parts for at in (part.answers, part.responses) if at is not None]
 
     @property
     def tokens(self) -> int:
         """Positions that carry a loss."""
-        return sum(int((part.weight > 0).sum()) for part in (self.answers, self.responses) if part is not None)
+        return sum(int((at.weight > 0).sum()) for at in self.positions)
 
 
 class Student(nn.Module):
@@ -168,17 +185,22 @@ class Student(nn.Module):
         """The weighted losses; or what a function makes of the student."""
         if not isinstance(batch, MicroBatch):
             return batch(self)
+        hidden = iter(self.hidden(batch))
+        return torch.cat([self._losses(part, hidden) for part in batch.parts])
+
+    def _losses(self, part: MicroBatch, hidden: Iterator[Tensor]) -> Tensor:
+        """Returns the `MEASURES` of one kind of rows, whose hidden states come next in `hidden`."""
         head = Head.of(self.model)
-        answers, *responses = self.hidden(batch)
-        sft = sft_loss(answers, head.weight, batch.labels, batch.answers.loss_weight, head=head, loss=self.loss)
-        if batch.responses is None or batch.targets is None:
-            return torch.stack([sft, *torch.zeros(3, device=sft.device)])
-        at = batch.responses
-        kl = measured_kl(responses[0], head, *batch.targets, at.weight, self.temperature, loss_weight=at.loss_weight)
+        chunk = chunk_positions(head, on_gpu=part.labels.is_cuda)
+        sft = sft_loss(next(hidden), head.weight, part.labels, part.answers.loss_weight, chunk, head, self.loss)
+        if part.responses is None or part.targets is None:
+            return torch.stack([sft, *torch.zeros(MEASURES - 1, device=sft.device)])
+        at = part.responses
+        kl = measured_kl(next(hidden), head, *part.targets, at.weight, self.temperature, chunk, at.loss_weight)
         return torch.cat([sft[None], kl])
 
     def hidden(self, batch: MicroBatch) -> list[Tensor]:
-        """[n, D] that predict the answers' tokens, and [n, D] that predict the responses', if there are any."""
+        """Returns the hidden states, [n, D], at each of `batch.positions`."""
         mask = batch.attention
         if mask is not None and self.model.config._attn_implementation == "eager":
             # A model's own attention adds its mask, and would take a bool for 0 and 1.
@@ -187,7 +209,7 @@ class Student(nn.Module):
         # Checkpointed layers save their inputs where this sees it, too.
         with save_on_cpu(pin_memory=batch.input_ids.is_cuda) if self.offloads else nullcontext():
             if batch.tree is not None:
-                hidden_BLD = tree_hidden(self.model, batch.tree)
+                hidden_BLD = tree_hidden(self.model, batch.tree, batch.input_ids.device)
             else:
                 hidden_BLD = last_hidden(
                     self.model, batch.input_ids, attention_mask=mask, position_ids=batch.position_ids
@@ -195,7 +217,7 @@ class Student(nn.Module):
         # A token of a tree may be picked several times. On a CPU, only `index_select` adds up its gradients in a fixed
         # order, which a resumed run needs to equal a whole one.
         length = hidden_BLD.shape[1]
-        wanted = [at.sequences * length + at.columns for at in (batch.answers, batch.responses) if at is not None]
+        wanted = [at.sequences * length + at.columns for at in batch.positions]
         return [hidden_BLD.flatten(0, 1).index_select(0, indices) for indices in wanted]
 
 
@@ -251,23 +273,23 @@ def make_micro_batches(
         tokens: padded tokens per micro-batch (a longer row stands alone).
         share_prompt: the layout, see above.
         front_load: for rehearsal rows alone, see `front_loaded`.
-        tree_depth: a micro-batch is laid out as a prefix tree unless one of its rows has more tokens than this.
+        tree_depth: the rows are laid out as prefix trees unless one of them has more tokens than this.
     """
     responses = [s.trajectory.token_ids.tolist() for s in samples] if samples is not None else None
-    lengths = []
+    lengths = [
+        len(row.prompt) + len(row.answer) + (len(responses[i]) if responses else 0) for i, row in enumerate(rows)
+    ]
+    as_trees = max(lengths, default=0) <= tree_depth
     for i, row in enumerate(rows):
-        answer, response = len(row.answer), len(responses[i]) if responses else 0
-        together = len(row.prompt) + answer + response
-        apart = 2 * (len(row.prompt) + max(answer, response))
-        lengths.append(together if share_prompt or not responses or row.rehearses else apart)
+        if responses and not (as_trees or share_prompt or row.rehearses):
+            lengths[i] = 2 * (len(row.prompt) + max(len(row.answer), len(responses[i])))
+    groups = tree_groups([row.prompt for row in rows], lengths, tokens) if as_trees else micro_batches(lengths, tokens)
     batches = []
-    for group in micro_batches(lengths, tokens):
+    for group in groups:
         replies = None if responses is None else [responses[i] for i in group]
         rehearses = rows[group[0]].rehearses
         shared = share_prompt and replies is not None and not rehearses
-        pack: Callable[..., MicroBatch] = partial(_pack, shared=shared)
-        if lengths[group[0]] <= tree_depth:  # A group's first row is its longest.
-            pack = _pack_tree
+        pack: Callable[..., MicroBatch] = _pack_tree if as_trees else partial(_pack, shared=shared)
         batch = pack([rows[i] for i in group], replies, total, front_load=front_load if rehearses else 0.0)
         if samples is not None:
             # A copy: the object store's memory is read-only.
@@ -275,6 +297,25 @@ def make_micro_batches(
             batch.targets = ids, torch.cat([torch.from_numpy(samples[i].teacher_logprobs.copy()) for i in group])
         batches.append(batch)
     return batches
+
+
+def join_rehearsal(batches: Sequence[MicroBatch], rehearsal: Sequence[MicroBatch], tokens: int) -> MicroBatch | None:
+    """Returns one micro-batch with both kinds of rows, or None unless they fit into one tree of `tokens` tokens."""
+    trees = [batch.tree for batch in (*batches, *rehearsal) if batch.tree is not None]
+    if not (len(batches) == len(rehearsal) == 1 and len(trees) == 2):
+        return None
+    tree, places = merge_trees(trees)
+    if tree.input_ids.numel() > tokens:
+        return None
+
+    def moved(batch: MicroBatch, place_N: Tensor) -> MicroBatch:
+        batch = replace(batch, input_ids=tree.input_ids, tree=tree)
+        batch.answers = batch.answers._replace(columns=place_N[batch.answers.columns])
+        if batch.responses is not None:
+            batch.responses = batch.responses._replace(columns=place_N[batch.responses.columns])
+        return batch
+
+    return replace(moved(batches[0], places[0]), rehearsal=moved(rehearsal[0], places[1]))
 
 
 def empty_micro_batch(*, scored: bool) -> MicroBatch:

@@ -16,10 +16,10 @@ from torch import Tensor
 
 from raft_ray import models
 from raft_ray.config import Config
-from raft_ray.distill.losses import CHUNK_SIZE
+from raft_ray.distill.head_products import CHUNK_SIZE
 from raft_ray.distill.order import SampleId
 from raft_ray.models.head import Head, Pair, micro_batches
-from raft_ray.models.prefix_tree import enable_prefix_trees, predicting_hidden
+from raft_ray.models.prefix_tree import enable_prefix_trees, predicting_hidden, tree_depth, tree_groups
 from raft_ray.models.prompts import EncodedRow, row_in_epoch
 
 PADDING = 256
@@ -32,10 +32,9 @@ TopK = tuple[np.ndarray, np.ndarray, float]
 def load_teacher(config: Config, folder: str, *, on_gpu: bool) -> Any:
     """Returns the frozen model in `folder`, ready to score on its device. Raises `ModelError`."""
     model: Any = models.load_model(folder, config.model)
-    model = model.to("cuda" if on_gpu else "cpu").eval().requires_grad_(False)
-    if not on_gpu and config.learner.share_prompt is not False:
-        enable_prefix_trees(model)
-    return model
+    if config.learner.share_prompt is not False:
+        enable_prefix_trees(model, on_gpu=on_gpu)
+    return model.to("cuda" if on_gpu else "cpu").eval().requires_grad_(False)
 
 
 def teacher_prompt(table: Mapping[int, EncodedRow], sample: SampleId, config: Config) -> list[int]:
@@ -47,10 +46,13 @@ def teacher_prompt(table: Mapping[int, EncodedRow], sample: SampleId, config: Co
     return row.prompt if random.random() < config.teacher.reference_dropout else row.teacher_prompt
 
 
-def forward_passes(pairs: Sequence[Pair], tokens: int) -> Iterator[list[int]]:
+def forward_passes(pairs: Sequence[Pair], tokens: int, depth: int = 0) -> Iterator[list[int]]:
     """Indices of the rows that are read together, in at most `tokens` padded tokens. Rehearsal rows are often twice as
-    long as those of the domain, which are not padded to their length."""
-    return micro_batches([len(prompt) + len(response) for prompt, response in pairs], tokens, padding=PADDING)
+    long as those of the domain, which are not padded to their length. `depth` is the model's `tree_depth`."""
+    lengths = [len(prompt) + len(response) for prompt, response in pairs]
+    if max(lengths, default=0) <= depth:
+        return tree_groups([prompt for prompt, _ in pairs], lengths, tokens)
+    return micro_batches(lengths, tokens, padding=PADDING)
 
 
 def targets(model: Any, pairs: Sequence[Pair], top_k: int) -> list[TopK]:
@@ -78,7 +80,7 @@ def score(
     `tokens`: padded tokens per forward pass. `model`, `top_k`: as for `targets`."""
     pairs = [(list(prompt), response.tolist()) for prompt, response in zip(prompts, responses, strict=True)]
     found: dict[int, TopK] = {}
-    for group in forward_passes(pairs, tokens):
+    for group in forward_passes(pairs, tokens, tree_depth(model)):
         found |= zip(group, targets(model, [pairs[i] for i in group], top_k), strict=True)
     return [found[i] for i in range(len(pairs))]
 
@@ -87,8 +89,7 @@ def top_logprobs(hidden_nD: Tensor, head: Head, kept: int) -> tuple[Tensor, Tens
     """Each position's `kept` likeliest tokens, [n, K] int32, and their log-probabilities, [n, K] float32."""
     ids, values = [], []
     for part in hidden_nD.split(CHUNK_SIZE):
-        logits = head.logits(part)
-        top = logits.topk(kept, dim=-1)
+        top = head.logits(part).log_softmax(-1).topk(kept, dim=-1)
         ids.append(top.indices.to(torch.int32))
-        values.append(top.values - logits.logsumexp(-1, keepdim=True))
+        values.append(top.values)
     return torch.cat(ids), torch.cat(values)

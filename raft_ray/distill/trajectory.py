@@ -27,6 +27,13 @@ class RolloutBatch:
     sample_ids: tuple[SampleId, ...]
     failures: int = 0
     """Engines that died on these rows."""
+    merged: tuple[RolloutBatch, ...] = ()
+    """The batches of several steps whose rows these are, if they are sampled in one call. `step` is the earliest."""
+
+    @property
+    def parts(self) -> tuple[RolloutBatch, ...]:
+        """The batch's rows, step by step."""
+        return self.merged or (self,)
 
     def __str__(self) -> str:
         return f"rollout batch {self.index} of step {self.step}"

@@ -61,7 +61,11 @@ class Head:
 
     def logits(self, hidden: Tensor) -> Tensor:
         """[n, D] to float32 logits [n, V]; the product is in the weight's dtype."""
-        logits = nn.functional.linear(hidden.to(self.weight.dtype), self.weight, self.bias).float()
+        return self.scaled(nn.functional.linear(hidden.to(self.weight.dtype), self.weight, self.bias))
+
+    def scaled(self, products: Tensor) -> Tensor:
+        """Turns outputs of the linear layer into float32 logits."""
+        logits = products.float()
         logits = logits if self.scale == 1 else logits * self.scale
         return logits if self.softcap is None else self.softcap * torch.tanh(logits / self.softcap)
 

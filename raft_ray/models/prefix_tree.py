@@ -7,20 +7,17 @@ sequences     a b c d         flat sequence   a b c d e f g
 ```
 
 The sequences form a tree whose nodes, in depth-first order, are the tokens of one flat sequence. Only attention needs
-to know that: token q attends to token k if `k <= q < end[k]`. Queries are taken in blocks, and the keys of a block are
-its own tokens and the ancestors of its first one.
+to know that (`raft_ray.models.tree_attention`).
 
-This is exact for models whose layers mix tokens by attention alone, which `enable_prefix_trees` checks. It is used on
-the CPU, where attention with a mask costs no more than without one.
+This is exact for models whose layers mix tokens by attention alone, which `enable_prefix_trees` checks.
 
-Shapes: N tokens of the flat sequence, Q queries and S keys of a block, H heads, D hidden size.
+Shapes: N tokens of the flat sequence, H heads, D hidden size.
 """
 
 from __future__ import annotations
 
-import math
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import takewhile
 from operator import eq
@@ -32,20 +29,10 @@ from torch import Tensor, nn
 from raft_ray.models.architectures import attention_window
 from raft_ray.models.head import Pair, last_hidden, response_hidden
 from raft_ray.models.load_checks import attend_by
+from raft_ray.models.tree_attention import HeadShapes, TreeBlocks, TreeBranches, branches_agree
 
-MIN_BLOCK = 128
-"""The least number of queries in a block. A block also has at least as many queries as ancestors, so that the keys of
-all blocks together grow linearly with N."""
 _SUFFIX = "_or_tree"
 """Ends the `attn_implementation` of a model that reads trees."""
-
-
-class AttentionBlock(NamedTuple):
-    """Consecutive tokens of the flat sequence, with the tokens that they may attend to."""
-
-    keys_S: Tensor
-    bias_QS: Tensor
-    """float32: 0 where a query attends to a key, else -inf."""
 
 
 class PrefixTree(NamedTuple):
@@ -53,7 +40,8 @@ class PrefixTree(NamedTuple):
 
     input_ids: Tensor
     position_ids: Tensor
-    blocks: list[AttentionBlock]
+    ends_N: Tensor
+    """For each token, the index after its last descendant."""
 
 
 def build_tree(pairs: Sequence[Pair]) -> tuple[PrefixTree, list[list[int]]]:
@@ -75,34 +63,67 @@ def build_tree(pairs: Sequence[Pair]) -> tuple[PrefixTree, list[list[int]]]:
     # In sorted order, a sequence shares no more with any earlier one than with its predecessor.
     for index in sorted(range(len(pairs)), key=sequences.__getitem__):
         sequence = sequences[index]
-        shared = sum(takewhile(bool, map(eq, previous, sequence)))
+        shared = _shared_tokens(previous, sequence)
         path = [*path[:shared], *range(len(ids), len(ids) + len(sequence) - shared)]
         ids += sequence[shared:]
         positions += range(shared, len(sequence))
         ends_N[path] = len(ids)
         predicting[index] = path[len(path) - len(pairs[index][1]) :]
         previous = sequence
-    return PrefixTree(torch.tensor([ids]), torch.tensor([positions]), _blocks(ends_N, positions)), predicting
+    return PrefixTree(torch.tensor([ids]), torch.tensor([positions]), ends_N[: len(ids)]), predicting
 
 
-def _blocks(ends_N: Tensor, positions: list[int]) -> list[AttentionBlock]:
-    blocks = []
-    start = 0
-    while start < len(positions):
-        stop = min(len(positions), start + max(MIN_BLOCK, positions[start]))
-        keys_S = (ends_N[:stop] > start).nonzero()[:, 0]
-        queries_Q1 = torch.arange(start, stop)[:, None]
-        attends_QS = (keys_S <= queries_Q1) & (queries_Q1 < ends_N[keys_S])
-        blocks.append(AttentionBlock(keys_S, torch.where(attends_QS, 0.0, -math.inf)))
-        start = stop
-    return blocks
+def merge_trees(trees: Sequence[PrefixTree]) -> tuple[PrefixTree, list[Tensor]]:
+    """Returns the union of some trees, and for each of them its tokens' indices in the union."""
+    pairs: list[Pair] = []
+    for tree in trees:
+        path: list[int] = []
+        start = 0
+        ids, positions = tree.input_ids[0].tolist(), tree.position_ids[0].tolist()
+        for leaf in (at for at, end in enumerate(tree.ends_N.tolist()) if end == at + 1):
+            path = path[: positions[start]] + ids[start : leaf + 1]
+            # Each token from `start` to the leaf predicts one token of this pair's continuation.
+            pairs.append((path[: positions[start] + 1], [*path[positions[start] + 1 :], 0]))
+            start = leaf + 1
+    union, predicting = build_tree(pairs)
+    places = torch.tensor([index for indices in predicting for index in indices])
+    return union, list(places.split([len(tree.ends_N) for tree in trees]))
 
 
-def tree_hidden(model: Any, tree: PrefixTree) -> Tensor:
+def _shared_tokens(first: Sequence[int], second: Sequence[int]) -> int:
+    return sum(takewhile(bool, map(eq, first, second)))
+
+
+def tree_groups(prompts: Sequence[list[int]], lengths: Sequence[int], tokens: int) -> Iterator[list[int]]:
+    """Groups rows with similar prompts into trees of at most `tokens` tokens. A longer row stands alone.
+
+    Args:
+        lengths: each row's tokens, including its prompt.
+
+    Example:
+        >>> list(tree_groups([[1, 2, 3], [7, 8, 9], [1, 2, 4]], lengths=[4, 4, 4], tokens=6))
+        [[0, 2], [1]]
+    """
+    group: list[int] = []
+    size = 0
+    for index in sorted(range(len(prompts)), key=prompts.__getitem__):
+        size += lengths[index] - (_shared_tokens(prompts[group[-1]], prompts[index]) if group else 0)
+        if group and size > tokens:
+            yield group
+            group, size = [], lengths[index]
+        group.append(index)
+    if group:
+        yield group
+
+
+def tree_hidden(model: Any, tree: PrefixTree, device: torch.device | None = None) -> Tensor:
     """Returns the last hidden states, [1, N, D], of a model for which `enable_prefix_trees` has succeeded."""
+    device = model.get_output_embeddings().weight.device if device is None else device
+    ends_N, positions = tree.ends_N.cpu(), tree.position_ids[0].tolist()
+    layout = TreeBlocks(ends_N, positions) if device.type == "cpu" else TreeBranches(ends_N, positions, device)
+    ids, position_ids = tree.input_ids.to(device), tree.position_ids.to(device)
     # Without a mask, transformers would take the positions for packed sequences and build an [N, N] mask of its own.
-    ones = torch.ones_like(tree.input_ids)
-    return last_hidden(model, tree.input_ids, position_ids=tree.position_ids, attention_mask=ones, blocks=tree.blocks)
+    return last_hidden(model, ids, position_ids=position_ids, attention_mask=torch.ones_like(ids), tree_layout=layout)
 
 
 def predicting_hidden(model: Any, pairs: Sequence[Pair]) -> Tensor:
@@ -120,19 +141,22 @@ def tree_depth(model: Any) -> int:
     return attention_window(model.config.get_text_config()) or sys.maxsize
 
 
-def enable_prefix_trees(model: Any) -> bool:
-    """Lets a model on the CPU read trees if a trial shows that this is exact, and returns whether it does. Calls
-    without a tree are computed as before."""
+def enable_prefix_trees(model: Any, *, on_gpu: bool = False) -> bool:
+    """Lets a model read trees if a trial shows that this is exact, and returns whether it does. Calls without a tree
+    are computed as before. For a model that will compute `on_gpu`, the GPU's attention kernel is tried as well."""
     from transformers import AttentionInterface
 
     before = model.config._attn_implementation
     # Llama 4 scales queries by their index from token 8,192 on, which a short trial does not reach.
     if not before.startswith("sdpa") or getattr(model.config.get_text_config(), "attn_temperature_tuning", False):
         return False
-    attend_by(model, before + _SUFFIX, partial(_attend, AttentionInterface()[before]))
+    shapes: set[HeadShapes] = set()
+    attend_by(model, before + _SUFFIX, partial(_attend, AttentionInterface()[before], shapes))
     was_training = model.training
     is_exact = tree_depth(model) > 0 and _passes_trial(model.eval())
     model.train(was_training)
+    if is_exact and on_gpu:
+        is_exact = all(branches_agree(each, model.dtype, torch.device("cuda")) for each in shapes)
     if not is_exact:
         model.set_attn_implementation(before)
     return is_exact
@@ -165,29 +189,17 @@ def _passes_trial(model: Any) -> bool:
 
 def _attend(
     plain: Callable[..., Any],
+    shapes: set[HeadShapes],
     module: nn.Module,
     query: Tensor,
     key: Tensor,
     value: Tensor,
     attention_mask: Tensor | None,
-    blocks: list[AttentionBlock] | None = None,
+    tree_layout: TreeBlocks | TreeBranches | None = None,
     **options: Any,
 ) -> Any:
-    """An attention function of transformers: from [1, H, N, D] each to [1, N, H, D]. Without a tree it calls `plain`.
-    It computes in float32, which on a CPU is faster than bfloat16 for short sequences."""
-    if blocks is None:
+    """An attention function of transformers, which calls `plain` without a tree. It records its heads in `shapes`."""
+    if tree_layout is None:
         return plain(module, query, key, value, attention_mask, **options)
-    queries = query.float().split([len(block.bias_QS) for block in blocks], dim=2)
-    parts = [
-        nn.functional.scaled_dot_product_attention(
-            block_query,
-            key.index_select(2, block.keys_S).float(),
-            value.index_select(2, block.keys_S).float(),
-            attn_mask=block.bias_QS,
-            dropout_p=options.get("dropout", 0.0),
-            scale=options.get("scaling"),
-            enable_gqa=True,
-        ).transpose(1, 2)
-        for block_query, block in zip(queries, blocks, strict=True)
-    ]
-    return torch.cat(parts, dim=1).to(query.dtype).contiguous(), None
+    shapes.add(tuple((each.shape[1], each.shape[3]) for each in (query, key, value)))
+    return tree_layout.attend(query, key, value, **options), None

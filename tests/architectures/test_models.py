@@ -19,7 +19,7 @@ from raft_ray.distill.order import SampleId
 from raft_ray.distill.student import Student, make_micro_batches, sharing_error
 from raft_ray.distill.teacher import score
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
-from raft_ray.models import prefix_tree
+from raft_ray.models import prefix_tree, tree_attention
 from raft_ray.models.adapters import adapter_files, add_adapter, persistent_buffers
 from raft_ray.models.head import Head
 from raft_ray.models.probe import model_logprobs
@@ -108,7 +108,7 @@ def test_a_prefix_tree_gives_the_losses_gradients_and_targets_of_plain_sequences
     named: tuple[str, Any, Path], monkeypatch: pytest.MonkeyPatch
 ) -> None:
     name, model, _ = named
-    monkeypatch.setattr(prefix_tree, "MIN_BLOCK", 7)
+    monkeypatch.setattr(tree_attention, "MIN_BLOCK", 7)
     model = copy.deepcopy(model)
     found, responses = rows()
     found[1] = replace(found[1], prompt=found[0].prompt[:4] + found[1].prompt)

@@ -1,0 +1,48 @@
+"""Decides for `learner.graphs=auto` whether the graphs of a step's micro-batches fit into memory together."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import torch
+
+from raft_ray import models
+from raft_ray.config import Config
+from raft_ray.distill.memory import make_plan
+from raft_ray.distill.student import training_dtype
+from raft_ray.machine import Machine
+from raft_ray.models.head import Head
+
+SAFE_SHARE = 0.5
+"""The share of the plan's spare memory that graphs may take. The rest is for fragmentation and other programs."""
+
+
+@dataclass(frozen=True)
+class GraphRoom:
+    """The bytes that a learner rank can spare for kept graphs, and the bytes that a graph takes."""
+
+    spare: float
+    per_token: float
+    per_batch: int
+
+    def holds(self, tokens: Sequence[int]) -> bool:
+        """Returns whether micro-batches of these sizes fit. The plan has already counted the largest one."""
+        return sum(self.per_batch + count * self.per_token for count in sorted(tokens)[:-1]) <= self.spare
+
+
+def plan_graph_room(config: Config, folder: str, teacher: str, machine: Machine) -> GraphRoom:
+    """Returns the room of a learner on `machine`. There is none if the plan cannot count the model's activations."""
+    with torch.random.fork_rng(devices=[]):  # Building an adapter draws random numbers.
+        plan = make_plan(config, folder, teacher, machine)
+        head = Head.of(models.empty_model(folder, config.model, training_dtype(config)))
+    spare = [
+        SAFE_SHARE * (device.capacity - device.sum()) / ranks
+        for device in plan.devices
+        if device.capacity is not None
+        and (ranks := sum(need.count for need in device.needs if need.role == "learner rank" and need.computes))
+    ]
+    if not spare or plan.bytes_per_token is None:
+        return GraphRoom(spare=0, per_token=1, per_batch=0)
+    # Each of the two losses holds its gradient of the head until the backward pass.
+    return GraphRoom(min(spare), plan.bytes_per_token, 0 if config.learner.lora.rank else 2 * head.weight.nbytes)

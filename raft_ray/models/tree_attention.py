@@ -1,0 +1,137 @@
+"""Attention over a prefix tree whose nodes are laid out in depth-first order (`raft_ray.models.prefix_tree`).
+
+Token q attends to token k if `k <= q < ends[k]`. Neither layout below has an [N, N] mask or computes a query twice.
+
+- `TreeBlocks` is for the CPU, where attention with a mask costs no more than without one. Queries are taken in blocks,
+  and the keys of a block are its own tokens and the ancestors of its first one.
+- `TreeBranches` is for GPUs. Each unbranched run of tokens is one sequence of variable-length attention, whose keys are
+  its ancestors followed by itself.
+
+Shapes: N tokens of the flat sequence, Q queries and S keys, H heads, D head size.
+"""
+
+from __future__ import annotations
+
+import logging
+import math
+from itertools import accumulate, pairwise
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+from torch.utils.checkpoint import checkpoint
+
+MIN_BLOCK = 128
+"""The least number of queries in a block. A block also has at least as many queries as ancestors, so that the keys of
+all blocks together grow linearly with N."""
+
+HeadShapes = tuple[tuple[int, int], ...]
+"""The number of heads and the head size of an attention layer's queries, keys and values."""
+
+
+def _visible(ends_N: Tensor, start: int, stop: int) -> Tensor:
+    """Returns the indices of the ancestors of token `start`, followed by those from `start` to `stop`."""
+    return (ends_N[:stop] > start).nonzero()[:, 0]
+
+
+class TreeBlocks:
+    """Computes masked attention block by block, in float32, which on a CPU is faster than bfloat16 at these lengths."""
+
+    def __init__(self, ends_N: Tensor, positions: list[int]) -> None:
+        self.keys: list[Tensor] = []
+        self.biases: list[Tensor] = []
+        start = 0
+        while start < len(positions):
+            stop = min(len(positions), start + max(MIN_BLOCK, positions[start]))
+            keys_S, queries_Q1 = _visible(ends_N, start, stop), torch.arange(start, stop)[:, None]
+            self.keys.append(keys_S)
+            self.biases.append(torch.where((keys_S <= queries_Q1) & (queries_Q1 < ends_N[keys_S]), 0.0, -math.inf))
+            start = stop
+
+    def attend(self, query: Tensor, key: Tensor, value: Tensor, **options: Any) -> Tensor:
+        """Maps [1, H, N, D] each to [1, N, H, D]. `options` are those of an attention function of transformers."""
+        queries = query.float().split([len(bias_QS) for bias_QS in self.biases], dim=2)
+        parts = [
+            nn.functional.scaled_dot_product_attention(
+                block_query,
+                key.index_select(2, keys_S).float(),
+                value.index_select(2, keys_S).float(),
+                attn_mask=bias_QS,
+                dropout_p=options.get("dropout", 0.0),
+                scale=options.get("scaling"),
+                enable_gqa=True,
+            ).transpose(1, 2)
+            for block_query, keys_S, bias_QS in zip(queries, self.keys, self.biases, strict=True)
+        ]
+        return torch.cat(parts, dim=1).to(query.dtype).contiguous()
+
+
+class TreeBranches:
+    """Computes attention with PyTorch's variable-length kernel, which needs half precision and has no dropout."""
+
+    def __init__(self, ends_N: Tensor, positions: list[int], device: torch.device) -> None:
+        starts = [at for at, position in enumerate(positions) if at == 0 or position != positions[at - 1] + 1]
+        branches = list(pairwise([*starts, len(positions)]))
+        keys = [_visible(ends_N, start, stop) for start, stop in branches]
+        lengths = [stop - start for start, stop in branches], [len(keys_S) for keys_S in keys]
+        self.keys_S = torch.cat(keys).to(device)
+        self.query_offsets, self.key_offsets = (
+            torch.tensor([0, *accumulate(each)], dtype=torch.int32, device=device) for each in lengths
+        )
+        self.most_queries, self.most_keys = map(max, lengths)
+
+    def attend(self, query: Tensor, key: Tensor, value: Tensor, **options: Any) -> Tensor:
+        """Works like `TreeBlocks.attend`."""
+        # Each branch has a copy of its ancestors' keys. The backward pass gathers them again instead of keeping them.
+        return checkpoint(self._attend, query, key, value, options.get("scaling"), use_reentrant=False)
+
+    def _attend(self, query: Tensor, key: Tensor, value: Tensor, scale: float | None) -> Any:
+        from torch.nn.attention.varlen import varlen_attn
+
+        # A shared token's gradient is a sum over its branches, which is taken in float32.
+        key_SHD, value_SHD = (
+            each[0].transpose(0, 1).float().index_select(0, self.keys_S).to(query.dtype) for each in (key, value)
+        )
+        attended_NHD: Any = varlen_attn(
+            query[0].transpose(0, 1).contiguous(),
+            key_SHD,
+            value_SHD,
+            self.query_offsets,
+            self.key_offsets,
+            self.most_queries,
+            self.most_keys,
+            scale=scale,
+            window_size=(-1, 0),  # Causal, with the last query aligned to the last key.
+            enable_gqa=True,
+        )
+        return attended_NHD[None]
+
+
+@torch.enable_grad()
+def branches_agree(shapes: HeadShapes, dtype: torch.dtype, device: torch.device) -> bool:
+    """Returns whether `TreeBranches` on `device` gives the values and gradients of `TreeBlocks` on the CPU.
+
+    PyTorch chooses the kernel by the branches' length, so both short and long ones are tried.
+    """
+    random = torch.Generator().manual_seed(0)
+    for length in (5, 300):
+        # A root with two branches.
+        positions = [*range(2 * length), *range(length, 2 * length)]
+        ends_N = length * torch.tensor([3, 2, 3]).repeat_interleave(length)
+        inputs = [torch.randn(1, heads, 3 * length, size, generator=random).to(dtype) for heads, size in shapes]
+        expected = _with_gradients(TreeBlocks(ends_N, positions), inputs)
+        try:
+            found = _with_gradients(TreeBranches(ends_N, positions, device), [each.to(device) for each in inputs])
+        except (RuntimeError, ValueError) as error:
+            logging.info("variable-length attention is not available: %s", error)
+            return False
+        if not all((one - other).norm() <= 0.03 * other.norm() for one, other in zip(found, expected, strict=True)):
+            return False
+    return True
+
+
+def _with_gradients(layout: TreeBlocks | TreeBranches, inputs: list[Tensor]) -> list[Tensor]:
+    inputs = [each.detach().requires_grad_() for each in inputs]
+    attended = layout.attend(*inputs)
+    gradients = torch.autograd.grad(attended.float().square().sum(), inputs)
+    return [each.detach().float().cpu() for each in (attended, *gradients)]
