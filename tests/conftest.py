@@ -37,6 +37,9 @@ os.environ.setdefault("RAY_TRAIN_WORKER_GROUP_START_TIMEOUT_S", "300")
 # Each checkpoint, death and end of a training waits for Ray Train's next look at its workers.
 os.environ.setdefault("RAY_TRAIN_HEALTH_CHECK_INTERVAL_S", "0.2")
 
+# Each test process has one fork server for all its runs, and no test takes another's generations from the user's cache.
+os.environ |= {"RAFT_RAY_FORK": "0", "RAFT_RAY_REUSE": "0"}
+
 # For dashboards, at which no test looks, Ray measures every process again and again.
 os.environ.setdefault("REPORTER_UPDATE_INTERVAL_MS", "600000")
 # And collects every process's metrics. The one test that reads some has a cluster of its own.
@@ -168,10 +171,18 @@ def ray_lock(common_folder: Path) -> Iterator[FileLock]:
 @pytest.fixture(scope="session")
 def forks() -> Iterator[None]:
     """Workers of every Ray that this process starts are forks of one that has imported everything."""
-    from forked.server import forked_workers
+    from actors.runtime.forks import ForkServer
+    from actors.runtime.forks.preload import quicken_exports
 
-    with forked_workers(Path(f"/tmp/raft-forks-{os.getpid()}.sock")):
+    server = ForkServer()
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setenv("PYTHONPATH", str(Path(__file__).parent), prepend=os.pathsep)
+        server.start({"OMP_NUM_THREADS": "1"})
+    quicken_exports()
+    with server.serving():
+        assert server.wait()
         yield
+    server.stop()
 
 
 @pytest.fixture(scope="module")

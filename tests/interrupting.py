@@ -15,14 +15,14 @@ from listener import Listener, Rule, Said
 
 from raft_ray.announce import VARIABLE
 
-SERVER = Path(__file__).parent / "forked" / "server.py"
+SERVER = Path(__file__).parent / "with_forks.py"
 
 
 def begun(*arguments: str, socket: Path, forked: bool = False) -> subprocess.Popen[str]:
     """The command in a process group of its own, which a terminal would send its Ctrl-C to.
 
     Args:
-        forked: Ray's workers are forks, which start sooner (`forked.server`); else they start as users start them.
+        forked: Ray's workers come from the test process's fork server; else the run starts its own, as a user's does.
     """
     environment = {key: value for key, value in os.environ.items() if key != "RAY_ADDRESS"}
     return subprocess.Popen(
@@ -31,7 +31,7 @@ def begun(*arguments: str, socket: Path, forked: bool = False) -> subprocess.Pop
         stderr=subprocess.PIPE,
         text=True,
         start_new_session=True,
-        env=environment | {VARIABLE: str(socket)},
+        env=environment | {VARIABLE: str(socket), "RAFT_RAY_FORK": str(int(not forked))},
     )
 
 
@@ -50,7 +50,7 @@ def interrupted(
             with suppress(psutil.NoSuchProcess):  # Ray's idle workers end at any time.
                 if (name := process.name()).startswith("fork-"):
                     forks.append(psutil.Process(int(name.removeprefix("fork-"))))
-        assert bool(forks) == forked
+        assert forks
         started.extend(children + forks)
         # A terminal sends its Ctrl-C to the whole group, a supervisor its SIGTERM to the one process.
         (os.killpg if number == signal.SIGINT else os.kill)(pid, number)

@@ -76,7 +76,7 @@ def _no_agent_yet(result: subprocess.CompletedProcess[str]) -> bool:
 def running_head(folder: Path) -> Iterator[Head]:
     """`ray start --head` with 8 logical CPUs for the time of the block; its token and log go into `folder`.
 
-    Its workers are forks of the test process's server (`forked.server`).
+    Its workers are forks of the test process's server (`with_forks.py`).
     """
     # Ray's sockets need a short path.
     session = Path("/tmp") / f"raft-job-{os.getpid()}"
@@ -92,7 +92,7 @@ def running_head(folder: Path) -> Iterator[Head]:
     process = subprocess.Popen(
         [
             sys.executable,
-            str(ROOT / "tests" / "forked" / "server.py"),
+            str(ROOT / "tests" / "with_forks.py"),
             "ray.scripts.scripts",
             "start",
             "--head",

@@ -32,6 +32,7 @@ from actors.distill.evaluations import ValidationBatch, ValidationRound
 from actors.distill.metrics import Metrics
 from actors.distill.slots import Growth
 from actors.engine.weight_sync import WeightVersion
+from actors.runtime.cluster import samples_in_bursts
 from actors.runtime.loops import Loops
 from actors.runtime.remote import ActorLost, DataLost, StartFailed, timeout_of, within
 from raft_ray.config import Config
@@ -90,6 +91,7 @@ class Flow:
         """Of engines that take turns with the learners; others may work at any time."""
         self._held: list[tuple[ActorState, Any]] | None = None
         """While a version is pushed, the actors that rest for it, each with the process that was held."""
+        self._in_bursts = samples_in_bursts(config)
         self.growth = Growth(config, self.loops, rollouts, partial(self._begin, rollouts))
 
     def start(self) -> None:
@@ -211,7 +213,7 @@ class Flow:
         self._metrics.worked(batch.step, "dispatch", "pipeline", self._metrics.now() - begun)
         rows = len(batch.sample_ids)
         with self._metrics.doing(actor, Activity.GENERATING, batch.step) as clock:
-            limit = self._limits.of("generate", self._rollouts.timeout, rows)
+            limit = self._limits.of("generate", self._rollouts.timeout * len(batch.parts), rows)
             infos = await within(infos_ref, limit, actor.who, f"generating {batch}")
             self._metrics.worked(batch.step, "rollout", actor.name, clock())
             # As if its longest answer had all the tokens that one may have: a later one may.
@@ -270,7 +272,7 @@ class Flow:
         head, *samples = actor.handle.score.options(num_returns=1 + len(batch.sample_ids)).remote(trajectories)
         self._metrics.worked(batch.step, "dispatch", "pipeline", self._metrics.now() - begun)
         with self._metrics.doing(actor, Activity.SCORING, batch.step) as clock:
-            limit = self._limits.of("score", self._teachers.timeout, tokens)
+            limit = self._limits.of("score", self._teachers.timeout * len(batch.parts), tokens)
             infos, seconds = await within(head, limit, actor.who, f"scoring {batch}")
             self._limits.took("score", clock(), tokens)
         actor.rows += len(batch.sample_ids)
@@ -347,6 +349,8 @@ class Flow:
             return self.evaluation.take() if self._phase in (None, Phase.evaluating) else None
         if not self._config.samples or self._phase not in (None, Phase.sampling):
             return None
+        if self._config.merges_steps and self._rollouts.placed == 1:
+            return self.ledger.take_admitted(waits=self._in_bursts)
         return self.ledger.take(self._rollouts.placed, self._config.rollout.batch_rows)
 
     def _release(self) -> None:

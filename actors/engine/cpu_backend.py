@@ -23,6 +23,31 @@ def heed_routing_biases() -> None:
     setattr(CPURouter, "__init__", grouped)  # noqa: B010
 
 
+@cache
+def fuse_norms() -> None:
+    """Makes this process's later engines add the residual and normalise in one kernel. Without compilation, vLLM takes
+    a dozen small operations for that, which cost a small model a tenth of each token's time."""
+    import torch
+    from vllm.model_executor.layers.layernorm import RMSNorm
+
+    def forward_cpu(norm: Any, x: Any, residual: Any = None) -> Any:
+        is_plain = type(norm) is RMSNorm and norm.has_weight and norm.variance_size_override is None
+        if residual is None or not (is_plain and _suit_kernel(x, residual, norm.weight)):
+            return norm.forward_native(x) if residual is None else norm.forward_native(x, residual)
+        # The kernel writes to its inputs, which a model may still use.
+        x, residual = x.clone(), residual.clone()
+        torch.ops._C.fused_add_rms_norm(x, residual, norm.weight.data, norm.variance_epsilon)
+        return x, residual
+
+    setattr(RMSNorm, "forward_cpu", forward_cpu)  # noqa: B010
+
+
+def _suit_kernel(x: Any, residual: Any, weight: Any) -> bool:
+    """Returns whether the tensors have one dtype, and rows that consist of whole vector registers."""
+    is_alike = x.dtype == residual.dtype == weight.dtype and x.shape == residual.shape
+    return bool(is_alike and x.shape[-1] % 16 == 0 and x.is_contiguous() and residual.is_contiguous())
+
+
 def inspect_models_here() -> None:
     """Let vLLM look at a model's class in this process. To keep CUDA from starting too early it would import itself
     anew in another one, at a node's first engine of each architecture, and in a container at every run."""

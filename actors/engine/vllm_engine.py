@@ -19,7 +19,7 @@ from typing import TYPE_CHECKING, Any, get_args
 from filelock import FileLock
 from pydantic import ValidationError
 
-from actors.engine.cpu_backend import heed_routing_biases, inspect_models_here, repack, unpack_experts
+from actors.engine.cpu_backend import fuse_norms, heed_routing_biases, inspect_models_here, repack, unpack_experts
 from actors.runtime.cluster import use_threads
 from raft_ray import models
 from raft_ray.config import LoraConfig, ModelConfig, RolloutConfig, SyncBackend
@@ -39,6 +39,8 @@ if TYPE_CHECKING:
 
 ADAPTER = ("learner", 1)
 """vLLM's name and number of the one adapter."""
+CPU_BLOCK_SIZE = 32
+"""The fewest tokens in a block of the KV cache that vLLM's attention on the CPU supports."""
 
 
 class FairLock:
@@ -128,6 +130,7 @@ class Engine:
         if not on_gpu:
             heed_routing_biases()
             inspect_models_here()
+            fuse_norms()
         gc.freeze()
         gc.enable()
         tokenizer, self._stop_ids = tokenizer_folder(folder), models.load_chat(folder, model).stop_ids
@@ -163,6 +166,8 @@ class Engine:
                 async_scheduling=False if in_flight else None,
                 gpu_memory_utilization=resources.gpu_memory_utilization,
                 kv_cache_memory_bytes=None if on_gpu else round(resources.kv_cache_gib * 1024**3),
+                # Prompts share whole blocks of the KV cache only, and the CPU's default has 128 tokens.
+                block_size=None if on_gpu else CPU_BLOCK_SIZE,
                 enforce_eager=not on_gpu,
                 enable_chunked_prefill=False if own_seeds and not on_gpu else None,
                 trust_remote_code=model.trust_remote_code,

@@ -30,7 +30,7 @@ class Checksum:
             bits = tensor.detach().view(_BITS[tensor.element_size()])
             header = f"{name} {tensor.dtype} {list(tensor.shape)}"
             # Kept as a tensor: reading it here would make the host wait for the device at every parameter.
-            self._rows.append((header, torch.hash_tensor(bits, dim=-1) if bits.numel() else bits))
+            self._rows.append((header, torch.hash_tensor(_as_words(bits), dim=-1) if bits.numel() else bits))
             # That hash is an XOR, to which a norm's ones are as zeros, and columns the same in any order.
             self._rows.append(("first row", bits[(slice(1),) * (bits.ndim - 1)].clone()))
             yield name, tensor
@@ -42,6 +42,15 @@ class Checksum:
             crc = zlib.crc32(header.encode(), crc)
             crc = zlib.crc32(rows.cpu().numpy().tobytes(), crc)
         return crc
+
+
+def _as_words(bits: torch.Tensor) -> torch.Tensor:
+    """Returns the rows as 64-bit words if their length allows it. PyTorch would hash a widened copy of other types."""
+    if bits.ndim < 2 or bits.shape[-1] * bits.element_size() % 8:
+        return bits
+    if not bits.is_contiguous() or bits.storage_offset() * bits.element_size() % 8:
+        bits = bits.clone(memory_format=torch.contiguous_format)
+    return bits.view(-1).view(torch.int64).view(*bits.shape[:-1], -1)
 
 
 class PackedWeights(list[tuple[str, torch.Tensor]]):
@@ -64,12 +73,13 @@ class PackedWeights(list[tuple[str, torch.Tensor]]):
 
     def split(self, size: int = PACKED_BYTES) -> Iterator[PackedWeights]:
         """The same in parts of up to `size` bytes, or of one tensor."""
-        part = PackedWeights()
+        part, filled = PackedWeights(), 0
         for name, tensor in self:
-            if part and part.nbytes + tensor.nbytes > size:
+            if part and filled + tensor.nbytes > size:
                 yield part
-                part = PackedWeights()
+                part, filled = PackedWeights(), 0
             part.append((name, tensor))
+            filled += tensor.nbytes
         yield part
 
 

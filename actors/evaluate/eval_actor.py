@@ -7,6 +7,7 @@ from __future__ import annotations
 
 import json
 from collections.abc import Iterable
+from functools import partial
 from itertools import groupby
 from pathlib import Path
 from typing import Any
@@ -18,7 +19,7 @@ from raft_ray.config import Config, DomainMetric
 from raft_ray.config.references import shown
 from raft_ray.data.options import options_of
 from raft_ray.evaluate import ifeval
-from raft_ray.evaluate.answers import Answer, Calls, answer_lengths, truncated_shares
+from raft_ray.evaluate.answers import Answer, Calls, SampledTokens, answer_lengths, truncated_shares
 from raft_ray.evaluate.grading import Grader, written_metric
 from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
 from raft_ray.evaluate.questions import KINDS, AnswerId, Questions, sampled
@@ -27,6 +28,7 @@ from raft_ray.evaluate.versions import VLLM
 from raft_ray.hashing import text_hash
 from raft_ray.models.chat import Chat
 from raft_ray.models.probe import PROBE_TOKENS, Probe, shortened
+from raft_ray.user_cache import reused
 
 _TEMPLATE = 128
 """Tokens that other models' chat templates may write beyond the first one's."""
@@ -60,12 +62,18 @@ class EvalActor:
         several = self.config.eval.ifeval_samples > 1
         self.engine = Engine(folder, model, self.config.rollout, context=self.context, own_seeds=several)
         self.loaded = self.folder
-        groups = groupby(self.token_limits, key=lambda key: (key.turn, sampled(key, self.config.eval)))
+        groups = groupby(sorted(self.token_limits, key=self._group_of), key=self._group_of)
         self.batches = [batch for _, group in groups for batch in equal_parts(list(group), self.config.eval.batch)]
         return [len(batch) for batch in self.batches]
 
-    def load(self, folder: str, known: Calls) -> None:
-        """Go on as the model in `folder`, of which answers are `known`."""
+    def _group_of(self, key: AnswerId) -> tuple[int, bool, bool]:
+        """Returns what a batch's questions have in common. The domain's questions have batches of their own, so that
+        the base model's answers to the others can be reused with another table."""
+        return key.turn, sampled(key, self.config.eval), key.kind == "domain"
+
+    def load(self, folder: str, known: Calls, is_base: bool = False) -> None:
+        """Go on as the model in `folder`, of which answers are `known`. A base model's go into the user's cache."""
+        self.is_base = is_base
         if folder != self.loaded:
             self.engine.load_weights(sources.weights_folder(folder, self.config.model))
             self.loaded = folder
@@ -97,13 +105,21 @@ class EvalActor:
         # Only a whole call is taken as known: which prompts it has decides how floating-point numbers are rounded.
         model = [self.identity, self.context, shown(self.config.model), VLLM]
         call = text_hash(json.dumps([model, list(prompts), asked]))
-        new = {} if call in self.known else {call: self.engine.generate(**asked)}
+        new = {} if call in self.known else {call: self._generate(asked)}
         written = self.known.pop(call, None) or new[call]
         for key, (ids, cut) in zip(prompts, written, strict=True):
             self.answers[key] = Answer(self.chat.text(ids), ids, cut)
             if key.kind == "domain":
                 self._grade(key.question, self.answers[key].text)
         return new
+
+    def _generate(self, asked: dict[str, Any]) -> list[SampledTokens]:
+        generate = partial(self.engine.generate, **asked)
+        if not self.is_base:
+            return generate()
+        model, rollout = self.config.model, self.config.rollout
+        engine = [model.dtype.value, model.context, VLLM, rollout.num_gpus > 0, rollout.tensor_parallel]
+        return reused(["answers", self.identity, engine, asked], list[SampledTokens], generate)
 
     def _grade(self, question: int, response: str) -> None:
         """Grades a response as soon as it is written, so that a slow measure counts toward its batch's time limit."""

@@ -208,7 +208,7 @@ class Evaluation:
                 for name in names:
                     block = self.measured[name]
                     with _timed(block, "load"):
-                        actor.call("load", self.models[name], read_kept(run_dir, name))
+                        actor.call("load", self.models[name], read_kept(run_dir, name), name == "base")
                     with _timed(block, "answers"):
                         for new in actor.work("answer", sizes, partial(self.report, f"answers of {name}")):
                             keep(run_dir, name, new)

@@ -5,14 +5,15 @@
 For prompts the model is given the opening of a user's turn and nothing else, at temperature 1; the first token is
 drawn at a higher one, so that prompts begin in many ways. With `distill.rehearsal.kind=replay` or `replay_kl` it then
 answers them. One engine of stage 1's kind writes both, and stage 1's cache keeps them, for a run that goes on and for
-all of a comparison's rows; what a text says depends on the run's seed and its number alone.
+all of a comparison's rows; what a text says depends on the run's seed and its number alone. The prompts also go
+into the user's cache, for later runs of the same model.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager, nullcontext
-from functools import cache
+from functools import cache, partial
 from pathlib import Path
 from typing import Any
 
@@ -34,14 +35,16 @@ from raft_ray.distill.rehearsal import (
     write_prompts,
 )
 from raft_ray.errors import DataError, RaftError, ResumeError
+from raft_ray.evaluate.versions import VLLM
 from raft_ray.files import writing
 from raft_ray.models.chat import Chat
 from raft_ray.refine.cache import CachedGenerate
 from raft_ray.refine.embed import make_embedder
-from raft_ray.refine.generation import Generate, Request
+from raft_ray.refine.generation import Completion, Generate, Request, Sampling
 from raft_ray.refine.roles import SELF
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, write_event
+from raft_ray.user_cache import reused
 
 TURN_TOKENS = 256
 """Of a user's turn, at most half of the context."""
@@ -159,15 +162,14 @@ def _self_written(
             return False
 
     sieve = Sieve(fits, make_embedder(config.refine.embedder))
+    sampling = Sampling(temperature=1.0, max_new_tokens=min(TURN_TOKENS, context // 2), seed=config.run.seed)
+    writer = [identity(config, SELF), chat.user_turn, chat.stop_ids, VLLM, config.rollout.num_gpus > 0]
     asked = 0
     progress(0, count)
     while len(sieve.kept) < count and asked < PATIENCE * count:
-        texts = generate(
-            [Request([], index) for index in range(asked, asked + config.refine.batch)],
-            temperature=1.0,
-            max_new_tokens=min(TURN_TOKENS, context // 2),
-            seed=config.run.seed,
-        )
+        requests = [Request([], index) for index in range(asked, asked + config.refine.batch)]
+        key = ["user turns", writer, sampling, asked, len(requests)]
+        texts = reused(key, list[Completion], partial(generate, requests, **sampling))
         sieve.add((text.text, text.truncated) for text in texts)
         asked += len(texts)
         progress(min(count, len(sieve.kept)), count)

@@ -26,6 +26,8 @@ from ray.util.placement_group import PlacementGroup, remove_placement_group
 from ray.util.scheduling_strategies import NodeAffinitySchedulingStrategy
 from tenacity import RetryCallState, Retrying, stop_after_attempt
 
+from actors.runtime.cpu_settings import cpu_environment, takes_all_cores
+from actors.runtime.forks import fork_server
 from actors.runtime.room import check_room, take_room
 from raft_ray import announce
 from raft_ray.checks import gpus_needed, required_resources, stages
@@ -36,6 +38,7 @@ from raft_ray.files import home, not_linked, writing
 from raft_ray.hashing import text_hash
 from raft_ray.interrupts import interrupts
 from raft_ray.machine import cores, gpu_users
+from raft_ray.user_cache import REUSE_VARIABLE
 
 _TMP = "RAFT_RAY_TMP"
 """Names the temporary folder of a run's actors, in their environment."""
@@ -54,7 +57,12 @@ def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL) -> Iterat
     `scope`: what there must be room for. Raises `ConfigError` when the cluster lacks CPUs or GPUs for the roles, or any
     node those of a process, naming what asks for how much."""
     ours = not ray.is_initialized()
-    claim = start(config, *others, scope=scope)
+    fork_server.start_for(config, *others)
+    try:
+        claim = start(config, *others, scope=scope)
+    except BaseException:
+        fork_server.stop()
+        raise
     node = ray._private.worker._global_node
     session = Path(node.get_session_dir_path()) if ours and node is not None and node.is_head() else None
     try:
@@ -62,6 +70,7 @@ def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL) -> Iterat
     finally:
         if ours:
             ray.shutdown()
+            fork_server.stop()
         elif claim:
             remove_placement_group(claim)
     if session:  # Ray's logs, of a run that has ended well: each of our own actors has its log in the run folder.
@@ -119,12 +128,15 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL) -> Placemen
             os.environ.setdefault("RAY_TRAIN_ENABLE_PREEMPTION_WATCHER", "0")
             # Ray would wait for a worker per core first, none with the environment that each of our actors has.
             os.environ.setdefault("RAY_prestart_worker_first_driver", "0")
+            # Ray would measure every process again and again for a dashboard that a local run does not have.
+            os.environ.setdefault("REPORTER_UPDATE_INTERVAL_MS", "600000")
+            os.environ.setdefault("SCAN_EVENT_DIR_INTERVAL_SECONDS", "3600")
             private_token()
             # CPUs are logical: roles that take turns share the cores, so a laptop need not have one for each. Stage 1's
             # engines, whose memory no plan counts, get no more.
             trainings = (stage for each in (config, *others) for stage in stages(each, Scope.TRAIN))
             logical = config.run.local_cpus or max(cores(), math.ceil(required_resources(trainings)[0]))
-            with loopback():
+            with loopback(), fork_server.serving():
                 # The dashboard would take most of a GB, a dozen processes and a port.
                 _start_local(num_cpus=logical, include_dashboard=False, **common)
             private_token()
@@ -258,31 +270,31 @@ def actor_options(
         _FOLDER: os.getcwd(),
     }
     if num_gpus == 0:
-        # oneDNN compiles a kernel for each shape of a product in bfloat16, and it and PyTorch keep the last 1,024.
-        # Nearly every micro-batch has another length, and the kernels take gigabytes (docs/benchmarks.md).
-        env |= dict.fromkeys(("ONEDNN_PRIMITIVE_CACHE_CAPACITY", "LRU_CACHE_CAPACITY"), "32")
-    if keep_memory and num_gpus == 0:
-        # glibc gives large blocks back to the system at once, in threads' own arenas always (Ray trains in a thread),
-        # and every step pays anew for their pages: a third of a learner's time (docs/benchmarks.md). Engines
-        # gain little by it.
-        env |= {"MALLOC_ARENA_MAX": "1", "MALLOC_MMAP_THRESHOLD_": str(2**30), "MALLOC_TRIM_THRESHOLD_": str(2**34)}
-    if overlapped and num_gpus == 0:
-        # libgomp's threads spin while they wait; with several torch processes on the same cores that costs 5-8x.
-        env["GOMP_SPINCOUNT"] = "1000"
+        env |= cpu_environment(overlapped=overlapped, keep_memory=keep_memory)
     if ray.is_initialized() and is_local():
         env |= {"GLOO_SOCKET_IFNAME": "lo", "NCCL_SOCKET_IFNAME": "lo"}
-    env |= {name: os.environ[name] for name in ("RAFT_RAY_CACHE", _TMP, announce.VARIABLE) if name in os.environ}
+    passed_on = ("RAFT_RAY_CACHE", REUSE_VARIABLE, _TMP, announce.VARIABLE)
+    env |= {name: os.environ[name] for name in passed_on if name in os.environ}
     return {"num_cpus": num_cpus, "num_gpus": num_gpus, "runtime_env": {"env_vars": env}}
 
 
 def sized_by(section: Any, **how: bool) -> dict[str, Any]:
     """`actor_options` by a section of the config (`rollout`, `teacher`, `learner`)."""
+    how = {"keep_memory": True} | how
     return actor_options(num_cpus=section.num_cpus, num_gpus=section.num_gpus, threads=section.threads, **how)
 
 
 def role_options(config: Config, role: str) -> dict[str, Any]:
     """`actor_options` of a role of stage 2, by the section of its name."""
-    return sized_by(getattr(config, role), overlapped=config.sync.max_staleness > 0, keep_memory=role != "rollout")
+    return sized_by(getattr(config, role), overlapped=config.sync.max_staleness > 0 and not samples_in_bursts(config))
+
+
+def samples_in_bursts(config: Config) -> bool:
+    """Returns whether the engine waits until the learners have used up their rows, and then samples several steps.
+
+    Roles that each take all cores of one machine gain nothing by overlapping, whereas a larger batch samples faster.
+    """
+    return config.merges_steps and takes_all_cores(config) and ray.is_initialized() and is_local()
 
 
 def enter_folder() -> None:

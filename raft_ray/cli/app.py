@@ -240,6 +240,11 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
         check_repeated(loaded, overrides or [])
     if lost:
         print(lost)
+    if not compares:  # A comparison's trainings have settings of their own.
+        from actors.runtime.forks import fork_server
+
+        # Its imports then take their time beside those of this process.
+        fork_server.start_for(loaded)
     return loaded
 
 

@@ -13,13 +13,13 @@ from typing import Any
 import pytest
 import torch
 from changed_adapter import pack_adapter, pack_base
-from forked.server import quicken_engines
 from huggingface_hub import save_torch_state_dict
 
 from actors.engine.support import check_packages
 from actors.engine.vllm_engine import Engine
 from actors.engine.weight_sync import WeightReceiver, WeightVersion, pack
 from actors.engine.weights import full_tensors
+from actors.runtime.forks.preload import quicken_engines
 from raft_ray import models
 from raft_ray.config import Dtype, LoraConfig, ModelConfig, RolloutConfig, SyncBackend, SyncConfig
 from raft_ray.errors import ModelError, RaftError

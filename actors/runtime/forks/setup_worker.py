@@ -9,12 +9,12 @@ import re
 import shlex
 import sys
 
-import worker
-
 CONTEXT = "--serialized-runtime-env-context="
 
 
-def main(arguments: list[str]) -> None:
+def _set_up(arguments: list[str]) -> None:
+    import worker_proxy  # This script's folder is on the path.
+
     given = next((one.removeprefix(CONTEXT) for one in arguments if one.startswith(CONTEXT)), "")
     context = json.loads(given or "{}")
     for name, value in (context.get("env_vars") or {}).items():
@@ -24,12 +24,11 @@ def main(arguments: list[str]) -> None:
             os.chdir(*shlex.split(folder))
             prefix = []
     if prefix or context.get("py_executable", sys.executable) != sys.executable:
-        script = os.environ["RAFT_RAY_TEST_RAYS_WORKERS"] + "/setup_worker.py"
+        script = os.environ[worker_proxy.SCRIPTS_VARIABLE] + "/setup_worker.py"
         os.execv(sys.executable, [sys.executable, script, *arguments])
-    path, *command = (one for one in arguments if not one.startswith((CONTEXT, "--language=")))
-    assert path == worker.__file__
-    worker.main(command)
+    _, *command = (one for one in arguments if not one.startswith((CONTEXT, "--language=")))
+    worker_proxy.run_worker(command)
 
 
 if __name__ == "__main__":
-    main(sys.argv[1:])
+    _set_up(sys.argv[1:])

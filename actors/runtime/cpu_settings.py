@@ -1,0 +1,37 @@
+"""The environment variables with which a process computes quickly on the CPU."""
+
+from __future__ import annotations
+
+from raft_ray.config import Config
+
+
+def cpu_environment(*, overlapped: bool = False, keep_memory: bool = False) -> dict[str, str]:
+    """Returns the variables of a process without a GPU.
+
+    Args:
+        overlapped: other processes compute at the same time on the same cores.
+        keep_memory: freed memory stays with the process, for models that allocate the same anew at every step.
+    """
+    # oneDNN compiles a kernel for each shape of a product in bfloat16, and it and PyTorch keep the last 1,024. Nearly
+    # every micro-batch has another length, and the kernels take gigabytes.
+    variables = dict.fromkeys(("ONEDNN_PRIMITIVE_CACHE_CAPACITY", "LRU_CACHE_CAPACITY"), "32")
+    if keep_memory:
+        # glibc gives large blocks back to the system at once, in threads' own arenas always (Ray trains in a thread),
+        # and every step pays anew for their pages. Huge pages make the first touch and every later one cheaper.
+        variables |= {
+            "MALLOC_ARENA_MAX": "1",
+            "MALLOC_MMAP_THRESHOLD_": str(2**30),
+            "MALLOC_TRIM_THRESHOLD_": str(2**34),
+            "GLIBC_TUNABLES": "glibc.malloc.hugetlb=1",
+        }
+    if overlapped:
+        # libgomp's threads spin while they wait; with several torch processes on the same cores that costs 5-8x.
+        variables["GOMP_SPINCOUNT"] = "1000"
+    return variables
+
+
+def takes_all_cores(config: Config) -> bool:
+    """Returns whether there is a single rollout actor, and every role computes on all cores of its machine."""
+    roles = config.rollout, config.teacher, config.learner
+    is_single = config.samples and config.rollout.actors == 1 and config.rollout.max_actors is None
+    return is_single and not any(role.num_gpus or role.threads for role in roles)

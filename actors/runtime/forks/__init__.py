@@ -1,0 +1,138 @@
+"""Starts the workers of a local Ray as forks of a process that has imported torch, vLLM and DeepSpeed already.
+
+A run starts a dozen worker processes, and each would spend many seconds on the same imports. Forked workers are killed
+and restarted like any others; only their parent differs.
+
+```
+raylet ──starts──► setup_worker.py ──► worker_proxy.py ──socket──► template ──forks──► the worker
+                   stays, and ends as the worker ends                 ▲
+                                                         server ──forks, one for each job
+```
+
+The server has imported everything but Ray, whose core reads its environment on import. A template has also imported
+Ray, with the variables of one raylet's workers for one job. If either fails, workers start in Ray's usual way. Runs
+with GPUs do not use forks, because a process that has initialised CUDA cannot be forked.
+"""
+
+from __future__ import annotations
+
+import atexit
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager, nullcontext
+from pathlib import Path
+from typing import Any
+
+from actors.runtime.cpu_settings import cpu_environment, takes_all_cores
+from actors.runtime.forks.preload import IMPORT_ENVIRONMENT
+from actors.runtime.forks.worker_proxy import SCRIPTS_VARIABLE, SOCKET_VARIABLE
+from raft_ray.config import Config
+from raft_ray.machine import cores
+
+SWITCH_VARIABLE = "RAFT_RAY_FORK"
+"""Setting this environment variable to 0 makes every worker start by itself."""
+START_SECONDS = 300
+_HERE = Path(__file__).parent
+
+
+class ForkServer:
+    """The server's process, as seen from the process that starts Ray."""
+
+    def __init__(self) -> None:
+        self._process: subprocess.Popen[bytes] | None = None
+        self._socket = Path()
+
+    def start_for(self, *configs: Config) -> None:
+        """Starts the server if it is not running and these configs will start a local Ray without GPUs."""
+        has_ray = "ray" in sys.modules and sys.modules["ray"].is_initialized()
+        joins = has_ray or os.environ.get("RAY_ADDRESS") or configs[0].run.ray_address
+        if joins or sys.platform != "linux" or os.environ.get(SWITCH_VARIABLE) == "0":
+            return
+        if any(map(_uses_gpus, configs)):
+            self.stop()
+        elif self._process is None:
+            # glibc and libgomp read their variables once, so that all workers inherit the server's.
+            variables = cpu_environment(overlapped=any(map(_overlaps, configs)), keep_memory=True)
+            self.start(variables | {"OMP_NUM_THREADS": str(cores())})
+
+    def start(self, variables: dict[str, str]) -> None:
+        """Starts the server with some more environment variables, without waiting for its imports."""
+        # Whoever reaches the socket can run code, and only this user can enter the folder.
+        self._socket = Path(tempfile.mkdtemp(prefix="raft-ray-forks-"), "socket")
+        modules = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(_HERE.parents[2])]))
+        self._process = subprocess.Popen(
+            [sys.executable, "-P", "-m", f"{__name__}.server", str(self._socket), str(os.getpid())],
+            env=IMPORT_ENVIRONMENT | dict(os.environ) | variables | {"PYTHONPATH": modules, "CUDA_VISIBLE_DEVICES": ""},
+            stdin=subprocess.DEVNULL,
+            stdout=subprocess.DEVNULL,
+            stderr=subprocess.DEVNULL,
+            process_group=0,  # Ctrl-C is for the driver, which still needs workers for a checkpoint.
+        )
+        atexit.register(self.stop)
+
+    @contextmanager
+    def serving(self) -> Iterator[None]:
+        """A Ray that starts in the block takes its workers from the server. The block ends once that is ready."""
+        with workers_from(self._socket) if self._process else nullcontext():
+            yield
+        self.wait()
+
+    def wait(self) -> bool:
+        """Waits for the server's imports, and returns whether it serves."""
+        deadline = time.monotonic() + START_SECONDS
+        while self._process and self._process.poll() is None and time.monotonic() < deadline:
+            if self._socket.exists():
+                return True
+            time.sleep(0.05)
+        return False
+
+    def stop(self) -> None:
+        """Ends the server, and with it the templates. Workers end with their Ray."""
+        if self._process is not None:
+            self._process.kill()
+            self._process.wait(timeout=60)
+            self._process = None
+            shutil.rmtree(self._socket.parent, ignore_errors=True)
+
+
+@contextmanager
+def workers_from(socket: Path) -> Iterator[None]:
+    """Every Ray that this process starts in the block takes its workers from the server at `socket`."""
+    import ray._private.workers
+    from ray._private.parameter import RayParams
+
+    usual = RayParams.__init__
+
+    def with_forks(self: RayParams, *arguments: Any, **options: Any) -> None:
+        usual(self, *arguments, **options)
+        self.worker_path, self.setup_worker_path = str(_HERE / "worker_proxy.py"), str(_HERE / "setup_worker.py")
+        # Workers log to the run folder, and the monitor would look at all their files ten times a second.
+        self.include_log_monitor = False
+
+    os.environ[SOCKET_VARIABLE] = str(socket)
+    os.environ[SCRIPTS_VARIABLE] = str(Path(ray._private.workers.__file__).parent)
+    RayParams.__init__ = with_forks  # type: ignore[method-assign]
+    try:
+        yield
+    finally:
+        RayParams.__init__ = usual  # type: ignore[method-assign]
+
+
+def _uses_gpus(config: Config) -> bool:
+    roles: list[Any] = [config.rollout, config.teacher, config.learner, *config.refine.models.values()]
+    return any(role.num_gpus for role in roles)
+
+
+def _overlaps(config: Config) -> bool:
+    """Returns whether several models may compute at the same time."""
+    in_turns = config.sync.max_staleness == 0 or (config.merges_steps and takes_all_cores(config))
+    return not in_turns or config.refine.actors > 1 or any(model.path for model in config.refine.models.values())
+
+
+fork_server = ForkServer()
+"""The server of the local Ray that `actors.runtime.cluster` starts."""

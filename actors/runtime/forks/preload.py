@@ -1,0 +1,131 @@
+"""What the fork server and its templates import and prepare, so that no worker has to."""
+
+from __future__ import annotations
+
+import gc
+import importlib
+import os
+import sys
+from collections.abc import Iterable
+from contextlib import suppress
+
+IMPORT_ENVIRONMENT = {
+    "ARROW_DEFAULT_MEMORY_POOL": "system",
+    "DS_ACCELERATOR": "cpu",
+    "HF_HUB_DISABLE_PROGRESS_BARS": "1",
+    "OPENBLAS_NUM_THREADS": "1",
+    "TOKENIZERS_PARALLELISM": "false",
+    "TORCH_COMPILE_DISABLE": "1",
+    "VLLM_CPU_OMP_THREADS_BIND": "nobind",
+    "VLLM_ENABLE_V1_MULTIPROCESSING": "0",
+    "VLLM_LOGGING_LEVEL": "WARNING",
+    "VLLM_NO_USAGE_STATS": "1",
+}
+"""Variables that libraries read on import. Threads that a library starts then would be lost in a fork."""
+
+_WITHOUT_RAY = (
+    "datasets",
+    "deepspeed",
+    "pyarrow.parquet",
+    "vllm.v1.worker.cpu_worker",
+    "vllm.entrypoints.llm",
+    "raft_ray.distill.student",
+    "raft_ray.models.loading",
+    "raft_ray.refine.refiner",
+    "compressed_tensors",
+    "deepspeed.module_inject.auto_ep_layer",
+    "nltk",
+    "peft",
+    "pydantic.v1",
+    "raft_ray.preflight",
+    "torch.utils.tensorboard",
+    "transformers.models.llama.modeling_llama",
+    "vllm.distributed.elastic_ep.elastic_execute",
+    "vllm.entrypoints.launchers.cli_args",
+    "vllm.model_executor.layers.quantization.online.base",
+    "vllm.v1.attention.backends.cpu_attn",
+    "vllm.v1.core.sched.scheduler",
+)
+_WITH_RAY = (
+    "ray.data",
+    "ray.train.torch",
+    "ray.train.v2._internal.execution.controller",
+    "ray.util.state",
+    "actors.run",
+    "actors.engine.weight_engines",
+    "ray._private.arrow_serialization",
+    "ray.dag.compiled_dag_node",
+    "ray.data._internal.execution.operators.actor_pool_map_operator",
+    "ray.data._internal.issue_detection.issue_detector_manager",
+    "ray.data._internal.operator_event_exporter",
+    "ray.tune",
+)
+
+
+def _import_all(names: Iterable[str]) -> None:
+    for name in names:
+        with suppress(ImportError):  # Some are optional. A worker that needs a missing one reports it.
+            importlib.import_module(name)
+
+
+def import_libraries() -> None:
+    """Imports all but Ray, whose core reads its environment variables on import."""
+    import torch
+
+    torch.set_num_threads(1)  # A fork of a process that has started OpenMP's threads would wait for them for ever.
+    # vLLM would import it for engines on several GPUs.
+    sys.modules["ray"] = None  # type: ignore[assignment]
+    _import_all(_WITHOUT_RAY)
+    del sys.modules["ray"]
+    _fill_tables()
+    with suppress(ImportError):
+        quicken_engines()
+
+
+def _fill_tables() -> None:
+    """What transformers builds when it loads its first model, and torch when vLLM samples its first token."""
+    from torch._dynamo.trace_rules import get_torch_obj_rule_map
+    from transformers.conversion_mapping import get_checkpoint_conversion_mapping
+
+    get_checkpoint_conversion_mapping("llama")
+    get_torch_obj_rule_map()
+
+
+def quicken_engines() -> None:
+    """Do once what each vLLM engine of this process and its forks would do, for seconds: look for kernels in all
+    modules, set up the log, and, at its end, search all for garbage."""
+    from vllm.config.logging import LoggingConfig
+    from vllm.logger import configure_logging_if_needed
+    from vllm.platforms import current_platform
+
+    configure_logging_if_needed(LoggingConfig())
+    current_platform.register_triton_kernel_overrides()
+    type(current_platform).register_triton_kernel_overrides = classmethod(lambda cls: None)  # type: ignore[assignment]
+    gc.freeze()
+    gc.unfreeze = lambda: None
+
+
+def import_ray() -> None:
+    """Ray, and the classes of our actors.
+
+    Ray's core draws ids with a generator that is seeded at its first use, so it must not be used before the fork: two
+    workers would give different objects the same ids. Only classes of actors are given one when they are imported.
+    """
+    import ray.actor
+
+    class ActorClassID(ray.ActorClassID):
+        @classmethod
+        def from_random(cls) -> ray.ActorClassID:
+            return ray.ActorClassID(os.urandom(cls.size()))
+
+    ray.actor.ActorClassID = ActorClassID
+    _import_all(_WITH_RAY)
+    ray.actor.ActorClassID = ray.ActorClassID
+    quicken_exports()
+
+
+def quicken_exports() -> None:
+    """Do not disassemble each class of actors to see whether it was exported before, which Ray would only warn of."""
+    from ray._private.function_manager import FunctionActorManager
+
+    FunctionActorManager.compute_collision_identifier = lambda *_: b""  # type: ignore[method-assign]
