@@ -43,10 +43,11 @@ $(BIN)/uv pip install --quiet --link-mode copy --python $(BIN)/python --no-deps 
 	{ echo 'uv could not install them; pip does it, which takes longer'; $(PIP) $(1); }
 endef
 
-.PHONY: help demo test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env lock browser clean
+.PHONY: help demo bench test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env lock browser clean
 
 help:
 	@echo 'make demo         fine-tune a 135M model on chemistry facts with RAFT and SFT, and write the report'
+	@echo 'make bench        measure raft-ray and TRL in turn'
 	@echo 'make test         unit and integration tests'
 	@echo 'make test-all     all tests: these and the suites below'
 	@echo 'make unit         unit tests only'
@@ -63,6 +64,9 @@ help:
 DEMO := data.train=domain:chemistry:40 data.test=domain:chemistry:40 "run.baselines=[sft]" run.dir=runs/demo
 demo: env
 	$(BIN)/python -m raft_ray run auto $(DEMO) $(ARGS)
+
+bench: env
+	$(BIN)/python benchmarks/speed.py $(ARGS)
 
 test: env browser
 	$(PYTEST) $(TESTS) $(ARGS)

@@ -1,0 +1,188 @@
+"""Measures raft-ray and TRL in turn, as whole commands on the same rows and token limits (`make bench`).
+
+    python benchmarks/speed.py [KEY=VALUE ...] [--rounds 3] [--steps 3] [--rows FILE] [--release CHECKOUT]
+
+The workloads are short questions, and the same under a shared system prompt of 200 words. Seconds per step leave the
+first step out, except with staleness, where that step samples for the others. Each figure is the median of the rounds,
+and each ratio the median of the rounds' ratios. Memory is the peak of the proportional set size of all processes.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import os
+import subprocess
+import sys
+import tempfile
+import time
+import timeit
+from contextlib import suppress
+from dataclasses import dataclass
+from itertools import product
+from pathlib import Path
+from statistics import fmean, median
+
+import psutil
+import torch
+from rich.console import Console
+from rich.progress import track
+from rich.table import Table
+
+from actors.runtime.cpu_settings import cpu_environment
+from raft_ray import models
+from raft_ray.config import Config, settings
+from raft_ray.data import read_table
+from raft_ray.distill.student import training_dtype
+from raft_ray.json_files import write_lines
+from raft_ray.models.head import Head
+
+SYSTEM = " ".join(["Answer each question briefly, and say so if in doubt."] * 20)
+WORKLOADS = {"short": [], "system": [{"role": "system", "content": SYSTEM}]}
+KEYS = ["refine.enabled=false", "distill.target=gold", "rollout.max_new_tokens=64"]
+STALENESS = 3
+PHASES = {
+    "sampling": ["rollout"],
+    "teacher": ["teacher"],
+    "learner": ["forward_backward"],
+    "optimizer": ["optimizer"],
+    "weight sync": ["sync", "load"],
+    "step": ["total"],
+}
+MEMORY_SECONDS = 5
+"""Reading the memory walks every page table, so it is done rarely."""
+
+Figures = dict[str, float]
+
+
+@dataclass
+class Watched:
+    """What was seen of a command from outside."""
+
+    seconds: float = 0.0
+    first_line: float = 0.0
+    """Seconds until the first step's metrics were written."""
+    memory: int = 0
+
+
+def watch(command: list[str], variables: dict[str, str], metrics: Path) -> Watched:
+    """Runs a command to its end. Exits with its output if it fails."""
+    seen, start, next_reading = Watched(), time.perf_counter(), 0.0
+    with tempfile.TemporaryFile("w+") as log:
+        process = psutil.Popen(command, env=os.environ | variables, stdout=log, stderr=subprocess.STDOUT)
+        while process.poll() is None:
+            time.sleep(0.2)
+            seen.seconds = time.perf_counter() - start
+            if not seen.first_line and metrics.exists() and metrics.stat().st_size:
+                seen.first_line = seen.seconds
+            if seen.seconds > next_reading:
+                with suppress(psutil.NoSuchProcess):
+                    family = [process, *process.children(recursive=True)]
+                    alive = (each for each in family if each.status() != psutil.STATUS_ZOMBIE)
+                    seen.memory = max(seen.memory, sum(each.memory_full_info().pss for each in alive))
+                    next_reading = seen.seconds + MEMORY_SECONDS
+        if process.wait():
+            log.seek(0)
+            sys.exit(f"{' '.join(command)} failed:\n{log.read()}")
+    return seen
+
+
+def product_rate(config: Config) -> float:
+    """Returns the floating-point operations per second of a large matrix product in the learner's precision."""
+    matrix = torch.randn(2048, 2048, dtype=training_dtype(config))
+    return 2 * len(matrix) ** 3 / min(timeit.repeat(lambda: matrix @ matrix, number=1, repeat=5))
+
+
+def learner_operations(config: Config, steps: list[dict[str, float]]) -> float:
+    """Returns the operations per step of the learner's dense products: six per token and weight. The head counts for
+    the answers' tokens only, and attention does not count."""
+    model = models.empty_model(models.source(config.model), config.model)
+    head = Head.of(model).weight.numel()
+    body = sum(layer.weight.numel() for layer in model.modules() if isinstance(layer, torch.nn.Linear)) - head
+    answers = fmean(step["tokens"] - step["rows"] * step["response_length"] for step in steps)
+    return 6 * (body * fmean(step["input_tokens"] for step in steps) + head * answers)
+
+
+def measure(trainer: str, workload: str, arguments: argparse.Namespace, folder: Path) -> Figures:
+    """Trains once in `folder`, and returns the figures by the names of the table's rows."""
+    rows, run_dir = folder / "rows.jsonl", folder / "run"
+    keys = [*KEYS, *arguments.overrides, f"data.train={rows}", f"run.dir={run_dir}"]
+    count = arguments.steps
+    if trainer == "stale":  # Whole calls of the engine.
+        keys.append(f"sync.max_staleness={STALENESS}")
+        count += -count % (STALENESS + 1)
+    keys += [f"learner.max_steps={count}", f"learner.epochs={count}"]
+    config = settings.load("raft", keys)
+    chats = (
+        [*WORKLOADS[workload], *row.messages, {"role": "assistant", "content": row.answer}]
+        for row in read_table(arguments.rows, config.data, split="train").sample(256)
+    )
+    write_lines(rows, [{"messages": chat} for chat in chats])
+
+    command = [sys.executable, "-P", "-m", "raft_ray", "train", "raft", *keys]
+    variables = {"PYTHONPATH": str(arguments.release.absolute())} if trainer == "release" else {}
+    if trainer == "trl":
+        settings.save(config, folder / "trl.yaml")
+        command = [sys.executable, str(Path(__file__).parent / "peers" / "trl_raft.py"), str(folder / "trl.yaml")]
+        variables = cpu_environment(keep_memory=True)
+    seen = watch(command, variables, run_dir / "metrics.jsonl")
+
+    steps = [json.loads(line) for line in (run_dir / "metrics.jsonl").read_text().splitlines()]
+    timed = steps if trainer == "stale" else steps[1:]
+    figures = {
+        f"{phase}, s": fmean(sum(step["seconds"].get(part, 0) for part in parts) for step in timed)
+        for phase, parts in PHASES.items()
+    }
+    figures |= {
+        "generated tokens per step": fmean(step["rows"] * step["response_length"] for step in timed),
+        "until the first step begins, s": seen.first_line - steps[0]["seconds"]["total"],
+        "outside steps, s": seen.seconds - sum(step["seconds"]["total"] for step in steps),
+        "peak memory, GiB": seen.memory / 2**30,
+    }
+    if "input_tokens" in steps[0]:
+        rate = learner_operations(config, timed) / figures["learner, s"]
+        figures["learner's share of the product rate"] = rate / product_rate(config)
+    return figures
+
+
+def show(workload: str, rounds: dict[str, list[Figures]]) -> None:
+    """Prints one workload's table. `rounds` has each trainer's figures, round by round."""
+    table = Table(workload, *rounds)
+    for name in dict.fromkeys(name for own in rounds.values() for name in own[0]):
+        cells = (f"{median(each[name] for each in own):.2f}" if name in own[0] else "" for own in rounds.values())
+        table.add_row(name, *cells)
+    if "trl" in rounds:
+        ratios = (
+            median(theirs["step, s"] / ours["step, s"] for theirs, ours in zip(rounds["trl"], own, strict=True))
+            for own in rounds.values()
+        )
+        table.add_row("steps per step of TRL", *(f"{ratio:.2f}" for ratio in ratios))
+    Console(width=120).print(table)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("overrides", nargs="*", metavar="KEY=VALUE")
+    parser.add_argument("--rounds", type=int, default=3)
+    parser.add_argument("--steps", type=int, default=3)
+    parser.add_argument("--rows", default="domain:chemistry", help="the questions and answers")
+    parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
+    trainers = ["trl", "raft-ray", "stale"]
+    parser.add_argument("--trainers", nargs="+", choices=trainers, default=trainers)
+    parser.add_argument("--release", type=Path, help="a checkout of raft-ray to measure beside this one")
+    arguments = parser.parse_args()
+    if arguments.steps < 2:
+        parser.error("--steps must be at least 2, since the first step is not timed")
+    trainers = arguments.trainers + ["release"] * bool(arguments.release)
+    for workload in arguments.workloads:
+        rounds: dict[str, list[Figures]] = {
+            trainer: [] for trainer in trainers if workload == "short" or trainer in ("trl", "raft-ray")
+        }
+        for _, trainer in track(list(product(range(arguments.rounds), rounds)), workload, refresh_per_second=1):
+            with tempfile.TemporaryDirectory() as folder:
+                rounds[trainer].append(measure(trainer, workload, arguments, Path(folder)))
+        show(workload, rounds)
+
+
+if __name__ == "__main__":
+    main()
