@@ -13,12 +13,14 @@ import numpy as np
 import pytest
 import ray
 import torch
+from step_fixture import rows_and_samples
 
 from raft_ray.config import Config
 from raft_ray.distill.losses import EmaBalancer
 from raft_ray.distill.step import train_step
 from raft_ray.distill.student import Student, make_micro_batches
 from raft_ray.models import TINY, resolve
+from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
@@ -152,3 +154,33 @@ def test_in_half_precision_a_small_first_step_reaches_the_model_however_it_is_sh
         assert torch.equal(masters, found[0][1])
         step = moved - masters
         assert (after - before) @ step / (step @ step) == pytest.approx(1, abs=0.1)
+
+
+def trees_and_padding(config, folder, store):
+    """Returns the losses and gradient norms of two steps with kept trees under ZeRO 3, and of the plainest path."""
+    from actors.distill.student_engine import make_engine
+    from raft_ray.distill import losses
+
+    os.environ |= {"RANK": "0", "LOCAL_RANK": "0", "WORLD_SIZE": "1"}
+    torch.distributed.init_process_group("gloo", init_method=f"file://{store}", rank=0, world_size=1)
+    scored, found = rows_and_samples(6), []
+    for is_fast in (False, True):
+        config.learner.zero_stage, losses.prefers_sparse = 3 * is_fast, lambda *_, is_fast=is_fast: is_fast
+        engine, balancer = make_engine(config, folder), EmaBalancer()
+        depth = tree_depth(engine.module.model) * is_fast
+        batches = make_micro_batches(*scored, total=6, tokens=30, share_prompt=False, tree_depth=depth)
+        assert all((batch.tree is not None) == is_fast for batch in batches)
+        found.append([])
+        for _ in range(2):
+            step = train_step(engine, batches, balancer=balancer, ranks=1, keep_graph=is_fast, reduce=list)
+            found[-1] += [step.sft, step.kl, float(engine.get_global_grad_norm())]
+    return found
+
+
+@pytest.mark.parametrize("rank", [0, 4])
+def test_kept_trees_with_a_sparse_head_train_under_zero_3_what_padded_rows_do(make_config, tmp_path, rank):
+    config = make_config(tmp_path, f"learner.lora.rank={rank}", "learner.lr=1e-4")
+    task = ray.remote(max_calls=1)(trees_and_padding).remote(config, resolve(TINY), tmp_path / "store")
+    plain, fast = ray.get(task, timeout=300)
+
+    assert fast == pytest.approx(plain, rel=1e-5)

@@ -279,3 +279,26 @@ def test_a_batch_that_comes_back_goes_first_and_keeps_its_slots() -> None:
     ledger.returned(first)
     assert (ledger.waiting, ledger.capacity.free) == (2, 0)
     assert ledger.take(1) == first
+
+
+@pytest.mark.parametrize(
+    ("waits", "calls"), [(False, [[0, 1, 2], [3], [4], [5], [6]]), (True, [[0, 1, 2], [3, 4, 5], [6]])]
+)
+def test_all_steps_that_the_bound_admits_are_sampled_in_one_call(waits, calls):
+    order = RowOrder(14, 2, 1, 0)
+    ledger, made = Ledger(order, 2), []
+    for step in range(order.steps):
+        while batch := ledger.take_admitted(waits=waits):
+            made.append([part.step for part in batch.parts])
+            ledger.generated(batch, [1] * len(batch.sample_ids))
+            ledger.scored(batch, [(SampleInfo(each, step, 1, False, ""), None) for each in batch.sample_ids])
+        assert [info.sample_id for info in ledger.done(step)] == order.batch_of(step)
+    assert made == calls
+
+
+def test_after_a_death_the_steps_of_a_call_go_on_one_by_one():
+    ledger = Ledger(RowOrder(14, 2, 1, 0), 2)
+    batch = ledger.take_admitted(waits=True)
+
+    assert ledger.failed(batch) == []
+    assert [ledger.take_admitted(waits=True) for _ in range(4)] == [*batch.parts, None]

@@ -14,6 +14,7 @@ from step_fixture import rows_and_samples, tiny_model
 from raft_ray import models
 from raft_ray.config import Config, Graphs, LearnerConfig, Offload, Optimizer, settings
 from raft_ray.distill import memory
+from raft_ray.distill.graph_room import plan_graph_room
 from raft_ray.distill.learner_memory import LearnerBytes, learner_bytes
 from raft_ray.distill.live_memory import LiveTensors, scoring_bytes, training_bytes
 from raft_ray.distill.memory import Need, check_memory, make_plan
@@ -427,3 +428,12 @@ def test_an_engine_that_no_training_needs_is_refused_before_the_training(big: st
     check_memory(config(*keys), big, big, Machine(64 * GIB, [80 * GIB]))
     with pytest.raises(ConfigError, match=rf"^{SHARE}=0\.05: .* no KV cache is left"):
         check_memory(config(*keys, *generates.split()), big, big, Machine(64 * GIB, [80 * GIB]))
+
+
+def test_graphs_are_kept_as_far_as_the_machine_has_room(tiny_model):
+    run, folder = settings.load("smoke", ["learner.graphs=auto"]), str(tiny_model)
+    small, large = (plan_graph_room(run, folder, folder, Machine(size * GIB)) for size in (3, 300))
+
+    assert small.holds([4096] * 2)
+    assert not small.holds([4096] * 200)
+    assert large.holds([4096] * 200)

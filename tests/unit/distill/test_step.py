@@ -15,11 +15,12 @@ from torch import Tensor
 from raft_ray.distill.losses import Balancer, BudgetBalancer, EmaBalancer, front_loaded, topk_kl
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.step import StepLosses, train_step
-from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, make_micro_batches
+from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_rehearsal, make_micro_batches
 from raft_ray.distill.teacher import forward_passes, score
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.errors import RaftError
 from raft_ray.models.head import micro_batches
+from raft_ray.models.prefix_tree import enable_prefix_trees
 from raft_ray.models.prompts import EncodedRow
 
 WEIGHT = 2.0
@@ -355,3 +356,38 @@ def test_a_teacher_does_not_pad_short_rows_to_much_longer_ones() -> None:
 def test_the_balance_counts_the_weight_of_the_kl() -> None:
     found = [StepLosses(0.0, 2.0, kl, weight).ce_kl_ratio for kl, weight in ((0.5, 8.0), (None, None), (0.5, 0.0))]
     assert found == [0.5, None, None]
+
+
+@pytest.mark.parametrize("is_replayed", [False, True])
+def test_rehearsal_rows_in_the_same_tree_give_the_same_step(is_replayed):
+    kinds = rows_of(True), replayed_prompts() if is_replayed else sampled_prompts(4)
+    found = []
+    for depth in (0, 99):
+        engine = PlainEngine()
+        options = {"tokens": 1000, "share_prompt": False, "front_load": 0.5, "tree_depth": depth}
+        own, rehearsal = (make_micro_batches(*kind, total=len(kind[0]), **options) for kind in kinds)
+        if depth:
+            assert enable_prefix_trees(engine.student.model)
+            assert join_rehearsal(own, rehearsal, tokens=10) is None
+            own, rehearsal = [join_rehearsal(own, rehearsal, tokens=1000).to(torch.device("cpu"))], []
+        options = {"rehearsal_weight": WEIGHT, "ranks": 1, "keep_graph": False, "reduce": list}
+        losses = train_step(engine, own, balancer=EmaBalancer(), rehearsal=rehearsal, **options)
+        found.append((vars(losses), torch.cat([each.grad.flatten() for each in engine.student.parameters()])))
+
+    (plain, plain_gradient), (joined, gradient) = found
+    assert joined == pytest.approx(plain, rel=1e-5)
+    assert (gradient - plain_gradient).norm() <= 1e-5 * plain_gradient.norm()
+
+
+def test_a_lagging_balance_takes_the_weight_of_the_step_before_in_one_pass():
+    def steps(balancer):
+        for count in (4, 5, 6):
+            engine, passes = PlainEngine(), []
+            engine.student.register_forward_hook(lambda *_, passes=passes: passes.append(1))
+            batches = make_micro_batches(*rows_and_samples(count), total=count, tokens=1, share_prompt=True)
+            losses = train_step(engine, batches, balancer=balancer, ranks=1, keep_graph=False, reduce=list)
+            yield losses.weight, len(passes) / count
+
+    (first, _), (second, passes), _ = steps(EmaBalancer())
+    assert passes == 2
+    assert list(steps(EmaBalancer(lags=True))) == [(first, 2), (first, 1), (pytest.approx(second), 1)]

@@ -339,3 +339,22 @@ def test_other_questions_prompts_and_judges_behind_the_same_keys_are_refused_by_
         f"data.test, eval.general, eval.open, eval.judge_prompt, eval.judges: changed behind the name since "
         f"{tmp_path}/eval.json was measured; put the old content back, or remove that file to measure all models anew"
     )
+
+
+def test_a_base_model_answers_general_prompts_once_for_all_tables(config, tiny_model, tmp_path, monkeypatch):
+    monkeypatch.setenv("RAFT_RAY_CACHE", str(tmp_path / "cache"))
+    monkeypatch.delenv("RAFT_RAY_REUSE")
+
+    def calls(question, is_base=True):
+        row = Row(0, 1, [{"role": "user", "content": question}], "A", ["A"])
+        actor = EvalActor(str(tiny_model), config, Questions([row], [], ["Say hi."]))
+        sizes = actor.start()
+        actor.load(str(tiny_model), {}, is_base)
+        for batch in range(len(sizes)):
+            actor.answer(batch)
+        assert actor.general_pairs()
+        return len(actor.engine.calls)
+
+    assert [calls("One?"), calls("One?"), calls("Another?"), calls("One?", is_base=False)] == [2, 0, 1, 2]
+    config.eval.general_max_new_tokens -= 1
+    assert calls("One?") == 1

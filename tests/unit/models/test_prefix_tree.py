@@ -1,6 +1,7 @@
 """Prefix trees of any shape hold each prefix once and give the hidden states of plain sequences."""
 
-from functools import cache
+from functools import cache, partial
+from itertools import pairwise
 from unittest.mock import patch
 
 import torch
@@ -8,7 +9,7 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from step_fixture import tiny_model
 
-from raft_ray.models import prefix_tree
+from raft_ray.models import prefix_tree, tree_attention
 from raft_ray.models.head import response_hidden
 
 TOKENS = st.lists(st.integers(0, 2), min_size=1, max_size=6)
@@ -25,12 +26,13 @@ def tree_model():
 @given(st.lists(st.tuples(TOKENS, TOKENS), min_size=1, max_size=6), st.integers(1, 9))
 def test_a_tree_has_each_prefix_once_and_computes_what_its_sequences_do(pairs, block):
     prefixes = {tuple((first + second)[:end]) for first, second in pairs for end in range(1, len(first + second))}
-    with patch.object(prefix_tree, "MIN_BLOCK", block):
+    with patch.object(tree_attention, "MIN_BLOCK", block):
         tree, _ = prefix_tree.build_tree(pairs)
+        blocks = tree_attention.TreeBlocks(tree.ends_N, tree.position_ids[0].tolist())
         hidden = prefix_tree.predicting_hidden(tree_model(), pairs)
 
     assert tree.input_ids.numel() == len(prefixes)
-    assert sum(len(each.keys_S) for each in tree.blocks) <= 3 * len(prefixes)
+    assert sum(map(len, blocks.keys)) <= 3 * len(prefixes)
     assert torch.allclose(hidden, response_hidden(tree_model(), pairs), atol=1e-5)
 
 
@@ -41,3 +43,39 @@ def test_a_layer_that_mixes_tokens_outside_of_attention_is_found_in_bfloat16_too
 
     assert not prefix_tree.enable_prefix_trees(model)
     assert prefix_tree.tree_depth(model) == 0
+
+
+def variable_length_attention(query, key, value, query_offsets, key_offsets, *longest, aligns_ends=True, **options):
+    """Computes what FlashAttention's causal kernel is documented to, which needs a GPU."""
+    parts = []
+    for queries, keys in zip(pairwise(query_offsets), pairwise(key_offsets), strict=True):
+        q, k, v = (each[slice(*at)].transpose(0, 1) for each, at in ((query, queries), (key, keys), (value, keys)))
+        assert q.shape[1] <= longest[0]
+        assert k.shape[1] <= longest[1]
+        mask = torch.ones(q.shape[1], k.shape[1], dtype=torch.bool).tril((k.shape[1] - q.shape[1]) * aligns_ends)
+        parts.append(
+            torch.nn.functional.scaled_dot_product_attention(q, k, v, mask, scale=options["scale"], enable_gqa=True)
+        )
+    return torch.cat(parts, dim=1).transpose(0, 1)
+
+
+KERNEL, CPU = "torch.nn.attention.varlen.varlen_attn", torch.device("cpu")
+
+
+@settings(max_examples=25)
+@given(st.lists(st.tuples(TOKENS, TOKENS), min_size=1, max_size=6))
+def test_the_layout_for_gpus_computes_what_the_sequences_do(pairs):
+    branches = partial(tree_attention.TreeBranches, device=CPU)
+    with patch(KERNEL, variable_length_attention), patch.object(prefix_tree, "TreeBlocks", branches):
+        hidden = prefix_tree.predicting_hidden(tree_model(), pairs)
+
+    assert torch.allclose(hidden, response_hidden(tree_model(), pairs), atol=1e-5)
+
+
+def test_the_trial_refuses_a_kernel_that_is_missing_or_masks_another_way():
+    agrees = partial(tree_attention.branches_agree, ((2, 8), (1, 8), (1, 8)), torch.bfloat16, CPU)
+
+    assert not agrees()
+    for aligns_ends in (True, False):
+        with patch(KERNEL, partial(variable_length_attention, aligns_ends=aligns_ends)):
+            assert agrees() == aligns_ends
