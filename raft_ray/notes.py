@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 
 import numpy as np
@@ -17,15 +18,19 @@ from raft_ray.data.code import marked_results
 from raft_ray.data.languages import may_be_english
 from raft_ray.data.messages import Messages
 from raft_ray.data.rows import LONG, LOOKED_AT, too_long_to_match
+from raft_ray.data.tools import has_tools, split_calls
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.rehearsal import GivenPrompts
-from raft_ray.evaluate.grading import matched_literally
+from raft_ray.evaluate.grading import Grader, matched_literally
 from raft_ray.files import home
 from raft_ray.hub import COMMIT
+from raft_ray.models.chat import Chat
 from raft_ray.models.loading import stretched_context
 from raft_ray.models.weight_files import stored_config
 from raft_ray.refine.embed import Embed, semantic_filter
 
+_REASONING = re.compile(r"(?<![a-z])cot(?![a-z])|reasoning|think|thought|rationale|explanation", re.IGNORECASE)
+"""Matches the names of columns that lead to the answer, and so must not become a part of the question."""
 _SAMPLE = 64
 """Rows that stand for all."""
 
@@ -95,10 +100,24 @@ def unread_passages(name: str, rows: RowTable | GivenPrompts) -> str | None:
     fields = [field for field, count in rows.unread.items() if 2 * count >= min(len(rows), LOOKED_AT)]
     if not fields:
         return None
+    if isinstance(rows, RowTable) and (reasoning := next(filter(_REASONING.search, fields), None)):
+        passages = [field for field in fields if not _REASONING.search(field)]
+        return (
+            f"{name}: nothing reads the texts in {', '.join(fields)}; to train on {reasoning} as thinking, set "
+            f"data.columns.reasoning={reasoning} model.thinking=true"
+        ) + (f"; if questions need {passages[0]}, set data.columns.input={passages[0]}" if passages else "")
     fix = f"name a field that has them all, such as data.columns.input={fields[0]}"
     if isinstance(rows, GivenPrompts):
         fix = "put them into a field called input"
     return f"{name}: nothing reads the texts in {', '.join(fields)}; if questions need them, {fix}"
+
+
+def unreadable_calls(test: list[Row], chat: Chat) -> str | None:
+    """Returns a note if a right tool call, as the model's own template writes it, would be graded as wrong."""
+    row = next((row for row in test if has_tools(row.messages) and split_calls(row.answer)[1]), None)
+    if row is None or Grader()(chat.text(chat.turn(row.messages, row.answer)), row.answers):
+        return None
+    return "this model writes tool calls in a notation that the evaluation cannot read; set eval.domain_metric=judged"
 
 
 def known_questions(asked: Mapping[str, set[str]], chats: Iterable[Messages], what: str) -> Iterator[str]:

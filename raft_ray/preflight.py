@@ -22,6 +22,8 @@ from raft_ray.config.scope import Scope
 from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_source
 from raft_ray.data.general import general_prompts
 from raft_ray.data.messages import Messages
+from raft_ray.data.tally import Tally, describe_tally
+from raft_ray.data.tools import without_tools
 from raft_ray.distill.rehearsal import GivenPrompts, given_prompts
 from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.evaluate.mmlu import LETTERS
@@ -32,7 +34,6 @@ from raft_ray.models.chat import Chat
 from raft_ray.models.entailment import nli_model
 from raft_ray.models.locations import check_copied, whole_path
 from raft_ray.models.prompts import EncodedRow, EncodedRows, PromptEncoder, load_teacher_template
-from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.models.token_cache import TokenCache
 from raft_ray.notes import (
     blind_filters,
@@ -48,6 +49,7 @@ from raft_ray.notes import (
     unlike_measures,
     unlike_presets,
     unread_passages,
+    unreadable_calls,
 )
 from raft_ray.refine.embed import Embed, make_embedder
 from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
@@ -135,7 +137,8 @@ def preflight(
         questions = _test_rows(config, chat, context)
         test, unfit = list(questions), with_source(questions.bad, config.data.test)
         notes += [unread_passages(f"data.test={config.data.test}", questions), long_answers(config, test)]
-        notes.append(short_responses(config, questions, chat.content))
+        notes += [f"data.test={config.data.test}: {line}" for line in describe_tally(questions.tally)]
+        notes += [short_responses(config, questions, chat.content), unreadable_calls(test, chat)]
         if config.eval.entailment_model and config.eval.domain_metric in (DomainMetric.auto, DomainMetric.entailment):
             notes.append(foreign_answers("eval.entailment_model", questions, "are matched word for word"))
     train, validation, rehearsed = RowTable(), list[Row](), dict[str, GivenPrompts]()
@@ -148,6 +151,7 @@ def preflight(
         if trains:
             rehearsed = _check_rehearsal(methods, chat, context, embedder)
         train = _training_rows(methods, encoders, tokens, rewriters, checked)
+        notes[:0] = [f"data.train={config.data.train}: {line}" for line in describe_tally(train.tally)]
         notes += [unread_passages(f"data.train={config.data.train}", train), *blind_filters(methods, train, embedder)]
         notes += [short_rewrites(each, train, chat.content) for each in methods]
         if any(each.refine.enabled and each.refine.entailment_model for each in methods):
@@ -162,7 +166,7 @@ def preflight(
         for each in methods:
             if not each.refine.enabled:
                 check_targets(each, train)
-            notes += few_steps(each, len(train))
+            notes += few_steps(each, len(train.chat_starts(each.data)))
     notes += known_questions(asked, train.chats(), "training rows")
     for source, given in rehearsed.items():
         notes += [unread_passages(source, given), *known_questions(asked, given.prompts, "rehearsed")]
@@ -341,17 +345,21 @@ def _training_rows(
 
     def check(row: Row) -> None:
         refuse_long(row)
-        if begins_with_thinking(row.answer) and not row.fused and any(each.refine.enabled for each in methods):
-            raise DataError("thinking in answers is lost in stage 1; set refine.enabled=false distill.target=gold")
         for rewriter in rewriters:
-            rewriter.prompt(row.messages)
+            rewriter.prompt(without_tools(row.messages))
         for (_, target), encode_row in wanted.items():
             # What stage 1 will write is not known; `encode` looks at it.
             encode_row(row.index, row.messages, _answer(row, target))
         if (row.index + 1) % MANY == 0:
             checked(row.index + 1)
 
-    return read_table(data.train, data, split="train", check=check)
+    table = read_table(data.train, data, split="train", check=check, thinking=methods[0].model.thinking)
+    if table.tally[Tally.thinking] and not encoders[0].chat.thinks_in_tags:
+        raise DataError(
+            f"data.train={data.train}: its reasoning cannot be trained on, since the model does not think in <think> "
+            "tags; leave out model.thinking"
+        )
+    return table
 
 
 def _count(chat: Chat, messages: Messages, answer: str) -> tuple[int, int]:

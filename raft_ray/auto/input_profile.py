@@ -46,6 +46,8 @@ class InputProfile:
     """Whether answers begin with thinking."""
     train: Lengths
     test: Lengths
+    later_turns: int = 0
+    """How many of the rows continue a chat, and so are trained in the step of its first row."""
 
 
 def profile_inputs(config: Config, scope: Scope) -> InputProfile:
@@ -54,7 +56,7 @@ def profile_inputs(config: Config, scope: Scope) -> InputProfile:
     chat = models.load_chat(folder, config.model)
     data = config.data
     has_rows = scope.reads_rows and MISSING not in data.sources
-    train = read_table(data.train, data, split="train") if has_rows else RowTable()
+    train = read_table(data.train, data, split="train", thinking=config.model.thinking) if has_rows else RowTable()
     test = read_table(data.test, data, split="test") if data.test else RowTable()
     answers = [row.answer for row in train.sample(KIND_SAMPLE)]
     return InputProfile(
@@ -67,6 +69,7 @@ def profile_inputs(config: Config, scope: Scope) -> InputProfile:
         has_thinking=any(map(begins_with_thinking, answers)),
         train=_lengths(train, chat),
         test=_lengths(test, chat),
+        later_turns=len(train) - len(train.chat_starts(data)),
     )
 
 

@@ -19,7 +19,7 @@ RATE_EXPONENT = 0.9
 LORA_FACTOR = 10
 MAX_RATE = 1e-3
 
-MEMORISING_EPOCHS = {AnswerKind.facts: 10, AnswerKind.prose: 14}
+MEMORISING_EPOCHS = {AnswerKind.facts: 10, AnswerKind.prose: 12}
 """Facts and prose are learned row by row, so each row must be seen often."""
 MEMORISED_ROWS = 2000
 """Larger tables get fewer epochs, down to the paper's three."""
@@ -95,10 +95,12 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
         return
     config, learner = chooser.config, chooser.config.learner
     batch = 8 if rows <= 1000 else 16 if rows <= 10_000 else 32
-    batch = learner.num_workers * math.ceil(min(batch, rows) / learner.num_workers)
-    chooser.propose({"learner.global_batch_size": batch}, f"There are {rows:,} rows")
+    chats = rows - profile.later_turns
+    batch = learner.num_workers * math.ceil(min(batch, rows) * chats / rows / learner.num_workers)
+    counted = f"{rows:,} turns in {chats:,} chats" if profile.later_turns else f"{rows:,} rows"
+    chooser.propose({"learner.global_batch_size": batch}, f"There are {counted}")
 
-    for_min_steps = min(MAX_EPOCHS, math.ceil(MIN_STEPS * learner.global_batch_size / rows))
+    for_min_steps = min(MAX_EPOCHS, math.ceil(MIN_STEPS * learner.global_batch_size / chats))
     if usual_epochs := MEMORISING_EPOCHS.get(profile.kind):
         epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
         reason = f"A table of {profile.kind.value} is learned row by row"
@@ -111,7 +113,7 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     else:
         chooser.propose({"learner.epochs": max(2, for_min_steps)}, "The rows teach one skill together")
 
-    steps = RowOrder(rows, learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
+    steps = RowOrder(chats, learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
     schedule = {"learner.warmup_steps": min(steps // 15, 100)}
     if rehearsed := config.distill.rehearsal.rows:
         # Each prompt is answered about twice.

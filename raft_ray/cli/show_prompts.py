@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import json
+import sys
+from contextlib import redirect_stdout
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -18,6 +21,7 @@ from raft_ray.printable import plain, printable
 if TYPE_CHECKING:
     from raft_ray.models.chat import Chat
     from raft_ray.models.prompts import EncodedRow
+    from raft_ray.preflight import Prepared
 
 _SHOWN = Scope.REFINE | Scope.TRAIN
 """The parts of a run whose prompts are shown."""
@@ -30,6 +34,7 @@ def show_prompts(
     config: ConfigArgument = "demo",
     overrides: Overrides = None,
     row: Annotated[int, typer.Option("--row", min=0, help="Index of the training row.")] = 0,
+    as_json: Annotated[bool, typer.Option("--json", help="Print every training example as a line of JSON.")] = False,
 ) -> None:
     """Print what the models read for one training row.
 
@@ -39,13 +44,48 @@ def show_prompts(
     [bold]Examples[/bold]
       raft-ray show-prompts demo --row 7
       raft-ray show-prompts raft data.train=train.jsonl teacher.template=my.txt
+      raft-ray show-prompts auto data.train=chats.jsonl --json
     """
     loaded = named_config(config, overrides)
     for model in loaded.refine.models.values():
         model.api_key_env = None  # No endpoint is asked.
-    print_choices(loaded, _SHOWN)
+    with redirect_stdout(sys.stderr if as_json else sys.stdout):
+        print_choices(loaded, _SHOWN)
     check(loaded, _SHOWN)
-    print_prompts(loaded, row, Console())
+    if as_json:
+        print_examples(loaded)
+    else:
+        print_prompts(loaded, row, Console())
+
+
+def print_examples(config: Config) -> None:
+    """Prints each training example as a line of JSON, and the run's notices on standard error."""
+    from raft_ray import models
+    from raft_ray.preflight import encode, preflight
+
+    prepared = preflight(config, _SHOWN)
+    _print_notices(prepared, Console(stderr=True))
+    decode = models.load_chat(prepared.folder, config.model).tokenizer.decode
+    encoded, _ = encode(config, prepared.folder, prepared.train, prepared.tokens)
+    for row, ids in zip(prepared.train, encoded.values(), strict=True):
+        example = {
+            "source": row.where,
+            "prompt": decode(ids.prompt),
+            "answer": decode(ids.answer),
+            "teacher_prompt": decode(ids.teacher_prompt) if ids.teacher_prompt else None,
+        }
+        line = json.dumps(example, ensure_ascii=False)
+        # Escapes keep control characters from the terminal, and any letter from an output that cannot write it.
+        is_safe = line.isprintable() and (sys.stdout.encoding or "").lower() == "utf-8"
+        print(line if is_safe else json.dumps(example))
+
+
+def _print_notices(prepared: Prepared, console: Console) -> None:
+    notices, bad = list(prepared.notes), prepared.train.bad
+    if bad:
+        notices.append(f"left out: {len(bad)} of the rows, such as {bad[0]}: {bad[0].reason}")
+    for notice in notices:
+        console.print(Text(printable(notice), "yellow"), soft_wrap=True)
 
 
 def print_prompts(config: Config, row: int, console: Console) -> None:
@@ -53,18 +93,20 @@ def print_prompts(config: Config, row: int, console: Console) -> None:
     does."""
     from raft_ray import models
     from raft_ray.preflight import encode, preflight
+    from raft_ray.refine.refiner import kept_verbatim
     from raft_ray.refine.rewrite_prompts import rewrite_chat
     from raft_ray.refine.roles import is_local_model, load_templates, model_config
 
     prepared = preflight(config, _SHOWN)
     if not 0 <= row < len(prepared.train):
         raise ConfigError(f"--row {row}: the training set has rows 0 to {len(prepared.train) - 1}")
+    _print_notices(prepared, console)
     chosen = prepared.train[row]
     encoded, _ = encode(config, prepared.folder, [chosen])
     print_row(models.load_chat(prepared.folder, config.model), encoded[row], console)
     if config.shows_reference and config.teacher.reference is ShowReference.auto:
         console.print("A run tries the teacher first, and may use what teacher.reference=turn shows.", highlight=False)
-    if not (config.refine.enabled and needs_stage1(config)):
+    if not (config.refine.enabled and needs_stage1(config)) or kept_verbatim(chosen.answer, config.refine):
         return
     name = config.refine.rewriter
     asked, _ = rewrite_chat(load_templates(config.refine), chosen.messages, chosen.answer)

@@ -9,6 +9,8 @@ from __future__ import annotations
 from typing import Any
 
 ADDED_KEYS: dict[str, Any] = {
+    "data.reader": 1,
+    "data.turns": "last",
     "distill.rewordings": 0,
     "refine.by_kind": False,
     "refine.entailment_model": None,

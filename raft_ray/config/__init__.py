@@ -27,6 +27,7 @@ from raft_ray.config.common import (
     OnBadRow,
     RunConfig,
     Tracker,
+    Turns,
 )
 from raft_ray.config.method import Balance, DistillConfig, Loss, Method, RehearsalKind, Target
 from raft_ray.config.refine import RefineConfig, RefineGuardsConfig, RefineModelConfig, SimilarityOn

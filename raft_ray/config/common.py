@@ -12,6 +12,7 @@ from raft_ray.config.kinds import (
     OpenFraction,
     PositiveFloat,
     PositiveInt,
+    ReaderVersion,
     SamplingTemperature,
     Seed,
 )
@@ -136,6 +137,17 @@ class ColumnsConfig:
     """Choices, or a list of the fields with one each. The answer is the text, letter or number (from 0 on) of one."""
     messages: str | None = None
     """A chat that ends with the answer, unless `answer` names one; null reads `messages` or `conversation(s)`."""
+    reasoning: str | None = None
+    """The reasoning before the answer, which `model.thinking` trains on as thinking; null reads `reasoning_content`."""
+
+
+class Turns(StrEnum):
+    """Which replies of a chat become examples (`data.turns`). A `weight` of 0 on a message leaves it out."""
+
+    all = "all"
+    """Every assistant turn, with the chat before it as its prompt. The turns of a chat are trained in the same step."""
+    last = "last"
+    """Only the last one."""
 
 
 @dataclass
@@ -145,7 +157,8 @@ class DataConfig:
     train: str | list[str] = "???"
     """A file (`.jsonl`, `.json`, `.csv`, `.tsv`, also `.gz` or `.zst`; `.parquet`, `.arrow`), a glob, a folder, a
     Hugging Face data set (`owner/name` or `owner/name:configuration`), `domain:NAME` or `domain:NAME:COUNT` (chemistry,
-    geography), or a list of these. A refined file or folder trains as it is."""
+    geography), or a list of these. A refined file or folder trains as it is. A workbook is `FILE.xlsx` or
+    `FILE.xlsx#SHEET`."""
     test: str | None = None
     """The domain's test questions, in the same formats; null leaves domain accuracy out."""
     columns: ColumnsConfig = field(default_factory=ColumnsConfig)
@@ -160,7 +173,15 @@ class DataConfig:
     max_answer: PositiveInt = 1024
     """A row with a longer answer, among `answers` and `choices` too, is a bad row."""
     limit: PositiveInt | None = None
-    """Take only the first rows of the training set."""
+    """Take only the first examples of the training set."""
+    turns: Turns = Turns.all
+    system: str | None = None
+    """A system prompt, as text or as the path of a file, for the training, validation and test rows that have none."""
+    encoding: str | None = None
+    """The encoding of text files that are not in UTF-8, such as `cp1251`; null recognises tables in Windows-1252."""
+    reader: ReaderVersion = 2
+    """Stored runs of earlier releases have 1, with which their files give the rows that they began with: the last turn
+    only, without tools or reasoning. New runs need not set it."""
 
     @property
     def sources(self) -> list[str]:

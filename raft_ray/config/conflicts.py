@@ -21,6 +21,7 @@ from raft_ray.config import (
     Optimizer,
     RehearsalKind,
     SyncBackend,
+    Turns,
 )
 from raft_ray.config.keys import assigned
 from raft_ray.hub import has_ending
@@ -60,6 +61,9 @@ def _data(config: Config) -> Mapping[str, bool]:
         "$eval.validation: these are the training rows; name other questions, or $reset": validation in trained,
         "$eval.validation: these are the test questions, which must not choose a model; name others, or $reset": (
             validation == data.test
+        ),
+        "$data.reader: reads only the last turn of a chat; set data.reader=2, or data.turns=last": (
+            data.reader == 1 and data.turns is Turns.all
         ),
         "$data.columns.answer: data.columns.prompt is the same; name another, or $reset": (
             data.columns.answer == data.columns.prompt

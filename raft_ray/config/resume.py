@@ -30,6 +30,7 @@ from raft_ray.hub import COMMIT
 # on the way.
 _CHECKPOINT = {
     *("run.seed", "run.storage", "data.train", "data.limit", "learner.global_batch_size", "learner.optimizer"),
+    *("data.turns", "data.system", "data.reader"),
     *(f"model.{name}" for name in ("path", "adapter", "dtype", "thinking", "date")),
     *(f"distill.{name}" for name in ("method", "target", "loss", "off_policy")),
     *(f"distill.rehearsal.{name}" for name in ("rows", "every", "kind", "prompts", "split", "forms")),

@@ -243,7 +243,7 @@ class LearnerConfig:
     """DeepSpeed ZeRO stage 0-3; a resumed run keeps it, but may change `learner.num_workers`. Stage 0 adds
     gradients up in the model's precision, so it is best with `model.dtype=float32`."""
     global_batch_size: PositiveInt = 16
-    """Rows per step, over all ranks."""
+    """Rows per step, over all ranks. A chat counts as one row, however many of its turns are trained."""
     lr: PositiveFloat = 5e-6
     """Learning rate. The default is for models of about 3B parameters; smaller ones want more."""
     epochs: PositiveInt = 3

@@ -9,6 +9,7 @@ from enum import StrEnum
 from raft_ray.data.code import BACKTICKED, has_bare_code, marked_results
 from raft_ray.data.formulas import only_formulas
 from raft_ray.data.normalise import count_words
+from raft_ray.data.tools import split_calls
 
 SENTENCE_WORDS = 4
 """An answer that ends like a sentence is prose from this many words on."""
@@ -39,7 +40,7 @@ def answer_kind(answer: str) -> AnswerKind:
         ['facts', 'prose', 'formal']
     """
     is_code = has_bare_code(answer) or "```" in answer or BACKTICKED.fullmatch(answer.strip())
-    if is_code or marked_results(answer) or only_formulas(answer):
+    if is_code or split_calls(answer)[1] or marked_results(answer) or only_formulas(answer):
         return AnswerKind.formal
     words = count_words(answer)
     is_sentence = words >= SENTENCE_WORDS and answer.rstrip().endswith((".", "!", "。")) and not answer.istitle()

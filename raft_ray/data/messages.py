@@ -24,9 +24,9 @@ METADATA = frozenset(
 )
 """Fields of a message that may hold a text or a number: they say nothing of what is trained on."""
 
-_WEIGHTS = ("weight", "train", "training", "loss")
+WEIGHT_FIELDS = ("weight", "train", "training", "loss")
 """How formats name whether a message is trained on."""
-_TRAINED = {"1": True, "1.0": True, "true": True, "0": False, "0.0": False, "false": False}
+TRAINED_VALUES = {"1": True, "1.0": True, "true": True, "0": False, "0.0": False, "false": False}
 _FIXES = dict.fromkeys(("tool_calls", "function_call"), "tool calls are not trained on; leave the row out")
 
 
@@ -37,7 +37,7 @@ def read_chat(value: Any, field: str) -> Messages:
     trained, before the last message, and 1 (true) anywhere."""
     if not isinstance(value, list) or not value:
         raise Unusable(f"field '{field}' is not a list of messages")
-    return [_message(message, number, number == len(value)) for number, message in enumerate(value, start=1)]
+    return [read_message(message, number, number == len(value)) for number, message in enumerate(value, start=1)]
 
 
 def checked(value: Any, what: str) -> str:
@@ -62,7 +62,8 @@ def writable(text: str, what: str) -> str:
     return text
 
 
-def _message(message: Any, number: int, is_last: bool) -> dict[str, str]:
+def read_message(message: Any, number: int, is_last: bool = False) -> dict[str, str]:
+    """Returns the role and text of a chat's message `number`. Raises `Unusable` as `read_chat` does."""
     if not isinstance(message, dict):
         raise Unusable(f"message {number} is not an object with role and content")
     is_sharegpt = "role" not in message and {"from", "value"} <= message.keys()
@@ -73,8 +74,8 @@ def _message(message: Any, number: int, is_last: bool) -> dict[str, str]:
         if name in DROPPED_MESSAGE_FIELDS:
             warn_once(f"messages have a field '{name}', which is left out; to train on it, write it into the content")
             continue
-        if name in _WEIGHTS:
-            trained = _TRAINED.get(str(value).strip().lower())
+        if name in WEIGHT_FIELDS:
+            trained = TRAINED_VALUES.get(str(value).strip().lower())
             ignored = trained or (trained is False and not is_last)
             wrong = f"{name} {value!r}; an answer counts whole: leave the row or the field out"
         else:

@@ -7,7 +7,8 @@
 | `.parquet`, `.arrow` | Parquet; Arrow's file or stream format |
 | `.gz` and `.zst` after one of the text ones | the same, compressed |
 
-Texts are in UTF-8, or in UTF-16 with its mark. Endings may be in capitals.
+Texts are in UTF-8, or in UTF-16 with its mark, or as `raft_ray.data.text_encodings` finds.
+Endings may be in capitals.
 
 A table whose first line lacks its ending's separator has another, such as the semicolons of many spreadsheets. These
 may name it in a line of its own (`sep=;`). A space after every separator of the header is one after all of them.
@@ -19,6 +20,7 @@ from __future__ import annotations
 import codecs
 import csv
 import io
+import itertools
 import json
 import re
 from collections.abc import Callable, Iterator
@@ -31,6 +33,9 @@ from typing import Any, TypeVar
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from raft_ray.compat.notices import warn_once
+from raft_ray.data.squad import squad_questions
+from raft_ray.data.text_encodings import file_encoding
 from raft_ray.errors import DataError, first_line
 from raft_ray.json_files import NOT_UTF8, Unusable, fault, parse_object, read_objects
 
@@ -74,21 +79,24 @@ def has_known_ending(path: Path) -> bool:
     return ending(path) in (*_COLUMNAR, *_TEXTS)
 
 
-def read_file(path: Path, where: str) -> Records:
+def read_file(path: Path, where: str, encoding: str | None = None) -> Records:
     """The records of a file, JSON unless its ending says otherwise; one that could not be read is an `Unusable`. Raises
-    `DataError`, beginning with `where`, for a file that cannot be read as its ending says."""
-    kind = ending(path)
+    `DataError`, beginning with `where`, for a file that cannot be read as its ending says. `encoding`: of a text file
+    that is not in UTF-8."""
+    kind, compression = ending(path), _COMPRESSION.get(path.suffix.lower())
     try:
         if batches := _COLUMNAR.get(kind):
             for number, record in enumerate(chain.from_iterable(map(_rows, batches(path))), start=1):
                 yield SourceOffset(number), record
         else:
+            encoding = _encoding_of(path, compression, encoding)
             with path.open("rb") as file:
-                yield from read_text(file, kind, _COMPRESSION.get(path.suffix.lower()))
+                yield from read_text(file, kind, compression, encoding)
     except Unusable as error:
         raise DataError(f"{where}: {path.name}: {error}") from error
     except UnicodeDecodeError as error:
-        raise DataError(f"{where}: {path.name}: not UTF-16, as its first bytes say; save it in UTF-8") from error
+        expected = f"{encoding}; name another data.encoding, or" if encoding else "UTF-16, as its first bytes say;"
+        raise DataError(f"{where}: {path.name}: not {expected} save it in UTF-8") from error
     except (pa.ArrowException, OSError) as error:
         if kind in _COLUMNAR:
             wrong = f"{path.name} cannot be read as {kind[1:].capitalize()} ({first_line(error)}); write it anew"
@@ -97,9 +105,24 @@ def read_file(path: Path, where: str) -> Records:
         raise DataError(f"{where}: {wrong}") from error
 
 
-def read_text(file: io.BufferedReader, kind: str, compression: str | None = None) -> Records:
+def _encoding_of(path: Path, compression: str | None, given: str | None) -> str | None:
+    """Returns what `file_encoding` does. JSON is in UTF-8 unless the user says otherwise."""
+    if given and codecs.lookup(given).name == "utf-8":
+        return None
+    if not path.is_file() or not (given or ending(path).startswith((".csv", ".tsv"))):  # A pipe is read only once.
+        return given
+    with path.open("rb") as file:
+        found = file_encoding(pa.CompressedInputStream(file, compression) if compression else file, given)
+    if found and not given:
+        warn_once(f"{path}: is not UTF-8, and is read as Windows-1252; if letters come out wrong, set data.encoding")
+    return found
+
+
+def read_text(
+    file: io.BufferedReader, kind: str, compression: str | None = None, encoding: str | None = None
+) -> Records:
     """The records of an open file with the `ending` `kind`. Raises `Unusable` where the whole file is."""
-    return _TEXTS.get(kind, _json)(_in_utf8(file, compression))
+    return _TEXTS.get(kind, _json)(_in_utf8(file, compression, encoding))
 
 
 def with_labels(record: dict[str, Any], labels: dict[str, list[str]]) -> dict[str, Any]:
@@ -124,23 +147,35 @@ def read_all(path: Path, where: str, make: Callable[[dict[str, Any]], T], needs:
             raise DataError(f"{where}, {place}: {error}; {needs}") from error
 
 
-def _in_utf8(file: io.BufferedReader, compression: str | None) -> io.BufferedReader:
+def _in_utf8(file: io.BufferedReader, compression: str | None, encoding: str | None) -> io.BufferedReader:
     """The text of a file, also of one in UTF-16, which Excel and PowerShell write and mark."""
     text = io.BufferedReader(pa.CompressedInputStream(file, compression)) if compression else file
-    if text.peek(2)[:2] not in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
+    if text.peek(2)[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
+        encoding = "utf-16"
+    if encoding is None:
         return text
-    return io.BufferedReader(pa.transcoding_input_stream(pa.PythonFile(text, "r"), "utf-16", "utf-8"))
+    return io.BufferedReader(pa.transcoding_input_stream(pa.PythonFile(text, "r"), encoding, "utf-8"))
 
 
 def _json(stream: io.BufferedReader) -> Records:
     begin = stream.peek(1).removeprefix(codecs.BOM_UTF8).lstrip()
+    found: Records
     if begin.partition(b"\n")[0].rstrip() == b"{":
-        raise Unusable("an object on several lines is no row; write each on a line of its own, or an array of them")
-    if begin.startswith(b"["):
-        yield from _array(stream)
+        if b'"paragraphs"' not in begin:  # SQuAD is a single object.
+            raise Unusable("an object on several lines is no row; write each on a line of its own, or an array of them")
+        found = iter([(SourceOffset(1), parse_object(stream.read().removeprefix(codecs.BOM_UTF8)))])
     else:
-        for number, _, record in read_objects(stream):
-            yield SourceOffset(number, "line"), record
+        found = _array(stream) if begin.startswith(b"[") else _lines(stream)
+    numbers = itertools.count(1)
+    for place, record in found:
+        if (questions := squad_questions(record)) is None:
+            yield place, record
+        else:
+            yield from ((SourceOffset(next(numbers), "question"), question) for question in questions)
+
+
+def _lines(stream: Any) -> Records:
+    return ((SourceOffset(number, "line"), record) for number, _, record in read_objects(stream))
 
 
 def _array(stream: io.BufferedReader) -> Records:
@@ -229,7 +264,7 @@ def _table(delimiter: str, stream: io.BufferedReader) -> Records:
             names = [name.strip() for name in fields]
             if _UNDECODED.search("".join(names)):
                 raise Unusable(f"{place}: the header is {_OTHER_ENCODING}")
-            _check_once(names)
+            check_distinct_columns(names)
         elif len(fields) != len(names):
             yield place, Unusable(f"has {len(fields)} fields, and the header has {len(names)}")
         elif _UNDECODED.search("".join(fields)):
@@ -251,7 +286,7 @@ def _check_bounds(lines: list[str], broken: str, tabbed: int, place: SourceOffse
         raise Unusable(f"{place}: its quotation marks leave open where the row ends; {fix}, or use JSONL")
 
 
-def _check_once(names: list[str]) -> None:
+def check_distinct_columns(names: list[str]) -> None:
     """Refuse a table of whose rows Python would keep the last of two fields with the same name; those without one are
     nobody's. Raises `Unusable`."""
     if twice := next((name for name in names if names.count(name) > 1 and name), None):
@@ -277,7 +312,7 @@ def _arrow(path: Path) -> Iterator[Any]:
 
 def _rows(batch: Any, count: int = BATCH) -> Iterator[dict[str, Any] | Unusable]:
     """The rows of a columnar batch, of which `count` are in memory at a time."""
-    _check_once(batch.schema.names)
+    check_distinct_columns(batch.schema.names)
     kinds = {column.name: column.type for column in batch.schema if "arrow.json" in str(column.type)}
     info = json.loads((batch.schema.metadata or {}).get(b"huggingface", "{}")).get("info", {})
     labels = {

@@ -25,6 +25,8 @@ from raft_ray.config.references import leaves
 from raft_ray.data.code import with_marked_result
 from raft_ray.data.messages import Messages, checked, read_chat
 from raft_ray.data.normalise import Passage, count_words, token_keys
+from raft_ray.data.tools import RESULT, last_question
+from raft_ray.data.turns import TurnReader
 from raft_ray.json_files import Unusable, fields_once
 
 _USUAL = {
@@ -37,41 +39,45 @@ _USUAL = {
     "": ("context", "system", "history", "tools", "functions"),
 }
 """What fields are called, in any case, that `data.columns` does not name. The first that a record has counts."""
-_ANY = frozenset(name for names in _USUAL.values() for name in names)
+USUAL_FIELDS = frozenset(name for names in _USUAL.values() for name in names)
 _CHOICE = re.compile(r"[A-J]|(?i:(option|choice)[ _]?[a-j\d])")
 """What a field is called that has one of the choices."""
 _PYTHON_CHAT = re.compile(r"\[\{(?=.*'(role|from)': '(user|assistant|human|gpt)')(?=.*'(content|value)': )", re.DOTALL)
 """What pandas writes of a chat into a CSV file."""
 MISCOUNTED = "is the number of no choice"
 """In the reason why a row is refused whose data set may count from 1 on, so that its other rows are wrong."""
+_NO_PASSAGES = ("chosen", "rejected", "tools", "functions", "reasoning_content", "extra_info", *_USUAL["messages"])
+"""Fields that are no part of a question, whatever texts they hold."""
 _PASSAGE = 20
 """Words of a text that a question may be about, or more."""
 
 
-def row_fields(record: dict[str, Any], columns: ColumnsConfig, *, with_choices: bool) -> dict[str, Any]:
+def row_fields(
+    record: dict[str, Any], columns: ColumnsConfig, *, with_choices: bool, reader: TurnReader | None = None
+) -> dict[str, Any]:
     """`messages`, `answer`, `answers`, `choices`, `rewrite` and `fused` of a `Row`. Raises `Unusable`. `with_choices`:
-    of a test question; training has no use for them."""
+    of a test question; training has no use for them. `reader`: reads a chat with tools, weights and reasoning."""
     record = _as_usual(record, columns)
     refined = all(record.get(name) is not None for name in ("fused", "messages", "answer"))
     if refined:
         # A refined file has its own column names, whatever the names in the file that it was made from.
         columns = ColumnsConfig()
-    messages, said = _chat(record, columns)
+    messages, said = _chat(record, columns, reader)
     said = None if refined else said  # An exported chat ends with the fused answer; the gold answer stands beside it.
-    chat = _field(record, columns, "messages")
+    chat = field_for(record, columns, "messages")
     if chat or said:
         _check_beside(record, columns, chat or "messages", messages, said)
-    if chat and columns.answer and not _is_nothing(record.get(columns.answer)):
+    if chat and columns.answer and not is_nothing(record.get(columns.answer)):
         said = said if _messages(record[columns.answer]) else None
     question, (own, choices) = messages[-1]["content"], _offered(record, columns)
     labels = (own or list(ascii_uppercase))[: len(choices)] if isinstance(choices, list) else []
-    if others := _field(record, columns, "answers"):
-        record[others] = _listed(record[others])
-    if said is None and chat and not _field(record, columns, "answer"):
+    if others := field_for(record, columns, "answers"):
+        record[others] = parsed_list(record[others])
+    if said is None and chat and not field_for(record, columns, "answer"):
         raise Unusable(f"the last of {chat} is not an assistant message")
     if said is None:
         # A file made elsewhere may hold the fused answers alone.
-        field = _field(record, columns, "answer") or _field(record, columns, "fused")
+        field = field_for(record, columns, "answer") or field_for(record, columns, "fused")
         field = field or columns.answer or _blank(record, "answer")
         _check_gap(record, columns, field)
         if field == others and type(record.get("label")) is int:
@@ -98,8 +104,8 @@ def is_numbered(record: dict[str, Any], columns: ColumnsConfig, answer: str) -> 
     where it was taken as the text of one, and is the number of another; none for all other records."""
     if not any(isinstance(value, str) and len(value) == 1 and value.isdecimal() for value in record.values()):
         return None
-    record = _as_usual(record, columns)
-    said, choices = record.get(_field(record, columns, "answer") or ""), _offered(record, columns)[1]
+    record = with_usual_names(record, columns)
+    said, choices = record.get(field_for(record, columns, "answer") or ""), _offered(record, columns)[1]
     if not (isinstance(choices, list) and isinstance(said, str) and said in map(str, range(len(choices)))):
         return None
     return said != answer if answer in choices and choices[int(said)] != said else None
@@ -117,7 +123,11 @@ def unread_fields(record: dict[str, Any], fields: dict[str, Any]) -> list[str]:
     said = "\n".join([*(message["content"] for message in fields["messages"]), *fields["answers"]])
     found = []
     for name, value in record.items():
-        texts = [text for _, text in leaves(_listed(value)) if isinstance(text, str) and not isinstance(value, dict)]
+        texts = [
+            text for _, text in leaves(parsed_list(value)) if isinstance(text, str) and not isinstance(value, dict)
+        ]
+        if name.lower().partition(".")[0] in _NO_PASSAGES:
+            continue
         words = sum(count_words(text) for text in texts if text not in said)
         least = 1 if name.lower() in (*_USUAL["prompt"], *_USUAL["input"]) else _PASSAGE
         if words >= least and not any(question in text for text in texts):
@@ -132,14 +142,19 @@ def unread_beside_prompt(record: dict[str, Any], messages: Messages) -> list[str
     return unread_fields(others, {"messages": messages, "answers": []})
 
 
-def _as_usual(record: dict[str, Any], columns: ColumnsConfig) -> dict[str, Any]:
+def with_usual_names(record: dict[str, Any], columns: ColumnsConfig) -> dict[str, Any]:
     """The record with the usual names as they are looked for, where spreadsheets have `Question`. What the config names
-    stays. Raises `Unusable` for one that offers tools, has images or a completion that is marked as bad."""
-    missing, named = _ANY - record.keys(), _named(columns)
+    stays."""
+    missing, named = USUAL_FIELDS - record.keys(), named_fields(columns)
     usual = {name: name.lower().replace("system_prompt", "system") for name in record if name not in named}
-    record = {usual[name] if usual.get(name) in missing else name: value for name, value in record.items()}
+    return {usual[name] if usual.get(name) in missing else name: value for name, value in record.items()}
+
+
+def _as_usual(record: dict[str, Any], columns: ColumnsConfig) -> dict[str, Any]:
+    """Returns `with_usual_names`. Raises `Unusable` for images, and for what `ExampleReader` has not taken care of."""
+    record, named = with_usual_names(record, columns), named_fields(columns)
     for offered in ("tools", "functions"):
-        if offered not in named and not _is_nothing(record.get(offered)):
+        if offered not in named and not is_nothing(record.get(offered)):
             raise Unusable(f"field '{offered}' offers tools, which are not trained on; leave the row out")
     images = record.get("images") or record.get("image")
     if images and (not isinstance(images, str) or "<image>" in str(record)):  # else an address that says nothing
@@ -149,36 +164,45 @@ def _as_usual(record: dict[str, Any], columns: ColumnsConfig) -> dict[str, Any]:
     return record
 
 
-def _chat(record: dict[str, Any], columns: ColumnsConfig) -> tuple[Messages, str | None]:
+def _chat(
+    record: dict[str, Any], columns: ColumnsConfig, reader: TurnReader | None = None
+) -> tuple[Messages, str | None]:
     """The messages before the answer, and the answer if the chat ends with it."""
-    if field := _field(record, columns, "messages"):
-        chat, given = read_chat(_listed(record[field]), field), columns.input
+    if field := field_for(record, columns, "messages"):
+        listed, given = parsed_list(record[field]), columns.input
+        # Beside a column of answers, a closing user message is a question, even if its own cell is empty.
+        answered = not record.keys().isdisjoint([columns.answer] if columns.answer else _USUAL["answer"])
+        chat = reader.read(listed, field, answered=answered) if reader else read_chat(listed, field)
     else:
-        field = _field(record, columns, "prompt") or columns.prompt or _blank(record, "prompt")
-        answer = record[name] if (name := _field(record, columns, "answer")) else None
+        field = field_for(record, columns, "prompt") or columns.prompt or _blank(record, "prompt")
+        answer = record[name] if (name := field_for(record, columns, "answer")) else None
         if (field, name) == ("prompt", "output") and record.get("instruction"):
             whole = str(record.get(field))  # of some is the text for plain training, the answer included
             field = "instruction" if str(record["instruction"]) in whole and whole.endswith(str(answer)) else field
-        given = _field(record, columns, "input" if columns.input or field.lower() == "instruction" else "context")
-        if "history" not in _named(columns) and not _is_nothing(record.get("history")):
+        given = field_for(record, columns, "input" if columns.input or field.lower() == "instruction" else "context")
+        if "history" not in named_fields(columns) and not is_nothing(record.get("history")):
             raise Unusable(f"has `history` beside `{field}`, and nothing reads it; write a chat into `messages`")
-        if asked := _messages(record.get(field)):
-            chat = read_chat([*asked, *_messages(answer)], field)
+        asked, replies = _messages(record.get(field)), _messages(answer)
+        if reader and (asked or (replies and isinstance(answer, list))):
+            asked = asked or [{"role": "user", "content": _text(record, field)}]
+            chat = reader.read([*asked, *replies], field, answered=not replies, context=len(asked) - 1 if name else 0)
+        elif asked:
+            chat = read_chat([*asked, *replies], field)
         else:
             chat = [{"role": "user", "content": _text(record, field)}]
-    if "system" not in _named(columns) and not _is_nothing(record.get("system")):
+    if "system" not in named_fields(columns) and not is_nothing(record.get("system")):
         if chat[0]["role"] != "system":
             chat.insert(0, {"role": "system", "content": _text(record, "system")})
         elif chat[0]["content"].strip() != _text(record, "system").strip():
             raise Unusable("has `system` beside another system message in the chat; remove one")
     said = chat.pop()["content"] if chat[-1]["role"] == "assistant" else None
-    if not chat or chat[-1]["role"] != "user":
+    if not chat or chat[-1]["role"] not in ("user", RESULT):
         raise Unusable(f"{field} have no user message right before the answer")
-    if given and not _is_nothing(passage := record.get(given)):
+    if given and not is_nothing(passage := record.get(given)):
         texts = [text for _, text in leaves(passage)]
         if isinstance(passage, list) and all(isinstance(text, str) for text in texts):
             passage = "\n".join(texts)
-        chat[-1]["content"] += f"\n\n{checked(passage, given)}"
+        chat[last_question(chat)]["content"] += f"\n\n{checked(passage, given)}"
     return chat, said
 
 
@@ -216,7 +240,7 @@ def _agrees(value: Any, texts: list[str]) -> bool:
     )
 
 
-def _is_nothing(value: Any) -> bool:
+def is_nothing(value: Any) -> bool:
     """Whether a field holds nothing, as itself or written in JSON (`"[]"`)."""
     return not value or (isinstance(value, str) and value.strip() in ("", "[]", "{}", "null"))
 
@@ -228,11 +252,11 @@ def _is_false(value: Any) -> bool:
 
 def _messages(value: Any) -> list[Any]:
     """The messages in `value`, perhaps written in JSON; none in anything else."""
-    value = _listed(value)
+    value = parsed_list(value)
     return value if isinstance(value, list) and any(isinstance(each, dict) and "role" in each for each in value) else []
 
 
-def _listed(value: Any) -> Any:
+def parsed_list(value: Any) -> Any:
     """A list that is written in JSON, as CSV files and some Parquet files have it, or is the `text` of an object, as in
     SQuAD and ARC; anything else as it is."""
     if isinstance(value, str) and value.lstrip().startswith("["):
@@ -246,15 +270,15 @@ def _listed(value: Any) -> Any:
 def _offered(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str], Any]:
     """The choices' own labels, and the choices: of one field, or of several that have one each and end with its label.
     One that is missing before the last keeps its place, as None."""
-    if isinstance(columns.choices, str) and (field := _field(record, columns, "choices")):
-        value, choices = record[field], _listed(record[field])
+    if isinstance(columns.choices, str) and (field := field_for(record, columns, "choices")):
+        value, choices = record[field], parsed_list(record[field])
         labels = value.get("label") if isinstance(value, dict) else None
         if isinstance(choices, dict):
             labels, choices = choices, list(choices.values())
         elif isinstance(labels, int | float):
             raise Unusable(f"the label of '{field}' is not a list with one for each choice")
     else:
-        usual = [name for name in record if _CHOICE.fullmatch(name) and name not in _named(columns)]
+        usual = [name for name in record if _CHOICE.fullmatch(name) and name not in named_fields(columns)]
         kinds = {name[:-1] for name in usual if record[name] is not None}
         names = columns.choices if isinstance(columns.choices, list) else [name for name in usual if name[:-1] in kinds]
         filled = [end for end, name in enumerate(names, start=1) if record.get(name) is not None]
@@ -329,19 +353,19 @@ def _texts(value: Any, field: str) -> list[str]:
     return [checked(item, f"item {number} of '{field}'") for number, item in enumerate(value, start=1)]
 
 
-def _named(columns: ColumnsConfig) -> list[str]:
+def named_fields(columns: ColumnsConfig) -> list[str]:
     """The fields that the config names, which are nothing else."""
     # Asked for several times per row, so without `leaves`.
     given = [value for key, value in vars(columns).items() if value and value != key]
     return [name for value in given for name in ([value] if isinstance(value, str) else value)]
 
 
-def _field(record: dict[str, Any], columns: ColumnsConfig, key: str) -> str | None:
+def field_for(record: dict[str, Any], columns: ColumnsConfig, key: str) -> str | None:
     """The field that `data.columns` names for a key, or else the first usual one, if the record has it."""
     column = getattr(columns, key, None) or key
     if column != key:
         return None if record.get(column) is None else column
-    named = _named(columns)
+    named = named_fields(columns)
     return next((name for name in _USUAL.get(key, (key,)) if record.get(name) is not None and name not in named), None)
 
 
@@ -354,8 +378,8 @@ def _check_gap(record: dict[str, Any], columns: ColumnsConfig, answer: str) -> N
     """Refuse a field that stands in for an empty cell: beside `answer`, a `response` is often what some model said, and
     beside `instruction` an `input` is no question. Where both sides have a stand-in, a table has rows of several
     shapes."""
-    there = record.keys() - {*_named(columns), "answer.value", "answers"}
-    asked = None if _field(record, columns, "messages") else _field(record, columns, "prompt")
+    there = record.keys() - {*named_fields(columns), "answer.value", "answers"}
+    asked = None if field_for(record, columns, "messages") else field_for(record, columns, "prompt")
     gaps = []
     for key, field in (("prompt", asked), ("answer", answer)):
         names = [name for name in _USUAL[key] if name in there]

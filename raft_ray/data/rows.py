@@ -13,14 +13,19 @@ from collections.abc import Callable, Iterable, Iterator, Sized
 from dataclasses import dataclass, field, replace
 from itertools import islice
 from pathlib import Path
+from typing import Any
 
 from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.config.references import leaves
+from raft_ray.data.examples import ExampleReader
 from raft_ray.data.messages import Messages
 from raft_ray.data.normalise import count_words
 from raft_ray.data.readers import SourceOffset, ending
-from raft_ray.data.record import MISCOUNTED, is_numbered, row_fields, unread_fields
+from raft_ray.data.record import MISCOUNTED, is_numbered, unread_fields
+from raft_ray.data.shapes import DOCUMENT
 from raft_ray.data.sources import DOMAIN, Source, Split, records
+from raft_ray.data.tally import Tally
+from raft_ray.data.tools import TOOLS, last_question
 from raft_ray.errors import DataError
 from raft_ray.json_files import Unusable, write_lines
 from raft_ray.printable import one_line
@@ -48,7 +53,7 @@ class Row:
     line: int
     """1-based line or row number in its file."""
     messages: Messages
-    """The chat before the answer, `role` and `content` each; the last message is the user's."""
+    """The chat before the answer, `role` and `content` each; the last message is the user's or a tool's."""
     answer: str
     """The gold answer y; in a file with `prompt` and `fused` alone, the fused answer."""
     answers: list[str]
@@ -66,8 +71,8 @@ class Row:
 
     @property
     def prompt(self) -> str:
-        """The question: the content of the last message."""
-        return self.messages[-1]["content"]
+        """The question: the content of the user's last message."""
+        return self.messages[last_question(self.messages)]["content"]
 
     @property
     def where(self) -> str:
@@ -97,48 +102,68 @@ def too_long_to_match(rows: Iterable[Row]) -> int:
 
 
 def iterate(
-    source: Source, config: DataConfig, *, split: Split, unread: Counter[str], check: Check | None = None
+    source: Source,
+    config: DataConfig,
+    *,
+    split: Split,
+    unread: Counter[str],
+    check: Check | None = None,
+    tally: Counter[Tally] | None = None,
+    thinking: bool = False,
 ) -> Iterator[Row | BadRow]:
-    """The rows of `source`, good and bad, one at a time; ends after `data.limit` good ones of the training set.
-    `check`: what a good row must pass besides. `unread` counts the fields with passages that no row has. Raises
-    `DataError` when the source is missing, of an unknown kind or broken."""
+    """Yields the examples of `source`, good and bad. It ends after `data.limit` good ones of the training set.
+
+    Args:
+        unread: counts the fields with passages that no row has.
+        check: what a good row must pass besides.
+        tally, thinking: as for `ExampleReader`.
+
+    Raises:
+        DataError: if the source is missing, of an unknown kind or broken.
+    """
     limit = config.limit if split == "train" else None
     index, numbered = 0, dict[str, bool]()
+    reader = ExampleReader(config, Counter() if tally is None else tally, is_test=split == "test", thinking=thinking)
     # Validation questions, which are read as test questions, may lack what these have.
     absent = _named(config.columns, split) if source == getattr(config, split) else {}
     for place, record in records(source, config, split):
+        # A preset's test questions have names of their own, whatever those of a user's rows. Without a file the source
+        # is a single one.
+        columns = ColumnsConfig() if (place.file or "".join(source)).startswith(DOMAIN) else config.columns
         try:
             if isinstance(record, Unusable):
                 raise record
-            # A preset's test questions have names of their own, whatever those of a user's rows. Without a file the
-            # source is a single one.
-            columns = ColumnsConfig() if (place.file or "".join(source)).startswith(DOMAIN) else config.columns
-            for name, value in (found := list(record.items())):
-                if isinstance(value, dict):  # whose parts, and theirs, are fields as well, such as `answer.value`
-                    found += [(f"{name}.{part}", each) for part, each in value.items()]
-            record = dict(found)
-            fields = row_fields(record, columns, with_choices=split == "test")
-            if columns is config.columns and fields["fused"] is None:  # others have names of their own
-                absent = {name: key for name, key in absent.items() if name not in record}
-                if place.line <= LOOKED_AT:
-                    unread.update(unread_fields(record, fields))
-            else:
-                absent = {}
-            row = Row(index=index, **vars(place), **fields)
-            if check:
-                check(row)
+            record = _with_parts(record)
+            examples = list(reader.read(record, columns))
         except (Unusable, DataError) as error:
             yield BadRow.of(place, error)
             continue
-        if (way := is_numbered(record, columns, row.answer)) is not None and numbered.setdefault(
-            place.file, way
-        ) != way:
-            raise DataError(
-                f"data.{split}={source}: {place}: some answers are the number of a choice, and others may be its text; "
-                "write them as letters, or as numbers in JSON"
-            )
-        yield row
-        index += 1
+        if not examples:
+            continue
+        if columns is config.columns and examples[-1]["fused"] is None:  # others have names of their own
+            absent = {name: key for name, key in absent.items() if name not in record}
+            if place.line <= LOOKED_AT:
+                unread.update(name for name in unread_fields(record, examples[-1]) if name != columns.reasoning)
+        else:
+            absent = {}
+        for fields in examples:
+            row = Row(index=index, **vars(place), **fields)
+            try:
+                if check:
+                    check(row)
+            except (Unusable, DataError) as error:
+                yield BadRow.of(place, error)
+                continue
+            way = is_numbered(record, columns, row.answer)
+            if way is not None and numbered.setdefault(place.file, way) != way:
+                raise DataError(
+                    f"data.{split}={source}: {place}: some answers are the number of a choice, and others may be its "
+                    "text; write them as letters, or as numbers in JSON"
+                )
+            yield row
+            index += 1
+            if index == limit:
+                break
         if index == limit:
             break
     if index and absent:
@@ -149,9 +174,17 @@ def iterate(
         )
 
 
+def _with_parts(record: dict[str, Any]) -> dict[str, Any]:
+    """Returns the record with the parts of its objects as fields of their own, such as `answer.value`."""
+    for name, value in (found := list(record.items())):
+        if isinstance(value, dict):
+            found += [(f"{name}.{part}", each) for part, each in value.items()]
+    return dict(found)
+
+
 def _named(columns: ColumnsConfig, split: Split) -> dict[str, str]:
     """Fields that rows may lack, but not all of them: those that the user has named, each with its key."""
-    keys = ("input",) if split == "train" else ("answers", "choices")
+    keys = ("input", "reasoning") if split == "train" else ("answers", "choices")
     return {name: key for key in keys for _, name in leaves(getattr(columns, key)) if name not in (None, key)}
 
 
@@ -165,6 +198,15 @@ def check_rows(rows: Sized, bad: list[BadRow], config: DataConfig, source: Sourc
         fix = "repair them, or name the fields to read with data.columns.prompt=NAME data.columns.answer=NAME"
         if ending(Path(bad[0].file or str(source))).startswith((".csv", ".tsv")):
             fix += "; a table's first line is its header, with no title above it"
+        if all(row.reason.startswith(DOCUMENT) for row in bad):
+            fix = (
+                "write questions and answers about the documents, by hand or with a language model, and train on those"
+            )
+            if "," in bad[0].reason.removeprefix(DOCUMENT):
+                fix += "; if the rows have both, name them with data.columns.prompt=NAME data.columns.answer=NAME"
+        elif all("chat template" in row.reason or "not trained on" in row.reason for row in bad):
+            # The fields were found, and each reason has its own fix.
+            raise DataError(f"{where}: none of its rows can be used ({_some(bad)})")
         raise DataError(f"{where}: none of its rows can be used ({_some(bad)}); {fix}")
     miscounted = any(MISCOUNTED in row.reason for row in bad)
     if bad and (config.on_bad_row is OnBadRow.error or miscounted):
@@ -211,7 +253,10 @@ def length_check(config: DataConfig, count_tokens: CountTokens) -> Check:
         long = [text for text in row.answers if 2 * len(text.encode()) > config.max_answer]
         names |= dict.fromkeys(long, "one of the answers")
         names |= {row.rewrite: "rewrite", row.fused: "fused answer", row.answer: "answer"}
-        begun = [{**message, "content": message["content"][:most_prompt]} for message in row.messages]
+        begun = [
+            message if message["role"] == TOOLS else {**message, "content": message["content"][:most_prompt]}
+            for message in row.messages
+        ]
         for text in filter(None, names):
             prompt, answer = count_tokens(begun, text[:most_answer])
             more = "more than " if begun != row.messages or len(text) > most_answer else ""

@@ -20,6 +20,8 @@ from raft_ray.config import DataConfig
 from raft_ray.data.data_sets import read_split, records_of
 from raft_ray.data.domains import Split, domain_records
 from raft_ray.data.readers import Records, SourceOffset, ending, has_known_ending, read_file
+from raft_ray.data.record import USUAL_FIELDS, named_fields
+from raft_ray.data.workbooks import is_workbook, read_workbook
 from raft_ray.errors import DataError, first_line
 from raft_ray.files import home
 from raft_ray.hub import split_revision
@@ -28,11 +30,12 @@ Source = str | list[str]
 
 DOMAIN = "domain:"
 """Begins the name of a domain."""
-KINDS = ".jsonl, .json, .csv, .tsv, .parquet or .arrow"
+KINDS = ".jsonl, .json, .csv, .tsv, .xlsx, .parquet or .arrow"
 SUMMARY = "_summary.json"
 """In a refined folder, once all rows are there. The underscore hides it from what reads the folder as Parquet."""
 _SPLIT = re.compile(r"(train|test|val(id(ation)?)?)(?![a-z])|(training|testing|eval|dev)\.")
 _HUB_NAME = re.compile(r"(?P<name>[\w.-]+(/[\w.-]+)?)(:(?P<configuration>[\w.-]+))?")
+_SHEET = re.compile(r"(?P<file>.+?\.xls[xm])#(?P<sheet>.+)", re.IGNORECASE)
 _UNREAD = re.compile(r"\.(xls[xmb]?|ods|zip|7z|tar(\.\w+)?|tgz|bz2|xz|lz4)\Z", re.IGNORECASE)
 """Endings of files that hold rows, in a form that is not read."""
 _PART = re.compile(r"part[-.]([mr]-)?[\da-f]+\b(?!.*(train|test|val|dev))", re.IGNORECASE)
@@ -65,11 +68,15 @@ def _parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Rec
     if source.startswith(DOMAIN):
         return [(source, _numbered(domain_records(source.removeprefix(DOMAIN), split)))]
     path = home(source)
+    if not path.exists() and (named_sheet := _SHEET.fullmatch(source)):
+        if not (path := home(named_sheet["file"])).is_file():
+            raise DataError(f"{where}: no such file; name a workbook before the sheet")
+        return _files([path], config, where, named_sheet["sheet"])
     if path.is_dir():
         return _folder(path, config, split, where)
     if path.exists():
-        if has_known_ending(path):
-            return _files([path], where)
+        if _is_read(path):
+            return _files([path], config, where)
         kind = f"unknown file type {ending(path)}" if path.suffix else "a file without an ending"
         raise DataError(f"{where}: {kind}; convert it to {KINDS} (text also as .gz or .zst)")
     if glob.has_magic(source):
@@ -77,9 +84,9 @@ def _parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Rec
         _check_links(found, where)
         if not found:
             raise DataError(f"{where}: no file matches")
-        if unknown := next((file for file in found if not has_known_ending(file)), None):
+        if unknown := next((file for file in found if not _is_read(file)), None):
             raise DataError(f"{where}: matches {unknown}, which is of an unknown file type; {KINDS} are read")
-        return _files(found, where)
+        return _files(found, config, where)
     named, revision = split_revision(source)
     hub = _HUB_NAME.fullmatch(named)
     if (
@@ -100,8 +107,24 @@ def _check_links(paths: Iterable[Path], where: str) -> None:
         raise DataError(f"{where}: {lost} is a link to nothing; put its file there, or remove it")
 
 
-def _files(paths: list[Path], where: str) -> list[tuple[str, Records]]:
-    return [(str(path), read_file(path, where)) for path in paths]
+def _is_read(path: Path) -> bool:
+    return has_known_ending(path) or is_workbook(path)
+
+
+def _files(paths: list[Path], config: DataConfig, where: str, sheet: str | None = None) -> list[tuple[str, Records]]:
+    known = USUAL_FIELDS.union(map(str.lower, named_fields(config.columns)))
+    encoding = config.encoding or ("utf-8" if config.reader == 1 else None)
+    try:
+        "".encode(encoding or "utf-8")
+    except (LookupError, ValueError):
+        raise DataError(f"data.encoding={encoding}: there is no such encoding; name one like cp1251 or gbk") from None
+    found = []
+    for path in paths:
+        if not is_workbook(path):
+            found.append((str(path), read_file(path, where, encoding)))
+        elif not path.name.startswith("~$"):  # Excel's lock file lies beside an open workbook.
+            found.append((f"{path}#{sheet}" if sheet else str(path), read_workbook(path, sheet, known, where)))
+    return found
 
 
 def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tuple[str, Records]]:
@@ -113,7 +136,7 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
     refined = sorted(path.glob("part-*.parquet"))
     if refined and all(re.fullmatch(r"part-\d{8}", file.stem) for file in refined):
         check_refined(path, where)
-        return [(str(path), _numbered(record for _, found in _files(refined, where) for _, record in found))]
+        return [(str(path), _numbered(record for _, found in _files(refined, config, where) for _, record in found))]
     if any((path / "refined").glob("part-*.parquet")):
         raise DataError(f"{where}: this is a run folder; its rows are in {path / 'refined'}")
     # The head of a data set card may say which files belong to which split.
@@ -121,7 +144,7 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
     visible = sorted(each for each in path.glob("[!._]*") if has_card or each.name != "README.md")
     if visible and all(_PART.match(each.name) and has_known_ending(each) for each in visible):
         _check_links(visible, where)
-        return _files(visible, where)
+        return _files(visible, config, where)
     inside = (file.relative_to(path) for file in path.rglob("*") if file.is_symlink())
     links = (each for each in inside if not any(part.startswith((".", "__")) for part in each.parts))
     trains = getattr(config, f"{split}_split") == "train"
@@ -135,8 +158,11 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
         except FileNotFoundError:
             by_split = {}
         files = [Path(name) for name in by_split.get(getattr(config, f"{split}_split"), [])]
-        if known := list(filter(has_known_ending, files)):
-            read = set(map(_stem, known))  # A workbook may lie beside its export.
+        exported = set(map(_stem, filter(has_known_ending, files)))  # A workbook may lie beside its export.
+        if known := [
+            file for file in files if has_known_ending(file) or (is_workbook(file) and _stem(file) not in exported)
+        ]:
+            read = set(map(_stem, known))
             others = [file.name for file in files if _stem(file) not in read]
             if lost := next(filter(_UNREAD.search, others), None):
                 raise DataError(f"{where}: {lost} would be left out; convert it to {KINDS}, or name the files")
@@ -144,7 +170,7 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
             if others:
                 more = f" and {len(others) - 1} more" * (len(others) > 1)
                 _log.warning("%s: left out for the file type: %s%s; %s are read", where, others[0], more, KINDS)
-            return _files(known, where)
+            return _files(known, config, where)
     return [(str(path), _data_set(str(path), None, config, split, where))]
 
 

@@ -11,19 +11,24 @@ import json
 import os
 import random
 import tempfile
+from array import array
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from itertools import islice
+from itertools import islice, takewhile
+from operator import eq
 from typing import Any
 
+import numpy as np
 import pyarrow as pa
 
-from raft_ray.config import DataConfig
+from raft_ray.config import DataConfig, Turns
 from raft_ray.data.messages import Messages
 from raft_ray.data.rows import BadRow, Check, Row, check_rows, iterate
 from raft_ray.data.sources import Source, Split
+from raft_ray.data.tally import Tally, describe_tally
+from raft_ray.errors import DataError
 from raft_ray.files import writing
 from raft_ray.hashing import text_hash
 
@@ -36,6 +41,8 @@ _TEXTS = pa.list_(pa.large_string())
 _SCHEMA = pa.schema(
     {
         "line": pa.int64(),
+        # A row has this many first messages in common with the one before it in its batch, and stores only the others.
+        "shared": pa.int32(),
         "messages": pa.list_(pa.struct({"role": pa.string(), "content": pa.large_string()})),
         "answer": pa.large_string(),
         "answers": _TEXTS,
@@ -76,6 +83,10 @@ class RowTable:
         """Rows that bring an accepted rewrite along."""
         self.unread: Counter[str] = Counter()
         """Of the first rows of each file, those with a longer text in a field that nothing reads, by field."""
+        self.tally: Counter[Tally] = Counter()
+        """What the reading has changed or left out."""
+        self._later_turns = array("q")
+        """The indices of the rows that continue the chat of the row before them."""
 
     def __reduce__(self) -> tuple[Any, ...]:
         return RowTable, (self._path, self._count)
@@ -95,10 +106,17 @@ class RowTable:
             raise IndexError(f"rows {first} to {first + count - 1} of {self._count}")
         place = first
         while place < first + count:
-            batch = self._file.get_batch(place // _BATCH).slice(place % _BATCH, first + count - place)
-            for record in batch.to_pylist():
-                yield Row(index=place, **record)
+            skipped, batch = place % _BATCH, self._file.get_batch(place // _BATCH)
+            wanted = batch.slice(skipped, first + count - place).drop_columns(["shared", "messages"])
+            for record, chat in zip(wanted.to_pylist(), _chats(batch, skipped, len(wanted)), strict=True):
+                yield Row(index=place, messages=chat, **record)
                 place += 1
+
+    def chat_starts(self, config: DataConfig) -> Sequence[int]:
+        """Returns the index of each chat's first example. A single question is a chat of its own."""
+        if config.turns is Turns.last or not self._later_turns:
+            return range(len(self))
+        return tuple(np.setdiff1d(np.arange(len(self)), self._later_turns).tolist())
 
     def sample(self, count: int) -> list[Row]:
         """Returns up to `count` rows in their order, drawn at random but the same at every call."""
@@ -107,7 +125,7 @@ class RowTable:
     def chats(self) -> Iterator[Messages]:
         """The `messages` of all rows, without the work of making the rows."""
         for first in range(0, self._count, _BATCH):
-            yield from self._file.get_batch(first // _BATCH).column("messages").to_pylist()
+            yield from _chats(self._file.get_batch(first // _BATCH), 0, _BATCH)
 
     def slices(self, batch: int, most: int = MOST) -> list[Slice]:
         """All rows in slices of `batch`, or twice as many, or four times, .., so that there are `most` at most."""
@@ -119,10 +137,14 @@ class RowTable:
 
     def _taking(self, found: Iterable[Row | BadRow]) -> Iterator[Row]:
         """The good ones of `found`, counted; the bad ones stay here."""
+        before: Messages = []
         for row in found:
             if isinstance(row, BadRow):
                 self.bad.append(row)
                 continue
+            if _continues(before, row.messages):
+                self._later_turns.append(self._count)
+            before = row.messages
             self._count += 1
             self.fused += row.fused is not None
             self.rewrites += row.rewrite is not None
@@ -140,7 +162,7 @@ class RowTable:
         taken = self._taking(found)
         with writing(tempfile.gettempdir()), pa.ipc.new_file(self._path, _SCHEMA) as file:
             while batch := list(islice(taken, _BATCH)):
-                file.write(pa.RecordBatch.from_pylist([vars(row) for row in batch], schema=_SCHEMA))
+                file.write(pa.RecordBatch.from_pylist(list(_stored(batch)), schema=_SCHEMA))
 
     @cached_property
     def _file(self) -> pa.RecordBatchFileReader:
@@ -148,9 +170,38 @@ class RowTable:
         return pa.ipc.open_file(pa.OSFile(self._path))
 
 
-def read_table(source: Source, config: DataConfig, *, split: Split, check: Check | None = None) -> RowTable:
+def _continues(before: Messages, chat: Messages) -> bool:
+    """Returns whether `chat` is `before` with more turns. Replies are not compared, since they lose their thinking."""
+    pairs = zip(before, chat, strict=False)
+    return 0 < len(before) < len(chat) and all(one == other or one["role"] == "assistant" for one, other in pairs)
+
+
+def _stored(rows: list[Row]) -> Iterator[dict[str, Any]]:
+    before: Messages = []
+    for row in rows:
+        shared = sum(takewhile(bool, map(eq, before, row.messages))) if len(before) < len(row.messages) else 0
+        yield vars(row) | {"shared": shared, "messages": row.messages[shared:]}
+        before = row.messages
+
+
+def _chats(batch: pa.RecordBatch, first: int, count: int) -> Iterator[Messages]:
+    """Yields the whole chats of some rows of a stored batch."""
+    shared, start = batch["shared"].to_numpy(), first
+    while shared[start]:
+        start -= 1
+    chat: Messages = []
+    for at, rest in enumerate(batch["messages"][start : first + count].to_pylist(), start):
+        chat = chat[: shared[at]] + rest
+        if at >= first:
+            yield chat
+
+
+def read_table(
+    source: Source, config: DataConfig, *, split: Split, check: Check | None = None, thinking: bool = False
+) -> RowTable:
     """The rows of `source`, read and checked in one pass. `check`: what a good row must pass besides. Raises
-    `DataError` when the source is missing, of an unknown kind or broken, and as `check_rows` does.
+    `DataError` when the source is missing, of an unknown kind or broken, and as `check_rows` does. `thinking`: the
+    reasoning of answers is trained on.
 
     Example:
         >>> rows = read_table("domain:chemistry", DataConfig(limit=3), split="train")
@@ -158,7 +209,11 @@ def read_table(source: Source, config: DataConfig, *, split: Split, check: Check
         (3, 'row 3', [])
     """
     table = RowTable()
-    table.write(iterate(source, config, split=split, unread=table.unread, check=check))
+    table.write(
+        iterate(source, config, split=split, unread=table.unread, check=check, tally=table.tally, thinking=thinking)
+    )
+    if not (table or table.bad) and (reasons := describe_tally(table.tally)):
+        raise DataError(f"data.{split}={source}: no example is left: {'; '.join(reasons)}; add rows to learn from")
     check_rows(table, table.bad, config, source, split)
     return table
 

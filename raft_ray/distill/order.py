@@ -15,7 +15,8 @@ not rehearse (`distill.rehearsal.every`) have fewer rows than slots, so the ledg
 
 from __future__ import annotations
 
-from dataclasses import dataclass, replace
+from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import lru_cache
 from heapq import heappop, heappush
@@ -113,6 +114,8 @@ class RowOrder:
         first: index of the first row.
         every: only the first of so many steps has rows.
         rehearsal: the order of the rehearsal rows; none without rehearsal.
+        chat_starts: the index of each chat's first row, if any chat has several. Chats then take the place of rows in
+            the permutation and in `batch`, so that the turns of a chat are trained together and share their prefix.
     """
 
     rows: int
@@ -123,6 +126,11 @@ class RowOrder:
     first: int = 0
     every: int = 1
     rehearsal: RowOrder | None = None
+    chat_starts: Sequence[int] = field(default=(), repr=False)
+
+    @property
+    def chats(self) -> int:
+        return len(self.chat_starts) or self.rows
 
     def with_rehearsal(self, rows: int, batch: int, every: int = 1) -> RowOrder:
         """This order with `batch` of `rows` rehearsal rows beside its own in the first of `every` steps; with none, as
@@ -135,7 +143,8 @@ class RowOrder:
     @property
     def rows_per_step(self) -> int:
         """The most rows in a step, rehearsal rows included."""
-        return self.batch + (self.rehearsal.batch if self.rehearsal else 0)
+        most_turns = int(np.diff([*self.chat_starts, self.rows]).max()) if self.chats < self.rows else 1
+        return self.batch * most_turns + (self.rehearsal.batch if self.rehearsal else 0)
 
     def owns(self, sample_id: SampleId) -> bool:
         """Whether a sample is of this order's own rows, not of the rehearsal's."""
@@ -143,7 +152,7 @@ class RowOrder:
 
     @property
     def steps(self) -> int:
-        all_steps = -(-self.rows * self.epochs // self.batch) * self.every
+        all_steps = -(-self.chats * self.epochs // self.batch) * self.every
         return all_steps if self.max_steps is None else min(all_steps, self.max_steps)
 
     def done(self, step: int) -> dict[str, int]:
@@ -157,16 +166,23 @@ class RowOrder:
         """The rows of a step, in order, those of rehearsal last. Raises `IndexError` outside the run."""
         if not 0 <= step < self.steps:
             raise IndexError(f"step {step} of {self.steps}")
-        own = [self._place(position) for position in range(self._position(step), self._position(step + 1))]
+        own = [
+            row for position in range(self._position(step), self._position(step + 1)) for row in self._rows_at(position)
+        ]
         return own + (self.rehearsal.batch_of(step) if self.rehearsal else [])
 
     def _position(self, step: int) -> int:
         """Where a step begins in the order of all epochs; only the last step's end is cut short."""
-        return min(-(-step // self.every) * self.batch, self.rows * self.epochs)
+        return min(-(-step // self.every) * self.batch, self.chats * self.epochs)
 
-    def _place(self, position: int) -> SampleId:
-        epoch, offset = divmod(position, self.rows)
-        return SampleId(epoch, self.first + int(_permutation(self.rows, self.seed, epoch, self.first)[offset]))
+    def _rows_at(self, position: int) -> list[SampleId]:
+        epoch, offset = divmod(position, self.chats)
+        chat, starts = (
+            int(_permutation(self.chats, self.seed, epoch, self.first)[offset]),
+            self.chat_starts or range(self.rows),
+        )
+        end = starts[chat + 1] if chat + 1 < self.chats else self.rows
+        return [SampleId(epoch, self.first + row) for row in range(starts[chat], end)]
 
 
 def balanced_shards(tokens: list[int], ranks: int) -> list[list[int]]:

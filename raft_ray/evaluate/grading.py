@@ -15,14 +15,16 @@ from raft_ray.data.code import marked_results
 from raft_ray.data.languages import may_be_english
 from raft_ray.data.options import Options
 from raft_ray.data.sentences import split_sentences
+from raft_ray.data.tools import split_calls
 from raft_ray.evaluate import domain
+from raft_ray.evaluate.tool_calls import makes_calls
 from raft_ray.models.entailment import Relation, nli_model
 from raft_ray.refine.key_facts import negated_parts
 
 
 @dataclass(frozen=True)
 class Grader:
-    """Says whether a response is right.
+    """Says whether a response is right. Tool calls are compared by value under every metric.
 
     Args:
         metric: `contains`, `exact`, `entailment` or `math`.
@@ -33,6 +35,8 @@ class Grader:
     model: str | None = None
 
     def __call__(self, response: str, answers: Sequence[str], options: Options | None = None) -> bool:
+        if right := [calls for _, calls in map(split_calls, answers) if calls]:
+            return any(makes_calls(response, calls) for calls in right)
         if self.metric is DomainMetric.exact:
             return domain.exact(response, answers)
         if self.metric is DomainMetric.math:
@@ -79,6 +83,7 @@ def matched_literally(config: EvalConfig, rows: Sequence[Row]) -> list[Row]:
     metric = written_metric(config, rows)
     if metric is DomainMetric.math:
         return []
+    rows = [row for row in rows if not split_calls(row.answer)[1]]
     return [row for row in rows if metric is not DomainMetric.entailment or not is_english_prose(row.answers)]
 
 

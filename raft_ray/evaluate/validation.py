@@ -13,6 +13,7 @@ from __future__ import annotations
 
 import json
 import random
+from bisect import bisect
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import fmean
@@ -24,7 +25,7 @@ from raft_ray.data.general import general_prompts
 from raft_ray.data.options import Options, options_of
 from raft_ray.data.rows import LONG, CountTokens, too_long_to_match
 from raft_ray.errors import ConfigError, DataError
-from raft_ray.evaluate import domain, ifeval
+from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
 from raft_ray.evaluate.grading import Grader, matched_literally, written_metric
 from raft_ray.evaluate.subset import subset
@@ -66,7 +67,8 @@ class Question:
         """Whether a domain question is answered right, or IFEval's prompt followed strictly."""
         if self.ifeval:
             return ifeval.accuracies([self.ifeval], [text])["correct"][0]
-        return domain.exact(text, self.answers) if self.exact else self.grader(text, self.answers, self.options)
+        grader = Grader(DomainMetric.exact) if self.exact else self.grader
+        return grader(text, self.answers, self.options)
 
 
 @dataclass(frozen=True)
@@ -219,10 +221,7 @@ def validation_rows(
     ifeval.load_prompts(asked.validation_ifeval_rows, seed, IFEVAL)
     general_prompts(asked.general)
     if asked.validation is None:
-        chosen = random.Random(f"validation {seed}").sample(range(len(train)), min(asked.validation_rows, len(train)))
-        held = [train[index] for index in sorted(chosen)]
-        questions = {str(row.messages) for row in held}
-        alike = {index for index, chat in enumerate(train.chats()) if str(chat) in questions}
+        held, alike = _held_out(config, train)
         if 2 * len(alike) > len(train):
             repeats = ", with those that repeat its questions" if len(alike) > len(held) else ""
             raise ConfigError(
@@ -245,6 +244,24 @@ def validation_rows(
         raise DataError(str(error).replace(f"data.test={asked.validation}", where, 1)) from error
     train.bad += with_source(rows.bad, asked.validation)
     return train, subset(list(rows), asked.validation_rows, seed)
+
+
+def _held_out(config: Config, train: RowTable) -> tuple[list[Row], set[int]]:
+    """Returns the turns of chats drawn until there are `eval.validation_rows`, and the indices of all rows to leave
+    out: those of every chat that repeats one of them. Chats that only open alike, as with "Hi", stay."""
+    starts, wanted = train.chat_starts(config.data), config.eval.validation_rows
+
+    def turns(chat: int) -> range:
+        return range(starts[chat], starts[chat + 1] if chat + 1 < len(starts) else len(train))
+
+    chosen: list[int] = []
+    whole_chats = set()
+    for chat in random.Random(f"validation {config.run.seed}").sample(range(len(starts)), min(wanted, len(starts))):
+        if len(chosen) < wanted:
+            chosen += turns(chat)
+            whole_chats.add(str(train[chosen[-1]].messages))
+    repeating = {bisect(starts, index) - 1 for index, chat in enumerate(train.chats()) if str(chat) in whole_chats}
+    return [train[index] for index in sorted(chosen)], {index for chat in repeating for index in turns(chat)}
 
 
 def what_selects(config: Config, validation: list[Row]) -> dict[str, Any]:

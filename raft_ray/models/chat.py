@@ -20,6 +20,17 @@ from typing import TYPE_CHECKING, Any
 import jinja2
 
 from raft_ray.data.messages import Messages
+from raft_ray.data.tools import (
+    CALL_OPENS,
+    RESULT,
+    has_tools,
+    join_calls,
+    read_calls,
+    read_tools,
+    split_calls,
+    structured_chat,
+    without_tools,
+)
 from raft_ray.errors import DataError, ModelError, first_line
 from raft_ray.models.thinking import begins_with_thinking, open_block, without_thinking
 
@@ -131,7 +142,11 @@ class Chat:
     def prompt(self, messages: Messages) -> list[int]:
         """Ids up to and including the marker that opens the assistant's turn. Raises `DataError`, also where the
         template would leave a message out."""
-        self._check_read(tuple(each["role"] for each in messages))
+        if has_tools(messages) and not self._reads_tools:
+            raise DataError(
+                "the model's chat template has no tools; set model.path to a model with them, such as Qwen3"
+            )
+        self._check_read(tuple(each["role"] for each in without_tools(messages)))
         return self._encode(self._render(messages, generate=True))
 
     def turn(self, messages: Messages, answer: str) -> list[int]:
@@ -139,7 +154,8 @@ class Chat:
         generation stops. Raises `DataError`. They follow the prompt's ids, which stay as they are: generation, too,
         starts after them."""
         # Where a template rewrites earlier turns (Mistral's drops the system message), a bare question shows the turn.
-        for before in (messages, [{"role": "user", "content": _QUESTION}]):
+        tools = messages[:1] if has_tools(messages) else []
+        for before in (messages, [*tools, {"role": "user", "content": _QUESTION}]):
             prompt = self._render(before, generate=True)
             full = self._render([*before, {"role": "assistant", "content": answer}], generate=False)
             if full.startswith(prompt):
@@ -160,6 +176,10 @@ class Chat:
             hidden = f"\n{closing}\n\n{hidden}"
         # Where not even that shows it, the turn is answer + end.
         rewrites = bool(opening) or not full.startswith(prompt)
+        if tools and split_calls(answer)[1]:  # Only the template knows how the model writes a call.
+            if not full.startswith(prompt):
+                raise DataError("the model's chat template writes no tool call after its prompt; use another model")
+            rewrites = False
         # Templates that trim (Llama 3, Gemma) would take the indent of the first line of code, and leave the others'.
         if re.match(r"( {2}|\t).*\n[ \t]+\S", answer) and full.startswith(prompt + hidden.strip()):
             full = prompt + hidden.removesuffix(hidden.lstrip()) + full[len(prompt) :]
@@ -219,6 +239,11 @@ class Chat:
         return f"Generation stops on {stops}. Thinking: {mode}{day}."
 
     @property
+    def thinks_in_tags(self) -> bool:
+        """Whether the model's thinking stands in `<think>` tags, the only kind that can be trained."""
+        return any(tag in self._template for tag in _TAGS)
+
+    @property
     def _has_switch(self) -> bool:
         return any(re.search(pattern, self._template) for pattern in _SWITCHES.values())
 
@@ -239,6 +264,22 @@ class Chat:
         block = _THOUGHT.match(content) if role == "assistant" and (self.thinking or self._thinks(content)) else None
         kept = {block.start(group) for group in (1, 2, 3)} if block else ()
         return self._marker.sub(lambda m: m.group() if m.start() in kept else _shifted(m.group(), _HIDDEN), content)
+
+    def _hide_all(self, value: Any) -> Any:
+        """Returns a JSON value with the markers in all its texts hidden."""
+        if isinstance(value, dict):
+            return {self._hide_all(key): self._hide_all(each) for key, each in value.items()}
+        if isinstance(value, list):
+            return list(map(self._hide_all, value))
+        return self._hide("user", value) if isinstance(value, str) else value
+
+    def _hide_message(self, message: dict[str, Any]) -> dict[str, Any]:
+        hidden = {name: self._hide_all(value) for name, value in message.items() if name not in ("role", "content")}
+        content = self._hide(message["role"], message["content"])
+        if "tool_calls" in hidden and CALL_OPENS in self._template and "tool_calls" not in self._template:
+            # SmolLM3's template describes this notation, and expects to find it in the content.
+            content = join_calls(content, [call["function"] for call in hidden.pop("tool_calls")])
+        return {"role": message["role"], "content": content, **hidden}
 
     def _encode(self, hidden: str) -> list[int]:
         """Ids of a rendered text, in which what is hidden becomes text again. Raises `DataError`."""
@@ -310,10 +351,12 @@ class Chat:
     def _rendered(self, messages: tuple[tuple[str, str], ...], generate: bool) -> str:
         # Their parameters have types of their own, and the others' are the template's.
         variables: dict[str, Any] = dict.fromkeys(_SWITCHES, self.thinking)
-        hidden = [{"role": role, "content": self._hide(role, content)} for role, content in messages]
+        chat, tools = structured_chat([{"role": role, "content": content} for role, content in messages])
+        hidden = list(map(self._hide_message, chat))
         try:
             text = self.tokenizer.apply_chat_template(
                 hidden,
+                tools=self._hide_all(tools),
                 tokenize=False,
                 add_generation_prompt=generate,
                 strftime_now=self._midnight.strftime,
@@ -327,6 +370,24 @@ class Chat:
             ) from error
         assert isinstance(text, str)
         return text
+
+    @cached_property
+    def _reads_tools(self) -> bool:
+        """Whether the template writes a tool's definition, a call and its result."""
+        parameters = {"type": "object", "properties": {"key": {"type": "string", "description": "A key."}}}
+        # Mistral's template takes ids of nine characters only.
+        calls = read_calls({"name": "probe", "arguments": {"key": "Argument."}, "id": "probe0000"}, "")
+        chat = [
+            read_tools({"name": "probe", "description": "Definition.", "parameters": parameters}),
+            {"role": "user", "content": _QUESTION},
+            {"role": "assistant", "content": join_calls("", calls)},
+            {"role": RESULT, "content": "Result."},
+        ]
+        try:
+            text = self._render(chat, generate=True)
+        except DataError:
+            return False
+        return all(part in text for part in ("Definition.", "Argument.", "Result."))
 
     def _check_read(self, roles: tuple[str, ...]) -> None:
         """Refuse a chat of these roles if the template leaves one of its messages out, whatever it says: not every one

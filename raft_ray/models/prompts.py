@@ -14,14 +14,17 @@ import hashlib
 import sys
 from array import array
 from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
 from dataclasses import dataclass, replace
-from itertools import pairwise
+from itertools import pairwise, takewhile
+from operator import eq
 from typing import Any
 
 import numpy as np
 
 from raft_ray.config import OnLongReference, TeacherConfig
 from raft_ray.data.messages import Messages
+from raft_ray.data.tools import RESULT, has_tools, last_question, split_calls, without_call_ids
 from raft_ray.errors import DataError
 from raft_ray.models.chat import Chat
 from raft_ray.models.templates import asking, load_prompt
@@ -61,6 +64,11 @@ class EncodedRows(Mapping[int, EncodedRow]):
         self._ids: Any = array("i")
         self._ends: Any = array("q", [0])
         """In `_ids`, of four parts of each row: prompt, answer, teacher's prompt and response."""
+        self._prefixes: Any = array("i")
+        """The beginnings that prompts share with the prompt before them. A chat's turns all extend the same one."""
+        self._shared: Any = array("q")
+        """For each row, where its prefix starts, and how many ids of it the student's and teacher's prompts have."""
+        self._last_prompt: list[int] = []
         self._replayed: Any = array("b")
         self._wordings: dict[int, list[int]] = {}
         """For a row with reworded questions, the indices of all its wordings, its own first."""
@@ -84,15 +92,30 @@ class EncodedRows(Mapping[int, EncodedRow]):
                 self._first = row.row
             if row.row != self._first + len(self):
                 raise ValueError(f"row {row.row} comes after row {self._first + len(self) - 1}")
-            for part in (row.prompt, row.answer, row.teacher_prompt, row.response):
+            of_prompt, of_teacher = self._add_prefix(row)
+            for part in (row.prompt[of_prompt:], row.answer, row.teacher_prompt[of_teacher:], row.response):
                 self._ids.extend(part)
                 self._ends.append(len(self._ids))
             self._replayed.append(row.replayed)
+
+    def _add_prefix(self, row: EncodedRow) -> tuple[int, int]:
+        """Stores what the row shares with the one before, and returns how many ids of its two prompts that covers."""
+        shared = sum(takewhile(bool, map(eq, self._last_prompt, row.prompt)))
+        start, stored = self._shared[-3:-1] or (0, 0)
+        if shared > stored:
+            if start + stored < len(self._prefixes):  # The stored prefix goes on in another way.
+                start, stored = len(self._prefixes), 0
+            self._prefixes.extend(row.prompt[stored:shared])
+        of_teacher = sum(takewhile(bool, map(eq, row.prompt[:shared], row.teacher_prompt)))
+        self._shared.extend((start, shared, of_teacher))
+        self._last_prompt = row.prompt
+        return shared, of_teacher
 
     def nearest(self, tokens: int, response: int = 0) -> EncodedRow:
         """Of the rows that do not rehearse, that whose prompt and answer, or a longer `response`, have the number of
         tokens nearest to this."""
         prompt, answer, *_ = np.diff(self._ends).reshape(-1, 4).T
+        prompt = prompt + np.asarray(self._shared[1::3])
         rehearses = (answer == 0) | (np.asarray(self._replayed) != 0)
         distance = np.where(rehearses, sys.maxsize, np.abs(prompt + np.maximum(answer, response) - tokens))
         return self[self._first + int(distance.argmin())]
@@ -107,6 +130,9 @@ class EncodedRows(Mapping[int, EncodedRow]):
             raise KeyError(row)
         ends = self._ends[4 * place : 4 * place + 5].tolist()
         prompt, answer, teacher, response = (self._ids[start:end].tolist() for start, end in pairwise(ends))
+        start, of_prompt, of_teacher = self._shared[3 * place : 3 * place + 3].tolist()
+        prefix = self._prefixes[start : start + of_prompt].tolist()
+        prompt, teacher = prefix + prompt, prefix[:of_teacher] + teacher
         return EncodedRow(row, prompt, answer, teacher, bool(self._replayed[place]), tuple(response))
 
     def __iter__(self) -> Iterator[int]:
@@ -170,11 +196,16 @@ class PromptEncoder:
             return chat.prompt(messages)
         room = self.context - self.max_new_tokens
         # Chat templates drop the thinking of earlier turns.
-        answered = [{"role": "assistant", "content": without_thinking(reference) or reference}, messages[-1]]
+        answered = [{"role": "assistant", "content": without_thinking(reference) or reference}]
+        if has_tools(messages):  # Some templates want a result after each call.
+            answered += [{"role": RESULT, "content": ""} for _ in split_calls(reference)[1]]
+            reference = without_call_ids(reference)
+        answered += messages[last_question(messages) :]
         for turns in range(self.reference_turns, 0, -1):
-            ids = chat.prompt([*messages, *answered * turns])
-            if len(ids) <= room:
-                return ids
+            with suppress(DataError):  # The template may still take the chat as it is.
+                ids = chat.prompt([*messages, *answered * turns])
+                if len(ids) <= room:
+                    return ids
         ids = self._with_reference(messages, reference)
         shortens = self.on_long_reference is OnLongReference.shorten
         tokens = chat.content(reference) if shortens and len(ids) > room else []

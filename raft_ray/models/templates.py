@@ -12,6 +12,7 @@ from os.path import isfile
 
 from raft_ray.config.settings import configs_dir
 from raft_ray.data.messages import Messages
+from raft_ray.data.tools import last_question
 from raft_ray.errors import ConfigError
 from raft_ray.files import home
 
@@ -55,8 +56,9 @@ def fill(template: str, **values: str) -> str:
 
 def asking(template: str, messages: Sequence[dict[str, str]], **answers: str) -> Messages:
     """A chat, its last question with these answers in a prompt file's text."""
-    *before, last = messages
-    return [*before, {"role": last["role"], "content": fill(template, prompt=last["content"], **answers)}]
+    chat, at = list(messages), last_question(messages)
+    chat[at] = {"role": chat[at]["role"], "content": fill(template, prompt=chat[at]["content"], **answers)}
+    return chat
 
 
 def literals(template: str, fields: tuple[str, ...]) -> list[str]:

@@ -19,7 +19,9 @@ from typing import Any
 
 import pyarrow as pa
 
+from raft_ray.data.messages import Messages
 from raft_ray.data.sources import check_refined
+from raft_ray.data.tools import has_tools, structured_chat
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.files import check_writable
 from raft_ray.refine.schema import REFINED_SCHEMA, part_files, read_refined
@@ -28,6 +30,11 @@ _COLUMNS = {"messages": "messages", "question": "prompt"} | {
     name: name for name in ("answer", "answers", "rewrite", "fused", "accepted")
 }
 """Of an export, and the refined rows' own for each."""
+_FUNCTION = pa.struct(dict.fromkeys(("name", "arguments"), pa.string()))
+_TOOL_MESSAGE = pa.struct(
+    dict.fromkeys(("role", "content", "name", "tool_call_id"), pa.string())
+    | {"tool_calls": pa.list_(pa.struct({"id": pa.string(), "type": pa.string(), "function": _FUNCTION}))}
+)
 
 
 def _write_lines(data: Any, out: str) -> None:
@@ -72,12 +79,14 @@ def export(refined: Path, form: str, out: Path) -> int:
     shutil.rmtree(partial, ignore_errors=True)
     partial.mkdir(parents=True)
     schema = pa.schema([(name, REFINED_SCHEMA.field(column).type) for name, column in _COLUMNS.items()])
+    if with_tools := any(has_tools(row["messages"]) for row in read_refined(files, ["messages"])):
+        schema = schema.set(0, pa.field("messages", pa.list_(_TOOL_MESSAGE))).append(pa.field("tools", pa.string()))
     disable_progress_bars()
     try:
         # Its cache, through which rows go to disk one by one, lies beside the export and goes with it.
         data = Dataset.from_generator(
             exported_rows,
-            gen_kwargs={"files": files},
+            gen_kwargs={"files": files, "with_tools": with_tools},
             features=Features.from_arrow_schema(schema),
             cache_dir=str(partial / "cache"),
         )
@@ -91,8 +100,18 @@ def export(refined: Path, form: str, out: Path) -> int:
     return rows
 
 
-def exported_rows(files: list[Path]) -> Iterator[dict[str, Any]]:
+def exported_rows(files: list[Path], with_tools: bool = False) -> Iterator[dict[str, Any]]:
     """The rows of refined part files as they are exported, in order. Raises `DataError` naming a broken file."""
     for row in read_refined(files, list(_COLUMNS.values())):
         chat = [*row["messages"], {"role": "assistant", "content": row["fused"]}]
-        yield {name: row[column] for name, column in _COLUMNS.items()} | {"messages": chat}
+        fields = _as_openai(chat) if with_tools else {"messages": chat}
+        yield {name: row[column] for name, column in _COLUMNS.items()} | fields
+
+
+def _as_openai(chat: Messages) -> dict[str, Any]:
+    """Returns `messages` and `tools`. Arguments and definitions are JSON texts, since each tool has other fields."""
+    messages, tools = structured_chat(chat)
+    for message in messages:
+        for call in message.get("tool_calls", ()):
+            call["function"]["arguments"] = json.dumps(call["function"]["arguments"], ensure_ascii=False)
+    return {"messages": messages, "tools": json.dumps(tools, ensure_ascii=False) if tools else None}

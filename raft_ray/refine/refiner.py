@@ -17,8 +17,9 @@ from raft_ray.config import RefineConfig
 from raft_ray.data import Row
 from raft_ray.data.code import has_bare_code
 from raft_ray.data.normalise import count_words
+from raft_ray.data.tools import split_calls, without_tools
 from raft_ray.models.templates import asking
-from raft_ray.models.thinking import without_thinking
+from raft_ray.models.thinking import begins_with_thinking, without_thinking
 from raft_ray.refine.embed import Embed
 from raft_ray.refine.generation import Completion, Generate, Request
 from raft_ray.refine.guards import fired_guard
@@ -26,7 +27,7 @@ from raft_ray.refine.judges import Case, Judge, conversation, filter_cases, make
 from raft_ray.refine.key_facts import TERSE_WORDS
 from raft_ray.refine.meaning import changed_meaning
 from raft_ray.refine.rewrite_prompts import rewrite_chat
-from raft_ray.refine.schema import BELOW_TAU, CODE, OFF, Candidate, RefinedRow
+from raft_ray.refine.schema import BELOW_TAU, CODE, OFF, THINKING, TOOL_CALL, Candidate, RefinedRow
 
 
 @dataclass(frozen=True)
@@ -54,10 +55,9 @@ class Refiner:
         """Eqs. 1-3 in place, `refine.attempts` times at most, for rows as `unrefined` makes them; what is accepted is
         `fused` until `fuse`."""
         for row in rows:
-            if self.config.require_key_facts and has_bare_code(row["answer"]):
-                row["refused"] = CODE
+            row["refused"] = kept_verbatim(row["answer"], self.config) or row["refused"]
         for attempt in range(self.config.attempts):
-            if pending := [row for row in rows if row["refused"] not in (None, CODE)]:
+            if pending := [row for row in rows if row["refused"] not in (None, CODE, TOOL_CALL, THINKING)]:
                 self._rewrite_once(pending, attempt)
 
     def fuse(self, rows: list[RefinedRow]) -> None:
@@ -100,7 +100,10 @@ class Refiner:
         count, template = self.config.candidates, self.prompts["fuse"]
         wanted = [(row, number * count + one) for row in rows for one in range(count)]
         requests = [
-            Request(asking(template, row["messages"], answer=row["answer"], rewrite=row["rewrite"] or ""), index)
+            Request(
+                asking(template, without_tools(row["messages"]), answer=row["answer"], rewrite=row["rewrite"] or ""),
+                index,
+            )
             for row, index in wanted
         ]
         completions = self._ask("fuser", requests, self.config.fuse_temperature)
@@ -133,6 +136,20 @@ class Refiner:
         for _, candidate in judged:
             given = [score["score"] for score in candidate["scores"] if score["score"] is not None]
             candidate["score"] = sum(given) / len(given) if given else 0.0
+
+
+def kept_verbatim(answer: str, config: RefineConfig) -> str | None:
+    """Returns why a gold answer is never reworded, or None if it may be.
+
+    Example:
+        >>> [kept_verbatim(answer, RefineConfig()) for answer in ("<think>Ferrum.</think>Fe", "Fe")]
+        ['thinking', None]
+    """
+    if split_calls(answer)[1]:
+        return TOOL_CALL
+    if begins_with_thinking(answer):
+        return THINKING
+    return CODE if config.require_key_facts and has_bare_code(answer) else None
 
 
 def unrefined(row: Row, reason: str = OFF) -> RefinedRow:

@@ -15,6 +15,7 @@ import numpy as np
 from raft_ray.data import Row
 from raft_ray.data.messages import checked
 from raft_ray.data.normalise import Passage, count_words, token_keys, tokens
+from raft_ray.data.tools import has_tools
 from raft_ray.errors import RaftError
 from raft_ray.json_files import Unusable, read_lines, write_lines
 from raft_ray.refine.embed import Embed
@@ -36,6 +37,8 @@ Rewordings = dict[int, list[str]]
 def can_reword(row: Row) -> bool:
     """Returns whether a row asks one short question that stands by itself."""
     is_first_turn = sum(message["role"] == "user" for message in row.messages) == 1
+    if has_tools(row.messages):  # A call's arguments quote the question.
+        return False
     return is_first_turn and "\n" not in row.prompt.strip() and count_words(row.prompt) <= MAX_WORDS
 
 

@@ -12,6 +12,7 @@ import yaml
 from raft_ray.config.settings import configs_dir
 from raft_ray.data.answer_kinds import answer_kind
 from raft_ray.data.messages import Messages
+from raft_ray.data.tools import without_tools
 from raft_ray.models.templates import asking, fill
 
 EXAMPLES = "examples"
@@ -32,6 +33,7 @@ def rewrite_chat(prompts: Mapping[str, str], messages: Messages, answer: str) ->
         messages: the row's chat. The examples go between its system prompt and its first turn.
         answer: the gold answer.
     """
+    messages = without_tools(messages)
     kind = _parse(prompts[EXAMPLES]).get(answer_kind(answer)) if EXAMPLES in prompts else None
     if kind is None:
         return asking(prompts["rewrite"], messages, answer=answer), prompts["rewrite"]

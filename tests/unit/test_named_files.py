@@ -31,6 +31,7 @@ ROLES = ("refine.enabled=true", "refine.fuser=self", "eval.judges=[self]", "eval
 FILES: dict[str, tuple[str, tuple[str, ...]]] = {
     "data.train": ("rows.jsonl", ()),
     "data.test": ("rows.parquet", ()),
+    "data.system": ("system.txt", ()),
     "eval.general": ("general.jsonl", ()),
     "eval.validation": ("rows.jsonl", ("eval.every=1", "eval.validation_ifeval_rows=0")),
     "eval.mmlu": ("mmlu", ()),
@@ -62,10 +63,11 @@ NAMES = {
         "data.test_split",
         "distill.rehearsal.split",
     ),
-    *(f"data.columns.{name}" for name in ("prompt", "input", "answer", "answers", "choices", "messages")),
+    *(f"data.columns.{name}" for name in ("prompt", "input", "answer", "answers", "choices", "messages", "reasoning")),
     *("refine.rewriter", "refine.fuser", "refine.models.big.base_url", "refine.models.big.model"),
     *("refine.models.big.api_key_env", "learner.lora.target_modules", "compare.source"),
     "refine.entailment_model",
+    "data.encoding",
 }
 """Keys with texts that name no file to read, or one without which a run goes on."""
 

@@ -18,7 +18,7 @@ from rows_fixture import read_rows, write_jsonl
 
 from raft_ray.config import ColumnsConfig, DataConfig
 from raft_ray.data import BadRow, length_check, write_bad_rows
-from raft_ray.data.record import _ANY, row_fields, unread_fields
+from raft_ray.data.record import USUAL_FIELDS, row_fields, unread_fields
 from raft_ray.data.rows import check_rows
 from raft_ray.errors import DataError
 from raft_ray.json_files import Unusable
@@ -63,7 +63,7 @@ def test_whatever_a_known_field_holds_the_record_is_a_row_or_a_bad_row(record: d
     nested = [each | {key: value} for each in objects for key in each for value in plain]
     nested += [CHAT[1] | {"content": [{"type": "text", key: value}]} for key in ("type", "text") for value in plain]
     values = [*plain, *nested, *([each, CHAT[2]] for each in nested)]
-    for name, value in product([*_ANY, "A", "label", "fused", "rewrite", "accepted", "images"], values):
+    for name, value in product([*USUAL_FIELDS, "A", "label", "fused", "rewrite", "accepted", "images"], values):
         with suppress(Unusable):
             changed = record | {name: value}
             unread_fields(changed, row_fields(changed, ColumnsConfig(), with_choices=True))

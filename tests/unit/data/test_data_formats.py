@@ -94,7 +94,10 @@ LINE = encoded(GOOD)
         (chat(USER, REPLY, answer="", prompt=[]), [("Hi", "Hello")]),
         (chat(USER, REPLY, prompt=[{"role": "user", "content": "Hi\n"}]), [("Hi", "Hello")]),
         *((chat(USER, REPLY, tools=none), [("Hi", "Hello")]) for none in ("[]", "null", "{}", "", [], {})),
-        (chat(USER, REPLY, {"role": "user", "content": "Bye"}, REPLY, prompt="Hi"), [("Bye", "Hello")]),
+        (
+            chat(USER, REPLY, {"role": "user", "content": "Bye"}, REPLY, prompt="Hi"),
+            [("Hi", "Hello"), ("Bye", "Hello")],
+        ),
         (
             chat({"role": "user", "content": [{"type": "text", "text": "H"}, {"type": "text", "text": "i"}]}, REPLY),
             [("Hi", "Hello")],
@@ -114,8 +117,7 @@ BAD_LINES = [
     ({"messages": '[{"role": "user", "content": "a", "content": "b"}]'}, "field 'content' stands twice"),
     (chat({"role": "system", "content": "x"}, USER, REPLY, system="y"), "has `system` beside another system message"),
     ({"conversations": [{"from": "human", "value": "a"}]}, "the last of conversations is not an assistant message"),
-    ({"conversations": [{"from": "observation", "value": "a"}]}, "message 1 has role 'observation'"),
-    ({"prompt": "q", "completion": [REPLY]}, "completion is not text (list); a chat belongs in data.columns.messages"),
+    ({"conversations": [{"from": "narrator", "value": "a"}]}, "message 1 has role 'narrator'"),
     ({"prompt": "q", "answer": None, "response": "a"}, "field 'answer' is empty beside 'response'"),
     ({"instruction": "q", "input": None, "output": None, "solution": "a"}, "field 'output' is empty beside 'solution'"),
     ({"prompt": "q", "messages": None, "answer": None, "response": "a"}, "field 'answer' is empty beside 'response'"),
@@ -125,8 +127,6 @@ BAD_LINES = [
     ({"prompt": "q", "answer": ["a", " "]}, "item 2 of 'answer' is empty"),
     ({"question": "a", "context": {"title": ["b"]}, "answer": "c"}, "context is not text (dict)"),
     ({"instruction": "a", "input": 4, "output": "c"}, "input is not text (int)"),
-    ({"instruction": "a", "history": [["b", "c"]], "output": "d"}, "has `history` beside `instruction`"),
-    ({"prompt": "a", "history": [["b", "c"]], "answer": "d"}, "has `history` beside `prompt`"),
     ({"prompt": "q", "answer": 4}, "answer is not text (int); write it in quotes"),
     ({"prompt": "q", "answer": True}, "answer is not text (bool); write it in quotes"),
     ({"prompt": "q", "answer": None}, "field 'answer' is empty (fields there: prompt)"),
@@ -142,7 +142,6 @@ BAD_LINES = [
     ({**GOOD, "fused": ""}, "fused is empty"),
     ({"messages": "hello"}, "field 'messages' is not a list of messages"),
     ({"messages": ["hello"]}, "message 1 is not an object"),
-    (chat(USER, REPLY, REPLY), "messages have no user message right before the answer"),
     (chat(USER, {**REPLY, "content": [{"text": "4"}]}), "part 1 of message 2 is of type None"),
     ({"prompt": "q", "answers": {"text": []}}, "answers is not text (list); it is empty"),
     (
@@ -155,7 +154,6 @@ BAD_LINES = [
     ({"prompt": "q", "answer": "a", "answers": ["a", "\u200d"]}, "item 2 of 'answers' has nothing but"),
     ({"prompt": "a\0b", "answer": "c"}, "prompt has a NUL character"),
     ({"prompt": "\ud83d", "answer": "x"}, "prompt has half of a surrogate pair"),
-    (chat(USER, REPLY, USER), "the last of messages is not an assistant message"),
     (chat({"role": "system", "content": "x"}, REPLY), "messages have no user message right before"),
     (chat(USER, {**REPLY, "content": ""}), "content of message 2 is empty"),
     (chat(USER, {**REPLY, "content": None}), "content of message 2 is not text"),
@@ -174,15 +172,9 @@ BAD_LINES = [
         "messages do not hold the question in field 'prompt'; remove one, or have the field ignored with "
         "data.columns.prompt=NAME, a name that no row has",
     ),
-    (chat(USER, REPLY, tools='[{"type": "function"}]'), "field 'tools' offers tools"),
-    ({**GOOD, "tools": [{"type": "function"}]}, "field 'tools' offers tools"),
-    (chat(USER, {**REPLY, "content": None, "tool_calls": [{"id": "1"}]}), "message 2 has a field 'tool_calls'"),
-    (chat(USER, {**REPLY, "function_call": {"name": "f"}}), "message 2 has a field 'function_call'"),
-    (chat(USER, {"role": "tool", "content": "x"}, REPLY), "message 2 has role 'tool'"),
-    *(
-        (chat(USER, {**REPLY, name: False}), f"message 2 has {name} False; an answer counts whole")
-        for name in ("train", "training", "loss")
-    ),
+    (chat(USER, REPLY, tools='[{"type": "function"}]'), "field 'tools' has a tool without a name"),
+    ({**GOOD, "tools": [{"type": "function"}]}, "field 'tools' has a tool without a name"),
+    (chat(USER, {**REPLY, "content": None, "tool_calls": [{"id": "1"}]}), "the tool call of message 2 has no"),
     (chat(USER, {**REPLY, "refusal": "I cannot"}), "message 2 has a field 'refusal': nothing reads it"),
     (chat(USER, {**REPLY, "annotations": [{"url": "x"}]}), "message 2 has a field 'annotations': nothing reads it"),
     (chat({**USER, "images": ["x.png"]}, REPLY), "message 1 has a field 'images': nothing reads it"),
@@ -190,7 +182,6 @@ BAD_LINES = [
     ({**GOOD, "image": {"path": None, "bytes": "x"}}, "has images, which are not trained on"),
     (chat(USER, {**REPLY, "prefix": True}), "message 2 has a field 'prefix': nothing reads it"),
     (chat({"from": "human", "value": "a", "content": "b"}, REPLY), "message 1 has a field 'content': nothing reads it"),
-    (chat(USER, {**REPLY, "weight": 0}), "message 2 has weight 0"),
     (chat(USER, {**REPLY, "weight": 0.5}), "message 2 has weight 0.5"),
     (
         chat({**USER, "content": [{"type": "image_url", "image_url": {}}]}, REPLY),
@@ -219,7 +210,7 @@ def test_what_no_row_can_honour_is_one_line_with_file_line_and_field(tmp_path: P
         ("missing.jsonl", None, "no such file"),
         ("missing/deeper/still", None, "no such file"),
         ("missing*.jsonl", None, "no file matches"),
-        ("table.xlsx", b"PK", "unknown file type .xlsx; convert it to .jsonl, .json, .csv, .tsv, .parquet or .arrow"),
+        ("table.ods", b"PK", "unknown file type .ods; convert it to .jsonl, .json, .csv, .tsv, .xlsx, .parquet or"),
         ("table.parquet.gz", b"", "unknown file type .parquet.gz; convert it to .jsonl, .json,"),
         ("noending", b"{}", "a file without an ending; convert it to .jsonl, .json,"),
         ("data.parquet", b"no parquet", "data.parquet cannot be read as Parquet"),
@@ -237,7 +228,7 @@ def test_what_no_row_can_honour_is_one_line_with_file_line_and_field(tmp_path: P
         ("data.json", b'{\r\n  "data": [{"prompt": "q"}]\r\n}', "data.json: an object on several lines is no row"),
         ("data.csv", b"", "the data set is empty"),
         ("data.csv", b"prompt,answer,prompt\nq,a,b\n", "data.csv: there are two columns 'prompt'; remove"),
-        ("data.csv", "prompt,größe\nq,a\n".encode("latin-1"), "data.csv: line 1: the header is not UTF-8"),
+        ("data.csv", b"\xef\xbb\xbfprompt,gr\xf6\xdfe\nq,a\n", "data.csv: line 1: the header is not UTF-8"),
         ("data.jsonl", "{}".encode("utf-16")[:-1], "data.jsonl: not UTF-16, as its first bytes say; save it in UTF-8"),
         ("data.csv", b'prompt,answer\nq,a\n"q,a\nq,a\n', "data.csv: line 3: a quotation mark opens there and is not"),
         ("data.arrow", b"x" * 20, "data.arrow cannot be read as Arrow"),
@@ -356,7 +347,7 @@ def test_a_system_message_may_stand_beside_the_chat(tmp_path: Path, field: str) 
     turns = [{"from": "human", "value": "a"}, {"from": "gpt", "value": "b"}, {"from": "human", "value": "c"}]
     path = tmp_path / "data.jsonl"
     path.write_bytes(encoded({field: [*turns, {"from": "gpt", "value": "d"}], "system": "Be brief."}))
-    ((row,), _) = read_rows(str(path), DataConfig(), split="train")
+    ((_, row), _) = read_rows(str(path), DataConfig(), split="train")
     assert [(each["role"], each["content"]) for each in row.messages] == [
         *(("system", "Be brief."), ("user", "a"), ("assistant", "b"), ("user", "c"))
     ]

@@ -125,7 +125,6 @@ CHOICES: list[tuple[str, dict[str, Any], dict[str, Any]]] = [
 """Name, row and `data.columns` of questions whose answer is `b`, the second choice."""
 
 REFUSED: list[tuple[dict[str, Any], dict[str, Any], str]] = [
-    ({"prompt": [USER], "completion": [REPLY], "label": False}, {}, "field 'label' marks the completion as bad"),
     ({"question": "u", "answers": [*"abcd"], "label": 1}, {}, "`answers` beside a `label` may be choices"),
     ({"question": "u", "context": {"title": ["x"]}, "answer": "a"}, {}, "context is not text (dict); data.columns can"),
     # Counted from 1, which shows at the last of them; from 0, where the columns say from 1

@@ -232,9 +232,9 @@ def test_no_file_of_a_folder_is_left_out_for_a_readme_or_a_name(
 @pytest.mark.parametrize(
     "names",
     [
-        *("Train.csv Test.csv", "Train.csv Validation.csv", "faq.csv Test.csv", "faq.csv more.xlsx"),
+        *("Train.csv Test.csv", "Train.csv Validation.csv", "faq.csv Test.csv", "faq.csv more.xls"),
         *("Train/a.csv Test/b.csv", "Train.csv Valid_set.csv", "faq.csv more.tar.gz"),
-        *("data/Train.csv data/Validation.csv", "faq.en.csv faq.de.xlsx"),
+        *("data/Train.csv data/Validation.csv", "faq.en.csv faq.de.xls"),
         *("training_manual.csv sales.csv", "hr/staff_training.csv sales/faq.csv"),
     ],
 )
@@ -284,9 +284,9 @@ def test_fields_that_are_named_are_what_they_are_named_as(
 def test_false_in_a_table_is_false(tmp_path: Path) -> None:
     text = "prompt,completion,label,rewrite,accepted\nSky?,Green,False,,\nSea?,Blue,True,Red,FALSE\n"
     (tmp_path / "a.csv").write_text(text)
-    (row,), (bad,) = read_rows(str(tmp_path / "a.csv"), DataConfig(on_bad_row=OnBadRow.skip), split="train")
+    (row,), bad = read_rows(str(tmp_path / "a.csv"), DataConfig(on_bad_row=OnBadRow.skip), split="train")
     assert (row.answer, row.rewrite) == ("Blue", None)
-    assert "marks the completion as bad" in bad.reason
+    assert not bad
 
 
 def test_a_folder_with_a_card_is_left_to_datasets(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
@@ -324,7 +324,10 @@ def test_a_hub_name_is_asked_for_by_split_and_streamed(monkeypatch: pytest.Monke
     ("content", "bad"),
     [
         (b"prompt,answer\nq,a\nq,a,b\nq,a\n", "line 3: has 3 fields, and the header has 2"),
-        (b"prompt,answer\nq,a\nGr\xf6\xdfe,a\nq,a\n", "line 3: not UTF-8; save the file in that (in Excel: CSV UTF-8)"),
+        (
+            b"\xef\xbb\xbfprompt,answer\nq,a\nGr\xf6\xdfe,a\nq,a\n",
+            "line 3: not UTF-8; save the file in that (in Excel: CSV UTF-8)",
+        ),
         (b'prompt,answer\nq,a\nq,"a"b\nq,a\n', "line 3: not CSV: ',' expected after '\"'"),
         (b'prompt,answer\n"q\n1",a\nq,\nq,a\n', "line 4: field 'answer' is empty (fields there: prompt)"),
         (b"prompt,answer\n\nq,a\n,a\nq,a\n", "line 4: field 'prompt' is empty (fields there: answer)"),

@@ -1,0 +1,142 @@
+"""Turns one record into its examples: one for each trained reply, with the chat before it as the prompt."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections import Counter
+from collections.abc import Iterator
+from typing import Any
+
+from raft_ray.config import ColumnsConfig, DataConfig, Turns
+from raft_ray.data.code import with_marked_result
+from raft_ray.data.messages import Messages, checked
+from raft_ray.data.record import is_nothing, named_fields, row_fields, with_usual_names
+from raft_ray.data.shapes import check_trainable_text, history_pairs, left_out, with_answer
+from raft_ray.data.tally import Tally
+from raft_ray.data.tools import RESULT, last_question, read_tools
+from raft_ray.data.turns import Turn, TurnReader
+from raft_ray.errors import ConfigError
+from raft_ray.files import home
+from raft_ray.json_files import Unusable
+
+_FILE_NAME = re.compile(r"\S+\.(txt|md|prompt)|(~|\.\.?)/\S+")
+_INSTRUCTING = ("system", "developer")
+
+RowFields = dict[str, Any]
+"""The fields of a `Row` that its record decides."""
+
+
+def system_prompt(config: DataConfig) -> str | None:
+    """Returns the text of `data.system`, from the file if it names one. Raises `ConfigError`."""
+    text = config.system
+    if not text:
+        return None
+    try:
+        if os.path.isfile(home(text)) or _FILE_NAME.fullmatch(text):
+            text = home(text).read_text(encoding="utf-8-sig").rstrip("\n")
+        return checked(text, "it")
+    except (OSError, UnicodeDecodeError, Unusable) as error:
+        why = getattr(error, "strerror", None) or error
+        raise ConfigError(f"data.system={config.system}: {why}; give the text itself, or a file in UTF-8") from error
+
+
+class ExampleReader:
+    """Reads the records of one source, and counts in `tally` what it changes or leaves out.
+
+    Args:
+        is_test: the examples are questions, which keep their choices and need no reasoning.
+        thinking: reasoning is trained on as thinking.
+    """
+
+    def __init__(self, config: DataConfig, tally: Counter[Tally], *, is_test: bool, thinking: bool) -> None:
+        self._config, self._tally, self._is_test, self._thinking = config, tally, is_test, thinking
+        self._system = system_prompt(config)
+
+    def read(self, record: dict[str, Any], columns: ColumnsConfig) -> Iterator[RowFields]:
+        """Yields the record's examples in the order of its chat. Raises `Unusable` before the first one."""
+        if self._config.reader == 1:
+            fields = row_fields(record, columns, with_choices=self._is_test)
+            yield fields | {"messages": self._with_system(fields["messages"])}
+            return
+        record = with_usual_names(record, columns)
+        if reason := left_out(record, columns):
+            self._tally[reason] += 1
+            return
+        last, reader = self._last_example(record, columns)
+        chat = last["messages"]
+        places = [at for at, message in enumerate(chat) if message["role"] == "assistant"]
+        replies = dict(zip([*places, len(chat)], reader.replies, strict=True))
+        # A refined row is one turn already, and the replies before a question with choices are its few-shot prompt.
+        is_single = last["fused"] is not None or last["choices"] is not None
+        trained = [len(chat)] if is_single else self._trained(chat, replies)
+        self._tally.update(reader.tally)
+        if reader.tally[Tally.chats]:
+            self._tally[Tally.examples] += len(trained)
+        for at in trained:
+            fields = last if at == len(chat) else _earlier_example(chat, at)
+            yield fields if self._is_test else self._with_reasoning(fields, replies)
+
+    def _last_example(self, record: dict[str, Any], columns: ColumnsConfig) -> tuple[RowFields, TurnReader]:
+        """Returns the example of the record's last answer, and the reader, which has a turn for each answer."""
+        reader, named = TurnReader(), named_fields(columns)
+        record = dict(with_answer(record, columns, reader.tally))
+        check_trainable_text(record, columns)
+        beside = {name: record.pop(name, None) for name in ("tools", "functions", "history") if name not in named}
+        beside = {name: value for name, value in beside.items() if not is_nothing(value)}
+        fields = row_fields(record, columns, with_choices=self._is_test, reader=reader)
+        chat, is_chat = fields["messages"], bool(reader.replies)
+        if len(reader.replies) == sum(message["role"] == "assistant" for message in chat):
+            reader.replies.append(Turn("assistant", fields["answer"]))
+        if not is_nothing(reasoning := record.get(name := columns.reasoning or "reasoning_content")):
+            reader.replies[-1].reasoning = checked(reasoning, name)
+        if "history" in beside and not is_chat:
+            history, at = TurnReader(), last_question(chat)
+            chat[at:at] = history.read(history_pairs(beside["history"]), "history", answered=True)
+            reader.replies[:0], reader.tools, is_chat = history.replies, history.tools, True
+        if offered := beside.get("tools") or beside.get("functions"):
+            reader.tools = read_tools(offered)
+        reader.tally[Tally.chats] = int(is_chat and fields["fused"] is None)
+        fields["messages"] = [*filter(None, [reader.tools]), *self._with_system(chat)]
+        return fields, reader
+
+    def _with_system(self, chat: Messages) -> Messages:
+        if self._system is None or any(message["role"] in _INSTRUCTING for message in chat):
+            return chat
+        return [{"role": "system", "content": self._system}, *chat]
+
+    def _trained(self, chat: Messages, replies: dict[int, Turn]) -> list[int]:
+        """Returns the indices of the replies that become examples."""
+        answering = (at for at in replies if at and chat[at - 1]["role"] in ("user", RESULT))
+        trained = [at for at in answering if replies[at].trained is not False]
+        self._tally[Tally.context] += len(replies) - len(trained)
+        if self._config.turns is Turns.last:
+            self._tally[Tally.not_last] += len(trained[:-1])
+            return trained[-1:]
+        return trained
+
+    def _with_reasoning(self, fields: RowFields, replies: dict[int, Turn]) -> RowFields:
+        """Puts reasoning before the answer, and before the calls since the last question, where templates keep it."""
+        chat = list(fields["messages"])
+        own = replies[len(chat)]
+        if own.reasoning:
+            self._tally[Tally.thinking if self._thinking else Tally.reasoning_dropped] += 1
+        if not self._thinking:
+            return fields
+        for at in filter(replies.__contains__, range(last_question(chat), len(chat))):
+            chat[at] = {"role": "assistant", "content": _after_thinking(replies[at], chat[at]["content"])}
+        answers = {name: _after_thinking(own, fields[name]) for name in ("answer", "rewrite", "fused") if fields[name]}
+        return fields | answers | {"messages": chat}
+
+
+def _earlier_example(chat: Messages, at: int) -> RowFields:
+    answer = chat[at]["content"]
+    fields = {"messages": chat[:at], "answer": answer, "answers": with_marked_result([answer])}
+    return fields | dict.fromkeys(("choices", "rewrite", "fused"))
+
+
+def _after_thinking(turn: Turn, answer: str) -> str:
+    if not turn.reasoning or answer.lstrip().startswith("<think>"):
+        return answer
+    reasoning = turn.reasoning.strip().removeprefix("<think>").removesuffix("</think>").strip()
+    return f"<think>\n{reasoning}\n</think>\n\n{answer}"

@@ -1,0 +1,38 @@
+"""What the reading of a source counts, and how a run tells the user of it."""
+
+from __future__ import annotations
+
+from collections import Counter
+from enum import StrEnum
+
+
+class Tally(StrEnum):
+    """Each value is the text of a notice, to which the count is added."""
+
+    chats = "chats"
+    examples = "examples"
+    closing = "closing messages without a reply are dropped"
+    joined = "consecutive replies are joined"
+    context = "replies with a weight of 0, inside a prompt or before the first question are context only"
+    not_last = "earlier replies are context only; data.turns=all makes examples of them"
+    marked_bad = "rows that `label` or `kto_tag` marks as bad are left out"
+    unanswerable = "questions without an answer are left out"
+    chosen = "preference rows give their `chosen` answer, and `rejected` is not used"
+    thinking = "answers are trained with their reasoning as thinking"
+    reasoning_dropped = "the reasoning of answers is left out; model.thinking=true trains on it as thinking"
+
+
+def describe_tally(tally: Counter[Tally]) -> list[str]:
+    """Returns a sentence for each count above 0.
+
+    Example:
+        >>> describe_tally(Counter({Tally.chats: 1, Tally.examples: 3, Tally.closing: 1}))
+        ['1 chat gave 3 examples', 'closing messages without a reply are dropped (1)']
+    """
+    chats, examples = tally[Tally.chats], tally[Tally.examples]
+    lines = [f"{chats:,} chat{'s' * (chats != 1)} gave {examples:,} example{'s' * (examples != 1)}"] if chats else []
+    for kind in Tally:
+        if tally[kind] and kind not in (Tally.chats, Tally.examples):
+            fact, separator, fix = kind.value.partition("; ")
+            lines.append(f"{fact} ({tally[kind]:,}){separator}{fix}")
+    return lines

@@ -1,0 +1,114 @@
+"""Reads one sheet of an Excel workbook as records, each cell as the text that it shows."""
+
+from __future__ import annotations
+
+import warnings
+import zipfile
+from collections.abc import Collection, Iterator
+from contextlib import closing
+from itertools import chain, islice
+from pathlib import Path
+from typing import Any
+
+from raft_ray.compat.notices import warn_once
+from raft_ray.data.cell_formats import cell_text
+from raft_ray.data.readers import Records, SourceOffset, check_distinct_columns, ending
+from raft_ray.errors import DataError, first_line
+from raft_ray.json_files import Unusable
+
+MAX_BYTES = 200 * 10**6
+"""The size limit of a workbook once it is unpacked. Its texts are all in memory at once."""
+MAX_ROWS = 2**20
+"""Excel's own limit."""
+MAX_COLUMNS = 256
+"""Columns further right are not read."""
+_TITLE_ROWS = 20
+"""The header is looked for among this many rows that are not empty."""
+
+SheetRow = tuple[int, dict[int, Any]]
+"""A row's number, and its filled cells by column."""
+
+
+def is_workbook(path: Path) -> bool:
+    """Returns whether the file's ending is that of a workbook which can be read."""
+    return ending(path) in (".xlsx", ".xlsm")
+
+
+def read_workbook(path: Path, sheet: str | None, known: Collection[str], where: str) -> Records:
+    """Yields the records of a sheet. Raises `DataError`, beginning with `where`.
+
+    Args:
+        sheet: its name. By default, the first visible sheet with known columns is read.
+        known: column names in lower case, by which the header is told from a title above it.
+    """
+    from openpyxl import load_workbook
+
+    try:
+        with zipfile.ZipFile(path) as archive:  # No entry is ever unpacked beyond the size that it states.
+            size = sum(entry.file_size for entry in archive.infolist())
+        if size > MAX_BYTES:
+            raise Unusable(
+                f"unpacks to {size / 1e6:,.0f} MB, and the limit is {MAX_BYTES / 1e6:.0f} MB; save it as CSV"
+            )
+        warnings.filterwarnings("ignore", module="openpyxl")  # It warns of styles and extensions that it does not know.
+        with closing(load_workbook(path, read_only=True, data_only=True, keep_links=False)) as book:
+            yield from _records(_chosen_sheet(book, path, sheet, known), known)
+    except Unusable as error:
+        raise DataError(f"{where}: {path.name}: {error}") from error
+    except Exception as error:  # openpyxl passes on whatever its parsers raise.
+        raise DataError(
+            f"{where}: {path.name} cannot be read as a workbook ({first_line(error)}); save it again as .xlsx, without "
+            "a password"
+        ) from error
+
+
+def _chosen_sheet(book: Any, path: Path, name: str | None, known: Collection[str]) -> Any:
+    titles = ", ".join(sheet.title for sheet in book.worksheets)
+    if name is not None:
+        for sheet in book.worksheets:
+            if sheet.title.strip().lower() == name.strip().lower():
+                return sheet
+        raise Unusable(f"has no sheet '{name}'; name one of {titles}")
+    visible = (sheet for sheet in book.worksheets if sheet.sheet_state == "visible")
+    tops = {sheet: top for sheet in visible if (top := list(islice(_filled_rows(sheet), _TITLE_ROWS)))}
+    if not tops:
+        raise Unusable("has no visible sheet with any rows; fill one")
+    chosen = max(tops, key=lambda sheet: max(_known_columns(row, known) for row in tops[sheet]))
+    if len(tops) > 1:
+        warn_once(f"{path}: of the sheets {titles}, only '{chosen.title}' is read; name another as {path}#SHEET")
+    return chosen
+
+
+def _filled_rows(sheet: Any) -> Iterator[SheetRow]:
+    sheet.reset_dimensions()  # Many programs state wrong ones.
+    for number, cells in enumerate(sheet.iter_rows(), start=1):
+        if number > MAX_ROWS:
+            raise Unusable(f"has more than {MAX_ROWS:,} rows; save it as CSV")
+        present = ((column, cell) for column, cell in enumerate(cells[:MAX_COLUMNS]) if cell.value is not None)
+        if filled := {column: cell for column, cell in present if str(cell.value).strip()}:
+            yield number, filled
+
+
+def _known_columns(row: SheetRow, known: Collection[str]) -> int:
+    """Counts up to two, which make a question and an answer."""
+    return min(2, sum(str(cell.value).strip().lower() in known for cell in row[1].values()))
+
+
+def _records(sheet: Any, known: Collection[str]) -> Records:
+    rows = _filled_rows(sheet)
+    if not (top := list(islice(rows, _TITLE_ROWS))):
+        return
+    header = max(top, key=lambda row: (_known_columns(row, known), min(2, len(row[1]))))
+    names = {column: _shown(cell).strip() for column, cell in header[1].items()}
+    check_distinct_columns(list(names.values()))
+    for number, cells in chain(top[top.index(header) + 1 :], rows):
+        own = {name: cells[column] for column, name in names.items() if column in cells}
+        if failed := [name for name, cell in own.items() if cell.data_type == "e" and name.lower() in known]:
+            yield SourceOffset(number), Unusable(f"its cell '{failed[0]}' shows the error {own[failed[0]].value}")
+        elif own:
+            yield SourceOffset(number), {name: _shown(own[name]) if name in own else None for name in names.values()}
+
+
+def _shown(cell: Any) -> str:
+    # Excel writes a carriage return inside a cell as this escape.
+    return cell_text(cell.value, cell.number_format or "General").replace("_x000D_", "")
