@@ -135,7 +135,8 @@ $(STAMP): $(LOCK) $(OLD_LOCK) $(EXTRAS_LOCK) $(PEERS_LOCK) pyproject.toml
 # Run in an environment that was resolved by hand (see CONTRIBUTING.md).
 lock:
 	$(BIN)/python requirements/lock.py cpu > $(LOCK).new && mv $(LOCK).new $(LOCK)
-	PATH=$(CURDIR)/$(BIN):$$PATH python requirements/lock.py gpu > $(GPU_LOCK).new && mv $(GPU_LOCK).new $(GPU_LOCK)
+	PATH=$(CURDIR)/$(BIN):$$PATH python requirements/lock.py gpu > $(GPU_LOCK).new
+	PATH=$(CURDIR)/$(BIN):$$PATH python requirements/overlaps.py $(GPU_LOCK).new && mv $(GPU_LOCK).new $(GPU_LOCK)
 	PATH=$(CURDIR)/$(BIN):$$PATH python requirements/lock.py extras > $(EXTRAS_LOCK).new && \
 		mv $(EXTRAS_LOCK).new $(EXTRAS_LOCK)
 

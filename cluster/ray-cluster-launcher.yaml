@@ -21,6 +21,15 @@ provider:
 auth:
   ssh_user: ubuntu
 
+# These run on each machine before its container starts. Replace NFS_SERVER, for example by the DNS name of an EFS file
+# system whose security group admits the nodes.
+initialization_commands:
+  - test -x /sbin/mount.nfs4 || (sudo apt-get update && sudo apt-get install -y nfs-common)
+  - sudo mkdir -p /mnt/shared
+  - mountpoint -q /mnt/shared || sudo mount -t nfs4 -o nfsvers=4.1,hard NFS_SERVER:/ /mnt/shared
+  # The image's user.
+  - sudo chown 1000 /mnt/shared
+
 # Every node runs the image that cluster/Dockerfile builds; push it to a registry that the nodes can reach.
 docker:
   image: raft-ray:gpu

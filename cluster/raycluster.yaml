@@ -39,11 +39,12 @@ spec:
               - { name: HF_HOME, value: /mnt/shared/huggingface }
             resources:
               # The finished model is written here: the memory must hold it.
-              requests: { cpu: "4", memory: 32Gi }
-              limits: { cpu: "4", memory: 32Gi }
+              requests: { cpu: "4", memory: 32Gi, ephemeral-storage: 50Gi }
+              limits: { cpu: "4", memory: 32Gi, ephemeral-storage: 50Gi }
             volumeMounts: &mounts
               - { name: shared, mountPath: /mnt/shared }
               - { name: shm, mountPath: /dev/shm }
+              - { name: scratch, mountPath: /tmp }
         volumes: &volumes
           # Run folder, data and models: a claim that all nodes can write (ReadWriteMany).
           - name: shared
@@ -51,6 +52,9 @@ spec:
           # Ray's object store, through which rollouts, targets and weights travel.
           - name: shm
             emptyDir: { medium: Memory, sizeLimit: 64Gi }
+          # Checkpoints before their upload, and objects that Ray spills. It counts as `ephemeral-storage`.
+          - name: scratch
+            emptyDir: {}
   workerGroupSpecs:
     - groupName: gpu
       replicas: 2
@@ -65,7 +69,7 @@ spec:
               image: raft-ray:gpu
               env: *env
               resources:
-                requests: { cpu: "32", memory: 256Gi, nvidia.com/gpu: "8" }
-                limits: { cpu: "32", memory: 256Gi, nvidia.com/gpu: "8" }
+                requests: { cpu: "32", memory: 256Gi, ephemeral-storage: 200Gi, nvidia.com/gpu: "8" }
+                limits: { cpu: "32", memory: 256Gi, ephemeral-storage: 200Gi, nvidia.com/gpu: "8" }
               volumeMounts: *mounts
           volumes: *volumes

@@ -29,7 +29,6 @@ learner:
   max_tokens_per_microbatch: 4096
   schedule: cosine
   warmup_steps: 10
-  checkpoint_every: 50
 
 distill:
   max_lambda: 100.0

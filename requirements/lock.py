@@ -79,9 +79,9 @@ def closure(roots: list[Requirement]) -> dict[str, str]:
     return versions
 
 
-def pinned() -> dict[str, str]:
-    """Name -> version in `cpu.lock`."""
-    return dict(line.split("==") for line in CPU_LOCK.read_text().splitlines() if not line.startswith("#"))
+def pinned(lock: Path = CPU_LOCK) -> dict[str, str]:
+    """Name -> version in a lock."""
+    return dict(line.split("==") for line in lock.read_text().splitlines() if not line.startswith("#"))
 
 
 def resolved(lines: list[str]) -> dict[str, str]:
@@ -91,7 +91,8 @@ def resolved(lines: list[str]) -> dict[str, str]:
     with tempfile.TemporaryDirectory() as folder:
         # uv keeps the versions that its output file has already, where they fit.
         out = Path(folder) / "gpu.lock"
-        out.write_text(CPU_LOCK.read_text())
+        kept = pinned(CPU_LOCK.with_name("gpu.lock")) | pinned()
+        out.write_text("".join(f"{name}=={version}\n" for name, version in kept.items()))
         subprocess.run([*command, str(out)], input="\n".join(lines), text=True, check=True, stdout=sys.stderr)
         return dict(line.split("==") for line in out.read_text().splitlines() if "==" in line)
 

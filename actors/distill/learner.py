@@ -141,7 +141,7 @@ class Rank:
         learner, steps = self.config.learner, self.task.order.steps
         start = self._begin()
         done, ends = start, self._evaluate(start)
-        clock, saved = Clock(), monotonic()
+        clock, saved = Clock(torch.get_device_module(self.device).synchronize), monotonic()
         for step in range(start, steps):
             if ends:
                 break

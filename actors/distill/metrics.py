@@ -142,13 +142,15 @@ class Gauges:
 
 class Clock:
     """A learner's: `lap(name)` ends a phase that began with the last lap, or with `skip`, which leaves out what was
-    since then."""
+    since then. `synchronize` waits for the device, whose queued work would otherwise count for the next phase."""
 
-    def __init__(self) -> None:
+    def __init__(self, synchronize: Callable[[], None] = lambda: None) -> None:
+        self._synchronize = synchronize
         self._laps = {"checkpoint": 0.0}
         self.skip()
 
     def lap(self, name: str) -> None:
+        self._synchronize()
         self._laps[name] = self._laps.get(name, 0.0) + time.perf_counter() - self._last
         self.skip()
 

@@ -156,6 +156,8 @@ def load_model(
     from raft_ray.models.head import check_head
 
     dtype = dtype if dtype is not None else getattr(torch, config.dtype.value)
+    # cuDNN's attention plans anew for every shape, and most batches have a new one.
+    torch.backends.cuda.enable_cudnn_sdp(False)
     arguments = {"dtype": dtype, **quantised.loading_arguments(base, dtype)}
     model = _from_checkpoint(resolve(folder, config), config, dropout=bool(dropout), **arguments)
     quantised.settle_layers(model, dtype)

@@ -2,16 +2,20 @@
 
 from __future__ import annotations
 
+import json
+import re
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any
+from unittest.mock import patch
 
 import pytest
 import torch
 from run_files import lines, run
 from safetensors.torch import load_file
 
+from actors.distill.metrics import Gauges
 from raft_ray.config import Config, Dtype, ModelConfig, RolloutConfig
 from raft_ray.distill.losses import EmaBalancer
 from raft_ray.models import TINY, load_model, load_tokenizer, resolve
@@ -148,3 +152,14 @@ def vllm_greedy(model: str, ids: list[int], count: int) -> list[int]:
     options = actor_options(num_cpus=1, num_gpus=0, threads=1)
     found: list[int] = ray.get(answer.options(**options).remote(), timeout=400)
     return found
+
+
+def test_every_query_of_the_grafana_dashboard_names_a_metric_that_a_run_exports(one):
+    dashboard = json.loads((Path(__file__).parents[2] / "cluster" / "grafana.json").read_text())
+    queries = [target["expr"] for panel in dashboard["panels"] for target in panel["targets"]]
+    with patch("actors.distill.metrics.Gauge") as gauge:
+        Gauges(one).set(lines(one / "metrics.jsonl")[-1])
+    exported = {f"ray_{made.args[0]}" for made in gauge.call_args_list}
+
+    assert queries
+    assert {re.search(r"(\w+)\{", query)[1] for query in queries} <= exported

@@ -22,6 +22,7 @@ from packaging.utils import canonicalize_name
 
 from raft_ray.checks import check, required_resources, stages
 from raft_ray.config import settings
+from requirements.overlaps import checksums, overlaps
 
 ROOT = Path(__file__).parents[2]
 CLUSTER = ROOT / "cluster"
@@ -224,7 +225,8 @@ def test_every_pod_of_a_kubernetes_cluster_has_the_token_and_the_shared_folder(n
     # The operator takes the token from here, which the dashboard asks of it as well, and gives it to all pods.
     assert spec["authOptions"] == {"mode": "token", "secretName": "raft-ray-token"}
     for pod in pods:
-        assert "/mnt/shared" in {mount["mountPath"] for mount in pod["volumeMounts"]}
+        assert {"/mnt/shared", "/tmp"} <= {mount["mountPath"] for mount in pod["volumeMounts"]}
+        assert "ephemeral-storage" in pod["resources"]["requests"]
     assert spec["rayVersion"] == LOCK["ray"]
 
 
@@ -307,6 +309,7 @@ def test_every_package_that_is_imported_is_required() -> None:
     of_module = packages_distributions() | {"mlflow": ["mlflow-skinny"]}
     others = {name.partition(".")[0] for _, name in imports()} - sys.stdlib_module_names - {"raft_ray", "actors"}
     assert {"torch", "wandb"} <= others
+    others.remove("worker_proxy")  # Ray runs a script beside it, which imports it without its package.
     assert not [name for name in others if required.isdisjoint(map(canonicalize_name, of_module.get(name, [name])))]
 
 
@@ -314,3 +317,10 @@ def test_the_files_that_import_rays_private_names_are_listed_for_the_next_upgrad
     private = {file for file, name in imports() if name.startswith("ray.") and "._" in name}
     listed = (ROOT / "CONTRIBUTING.md").read_text().partition("Ray has no public way")[2].partition("\n\n")[0]
     assert private == set(re.findall(r"`(actors/\S+\.py)`", listed))
+
+
+def test_wheels_overlap_if_a_file_that_both_have_differs(wheel):
+    files = checksums(str(wheel))
+
+    assert overlaps({"one": files, "copy": files}) == {}
+    assert overlaps({"one": files, "other": {"actors/run.py": 0}}) == {("one", "other"): ["actors/run.py"]}
