@@ -61,7 +61,9 @@ help:
 	@echo 'make env          only build .venv'
 	@echo 'make clean        remove .venv, caches and builds; runs/ stays'
 
-DEMO := data.train=domain:chemistry:40 data.test=domain:chemistry:40 "run.baselines=[sft]" run.dir=runs/demo
+# Few facts and a short evaluation, so that a first result comes soon.
+DEMO := data.train=domain:chemistry:16 data.test=domain:chemistry:16 "run.baselines=[sft]" run.dir=runs/demo
+DEMO += learner.epochs=10 sync.max_staleness=3 eval.ifeval_rows=0 eval.general_rows=20 eval.general_max_new_tokens=64
 demo: env
 	$(BIN)/python -m raft_ray run auto $(DEMO) $(ARGS)
 

@@ -288,8 +288,14 @@ def trained(
     run_dir = root / place
     folder, learner = run_dir / "model", config.learner
     phase = f"Stage 2: {name or config.distill.method.value}"
-    order = RowOrder(len(rows), learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps)
-    order = replace(order, chat_starts=rows.chat_starts(config.data))
+    order = RowOrder(
+        len(rows),
+        learner.global_batch_size,
+        learner.epochs,
+        config.run.seed,
+        learner.max_steps,
+        chat_starts=rows.chat_starts(config.data),
+    )
     check_targets(config, rows)
     reference = _reference_trial(config, prepared, rows, bars, root, run_dir)
     encoding = with_turns(config, reference.turns) if reference else config

@@ -23,7 +23,6 @@ from raft_ray.distill.student import base_targets
 from raft_ray.distill.teacher import forward_passes, teacher_prompt
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.models.head import Pair
-from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow
 
 _IDLE: list[Pair] = [([0], [0])]
@@ -35,6 +34,7 @@ def score_with_base(
     table: Mapping[int, EncodedRow],
     batch: Sequence[tuple[SampleInfo, list[Trajectory]]],
     most: Callable[[int], int],
+    tree_depth: int = 0,
 ) -> list[tuple[SampleInfo, Sample]]:
     """A rank's samples with their targets; all ranks together. Without gradients and dropout; draws no random numbers.
 
@@ -43,6 +43,7 @@ def score_with_base(
         table: the encoded rows by index.
         batch: each sample with the trajectories of its rollout batch, the same list for all of them.
         most: the largest of all ranks' counts.
+        tree_depth: the longest sequence that the model reads as part of a prefix tree.
     """
     by_batch: dict[int, list[Trajectory]] = defaultdict(list)
     for info, made in batch:
@@ -50,7 +51,7 @@ def score_with_base(
     passes: list[tuple[list[Trajectory], list[Pair]]] = []
     for part in by_batch.values():
         pairs = [(teacher_prompt(table, each.info.sample_id, config), each.token_ids.tolist()) for each in part]
-        for group in forward_passes(pairs, config.teacher.tokens, tree_depth(engine.module.model)):
+        for group in forward_passes(pairs, config.teacher.tokens, tree_depth):
             passes.append(([part[i] for i in group], [pairs[i] for i in group]))
     # Before the first pass: a rank that has none left would wait here for one that gathers.
     idle = most(len(passes)) - len(passes) if config.learner.zero_stage == 3 else 0

@@ -151,7 +151,9 @@ class Rank:
             clock.lap("wait")
             if self.config.learners_score:
                 announce(self.name, "scoring", step)
-                batch = score_with_base(self.engine, self.config, self.table, batch, self.most)
+                batch = score_with_base(
+                    self.engine, self.config, self.table, batch, self.most, tree_depth(self.student.model)
+                )
                 self._call(self.task.pipeline.scored.remote(step, self.rank, [info for info, _ in batch]))
                 clock.lap("teacher")
 

@@ -12,7 +12,7 @@ from raft_ray.config import ColumnsConfig, DataConfig, Turns
 from raft_ray.data.code import with_marked_result
 from raft_ray.data.messages import Messages, checked
 from raft_ray.data.record import is_nothing, named_fields, row_fields, with_usual_names
-from raft_ray.data.shapes import check_trainable_text, history_pairs, left_out, with_answer
+from raft_ray.data.shapes import check_trainable_text, history_pairs, why_left_out, with_answer
 from raft_ray.data.tally import Tally
 from raft_ray.data.tools import RESULT, last_question, read_tools
 from raft_ray.data.turns import Turn, TurnReader
@@ -20,7 +20,7 @@ from raft_ray.errors import ConfigError
 from raft_ray.files import home
 from raft_ray.json_files import Unusable
 
-_FILE_NAME = re.compile(r"\S+\.(txt|md|prompt)|(~|\.\.?)/\S+")
+_FILE_NAME = re.compile(r"\S+\.(txt|md|prompt)|[\w.~/-]+/[\w.-]+")
 _INSTRUCTING = ("system", "developer")
 
 RowFields = dict[str, Any]
@@ -60,7 +60,7 @@ class ExampleReader:
             yield fields | {"messages": self._with_system(fields["messages"])}
             return
         record = with_usual_names(record, columns)
-        if reason := left_out(record, columns):
+        if reason := why_left_out(record, columns):
             self._tally[reason] += 1
             return
         last, reader = self._last_example(record, columns)

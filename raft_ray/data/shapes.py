@@ -15,7 +15,7 @@ DOCUMENT = "is a plain document, and training needs questions with answers"
 """The reason for which a document is refused."""
 
 
-def left_out(record: dict[str, Any], columns: ColumnsConfig) -> Tally | None:
+def why_left_out(record: dict[str, Any], columns: ColumnsConfig) -> Tally | None:
     """Returns why a record is not to be learned, if it says so itself."""
     named = named_fields(columns)
     marks = {name.lower(): value for name, value in record.items() if name not in named}

@@ -16,7 +16,7 @@ The engine is DeepSpeed's, or anything that has its call, `backward` and `step`.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from typing import Any
 
@@ -128,7 +128,7 @@ def train_step(
             for batch in batches:
                 states.append(random_state())
                 first.append(counted(batch))
-        graphs = (first.pop(0) for _ in batches) if keeps else map(again, batches, states)
+        graphs = _kept_graphs(engine, first) if keeps else map(again, batches, states)
         totals = reduced()
         weight = ema.update(*totals[:2])
     for losses in graphs:
@@ -150,6 +150,18 @@ def train_step(
         rehearsal=general if rehearses else None,
         drift=drift if rehearses else None,
     )
+
+
+def _kept_graphs(engine: Any, graphs: list[Tensor]) -> Iterator[Tensor]:
+    """Yields and releases the graphs one by one.
+
+    ZeRO starts a new micro-step at each forward pass. Without one between two backward passes, it takes them for parts
+    of the same pass, and stage 3 overwrites the gradients instead of adding them up.
+    """
+    begin_micro_step = getattr(getattr(engine, "optimizer", None), "clear_backward_seen_flag", lambda: None)
+    while graphs:
+        begin_micro_step()
+        yield graphs.pop(0)
 
 
 def learning_rate(config: LearnerConfig, step: int, steps: int) -> float:

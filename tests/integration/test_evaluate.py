@@ -216,15 +216,15 @@ def test_a_killed_evaluation_is_resumed_and_equals_the_whole_one(
     config.eval = whole.config.eval
     folders = {name: whole.folders[name] for name in ("base", "tuned")}
 
-    # Each model is asked in two calls, the samples apart; killed in the last one.
+    # Each model is asked in three calls, the domain's questions and the samples apart; killed in the last one.
     with (
-        Listener(socket_path, once("evaluate", "answering", count=4)),
+        Listener(socket_path, once("evaluate", "answering", count=6)),
         pytest.raises(RaftError, match=r"EvalActor on .*: the process died"),
     ):
         evaluate_models(folders, config, whole.rows)
     kept = {path: path.read_bytes() for path in (tmp_path / "run/answers").rglob("*.jsonl")}
     calls = {path.name: content.count(b"\n") for path, content in kept.items()}
-    assert calls == {"base.jsonl": 2, "tuned.jsonl": 1}
+    assert calls == {"base.jsonl": 3, "tuned.jsonl": 2}
     # The commands start a dead actor again by themselves.
     resumed, printed = dict[str, dict[str, Any]](), StringIO()
     with Listener(socket_path, once("evaluate", "answering")):
@@ -233,7 +233,7 @@ def test_a_killed_evaluation_is_resumed_and_equals_the_whole_one(
     assert "failed" not in printed.getvalue()
     for path, content in kept.items():
         added = path.read_bytes().removeprefix(content)
-        assert added.count(b"\n") == 2 - calls[path.name], "what was finished was generated again"
+        assert added.count(b"\n") == 3 - calls[path.name], "what was finished was generated again"
     assert resumed.keys() == folders.keys()
     for name, block in resumed.items():
         assert block | {"seconds": {}} == whole.result[name] | {"seconds": {}}
@@ -332,9 +332,9 @@ def test_a_model_that_its_engine_computes_otherwise_is_not_measured(
     """Also without a base, where nothing else asks for transformers."""
 
     class Stale(EvalActor):
-        def load(self, folder: str, known: Any) -> None:
+        def load(self, folder: str, *given: Any) -> None:
             self.loaded = folder  # It keeps the weights of the model before.
-            super().load(folder, known)
+            super().load(folder, *given)
 
     monkeypatch.setattr("actors.evaluate.evaluation.EvalActor", Stale)
     with pytest.raises(ModelError, match=r"tuned: vLLM and transformers compute it differently, by .* at most 0\.02"):

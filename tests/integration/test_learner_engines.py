@@ -6,6 +6,7 @@ from __future__ import annotations
 import os
 import sys
 from collections.abc import Callable
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -15,7 +16,7 @@ import ray
 import torch
 from step_fixture import rows_and_samples
 
-from raft_ray.config import Config
+from raft_ray.config import Config, Dtype
 from raft_ray.distill.losses import EmaBalancer
 from raft_ray.distill.step import train_step
 from raft_ray.distill.student import Student, make_micro_batches
@@ -184,3 +185,26 @@ def test_kept_trees_with_a_sparse_head_train_under_zero_3_what_padded_rows_do(ma
     plain, fast = ray.get(task, timeout=300)
 
     assert fast == pytest.approx(plain, rel=1e-5)
+
+
+def gradient_norms(config, folder, store):
+    """Returns the gradient norms of two steps, with two passes and with kept graphs, for each stage and precision."""
+    from actors.distill.student_engine import make_engine
+
+    os.environ |= {"RANK": "0", "LOCAL_RANK": "0", "WORLD_SIZE": "1"}
+    torch.distributed.init_process_group("gloo", init_method=f"file://{store}", rank=0, world_size=1)
+    batches, found = make_micro_batches(*rows_and_samples(3), total=3, tokens=1, share_prompt=True), ({}, {})
+    for stage, dtype, keeps in product((1, 2, 3), (Dtype.float32, Dtype.bfloat16), (False, True)):
+        config.learner.zero_stage, config.model.dtype = stage, dtype
+        engine = make_engine(config, folder)
+        for step in range(2):
+            train_step(engine, batches, balancer=EmaBalancer(), ranks=1, keep_graph=keeps, reduce=list)
+            found[keeps][stage, dtype, step] = float(engine.get_global_grad_norm())
+    return found
+
+
+def test_zero_adds_up_the_gradients_of_kept_graphs(make_config, tmp_path):
+    task = ray.remote(max_calls=1)(gradient_norms).remote(make_config(tmp_path), resolve(TINY), tmp_path / "store")
+    two_passes, kept = ray.get(task, timeout=300)
+
+    assert kept == pytest.approx(two_passes, rel=1e-5)

@@ -319,7 +319,7 @@ def test_every_method_is_scored_by_its_own_teacher(
     for name, value in (
         ("start_pipeline", start),
         ("encode", lambda *_: ({}, [])),
-        ("RowOrder", lambda *_: SimpleNamespace(steps=1)),
+        ("RowOrder", lambda *_, **__: SimpleNamespace(steps=1)),
     ):
         monkeypatch.setattr(run, name, value)
     monkeypatch.setattr("ray.put", lambda value: value)
@@ -337,7 +337,7 @@ def with_pipeline(monkeypatch: pytest.MonkeyPatch, train_workers: Callable[..., 
     for name, value in (
         ("start_pipeline", lambda *_: pipeline),
         ("encode", lambda *_: ({}, [])),
-        ("RowOrder", lambda *_: SimpleNamespace(steps=1)),
+        ("RowOrder", lambda *_, **__: SimpleNamespace(steps=1)),
         ("check_resumable", lambda *_: (None, 0)),
         ("train_workers", train_workers),
     ):

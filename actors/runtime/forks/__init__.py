@@ -80,11 +80,11 @@ class ForkServer:
         """A Ray that starts in the block takes its workers from the server. The block ends once that is ready."""
         with workers_from(self._socket) if self._process else nullcontext():
             yield
-        self.wait()
+        self.wait(timeout=START_SECONDS)
 
-    def wait(self) -> bool:
+    def wait(self, timeout: float = START_SECONDS) -> bool:
         """Waits for the server's imports, and returns whether it serves."""
-        deadline = time.monotonic() + START_SECONDS
+        deadline = time.monotonic() + timeout
         while self._process and self._process.poll() is None and time.monotonic() < deadline:
             if self._socket.exists():
                 return True

@@ -126,7 +126,7 @@ class Run:
         refs = "gone" if self.lost else self.sample, self.sample
         return list(zip(infos, refs, strict=True)) if self.samples else []
 
-    def _score(self, engine: Any, config: Any, table: Any, batch: list[Any], most: Any) -> Any:
+    def _score(self, engine: Any, config: Any, table: Any, batch: list[Any], most: Any, depth: int) -> Any:
         # Rows of a rollout batch are known by it.
         assert len({id(trajectories) for _, trajectories in batch}) == 1
         self.said.append(("score", [info.sample_id.row for info, _ in batch]))

@@ -162,7 +162,7 @@ def test_a_model_that_computes_otherwise_with_the_same_weights_has_an_engine_of_
     @contextmanager
     def start(name: str, kind: type, arguments: tuple[Any, ...], *_: Any) -> Iterator[Any]:
         loaded.append([arguments[0]])
-        calls = {"load": lambda folder, known: loaded[-1].append(folder), "measure": dict}
+        calls = {"load": lambda folder, *_: loaded[-1].append(folder), "measure": dict}
         call = lambda method, *given: calls.get(method, list)(*given)  # noqa: E731
         yield SimpleNamespace(call=call, work=lambda *_: [], timeout=1.0)
 
