@@ -101,7 +101,7 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     chooser.propose({"learner.global_batch_size": batch}, f"There are {counted}")
 
     for_min_steps = min(MAX_EPOCHS, math.ceil(MIN_STEPS * learner.global_batch_size / chats))
-    if usual_epochs := MEMORISING_EPOCHS.get(profile.kind):
+    if profile.kind and (usual_epochs := MEMORISING_EPOCHS.get(profile.kind)):
         epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
         reason = f"A table of {profile.kind.value} is learned row by row"
         chooser.propose({"learner.epochs": epochs}, reason)

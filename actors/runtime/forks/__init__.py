@@ -108,7 +108,7 @@ def workers_from(socket: Path) -> Iterator[None]:
 
     usual = RayParams.__init__
 
-    def with_forks(self: RayParams, *arguments: Any, **options: Any) -> None:
+    def with_forks(self: Any, *arguments: Any, **options: Any) -> None:
         usual(self, *arguments, **options)
         self.worker_path, self.setup_worker_path = str(_HERE / "worker_proxy.py"), str(_HERE / "setup_worker.py")
         # Workers log to the run folder, and the monitor would look at all their files ten times a second.

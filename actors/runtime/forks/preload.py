@@ -8,6 +8,7 @@ import os
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
+from typing import Any
 
 IMPORT_ENVIRONMENT = {
     "ARROW_DEFAULT_MEMORY_POOL": "system",
@@ -115,12 +116,12 @@ def import_ray() -> None:
 
     class ActorClassID(ray.ActorClassID):
         @classmethod
-        def from_random(cls) -> ray.ActorClassID:
+        def from_random(cls) -> Any:
             return ray.ActorClassID(os.urandom(cls.size()))
 
-    ray.actor.ActorClassID = ActorClassID
+    vars(ray.actor)["ActorClassID"] = ActorClassID
     _import_all(_WITH_RAY)
-    ray.actor.ActorClassID = ray.ActorClassID
+    vars(ray.actor)["ActorClassID"] = ray.ActorClassID
     quicken_exports()
 
 
