@@ -65,11 +65,12 @@ class Watched:
     memory: int = 0
 
 
-def watch(command: list[str], variables: dict[str, str], metrics: Path) -> Watched:
-    """Runs a command to its end. Exits with its output if it fails."""
+def watch(command: list[str], variables: dict[str, str], metrics: Path, checkout: Path | None) -> Watched:
+    """Runs a command to its end. Exits with its output if it fails. Ray's workers import from the driver's working
+    directory, so the command of another `checkout` runs in that folder."""
     seen, start, next_reading = Watched(), time.perf_counter(), 0.0
     with tempfile.TemporaryFile("w+") as log:
-        process = psutil.Popen(command, env=os.environ | variables, stdout=log, stderr=subprocess.STDOUT)
+        process = psutil.Popen(command, cwd=checkout, env=os.environ | variables, stdout=log, stderr=subprocess.STDOUT)
         while process.poll() is None:
             time.sleep(0.2)
             seen.seconds = time.perf_counter() - start
@@ -119,13 +120,13 @@ def measure(trainer: str, workload: str, arguments: argparse.Namespace, folder: 
     )
     write_lines(rows, [{"messages": chat} for chat in chats])
 
-    command = [sys.executable, "-P", "-m", "raft_ray", "train", "raft", *keys]
-    variables = {"PYTHONPATH": str(arguments.release.absolute())} if trainer == "release" else {}
+    command = [sys.executable, "-m", "raft_ray", "train", "raft", *keys]
+    variables: dict[str, str] = {}
     if trainer == "trl":
         settings.save(config, folder / "trl.yaml")
         command = [sys.executable, str(Path(__file__).parent / "peers" / "trl_raft.py"), str(folder / "trl.yaml")]
         variables = cpu_environment(keep_memory=True)
-    seen = watch(command, variables, run_dir / "metrics.jsonl")
+    seen = watch(command, variables, run_dir / "metrics.jsonl", arguments.release if trainer == "release" else None)
 
     steps = [json.loads(line) for line in (run_dir / "metrics.jsonl").read_text().splitlines()]
     timed = steps if trainer == "stale" else steps[1:]
