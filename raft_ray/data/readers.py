@@ -22,7 +22,6 @@ import csv
 import io
 import itertools
 import json
-import re
 from collections.abc import Callable, Iterator
 from dataclasses import dataclass
 from functools import partial
@@ -35,7 +34,7 @@ import pyarrow.parquet as pq
 
 from raft_ray.compat.notices import warn_once
 from raft_ray.data.squad import squad_questions
-from raft_ray.data.text_encodings import file_encoding
+from raft_ray.data.text_encodings import UNDECODED, file_encoding
 from raft_ray.errors import DataError, first_line
 from raft_ray.json_files import NOT_UTF8, Unusable, fault, parse_object, read_objects
 
@@ -44,8 +43,6 @@ BATCH = 1024
 _CHUNK = 1 << 13
 _COMPRESSION = {".gz": "gzip", ".zst": "zstd"}
 _LONGEST_FIELD = 1 << 26
-_UNDECODED = re.compile("[\udc80-\udcff]")
-"""What `surrogateescape` makes of bytes that are not UTF-8."""
 _OTHER_ENCODING = f"{NOT_UTF8} (in Excel: CSV UTF-8)"
 T = TypeVar("T")
 
@@ -262,12 +259,12 @@ def _table(delimiter: str, stream: io.BufferedReader) -> Records:
             continue
         if not names:
             names = [name.strip() for name in fields]
-            if _UNDECODED.search("".join(names)):
+            if UNDECODED.search("".join(names)):
                 raise Unusable(f"{place}: the header is {_OTHER_ENCODING}")
             check_distinct_columns(names)
         elif len(fields) != len(names):
             yield place, Unusable(f"has {len(fields)} fields, and the header has {len(names)}")
-        elif _UNDECODED.search("".join(fields)):
+        elif UNDECODED.search("".join(fields)):
             yield place, Unusable(_OTHER_ENCODING)
         else:
             yield place, {name: value or None for name, value in zip(names, fields, strict=True)}

@@ -123,11 +123,11 @@ def unread_fields(record: dict[str, Any], fields: dict[str, Any]) -> list[str]:
     said = "\n".join([*(message["content"] for message in fields["messages"]), *fields["answers"]])
     found = []
     for name, value in record.items():
+        if name.lower().partition(".")[0] in _NO_PASSAGES:
+            continue
         texts = [
             text for _, text in leaves(parsed_list(value)) if isinstance(text, str) and not isinstance(value, dict)
         ]
-        if name.lower().partition(".")[0] in _NO_PASSAGES:
-            continue
         words = sum(count_words(text) for text in texts if text not in said)
         least = 1 if name.lower() in (*_USUAL["prompt"], *_USUAL["input"]) else _PASSAGE
         if words >= least and not any(question in text for text in texts):

@@ -16,8 +16,7 @@ from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
-from itertools import islice, takewhile
-from operator import eq
+from itertools import islice
 from typing import Any
 
 import numpy as np
@@ -31,6 +30,7 @@ from raft_ray.data.tally import Tally, describe_tally
 from raft_ray.errors import DataError
 from raft_ray.files import writing
 from raft_ray.hashing import text_hash
+from raft_ray.sequences import common_prefix_length
 
 MOST = 1024
 """Slices of a source."""
@@ -179,7 +179,7 @@ def _continues(before: Messages, chat: Messages) -> bool:
 def _stored(rows: list[Row]) -> Iterator[dict[str, Any]]:
     before: Messages = []
     for row in rows:
-        shared = sum(takewhile(bool, map(eq, before, row.messages))) if len(before) < len(row.messages) else 0
+        shared = common_prefix_length(before, row.messages) if len(before) < len(row.messages) else 0
         yield vars(row) | {"shared": shared, "messages": row.messages[shared:]}
         before = row.messages
 

@@ -12,7 +12,8 @@ WINDOWS = "cp1252"
 _EVIDENCE = 1000
 """The number of characters beyond ASCII from which the encoding is told."""
 _NOT_ASCII = re.compile("[^\0-\x7f]+")
-_UNDECODED = re.compile("[\udc80-\udcff]")
+UNDECODED = re.compile("[\udc80-\udcff]")
+"""What `surrogateescape` makes of bytes that are not UTF-8."""
 
 
 def file_encoding(stream: BinaryIO, given: str | None) -> str | None:
@@ -37,7 +38,7 @@ def file_encoding(stream: BinaryIO, given: str | None) -> str | None:
     if not runs:
         return given
     characters = "".join(runs)
-    undecoded = len(_UNDECODED.findall(characters))
+    undecoded = len(UNDECODED.findall(characters))
     # In East Asian encodings, many pairs of bytes are valid UTF-8 by chance.
     if 4 * undecoded <= len(characters):
         return None  # It is UTF-8, and its few damaged rows are refused one by one.

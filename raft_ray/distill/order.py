@@ -177,10 +177,8 @@ class RowOrder:
 
     def _rows_at(self, position: int) -> list[SampleId]:
         epoch, offset = divmod(position, self.chats)
-        chat, starts = (
-            int(_permutation(self.chats, self.seed, epoch, self.first)[offset]),
-            self.chat_starts or range(self.rows),
-        )
+        chat = int(_permutation(self.chats, self.seed, epoch, self.first)[offset])
+        starts = self.chat_starts or range(self.rows)
         end = starts[chat + 1] if chat + 1 < self.chats else self.rows
         return [SampleId(epoch, self.first + row) for row in range(starts[chat], end)]
 

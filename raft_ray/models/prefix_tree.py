@@ -19,8 +19,6 @@ from __future__ import annotations
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
-from itertools import takewhile
-from operator import eq
 from typing import Any, NamedTuple
 
 import torch
@@ -30,6 +28,7 @@ from raft_ray.models.architectures import attention_window
 from raft_ray.models.head import Pair, last_hidden, response_hidden
 from raft_ray.models.load_checks import attend_by
 from raft_ray.models.tree_attention import HeadShapes, TreeBlocks, TreeBranches, branches_agree
+from raft_ray.sequences import common_prefix_length
 
 _SUFFIX = "_or_tree"
 """Ends the `attn_implementation` of a model that reads trees."""
@@ -63,7 +62,7 @@ def build_tree(pairs: Sequence[Pair]) -> tuple[PrefixTree, list[list[int]]]:
     # In sorted order, a sequence shares no more with any earlier one than with its predecessor.
     for index in sorted(range(len(pairs)), key=sequences.__getitem__):
         sequence = sequences[index]
-        shared = _shared_tokens(previous, sequence)
+        shared = common_prefix_length(previous, sequence)
         path = [*path[:shared], *range(len(ids), len(ids) + len(sequence) - shared)]
         ids += sequence[shared:]
         positions += range(shared, len(sequence))
@@ -90,10 +89,6 @@ def merge_trees(trees: Sequence[PrefixTree]) -> tuple[PrefixTree, list[Tensor]]:
     return union, list(places.split([len(tree.ends_N) for tree in trees]))
 
 
-def _shared_tokens(first: Sequence[int], second: Sequence[int]) -> int:
-    return sum(takewhile(bool, map(eq, first, second)))
-
-
 def tree_groups(prompts: Sequence[list[int]], lengths: Sequence[int], tokens: int) -> Iterator[list[int]]:
     """Groups rows with similar prompts into trees of at most `tokens` tokens. A longer row stands alone.
 
@@ -107,7 +102,7 @@ def tree_groups(prompts: Sequence[list[int]], lengths: Sequence[int], tokens: in
     group: list[int] = []
     size = 0
     for index in sorted(range(len(prompts)), key=prompts.__getitem__):
-        size += lengths[index] - (_shared_tokens(prompts[group[-1]], prompts[index]) if group else 0)
+        size += lengths[index] - (common_prefix_length(prompts[group[-1]], prompts[index]) if group else 0)
         if group and size > tokens:
             yield group
             group, size = [], lengths[index]

@@ -16,8 +16,7 @@ from array import array
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
-from itertools import pairwise, takewhile
-from operator import eq
+from itertools import pairwise
 from typing import Any
 
 import numpy as np
@@ -29,6 +28,7 @@ from raft_ray.errors import DataError
 from raft_ray.models.chat import Chat
 from raft_ray.models.templates import asking, load_prompt
 from raft_ray.models.thinking import without_thinking
+from raft_ray.sequences import common_prefix_length
 
 
 @dataclass(frozen=True)
@@ -100,13 +100,13 @@ class EncodedRows(Mapping[int, EncodedRow]):
 
     def _add_prefix(self, row: EncodedRow) -> tuple[int, int]:
         """Stores what the row shares with the one before, and returns how many ids of its two prompts that covers."""
-        shared = sum(takewhile(bool, map(eq, self._last_prompt, row.prompt)))
+        shared = common_prefix_length(self._last_prompt, row.prompt)
         start, stored = self._shared[-3:-1] or (0, 0)
         if shared > stored:
             if start + stored < len(self._prefixes):  # The stored prefix goes on in another way.
                 start, stored = len(self._prefixes), 0
             self._prefixes.extend(row.prompt[stored:shared])
-        of_teacher = sum(takewhile(bool, map(eq, row.prompt[:shared], row.teacher_prompt)))
+        of_teacher = common_prefix_length(row.prompt[:shared], row.teacher_prompt)
         self._shared.extend((start, shared, of_teacher))
         self._last_prompt = row.prompt
         return shared, of_teacher

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import array
 import atexit
 import gc
 import json
@@ -89,15 +88,12 @@ def _serve(listener: socket.socket, parent: int, raylet: Path = Path("/proc/self
 
 
 def _received(client: socket.socket) -> tuple[dict[str, Any], list[int]]:
-    files = array.array("i")
-    data, control, _, _ = client.recvmsg(1 << 20, socket.CMSG_LEN(3 * files.itemsize))
-    for _, _, descriptors in control:
-        files.frombytes(descriptors)
+    data, files, _, _ = socket.recv_fds(client, 1 << 20, maxfds=3)
     while not data.endswith(b"\n"):
         if not (more := client.recv(1 << 20)):
             raise EOFError
         data += more
-    return json.loads(data), list(files)
+    return json.loads(data), files
 
 
 def _become_template(listener: socket.socket, parent: int, environment: dict[str, str]) -> None:
