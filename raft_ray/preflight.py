@@ -34,6 +34,7 @@ from raft_ray.models.chat import Chat
 from raft_ray.models.entailment import nli_model
 from raft_ray.models.locations import check_copied, whole_path
 from raft_ray.models.prompts import EncodedRow, EncodedRows, PromptEncoder, load_teacher_template
+from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.models.token_cache import TokenCache
 from raft_ray.notes import (
     blind_filters,
@@ -343,8 +344,13 @@ def _training_rows(
         for each, encoder in zip(methods, encoders, strict=True)
     }
 
+    # A stored run may have skipped such rows, and must resume on the same ones.
+    refuses_thinking = data.reader == 1 and any(each.refine.enabled for each in methods)
+
     def check(row: Row) -> None:
         refuse_long(row)
+        if refuses_thinking and begins_with_thinking(row.answer) and not row.fused:
+            raise DataError("thinking in answers is lost in stage 1; set refine.enabled=false distill.target=gold")
         for rewriter in rewriters:
             rewriter.prompt(without_tools(row.messages))
         for (_, target), encode_row in wanted.items():

@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 from rows_fixture import read_rows
 
-from raft_ray.config import ColumnsConfig, DataConfig
+from raft_ray.config import ColumnsConfig, DataConfig, Turns
 from raft_ray.data import Row, length_check, read_table, write_bad_rows
 from raft_ray.errors import DataError
 from raft_ray.printable import one_line
@@ -359,3 +359,35 @@ def test_a_title_above_a_tables_header_is_named_as_a_cause(tmp_path: Path, above
     (tmp_path / "rows.csv").write_text(f"{above}\nprompt,answer\nq,a\n")
     with pytest.raises(DataError, match="first line is its header, with no title above it"):
         read_rows(str(tmp_path / "rows.csv"), DataConfig(), split="train")
+
+
+@pytest.mark.parametrize(
+    ("content", "reason"),
+    [
+        ({"conversations": [{"from": "observation", "value": "a"}]}, "message 1 has role 'observation'"),
+        (
+            {"prompt": "q", "completion": [REPLY]},
+            "completion is not text (list); a chat belongs in data.columns.messages",
+        ),
+        ({"instruction": "a", "history": [["b", "c"]], "output": "d"}, "has `history` beside `instruction`"),
+        ({"prompt": "a", "history": [["b", "c"]], "answer": "d"}, "has `history` beside `prompt`"),
+        (chat(USER, REPLY, REPLY), "messages have no user message right before the answer"),
+        (chat(USER, REPLY, USER), "the last of messages is not an assistant message"),
+        (chat(USER, REPLY, tools='[{"type": "function"}]'), "field 'tools' offers tools"),
+        ({**GOOD, "tools": [{"type": "function"}]}, "field 'tools' offers tools"),
+        (chat(USER, {**REPLY, "content": None, "tool_calls": [{"id": "1"}]}), "message 2 has a field 'tool_calls'"),
+        (chat(USER, {**REPLY, "function_call": {"name": "f"}}), "message 2 has a field 'function_call'"),
+        (chat(USER, {"role": "tool", "content": "x"}, REPLY), "message 2 has role 'tool'"),
+        *(
+            (chat(USER, {**REPLY, name: False}), f"message 2 has {name} False; an answer counts whole")
+            for name in ("train", "training", "loss")
+        ),
+        (chat(USER, {**REPLY, "weight": 0}), "message 2 has weight 0"),
+    ],
+)
+def test_the_reader_of_stored_runs_refuses_the_rows_that_they_skipped(tmp_path, content, reason):
+    path = tmp_path / "data.jsonl"
+    path.write_bytes(LINE + encoded(content))
+    with pytest.raises(DataError) as caught:
+        read_table(str(path), DataConfig(reader=1, turns=Turns.last), split="train")
+    assert f"{path}: 1 of 2 rows cannot be used (line 2: {reason}" in one_line(str(caught.value))
