@@ -126,7 +126,7 @@ def _become_worker(request: dict[str, Any], files: list[int]) -> None:
         np.random.seed()
         torch.set_num_threads(int(os.environ.get("OMP_NUM_THREADS", "1")))
         script, *_ = sys.argv = request["command"]
-        sys.path[0] = str(Path(script).parent)
+        sys.path.insert(0, str(Path(script).parent))
         runpy.run_path(script, run_name="__main__")
         code = 0
     except SystemExit as end:
