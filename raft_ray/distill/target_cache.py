@@ -34,7 +34,7 @@ def cached_targets(model: Any, config: Config, table: Mapping[int, EncodedRow]) 
     entries, longest = 0, 0
     for row in table.values():
         if row.response or config.uses_distillation:
-            entries += 1 if row.rehearses else 1 + config.distill.rewordings
+            entries += 1
             longest = max(longest, len(row.response or row.answer))
         if entries * longest * config.distill.top_k * _BYTES_PER_TARGET > MAX_BYTES:
             return None
