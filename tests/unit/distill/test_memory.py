@@ -376,6 +376,7 @@ def test_a_base_in_fewer_bits_is_counted_so_where_the_learners_hold_it(big: str,
 
 @pytest.mark.usefixtures("small_passes")
 def test_what_learners_offload_moves_from_the_gpu_to_the_machine(tmp_path: Path) -> None:
+    # With four layers and the whole vocabulary, offloading activations does not lower the peak.
     folder = shape(tmp_path / "3b", QWEN_3B | {"num_hidden_layers": 4, "vocab_size": 32_000})
     gpu = ["learner.num_gpus=1", "learner.zero_stage=3", "learner.gradient_checkpointing=true", "distill.method=sft"]
     long = ["data.max_prompt=2048", "data.max_answer=2048", "model.context=4096", "learner.global_batch_size=1"]
@@ -394,8 +395,7 @@ def test_what_learners_offload_moves_from_the_gpu_to_the_machine(tmp_path: Path)
     assert inputs == pytest.approx((4 + 5) * 4096 * 2048 * 2, rel=0.01)
     assert host_alone.total == host_alone.process
     only_inputs, _ = needs("activations")
-    # At the peak, the inputs of the three layers before the last one still wait.
-    assert (gpu_alone.activations or 0) - (only_inputs.activations or 0) >= 3 * 4096 * 2048 * 2
+    assert (gpu_alone.activations or 0) - (only_inputs.activations or 0) > inputs / 2
 
 
 def test_the_most_tokens_that_fit_do_fit_and_more_do_not(few: str) -> None:
