@@ -1,10 +1,12 @@
 """Measures raft-ray and TRL in turn, as whole commands on the same rows and token limits (`make bench`).
 
     python benchmarks/speed.py [KEY=VALUE ...] [--rounds 3] [--steps 3] [--rows FILE] [--release CHECKOUT]
+                               [--out FILE]
 
 The workloads are short questions, and the same under a shared system prompt of 200 words. Seconds per step leave the
 first step out, except with staleness, where that step samples for the others. Each figure is the median of the rounds,
 and each ratio the median of the rounds' ratios. Memory is the peak of the proportional set size of all processes.
+Every measurement is printed at once. With `--out` it is also saved, and the same command continues after the last one.
 """
 
 from __future__ import annotations
@@ -22,6 +24,7 @@ from dataclasses import dataclass
 from itertools import product
 from pathlib import Path
 from statistics import fmean, median
+from typing import Any
 
 import psutil
 import torch
@@ -154,7 +157,7 @@ def show(workload: str, rounds: dict[str, list[Figures]]) -> None:
         table.add_row(name, *cells)
     if "trl" in rounds:
         ratios = (
-            median(theirs["step, s"] / ours["step, s"] for theirs, ours in zip(rounds["trl"], own, strict=True))
+            median(theirs["step, s"] / ours["step, s"] for theirs, ours in zip(rounds["trl"], own, strict=False))
             for own in rounds.values()
         )
         table.add_row("steps per step of TRL", *(f"{ratio:.2f}" for ratio in ratios))
@@ -171,18 +174,33 @@ def main() -> None:
     trainers = ["trl", "raft-ray", "stale"]
     parser.add_argument("--trainers", nargs="+", choices=trainers, default=trainers)
     parser.add_argument("--release", type=Path, help="a checkout of raft-ray to measure beside this one")
+    parser.add_argument("--out", type=Path, help="a JSON file that keeps the measurements")
     arguments = parser.parse_args()
     if arguments.steps < 2:
         parser.error("--steps must be at least 2, since the first step is not timed")
     trainers = arguments.trainers + ["release"] * bool(arguments.release)
-    for workload in arguments.workloads:
-        rounds: dict[str, list[Figures]] = {
-            trainer: [] for trainer in trainers if workload == "short" or trainer in ("trl", "raft-ray")
-        }
-        for _, trainer in track(list(product(range(arguments.rounds), rounds)), workload, refresh_per_second=1):
-            with tempfile.TemporaryDirectory() as folder:
-                rounds[trainer].append(measure(trainer, workload, arguments, Path(folder)))
-        show(workload, rounds)
+    options = {"overrides": arguments.overrides, "steps": arguments.steps, "rows": Path(arguments.rows).name}
+    saved: dict[str, Any] = {"options": options, "workloads": {}}
+    if arguments.out and arguments.out.exists():
+        saved = json.loads(arguments.out.read_text())
+        if saved["options"] != options:
+            parser.error(f"{arguments.out} was measured with {saved['options']}; name another file")
+    turns = [
+        (index, workload, trainer)
+        for index, workload, trainer in product(range(arguments.rounds), arguments.workloads, trainers)
+        if workload == "short" or trainer in ("trl", "raft-ray")
+    ]
+    for index, workload, trainer in track(turns, "measuring", refresh_per_second=1):
+        rounds = saved["workloads"].setdefault(workload, {}).setdefault(trainer, [])
+        if index < len(rounds):
+            continue
+        with tempfile.TemporaryDirectory() as folder:
+            rounds.append(measure(trainer, workload, arguments, Path(folder)))
+        print(f"round {index + 1}, {workload}, {trainer}: {rounds[-1]['step, s']:.1f} s per step", flush=True)
+        if arguments.out:
+            arguments.out.write_text(json.dumps(saved, indent=1) + "\n")
+    for workload, measured in saved["workloads"].items():
+        show(workload, measured)
 
 
 if __name__ == "__main__":
