@@ -24,10 +24,12 @@ from actors.distill.storage import locate
 from actors.distill.trackers import track_evaluations
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.results import check_inputs, measured_before, write_evaluation
-from actors.run import complete_config, console, prepare, refined_rows, running, tell, trained
+from actors.run import complete_config, prepare, refined_rows, running
 from actors.runtime.cluster import actor_options, use_threads
 from actors.runtime.progress import Bars
 from actors.runtime.remote import run_task, timeout_of
+from actors.runtime.terminal import console, tell
+from actors.stage2 import train_method
 from raft_ray.compare.derived import derive_folder, interpolate, prune
 from raft_ray.compare.findings import findings
 from raft_ray.compare.output import write_comparison
@@ -192,7 +194,7 @@ class _Work:
             return training.given
         if config is None:
             return self._derive(training)
-        folder = trained(config, self.prepared, rows, self.bars, self.run_dir, training.folder, training.name)
+        folder = train_method(config, self.prepared, rows, self.bars, self.run_dir, training.folder, training.name)
         try:
             # Four times the model each; with a grid and seeds they would fill the disk.
             locate(config, training.folder).clear()

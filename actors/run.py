@@ -7,77 +7,54 @@ leaves its result in the run folder, and a resumed run takes up a finished stage
 from __future__ import annotations
 
 import time
-from collections.abc import Callable, Iterable, Iterator
-from contextlib import contextmanager, nullcontext, suppress
+from collections.abc import Iterable, Iterator
+from contextlib import contextmanager, nullcontext
 from dataclasses import replace
 from functools import partial
 from itertools import chain
 from pathlib import Path
 from typing import Any
 
-import ray
-from ray.train import TrainingFailedError
-from rich.console import Console
-
-from actors.distill.checkpoint import check_resumable, newest_kept
-from actors.distill.evaluations import check_continues
-from actors.distill.learner_task import LearnerTask
-from actors.distill.reference_trial import try_references, with_turns
-from actors.distill.start import finishing, start_pipeline, train_workers
-from actors.distill.storage import check_storage, locate, make_key, read_key
+from actors.distill.checkpoint import newest_kept
+from actors.distill.storage import check_storage
 from actors.distill.trackers import check_node, track_evaluations
 from actors.distill.trial import try_model
 from actors.engine.support import check_packages
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.results import check_inputs, check_same_models, described, measured_before, write_evaluation
 from actors.refine.gap_actor import measure_gap
-from actors.refine.rehearsal_prompts import original_model, rehearsal_prompts
-from actors.refine.reworded_rows import training_rewordings
 from actors.refine.stage1 import refine_rows
-from actors.runtime import attach
 from actors.runtime.cluster import address_of, cluster, here, notices_logged, own_tmp
 from actors.runtime.downloads import fetch_weights, models_of
-from actors.runtime.nodes import check_shared
+from actors.runtime.nodes import check_shared, cluster_machine
 from actors.runtime.progress import Bars
-from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
-from actors.runtime.watch import Watch
+from actors.runtime.terminal import console, tell
+from actors.stage2 import train_method
 from raft_ray import data
 from raft_ray.auto import choose_settings
 from raft_ray.checks import needs_stage1
 from raft_ray.compat.migration import migrate
-from raft_ray.config import Config, OnBadRow, ShowReference, settings
+from raft_ray.compat.old_names import moved_from
+from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.config.scope import Scope
-from raft_ray.config.usage import unused
-from raft_ray.distill.memory import check_memory
-from raft_ray.distill.order import RowOrder
-from raft_ray.distill.reference import FILE as REFERENCE_FILE
-from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
-from raft_ray.distill.rehearsal import encode_prompts, read_answers
+from raft_ray.distill.memory import check_memory, object_store_bytes
 from raft_ray.errors import ConfigError, RaftError, ResumeError
 from raft_ray.evaluate.answers import keep, remove_answers
-from raft_ray.evaluate.validation import make_validation_set, what_selects
-from raft_ray.files import writing
 from raft_ray.json_files import read_json
-from raft_ray.machine import this_machine
-from raft_ray.models import load_chat, other_base, settled, source
-from raft_ray.models.prompts import EncodedRow, rows_digest
+from raft_ray.machine import Machine, this_machine
+from raft_ray.models import other_base, settled, source
 from raft_ray.notes import rounded_models, rounded_serving
-from raft_ray.preflight import MANY, Prepared, check_targets, encode, encode_rewordings, preflight, teacher_folder
+from raft_ray.preflight import MANY, Prepared, preflight, teacher_folder
 from raft_ray.printable import plain
-from raft_ray.refine.generation import Generate
 from raft_ray.refine.schema import SUMMARY, describe_summary
 from raft_ray.report import write_refine_report, write_report
 from raft_ray.report.advice import advise
-from raft_ray.report.details import chosen_weights, summary_table, unscored
+from raft_ray.report.details import summary_table, unscored
 from raft_ray.report.inputs import read_evaluation, read_run
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
-from raft_ray.runs.records import has_begun, missing_steps, write_event
-from raft_ray.runs.trained import Trained, hashed, what_decides
-
-console = Console(soft_wrap=True, emoji=False)
-"""Breaks no line: in the log of a job each is found whole. `:100:` in a name is no picture."""
+from raft_ray.runs.records import write_event
 
 
 def run(config: Config) -> Path:
@@ -95,7 +72,7 @@ def run(config: Config) -> Path:
         folders, failed = {"base": prepared.folder}, dict[str, str]()
         for name, (method, place) in methods.items():
             with recorded(name, failed, bars, ResumeError) if name in baselines else nullcontext():
-                folders[name] = trained(method, prepared, rows, bars, run_dir, place)
+                folders[name] = train_method(method, prepared, rows, bars, run_dir, place)
         if config.eval.enabled:
             result = _evaluated(config, prepared, folders, failed, bars, run_dir)
             placed = {name: (method, run_dir / place) for name, (method, place) in methods.items()}
@@ -152,7 +129,7 @@ def train(config: Config) -> Path:
     """Stage 2 alone, on rows as they are (refined ones for RAFT). Returns the folder of the trained model."""
     prepared = prepare(config, Scope.TRAIN)
     with running(config, prepared, trainings=[(config, Path())]) as (bars, run_dir):
-        folder = trained(config, prepared, prepared.train, bars, run_dir)
+        folder = train_method(config, prepared, prepared.train, bars, run_dir)
     tell(rounded_serving(config))
     return Path(folder)
 
@@ -208,10 +185,11 @@ def running(
     tested = f", tested on {plain(config.data.test)}" if refines and trainings and prepared.test else ""
     what = what or f"[bold]{config.distill.method.value}[/] on {rows}{tested}"
     model = f"model {plain(source(config.model))} in {config.model.dtype.value}"
-    if prepared.train and address_of(config) is None:
-        machine = this_machine()
-        for one, _ in trainings:
-            check_memory(prepared.scope.of(one), prepared.folder, teacher_folder(one, prepared.folder), machine)
+    planned = [one for one, _ in trainings] if prepared.train else []
+    store_bytes = 0
+    if planned and address_of(config) is None:
+        _check_memory(planned, prepared, this_machine())
+        store_bytes = max(object_store_bytes(one, prepared.folder) for one in planned)
     if trainings:
         check_storage(config)
     with locked(run_dir, console.print):
@@ -226,8 +204,10 @@ def running(
         with Bars(console) as bars:
             bars.update("Ray starts", 0, 1)
             configs = [one for one, _ in trainings] or [config]
-            with cluster(*configs, scope=scope), own_tmp(run_dir):
+            with cluster(*configs, scope=scope, store_bytes=store_bytes), own_tmp(run_dir):
                 bars.update("Ray starts", 1, 1)
+                if planned and address_of(config):
+                    _check_memory(planned, prepared, cluster_machine())
                 if trainings and Scope.EVALUATE in scope and config.eval.enabled and address_of(config):
                     check_shared(run_dir)
                 fetch_weights(chain.from_iterable(models_of(each, scope) for each in configs), bars)
@@ -239,10 +219,9 @@ def running(
                     yield bars, run_dir
 
 
-def tell(notices: Iterable[str]) -> None:
-    """Show lines that one should know of."""
-    for text in notices:
-        console.print(f"[yellow]{plain(text)}[/]", highlight=False)
+def _check_memory(trainings: Iterable[Config], prepared: Prepared, machine: Machine) -> None:
+    for config in trainings:
+        check_memory(prepared.scope.of(config), prepared.folder, teacher_folder(config, prepared.folder), machine)
 
 
 def _check_kept(config: Config, folder: Path) -> None:
@@ -274,177 +253,6 @@ def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: st
         measure_gap(config, out, bars.track("Stage 1: compatibility gap"))
 
 
-def trained(
-    config: Config,
-    prepared: Prepared,
-    rows: data.RowTable,
-    bars: Bars,
-    root: Path,
-    place: Path = Path(),
-    name: str | None = None,
-) -> str:
-    """Train one method in its place in the run folder `root`; returns the folder of its model. `name` tells it from
-    others of its method."""
-    run_dir = root / place
-    folder, learner = run_dir / "model", config.learner
-    phase = f"Stage 2: {name or config.distill.method.value}"
-    order = RowOrder(
-        len(rows),
-        learner.global_batch_size,
-        learner.epochs,
-        config.run.seed,
-        learner.max_steps,
-        chat_starts=rows.chat_starts(config.data),
-    )
-    check_targets(config, rows)
-    reference = _reference_trial(config, prepared, rows, bars, root, run_dir)
-    encoding = with_turns(config, reference.turns) if reference else config
-    encoded, unfit = encode(
-        encoding, prepared.folder, bars.over(f"{phase}, rows", rows, len(rows), MANY), prepared.tokens
-    )
-    with original_model(config, root) as original:
-        if rehearsal := config.distill.rehearsal.rows:
-            rehearsed = _rehearsal(config, prepared, bars, root, run_dir, len(rows), original)
-            encoded.extend(rehearsed.values())
-            order = order.with_rehearsal(len(rehearsed), rehearsal, config.distill.rehearsal.every)
-        if config.distill.rewordings:
-            for row in _reworded(encoding, prepared, rows, bars, run_dir, original):
-                encoded.add_wording(row)
-    digest = rows_digest(encoded)
-    decisive = what_decides(config)
-    goal = Trained(order.steps, digest, hashed(decisive | what_selects(config, prepared.validation)))
-    is_finished = partial(goal.is_finished, folder, unused(config))
-    if config.run.resume and is_finished():
-        return str(folder)
-    with writing(run_dir):
-        run_dir.mkdir(parents=True, exist_ok=True)
-    if not (run_dir / "config.yaml").exists():  # One that is there stays until its checkpoint has taken the new one.
-        settings.save(config, run_dir / "config.yaml")
-    if reference:
-        reference.write(run_dir)
-    else:
-        (run_dir / REFERENCE_FILE).unlink(missing_ok=True)
-    (run_dir / "gold_rows.jsonl").unlink(missing_ok=True)
-    if unfit:
-        data.write_bad_rows(unfit, run_dir / "gold_rows.jsonl")
-        tell([f"{len(unfit)} rows keep their gold answer, listed in {run_dir / 'gold_rows.jsonl'}"])
-    storage = locate(config, run_dir)
-    if not storage.has_any():
-        make_key(run_dir)
-    key = read_key(run_dir)
-    table: list[ray.ObjectRef] = [ray.put(encoded)]
-    del encoded
-    questions = None
-    if config.eval.every:
-        chat = load_chat(prepared.folder, config.model)
-        questions = make_validation_set(config, chat, prepared.context, prepared.validation)
-        table.append(ray.put(questions))
-    attach.forget(run_dir)
-    pipeline = start_pipeline(config, run_dir, order, prepared.folder, teacher_folder(config, prepared.folder))
-    watch = Watch(pipeline, bars, phase, learner.timeout)
-    try:
-        bars.update(phase, 0, order.steps, "engines start")
-        # Clears up after a dead run, so not before the actor's name says that none lives.
-        start, step = check_resumable(storage, key, config, order, digest)
-        if questions is not None:
-            check_continues(config, run_dir, questions, step)
-        settings.save(config, run_dir / "config.yaml")
-        if not 0 < learner.num_gpus < 1:  # Learners that share GPUs have theirs first, and call it themselves.
-            across_restarts(lambda: pipeline.prepare.remote(table, step), config.rollout.timeout + 120)
-        # While engines start: a long run's records take minutes to read.
-        tell(
-            f"{run_dir / file} lacks {count} of the {step} trained steps; put it back, or the report will lack them"
-            for file, count in missing_steps(run_dir, step).items()
-        )
-        task = LearnerTask(
-            config=config,
-            folder=prepared.folder,
-            table=table,
-            pipeline=pipeline,
-            order=order,
-            settings=decisive,
-            run_dir=str(run_dir),
-            node=ray.get_runtime_context().get_node_id(),
-            storage=storage,
-            start=start,
-            step=step,
-            trained=goal,
-        )
-        with attach.reachable(run_dir), watch.going_on(), finishing(pipeline, order.steps, is_finished):
-            train_workers(task, watch)
-        if not is_finished():  # One that is there needs no engines any more, whatever became of them.
-            error = across_restarts(pipeline.progress.remote, 60)["error"]
-            why = error or f"no model of step {order.steps} in {folder}"
-            raise RaftError(f"{phase}: {why}; see {run_dir / 'logs'}")
-    except (ActorLost, ray.exceptions.RayError, TrainingFailedError) as error:
-        cause = str(understood(error) or last_line(root_cause(error)))
-        with suppress(ray.exceptions.RayError):  # A learner may have said why it ended the run.
-            cause = ray.get(pipeline.stopped.remote(), timeout=30) or cause
-        why = f"{'; '.join([*watch.trouble, cause])}; see {run_dir / 'logs'}"
-        if not is_finished():
-            raise RaftError(f"{phase}: {why}") from error
-        tell([f"{phase}: the model is complete, but trackers may lack its last steps: {why}"])
-    finally:
-        # Rollout and teacher actors belong to the pipeline actor and end with it.
-        ray.kill(pipeline)
-    tell(chosen_weights({name or config.distill.method.value: described(str(folder))}))
-    return str(folder)
-
-
-def _reference_trial(
-    config: Config, prepared: Prepared, rows: data.RowTable, bars: Bars, root: Path, run_dir: Path
-) -> ReferenceTrial | None:
-    """Returns how well the teacher follows the reference. A training that has begun keeps its earlier result."""
-    if not config.shows_reference:
-        return None
-    chooses = config.teacher.reference is ShowReference.auto
-    if has_begun(run_dir):
-        stored = read_reference_trial(run_dir)
-        if stored or not chooses:
-            return stored
-    elif config.teacher.reference is ShowReference.template:
-        # With nothing to choose, the rate is one of stage 1's measurements of the teacher.
-        refine = prepared.scope.of(config).refine
-        if not (refine.enabled and refine.gap and rows.fused):
-            return None
-    bars.update("Trial of the teacher", 0, 1)
-    trial = try_references(config, prepared.folder, rows, root)
-    bars.update("Trial of the teacher", 1, 1)
-    console.print(f"The teacher follows the reference in {plain(trial.describe())}", highlight=False)
-    tell(filter(None, [trial.warning()]))
-    return trial
-
-
-def _reworded(
-    config: Config, prepared: Prepared, rows: data.RowTable, bars: Bars, run_dir: Path, original: Callable[[], Generate]
-) -> Iterator[EncodedRow]:
-    """Returns the training rows in the other wordings of their questions."""
-    chat = load_chat(prepared.folder, config.model)
-    found = training_rewordings(config, chat, rows, run_dir, original, bars.track("Stage 2: rewordings"))
-    count = sum(map(len, found.values()))
-    console.print(f"Rewordings: {count:,} passed, for {len(found):,} of {len(rows):,} questions", highlight=False)
-    return encode_rewordings(config, prepared.folder, rows, found)
-
-
-def _rehearsal(
-    config: Config,
-    prepared: Prepared,
-    bars: Bars,
-    root: Path,
-    run_dir: Path,
-    first: int,
-    original: Callable[[], Generate],
-) -> dict[int, EncodedRow]:
-    """The rehearsal rows of a training, numbered from `first` on."""
-    chat, tokens = load_chat(prepared.folder, config.model), config.distill.rehearsal.max_new_tokens
-    prompts, told = rehearsal_prompts(config, chat, prepared.context, root, run_dir, bars.track, original)
-    if told:
-        console.print(f"Rehearsal: {plain(told)}", highlight=False)
-    answers, scored = read_answers(run_dir) if config.keeps_answers else None, not config.uses_replay
-    room = {"context": prepared.context, "max_new_tokens": tokens}
-    return encode_prompts(prompts, chat, **room, first=first, answers=answers, scored=scored)
-
-
 def _evaluated(
     config: Config, prepared: Prepared, folders: dict[str, str], failed: dict[str, str], bars: Bars, run_dir: Path
 ) -> dict[str, Any]:
@@ -467,3 +275,6 @@ def _evaluated(
     }
     facts = {"main": list(folders)[-1], "data": data, "seconds": round(time.perf_counter() - start, 1)}
     return write_evaluation(run_dir, config, prepared.test, methods, **facts)
+
+
+__getattr__ = moved_from(__name__)

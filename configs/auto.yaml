@@ -35,6 +35,9 @@ run:
     - learner.gradient_checkpointing
     - learner.lora.rank
     - learner.lora.base
+    - sync.backend
+    - sync.adapter
+    - refine.batch
     - eval.batch
     - eval.ifeval_rows
     - eval.ifeval_max_new_tokens

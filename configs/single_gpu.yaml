@@ -10,6 +10,10 @@ model:
   path: HuggingFaceTB/SmolLM3-3B
   context: 4096
 
+refine:
+  # Stage 1 has the GPU alone.
+  batch: 256
+
 rollout:
   max_new_tokens: 512
   # Shares of the one GPU; together they may not exceed 1.
@@ -32,6 +36,11 @@ learner:
 
 distill:
   max_lambda: 100.0
+
+sync:
+  # A hot adapter with LoRA, CUDA IPC on a shared GPU, NCCL across GPUs. If that fails, the run takes the object store.
+  backend: auto
+  adapter: auto
 
 eval:
   # Each call lasts as long as its longest answer, however few others there are.

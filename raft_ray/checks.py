@@ -149,10 +149,10 @@ def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]
     for made in _methods(config) if Scope.TRAIN in scope else ():
         yield stage2(made)
         if made.keeps_answers or made.distill.rewordings:  # An engine writes these before the learners start.
-            yield [_processes("rollout", made.rollout)]
+            yield [_processes("rollout", made.refining_engine)]
     if config.eval.enabled:
-        # An engine as rollout actors have it, a model as teachers have it, and the judges.
-        yield [_processes("rollout", config.rollout)]
+        # An engine, a model as teachers have it, and the judges.
+        yield [_processes("rollout", config.lone_engine)]
         yield [_processes("teacher", config.teacher)]
         for name in config.eval.judges:
             if name in config.refine.models:
@@ -164,7 +164,7 @@ def _stage1(config: Config) -> list[Processes]:
     used = config.refine.roles  # Names of nobody are refused elsewhere.
     models = {name: model for name, model in config.refine.models.items() if name in used and model.path is not None}
     found = [_processes(f"refine.models.{name}", model, model.actors) for name, model in models.items()]
-    return [*found, *([_processes("rollout", config.rollout, config.refine.actors)] if "self" in used else [])]
+    return [*found, *([_processes("rollout", config.refining_engine, config.refine.actors)] if "self" in used else [])]
 
 
 def stage2(config: Config) -> list[Processes]:

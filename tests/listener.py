@@ -61,10 +61,10 @@ class Listener:
         if self.error is not None:
             raise self.error
 
-    def hears(self, state: str) -> None:
+    def hears(self, state: str, step: int | None = None) -> None:
         """Wait until some process has announced `state`; in `act` this needs `side_by_side`."""
         end = time.monotonic() + 300
-        while not any(said["state"] == state for said in self.heard):
+        while not any(said["state"] == state and step in (None, said["step"]) for said in self.heard):
             assert time.monotonic() < end, f"nobody has announced {state}"
             time.sleep(0.05)
 

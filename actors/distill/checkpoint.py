@@ -32,11 +32,13 @@ from unittest.mock import patch
 
 import ray.train
 import torch
+from torch.utils.serialization import config as serialization
 
+from actors.distill.checkpoint_uploads import STAGING_PREFIX, CheckpointUploads
 from actors.distill.learner_task import LearnerTask
-from actors.distill.storage import Storage, locate, read_key, seal
+from actors.distill.storage import Storage, locate, read_key
 from actors.runtime.cluster import here
-from raft_ray.announce import announce
+from actors.runtime.remote import Hung, for_bytes, timeout_of, waited
 from raft_ray.config import Config, Optimizer
 from raft_ray.config.resume import changes
 from raft_ray.distill.order import RowOrder
@@ -168,6 +170,7 @@ class Checkpoints:
             self._state = read_state(task.storage, self._name, key)
             self._state.check(self._ranks, self._zero_stage, task.order, task.trained.rows)
         self._saved = self._state.step if self._state else 0
+        self._uploads = CheckpointUploads(task.storage, key, self._keep, self._prefix)
         self._sweep()
 
     @property
@@ -175,28 +178,41 @@ class Checkpoints:
         """`restore` needs an engine that loads DeepSpeed's universal checkpoints: the shards are to be cut anew."""
         return self._state is not None and self._state.ranks != self._ranks and self._zero_stage > 0
 
-    def save(self, engine: Any, step: int, balancer: dict[str, float]) -> None:
+    def save(self, engine: Any, step: int, balancer: dict[str, float], *, in_background: bool = False) -> None:
         """Write a checkpoint of `step` and `balancer` to the storage; all ranks. It is registered when rank
-        0's call returns. Does nothing where the last one is of this step."""
+        0's call returns. Does nothing where the last one is of this step.
+
+        Args:
+            in_background: return once DeepSpeed has written its files. Rank 0's `finish` awaits the registration.
+        """
+        self.finish()
         if step == self._saved:
             return
         self._saved = step
-        with self._folder() as folder:
-            with _writing(folder):
+        folder = self._uploads.new_folder()
+        try:
+            # The seal covers every byte, and `torch.load` never reads the zip format's own checksums.
+            with _writing(folder), serialization.patch({"save.compute_crc32": False}):
                 torch.save(random_state(), folder / f"random-{self._rank}.pt")
                 engine.save_checkpoint(str(folder), tag=TAG, exclude_frozen_parameters=True)
-                place, digest = self._task.order.done(step), self._task.trained.rows
-                state = TrainingState(step, balancer, self._ranks, self._zero_stage, place, digest, self._task.settings)
-                seal(folder, self._key, self._rank, asdict(state))
-            announce(f"learner-{self._rank}", "checkpoint", step)
-            # Returns when this rank's part is uploaded. Ray Train's controller registers the checkpoint when it has
-            # seen every rank's report, which it asks for now and then: a rank that died before would undo it.
-            with writing(f"checkpoint in {self._storage}"):
-                checkpoint = ray.train.Checkpoint.from_directory(folder)
-                ray.train.report({"step": step}, checkpoint, checkpoint_dir_name=self._storage.name_of(step))
-        if self._rank == 0:
-            reported = ray.train.get_all_reported_checkpoints(ray.train.CheckpointConsistencyMode.COMMITTED)
-            self._storage.register(Path(reported[-1].checkpoint.path).name, self._keep)
+        except BaseException:
+            shutil.rmtree(folder, ignore_errors=True)
+            raise
+        place, digest = self._task.order.done(step), self._task.trained.rows
+        state = TrainingState(step, balancer, self._ranks, self._zero_stage, place, digest, self._task.settings)
+        self._uploads.start(folder, asdict(state))
+        if not in_background:
+            self.finish()
+
+    def wait(self, timeout: float) -> None:
+        """Waits at most `timeout` seconds for the last checkpoint's upload. Raises its error if it has failed."""
+        self._uploads.wait(timeout)
+
+    def finish(self) -> None:
+        """Waits until the last checkpoint is uploaded. Raises the upload's error, or `Hung`."""
+        limit = for_bytes(timeout_of(self._task.config, "learner"), self._task.checkpoint_bytes)
+        if not self._uploads.wait(limit):
+            raise Hung(f"learner-{self._rank}: still uploading a checkpoint to {self._storage} after {waited(limit)}")
 
     def restore(self, engine: Any) -> TrainingState | None:
         """Load the last checkpoint into the engine and the random generators; None without one. All ranks. On another
@@ -275,6 +291,7 @@ class Checkpoints:
                 if rest.stat().st_uid == os.getuid():  # not another user's, whose run may go on
                     shutil.rmtree(rest)
         if self._rank == 0:
+            self._uploads.sweep()
             self._storage.register(self._name, self._keep)
         # No rank makes a new folder before the old ones are gone.
         torch.distributed.barrier()
@@ -299,7 +316,8 @@ def read_state(storage: Storage, name: str, key: bytes) -> TrainingState:
 @contextlib.contextmanager
 def _writing(folder: Path) -> Iterator[None]:
     """As `writing`. Torch raises RuntimeError for a failed write, as do its collectives where a rank has died."""
-    with writing(f"{folder} on {here()} (in TMPDIR)"):
+    is_staged = folder.name.startswith(STAGING_PREFIX)
+    with writing(f"{folder} on {here()}{'' if is_staged else ' (in TMPDIR)'}"):
         try:
             yield
         except RuntimeError as error:

@@ -34,7 +34,7 @@ from actors.distill.slots import Growth
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.cluster import samples_in_bursts
 from actors.runtime.loops import Loops
-from actors.runtime.remote import ActorLost, DataLost, StartFailed, timeout_of, within
+from actors.runtime.remote import ActorLost, DataLost, StartFailed, for_bytes, timeout_of, within
 from raft_ray.config import Config
 from raft_ray.distill.ledger import Ledger
 from raft_ray.distill.order import Phase, RowOrder, SampleId
@@ -289,13 +289,13 @@ class Flow:
                 return
             if weights.packed is None:  # Another actor has found that out since this one got its batch.
                 raise DataLost(f"{actor.who}: the weights of version {weights.version} are lost")
-            limit = self._limits.of("load", timeout_of(self._config, "sync"))
+            limit = self._limits.of("load", for_bytes(timeout_of(self._config, "sync"), weights.bytes_to_load))
             doing = f"loading weights of version {weights.version}"
             try:
                 await within(handle.load_weights.remote(weights), limit, actor.who, doing)
             except DataLost:  # With the learner that made them; its successor offers others.
                 if weights is self.published:
-                    self.published = replace(weights, packed=None)
+                    self.published = replace(weights, packed=None, further_parts=())
                 raise
             self._limits.took("load", self._metrics.now() - begun)
             actor.has(weights.version, handle)

@@ -18,7 +18,7 @@ from __future__ import annotations
 
 import logging
 import math
-from contextlib import suppress
+from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
@@ -35,12 +35,12 @@ from actors.distill.evaluations import Decision
 from actors.distill.learner_task import LearnerTask
 from actors.distill.learner_turns import LearnerTurns
 from actors.distill.metrics import Clock
-from actors.distill.model_export import export_model
-from actors.distill.probes import DriftMeter, make_probe, may_share_prompts
+from actors.distill.model_export import export_model, export_shard
+from actors.distill.probes import DriftMeter, make_probe, may_share_prompts, probed_versions
 from actors.distill.student_engine import bind_device, make_engine
 from actors.engine.weight_sync import Publisher, WeightVersion
 from actors.engine.weights import adapter_tensors
-from actors.runtime.cluster import here, log_to_file, on_node, use_threads
+from actors.runtime.cluster import here, log_to_file, on_node, starting_threads, use_threads
 from actors.runtime.remote import ActorLost, DataLost, Hung, across_restarts, root_cause, timeout_of, waited
 from raft_ray import models
 from raft_ray.announce import announce
@@ -51,7 +51,7 @@ from raft_ray.distill.order import Phase, balanced_shards
 from raft_ray.distill.step import StepLosses, learning_rate, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_rehearsal, make_micro_batches
 from raft_ray.distill.trajectory import SampleInfo
-from raft_ray.errors import RaftError
+from raft_ray.errors import RaftError, first_line
 from raft_ray.machine import this_machine
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.prefix_tree import tree_depth
@@ -61,6 +61,8 @@ from raft_ray.preflight import teacher_folder
 T = TypeVar("T")
 PATIENCE = 1.5
 """Times `learner.timeout`."""
+BACKGROUND_BYTES = 2**28
+"""Training goes on while a larger checkpoint is sealed and uploaded."""
 PASSED_OVER = 3
 """Steps in a row that may not leave the weights as they were."""
 
@@ -109,15 +111,16 @@ class Rank:
         self.rehearses = task.order.rehearsal is not None
         self.balancer = make_balancer(config.distill)
         use_threads(config.learner.threads)
-        if (config.takes_turns or config.shares_gpus) and rank == 0:
-            # Engines start once learners have their GPUs: Ray puts engines side by side on one, where no learner fits
-            # then. And they start before a model comes here, or to other ranks, which wait for this one.
+        if (config.places_learners_first or config.takes_turns or config.shares_gpus) and rank == 0:
+            # Engines that share a GPU start before a model comes here, or to other ranks, which wait for this one.
             self._call(task.pipeline.prepare.remote(task.table, task.step))
         self.checkpoints = Checkpoints(task, self._call(task.pipeline.checkpoint_key.remote()))
         # What dropout leaves out; a checkpoint goes on with the states that it holds.
         torch.manual_seed(np.random.SeedSequence([config.run.seed, rank]).generate_state(1)[0].item())
         self.turns = LearnerTurns(config, rank, lambda phase: self._call(task.pipeline.pass_turn.remote(phase)))
-        self.engine = make_engine(config, task.folder, universal=self.checkpoints.universal)
+        checked = rank == 0 and not self._call(task.pipeline.has_begun.remote())
+        with starting_threads(config.learner.threads) if config.uses_rollouts else nullcontext():
+            self.engine = make_engine(config, task.folder, universal=self.checkpoints.universal, checked=checked)
         self.student: Student = self.engine.module
         self.device = self.engine.device
         self.share_prompt = config.uses_distillation and self._may_share()
@@ -126,9 +129,7 @@ class Rank:
         pairs = self._call(task.pipeline.known_base.remote()) if config.eval.every else None
         # Before `restore`: the engine has the original weights.
         self.drift = DriftMeter(self.engine, config, pairs) if pairs else None
-        self.probes_next = config.swaps_adapters and not config.sync.in_flight
-        """At the start of training B is 0, so that nothing would tell of an adapter that is left out. In flight an
-        engine has no time for it."""
+        self.probes_left = probed_versions(config)
         self.passed_over = 0
         """Steps in a row that have left the weights as they were."""
         self.publisher = Publisher(
@@ -138,6 +139,14 @@ class Rank:
     def run(self) -> None:
         """From the last checkpoint, or from the original model, to the last step, or until an evaluation ends training;
         rank 0 then exports the model. Raises `Interrupted`."""
+        try:
+            self._train()
+        except Exception:
+            with suppress(Exception):  # The next start can use a checkpoint that is still on its way.
+                self.checkpoints.wait(self.task.checkpoint_grace)
+            raise
+
+    def _train(self) -> None:
         learner, steps = self.config.learner, self.task.order.steps
         start = self._begin()
         done, ends = start, self._evaluate(start)
@@ -196,15 +205,18 @@ class Rank:
             # After publishing: a death in between repeats the step, and the records lose no line. Rollouts go on.
             done, ends = step + 1, self._evaluate(step + 1)
             clock.skip()
+            self.checkpoints.wait(0)
             if ends or step + 1 == steps or self._checkpoint_due(step + 1, monotonic() - saved):
-                self.checkpoints.save(self.engine, step + 1, self.balancer.state_dict())
+                is_large = self.task.checkpoint_bytes > BACKGROUND_BYTES
+                self.checkpoints.save(self.engine, step + 1, self.balancer.state_dict(), in_background=is_large)
                 saved = monotonic()
                 clock.lap("checkpoint")
         if self.rank == 0 and isinstance(self.balancer, BudgetBalancer) and (text := self.balancer.overrun()):
             self._call(partial(self.task.pipeline.notice.remote, text))
         if self.config.eval.keep is not Keep.best:
             self._export(done, str(Path(self.task.run_dir) / "model"))
-        elif self.rank == 0:
+        self.checkpoints.finish()
+        if self.config.eval.keep is Keep.best and self.rank == 0:
             self._call(partial(self.task.pipeline.adopt.remote, self.trained))
 
     def _unless_interrupted(self, answer: T | None, step: int) -> T:
@@ -314,15 +326,25 @@ class Rank:
         """The model's weights, where rollout actors sample or answer an evaluation with them."""
         steps = self.task.order.steps
         if self.config.samples and version < steps:
-            weights = self.publisher.publish(version)
+            weights = self._publish(version)
         elif self.config.evaluates(version, steps):
             weights = self.publisher.offer(version)
         else:
             return WeightVersion(version)
         sampled = (version + self.config.sync.max_staleness) % self.config.distill.rehearsal.every == 0
-        if self.probes_next and (self.config.uses_distillation or sampled):  # Else no engine takes it up.
-            weights, self.probes_next = self._with_probe(weights), False
+        if self.probes_left and (self.config.uses_distillation or sampled):  # Else no engine takes it up.
+            weights = self._with_probe(weights)
+            self.probes_left -= 1
         return weights
+
+    def _publish(self, version: int) -> WeightVersion:
+        try:
+            return self.publisher.publish(version)
+        except Exception as error:
+            if self.task.may_fall_back and self.publisher.push is not None and version == self.task.step + 1:
+                # Ends the training at once. Each restart would wait for the same failure.
+                raise RaftError(f"the first push failed: {first_line(error)}") from None
+            raise
 
     def _metrics(self, losses: StepLosses, batches: list[MicroBatch]) -> dict[str, Any]:
         counts = sum(batch.tokens for batch in batches), sum(batch.input_ids.numel() for batch in batches)
@@ -378,6 +400,7 @@ class Rank:
         self.trained = replace(self.trained, weights_of=decision.weights_of, why=decision.why)
         if decision.keeps is not None:
             self._export(version, decision.keeps)
+            self.checkpoints.finish()  # Each checkpoint keeps the model that was the best at its step.
             if self.rank == 0:
                 self._call(partial(pipeline.prune.remote, version, self.task.storage.steps()))
         return decision.stops
@@ -391,16 +414,24 @@ class Rank:
         """Write the model that the engine has, which is of `version`, on the run folder's node, by way of the object
         store; that forgets our puts when we end."""
         adapter = None
-        # One on a quantised base is merged into the original weights where these are read.
-        weights = WeightVersion(version) if self.config.trains_on_quantised else self.publisher.pack(version)
+        place = {"num_cpus": 0, **on_node(self.task.node)}
+        original = self.config.model, self.task.folder
+        last = WeightVersion(version)
+        shards = 0
+        # An adapter on a quantised base is merged into the original weights where these are read.
+        for shard in () if self.config.trains_on_quantised else self.publisher.shards(version):
+            if last.packed is not None:
+                written = export_shard.options(**place).remote(*original, last, target, shards)
+                self._call(written, "the export of the model", patience=1)
+                shards += 1
+            last = shard
         if self.config.learner.lora.rank:
             tensors = dict(adapter_tensors(self.student.model, self.config.learner.zero_stage))
             if self.rank == 0:
                 base = models.resolve(models.split(self.task.folder)[0], self.config.model)
                 adapter = adapter_files(self.student.model, tensors, base)
         if self.rank == 0:
-            task = export_model.options(num_cpus=0, **on_node(self.task.node))
-            written = task.remote(self.config.model, self.task.folder, weights, target, self.trained, adapter)
+            written = export_model.options(**place).remote(*original, last, target, self.trained, adapter, shards)
             # Not longer than the other ranks wait.
             self._call(written, "the export of the model", patience=1)
         torch.distributed.barrier()

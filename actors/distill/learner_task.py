@@ -8,6 +8,7 @@ from typing import Any
 import ray
 
 from actors.distill.storage import Storage
+from actors.runtime.remote import for_bytes
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder
 from raft_ray.runs.trained import Trained
@@ -36,3 +37,12 @@ class LearnerTask:
     """Steps that it has done."""
     trained: Trained
     """What the model at the end is of."""
+    checkpoint_bytes: int = 0
+    """About how large a checkpoint is."""
+    may_fall_back: bool = False
+    """`auto` has chosen the way of the weights. If the first push fails, the driver takes another way."""
+
+    @property
+    def checkpoint_grace(self) -> float:
+        """The seconds for which a training that ends waits for its checkpoint."""
+        return round(for_bytes(self.config.learner.checkpoint_grace, self.checkpoint_bytes), 1)

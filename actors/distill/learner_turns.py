@@ -49,6 +49,7 @@ class LearnerTurns:
 
     def __init__(self, config: Config, rank: int, pass_turn: Callable[[Phase], None]) -> None:
         self._rank, self._pass_turn = rank, pass_turn
+        self._frozen: Parked = []
         self._phases = set[Phase]()
         if config.takes_turns:
             self._phases = {Phase.evaluating, *([Phase.sampling] if config.samples else [])}
@@ -60,7 +61,8 @@ class LearnerTurns:
         if phase not in self._phases:
             yield
             return
-        parked = park(engine)
+        parked = park(engine, self._frozen)
+        self._frozen = _frozen_of(engine, parked)
         self._pass(phase)
         yield
         self._pass(Phase.training)
@@ -73,11 +75,13 @@ class LearnerTurns:
         torch.distributed.barrier()
 
 
-def park(engine: Any) -> Parked:
-    """Move weights, masters, moments and gradients of a DeepSpeed engine from its device to host memory."""
+def park(engine: Any, unchanged: Parked | None = None) -> Parked:
+    """Move weights, masters, moments and gradients of a DeepSpeed engine from its device to host memory.
+    Storages in `unchanged` have their copy already."""
+    known = {id(storage): copies for storage, copies in unchanged or ()}
     parked = []
     for storage in {storage.data_ptr(): storage for storage in _storages(engine)}.values():
-        copies = [
+        copies = known.get(id(storage)) or [
             torch.empty_like(piece, device="cpu", pin_memory=storage.is_cuda).copy_(piece)
             for piece in _bytes(storage).split(PIECE)
         ]
@@ -94,6 +98,18 @@ def restore(parked: Parked) -> None:
         storage.resize_(sum(copy.nbytes for copy in copies))
         for piece, copy in zip(_bytes(storage).split(PIECE), copies, strict=True):
             piece.copy_(copy)
+
+
+def _frozen_of(engine: Any, parked: Parked) -> Parked:
+    """Returns the entries of `parked` that hold frozen weights alone."""
+    frozen: set[int] = set()
+    trained: set[int] = set()
+    for parameter in engine.module.parameters():
+        # A storage has one Python object for as long as it lives.
+        storage = getattr(parameter, "ds_tensor", parameter).untyped_storage()
+        (trained if parameter.requires_grad else frozen).add(id(storage))
+    frozen -= trained
+    return [(storage, copies) for storage, copies in parked if id(storage) in frozen]
 
 
 def _bytes(storage: torch.UntypedStorage) -> torch.Tensor:

@@ -4,8 +4,9 @@ from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 import ray
 
@@ -14,12 +15,24 @@ from actors.runtime.remote import FETCH
 from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import ModelConfig
+from raft_ray.distill.learner_memory import PACKED_BYTES
 from raft_ray.files import writing
 from raft_ray.models import rope
 from raft_ray.models.locations import copy_files, copy_own_tokenizer, other_files
+from raft_ray.models.shards import name_shards, save_shard
 from raft_ray.models.transformers4 import add_old_keys
 from raft_ray.models.weight_files import finish_weights
 from raft_ray.runs.trained import Trained
+
+if TYPE_CHECKING:
+    from torch import Tensor
+
+
+@ray.remote(max_retries=0)
+def export_shard(config: ModelConfig, original: str, weights: WeightVersion, folder: str, index: int) -> None:
+    """Writes one file of a large model, whose last shard goes to `export_model`. Raises `RaftError`."""
+    with writing(folder):
+        _write_shard(config, original, ray.get(weights.packed, timeout=FETCH), _partial(folder, index), index)
 
 
 @ray.remote(max_retries=0)  # Kills for memory would be retried without end; the learners' restarts are counted.
@@ -30,12 +43,15 @@ def export_model(
     folder: str,
     trained: Trained,
     adapter: Mapping[str, bytes] | None,
+    shards_before: int = 0,
 ) -> None:
     """Write `folder`: the packed `weights` with the original's config, generation config, tokenizer and processors.
     Generation stops on every token on which the run did.
 
-    Weights are safetensors of up to 5 GB per file, in `model.dtype`. An older `folder` is replaced once the new one is
-    complete. `trained` says of what it is, in the folder as well. The files of an `adapter`
+    Weights are safetensors in `model.dtype`, of which `export_shard` has written `shards_before` files. An older
+    `folder` is replaced once the new one is complete.
+
+    `trained` says of what it is, in the folder as well. The files of an `adapter`
     (`raft_ray.models.adapters.adapter_files`), which the weights hold merged, go to `adapter_folder(folder)`; where no
     weights were packed, it is merged into the original's.
 
@@ -43,14 +59,10 @@ def export_model(
     """
     with writing(folder):
         import torch
-        from huggingface_hub import save_torch_state_dict
 
-        from actors.engine.weights import full_tensors
+        from actors.engine.weights import full_tensors, host_parts
 
-        target, partial = Path(folder), Path(folder + ".partial")
-        for part in (partial, adapter_beside(partial)):
-            shutil.rmtree(part, ignore_errors=True)
-        partial.mkdir(parents=True)
+        partial = _partial(folder, shards_before)
         for name, content in (adapter or {}).items():
             adapter_beside(partial).mkdir(exist_ok=True)
             (adapter_beside(partial) / name).write_bytes(content)
@@ -58,10 +70,12 @@ def export_model(
             base = models.weights_folder(models.split(original)[0], config)
             learned = models.adapted_model(base, str(adapter_beside(partial)), config)
             tensors = full_tensors(learned, 0, dtype=getattr(torch, config.dtype.value))
+            for index, shard in enumerate(host_parts(tensors, PACKED_BYTES, whole_layers=True)):
+                _write_shard(config, original, shard, partial, index)
         else:
-            tensors = ray.get(weights.packed, timeout=FETCH)
-        state = models.checkpoint_tensors(original, config, dict(tensors))
-        save_torch_state_dict(state, partial, max_shard_size="5GB")
+            tensors = (each for part in weights.parts for each in dict(ray.get(part, timeout=FETCH)).items())
+            _write_shard(config, original, tensors, partial, shards_before)
+        name_shards(partial)
         announce("export", "writing")
         base = models.weights_folder(models.base_folder(original), config)
         # Without its processors' configs a model that also sees would not load; code is saved in part by transformers.
@@ -73,7 +87,23 @@ def export_model(
             trained.write(adapter_beside(partial))  # Users delete the large folder, and merge again when they need it.
         finish_weights(partial)
         trained.write(partial)
-        move_model(partial, target)
+        move_model(partial, Path(folder))
+
+
+def _partial(folder: str, shard: int) -> Path:
+    """Returns the folder in which the model is written. The first shard removes what an earlier attempt has left."""
+    partial = Path(folder + ".partial")
+    if shard == 0:
+        for part in (partial, adapter_beside(partial)):
+            shutil.rmtree(part, ignore_errors=True)
+        partial.mkdir(parents=True)
+    return partial
+
+
+def _write_shard(
+    config: ModelConfig, original: str, tensors: Iterable[tuple[str, Tensor]], partial: Path, index: int
+) -> None:
+    save_shard(models.checkpoint_tensors(original, config, dict(tensors), with_others=index == 0), partial, index)
 
 
 def settle_config(folder: Path, base: str, config: ModelConfig, dtype: str | None = None) -> None:

@@ -92,6 +92,7 @@ class PipelineActor:
         async with self._preparing:  # The learners who asked first may have died of it, and others ask again.
             if self._table:
                 return
+            announce("pipeline", "prepare", step)
             self._table, *asked = [await part for part in table]
             for questions in asked:
                 self._validation.questions = questions
@@ -118,6 +119,10 @@ class PipelineActor:
         self._stopped = self._stopped or error
         if self._going is not None:
             self._going.loops.fail(RaftError(error))
+
+    def has_begun(self) -> bool:
+        """Returns whether earlier learners of this training have started, and so have checked the model."""
+        return self._has_begun
 
     def stopped(self) -> str | None:
         """Why the run ends, once a learner has called `stop`."""

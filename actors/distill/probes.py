@@ -71,6 +71,17 @@ def may_share_prompts(
     return False, f"prompts are not shared: {found}"
 
 
+def probed_versions(config: Config) -> int:
+    """Returns how many versions after the first come with a probe.
+
+    The first adapter has B = 0, so it cannot show that an engine leaves it out. An engine that sleeps wakes from a new
+    backup for the second version, and from a kept one for the third. In flight, an engine has no time for a probe.
+    """
+    if config.takes_turns:
+        return 2
+    return int(config.swaps_adapters and not config.sync.in_flight)
+
+
 def make_probe(engine: Any, config: Config, folder: str, table: EncodedRows) -> Probe:
     """What rollout engines must find likely too, once they hold the weights that training starts from."""
     row = table.nearest(PROBE_TOKENS)

@@ -181,7 +181,10 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
         train_loop_config={"task": task},
         torch_config=group,
         scaling_config=ScalingConfig(
-            num_workers=learner.num_workers, use_gpu=learner.num_gpus > 0, resources_per_worker=resources
+            num_workers=learner.num_workers,
+            use_gpu=learner.num_gpus > 0,
+            resources_per_worker=resources,
+            placement_strategy="PACK",
         ),
         run_config=v2.RunConfig(
             name=task.storage.name,
@@ -197,7 +200,7 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
     if not (given := HEALTH_VARIABLE in os.environ):
         os.environ[HEALTH_VARIABLE] = f"{min(learner.timeout, SILENCE):g}"
     try:
-        with _giving_back(partial(watch.await_checkpoint, task.storage.steps, learner.checkpoint_grace)):
+        with _giving_back(partial(watch.await_checkpoint, task.storage.steps, task.checkpoint_grace)):
             trainer.fit()
     except ray.exceptions.RayActorError as error:
         # What happens to learners comes as an error of Ray Train's own.

@@ -3,7 +3,7 @@ unnoticed.
 
 ```
  every rank: its files ── HMAC-SHA-256 each ──> part-R.json {rank, state, files, mac over all of this}
-             ── Ray Train uploads ──> STORAGE/NAME/checkpoint_STEP_ID/                    all parts there: whole
+             ── moved or uploaded ──> STORAGE/NAME/checkpoint_STEP_ID/                    all parts there: whole
  rank 0:     Ray Train has every rank's report ────> .../registered                       it was whole once
  reader:     part-R.json, its own mac ──> files ── hashed while they are copied or read ──> the same macs?
 ```

@@ -14,22 +14,46 @@ from raft_ray import models
 from raft_ray.config import Config, Offload
 from raft_ray.distill.learner_memory import BUCKET
 from raft_ray.distill.student import Student, as_trained, training_dtype
+from raft_ray.errors import ModelError
 from raft_ray.models.head import Head
 from raft_ray.models.load_checks import use_liger
 from raft_ray.models.prefix_tree import enable_prefix_trees
 from raft_ray.models.rounding import Noise, dither
 
 
-def load_student(config: Config, folder: str) -> Any:
-    """The model as it is trained, with its adapter if it has one. Raises `ModelError`."""
+def load_student(config: Config, folder: str, checked: bool = True) -> Any:
+    """The model as it is trained, with its adapter if it has one. `checked`: false leaves out the forward passes that
+    check it, which one process does for a training. Raises `ModelError`."""
     learner, dtype, (base, adapter) = config.learner, training_dtype(config), models.split(folder)
     name = base if learner.lora.rank else folder
-    model = models.load_model(name, config.model, dtype, dropout=learner.dropout, base=learner.lora.base)
+    model = models.load_model(name, config.model, dtype, dropout=learner.dropout, base=learner.lora.base, checked=False)
+    if checked and not _passes_on_gpu(model, name, config):
+        models.check_model(model, name, learner.dropout)
     as_trained(model, config, adapter)
     if learner.liger:
         # Last: its kernels do not run on the CPU, where the model still is.
         use_liger(model)
     return model
+
+
+def _passes_on_gpu(model: Any, name: str, config: Config) -> bool:
+    """Returns whether the model passes its checks on the learner's GPU, where they are quick.
+
+    A failure there is not final: the whole model may not fit, and some kernels add up in another order each time.
+    """
+    if not (config.learner.num_gpus and torch.cuda.is_available()) or config.trains_on_quantised:
+        return False  # A quantised model is on the GPU already.
+    if model.get_memory_footprint() > torch.cuda.mem_get_info()[0]:
+        return False
+    try:
+        models.check_model(model.cuda(), name, config.learner.dropout)
+    except (ModelError, torch.OutOfMemoryError) as error:
+        logging.warning("the model's checks are repeated on the CPU: %s", error)
+        return False
+    finally:
+        model.cpu().eval()
+        torch.cuda.empty_cache()
+    return True
 
 
 def bind_device() -> None:
@@ -39,11 +63,12 @@ def bind_device() -> None:
         torch.distributed.all_reduce(torch.zeros(1, device="cuda"))
 
 
-def make_engine(config: Config, folder: str, universal: bool = False) -> Any:
+def make_engine(config: Config, folder: str, universal: bool = False, checked: bool = True) -> Any:
     """The student in a DeepSpeed engine: ZeRO stage, precision and AdamW of the config.
 
     Args:
         universal: the engine loads DeepSpeed's universal checkpoints (`Checkpoints.universal`).
+        checked: as for `load_student`.
     """
     import deepspeed
     from deepspeed.runtime.zero.config import ZeroStageEnum
@@ -58,12 +83,14 @@ def make_engine(config: Config, folder: str, universal: bool = False) -> Any:
     half = training_dtype(config) is torch.bfloat16
     # DeepSpeed clips plain float32 too, but tells nobody the norm.
     plain = not half and learner.zero_stage == 0
-    model = load_student(config, folder)
+    model = load_student(config, folder, checked)
     may_read_trees = learner.share_prompt is not False and not (on_gpu and (learner.dropout or learner.liger))
     reads_trees = may_read_trees and enable_prefix_trees(model, on_gpu=on_gpu)
     logging.info("rows are laid out as %s", "prefix trees" if reads_trees else "padded sequences")
     trained = sum(parameter.numel() for parameter in model.parameters() if parameter.requires_grad)
     on_host = {"device": "cpu", "pin_memory": on_gpu}
+    # Stage 2 then reduces one bucket while the backward pass fills a second. Stage 3 overlaps by default.
+    buckets = 2 if learner.zero_stage == 2 and torch.distributed.get_world_size() > 1 else 1
     settings = {
         "train_micro_batch_size_per_gpu": 1,
         # We say when a step is complete: a step's micro-batches differ in number.
@@ -75,7 +102,8 @@ def make_engine(config: Config, folder: str, universal: bool = False) -> Any:
         "zero_optimization": {
             "stage": learner.zero_stage,
             # DeepSpeed takes a whole bucket of memory on a GPU, however few gradients there are.
-            "reduce_bucket_size": min(trained, BUCKET),
+            "reduce_bucket_size": min(trained, BUCKET) // buckets,
+            "overlap_comm": buckets > 1 or learner.zero_stage == 3,
             "offload_optimizer": on_host if Offload.optimizer in learner.offload else None,
             "offload_param": on_host if Offload.parameters in learner.offload else None,
         },

@@ -9,7 +9,7 @@ from __future__ import annotations
 import time
 from pathlib import Path
 
-from actors.runtime.cluster import here, log_to_file, use_threads
+from actors.runtime.cluster import here, log_to_file, starting_threads
 from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.distill.trajectory import Sample, Trajectory
@@ -26,9 +26,9 @@ class TeacherActor:
         from raft_ray.distill.target_cache import cached_targets
         from raft_ray.distill.teacher import load_teacher
 
-        use_threads(config.teacher.threads)
         self.name, self._config, self._table = name, config, table
-        self._model = load_teacher(config, folder, on_gpu=config.teacher.num_gpus > 0)
+        with starting_threads(config.teacher.threads):
+            self._model = load_teacher(config, folder, on_gpu=config.teacher.num_gpus > 0)
         self._cached = cached_targets(self._model, config, table)
         torch.set_grad_enabled(False)
 

@@ -19,6 +19,7 @@ from typing import TYPE_CHECKING, Any, get_args
 from filelock import FileLock
 from pydantic import ValidationError
 
+from actors.engine import frozen_backups
 from actors.engine.cpu_backend import fuse_norms, heed_routing_biases, inspect_models_here, repack, unpack_experts
 from actors.runtime.cluster import use_threads
 from raft_ray import models
@@ -39,6 +40,8 @@ if TYPE_CHECKING:
 
 ADAPTER = ("learner", 1)
 """vLLM's name and number of the one adapter."""
+FREE_SHARE = 0.97
+"""The most of a GPU's free memory that an engine outside training takes."""
 CPU_BLOCK_SIZE = 32
 """The fewest tokens in a block of the KV cache that vLLM's attention on the CPU supports."""
 
@@ -143,6 +146,7 @@ class Engine:
         self._folder = folder
         self._turns = FairLock()
         self._adapter = adapter
+        self._keeps_backups = on_gpu and resources.sleep_mode and adapter is not None
         layers = models.swapped_layers(folder, model, adapter, on_gpu=on_gpu) if adapter else []
         # Names the adapter that the workers have: they find nothing at this path, and need not look.
         self._lora_request = LoRARequest(*ADAPTER, "swapped") if adapter else None
@@ -152,6 +156,11 @@ class Engine:
         if on_gpu:
             alone.acquire(timeout=resources.timeout)
         try:
+            share = resources.gpu_memory_utilization
+            if on_gpu and weight_sync is None and resources.tensor_parallel == 1:
+                # `Config.lone_engine` may count on memory that a program outside Ray holds.
+                free, total = torch.cuda.mem_get_info()
+                share = min(share, FREE_SHARE * free / total)
             self.llm = LLM(
                 model=folder,
                 tokenizer=tokenizer,
@@ -164,7 +173,7 @@ class Engine:
                 # Ray's workers would ask for as many GPUs again as this actor has.
                 distributed_executor_backend="uni" if resources.tensor_parallel == 1 else "mp",
                 async_scheduling=False if in_flight else None,
-                gpu_memory_utilization=resources.gpu_memory_utilization,
+                gpu_memory_utilization=share,
                 kv_cache_memory_bytes=None if on_gpu else round(resources.kv_cache_gib * 1024**3),
                 # Prompts share whole blocks of the KV cache only, and the CPU's default has 128 tokens.
                 block_size=None if on_gpu else CPU_BLOCK_SIZE,
@@ -324,7 +333,21 @@ class Engine:
         """Free the GPU's memory. The next weights replace those that the engine has, unless they are an adapter's: then
         it keeps its own in host memory. On a CPU vLLM frees nothing."""
         with self._turns:
+            if self._keeps_backups:
+                self.llm.collective_rpc(frozen_backups.before_sleep)
             self.llm.sleep(level=1 if self._adapter else 2)
+            if self._keeps_backups:
+                self.llm.collective_rpc(frozen_backups.after_sleep)
+
+    @contextmanager
+    def waking(self) -> Iterator[None]:
+        """Wakes the weights before the block and the KV cache after it, so that a load has the cache's room."""
+        with self._turns:
+            self.llm.wake_up(tags=["weights"])
+        try:
+            yield
+        finally:
+            self.wake_up()
 
     def wake_up(self) -> None:
         """Take the memory again; weights that were not kept must be loaded."""
@@ -345,6 +368,7 @@ class Engine:
 
     def weights_change(self) -> None:
         """Call before every way of replacing the weights."""
+        self.llm.collective_rpc(frozen_backups.forget_backups)
         self.llm.collective_rpc(name_loaders)
         self.llm.collective_rpc(unpack_experts)
 

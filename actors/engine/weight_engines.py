@@ -125,5 +125,5 @@ class WorkerExtension:
 
 
 _engine: Any
-for _backend, _engine in {"object_store": NcclEngine, "nccl": NcclEngine, "ipc": IpcEngine}.items():
+for _backend, _engine in {"auto": NcclEngine, "object_store": NcclEngine, "nccl": NcclEngine, "ipc": IpcEngine}.items():
     WeightTransferEngineFactory.register_engine(f"raft_{_backend}", _engine)

@@ -35,7 +35,7 @@ from vllm.distributed.weight_transfer.nccl_engine import NCCLTrainerInitInfo
 from vllm.utils.network_utils import get_open_port
 
 from actors.engine.weights import Checksum, full_tensors
-from actors.runtime.remote import Hung, failure, timeout_of, waited
+from actors.runtime.remote import Hung, failure, for_bytes, timeout_of, waited
 from raft_ray.config import Config, SyncBackend
 from raft_ray.distill.learner_memory import PACKED_BYTES
 
@@ -63,6 +63,7 @@ class WeightPush(WeightSource):
         self._config, self._model, self._rank, self._hold = config, model, rank, hold
         self._backend = config.sync.backend
         self._dtype = getattr(torch, config.model.dtype.value)
+        self._timeout = config.sync.timeout
         self._checksum = Checksum()
         self._declared: list[ParamMeta] = []
         self._trainer: Any = None
@@ -140,7 +141,7 @@ class WeightPush(WeightSource):
         return f"receiving weights of version {self.version}"
 
     def _call(self, doing: str, call: Callable[[int, Any], ray.ObjectRef]) -> None:
-        timeout, failed = self._config.sync.timeout, self.failed
+        timeout, failed = self._timeout, self.failed
         try:
             calls = {call(index, actor).future(): name for index, (name, actor) in enumerate(self.members.items())}
             done, late = wait(calls, timeout=timeout, return_when=FIRST_EXCEPTION)
@@ -163,6 +164,7 @@ class WeightPush(WeightSource):
         self._close()
         self.members, self.failed = members, Future()
         sizes = self.sizes()
+        self._timeout = for_bytes(self._config.sync.timeout, sum(sizes))
         size = max(min(PACKED_BYTES, sum(sizes)), *sizes)
         both: dict[str, Any] = {"rank": self._rank, "packed": True, "packed_buffer_size_bytes": size}
         if self._backend is SyncBackend.ipc:

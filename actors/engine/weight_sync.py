@@ -3,7 +3,7 @@
 ```
 learner, all ranks                        pipeline                     rollout actor
   Publisher.publish(v) ─> WeightVersion ─────> keeps the newest ─────> WeightReceiver
-    object_store   gather, ray.put                                       load_weights(weights)     pulls, between two
+    object_store   gather, ray.put in parts                               load_weights(weights)     pulls, between two
       hot            the adapter alone                                     batches (or tokens) of its own
     nccl, ipc      a rendezvous with all actors that are held            join, start_update, receive, finish_update
                    (`actors.engine.weight_push`)                           called by the learner's rank 0
@@ -15,8 +15,10 @@ the learner sent, by checksum, and every parameter was covered. Nothing here dec
 
 from __future__ import annotations
 
+import sys
 from collections import deque
-from collections.abc import Callable, Iterable, Mapping
+from collections.abc import Callable, Iterable, Iterator, Mapping
+from contextlib import nullcontext
 from dataclasses import dataclass, replace
 from typing import TYPE_CHECKING, Any
 
@@ -24,9 +26,10 @@ import ray
 
 from actors.engine.vllm_engine import Engine
 from actors.runtime.cluster import here
-from actors.runtime.remote import ActorLost
+from actors.runtime.remote import ActorLost, for_bytes
 from raft_ray.announce import announce
 from raft_ray.config import Config, SyncBackend, SyncConfig
+from raft_ray.distill.learner_memory import PACKED_BYTES
 from raft_ray.errors import RaftError
 from raft_ray.models.probe import Probe
 
@@ -42,7 +45,7 @@ class WeightVersion:
 
     version: int
     packed: Any = None
-    """The reference of its `PackedWeights` in Ray's object store; none where they were pushed, or are for nobody."""
+    """The reference of its first `PackedWeights` in Ray's object store. None if they were pushed, or are for nobody."""
     checksum: int = 0
     """Of all tensors in order; like `nbytes` known on rank 0 alone."""
     nbytes: int = 0
@@ -50,19 +53,37 @@ class WeightVersion:
     """With a run's first weights: what an engine that holds them must find likely."""
     base: WeightVersion | None = None
     """The original weights, where `packed` is an adapter of theirs (`sync.adapter=hot`)."""
+    further_parts: tuple[Any, ...] = ()
+    """The references that follow `packed`, if the weights fill more than one part."""
+
+    @property
+    def parts(self) -> list[Any]:
+        return [self.packed, *self.further_parts]
+
+    @property
+    def bytes_to_load(self) -> int:
+        """The bytes that a new engine takes up."""
+        return self.nbytes + (self.base.nbytes if self.base else 0)
 
 
-def pack(version: int, tensors: Iterable[tuple[str, torch.Tensor]], rank: int = 0) -> WeightVersion:
+def pack(
+    version: int, tensors: Iterable[tuple[str, torch.Tensor]], rank: int = 0, part_bytes: int = sys.maxsize
+) -> WeightVersion:
     """Put full (gathered) tensors under their names in the model, a tied tensor once, into Ray's object store. Other
-    ranks than 0 only take part in gathering them."""
-    from actors.engine.weights import Checksum, PackedWeights
+    ranks than 0 only take part in gathering them. The process holds one part of `part_bytes` at a time."""
+    from actors.engine.weights import Checksum, host_parts
 
     if rank:
         deque(tensors, maxlen=0)
         return WeightVersion(version)
     checksum = Checksum()
-    weights = PackedWeights.of(checksum.over(tensors))
-    return WeightVersion(version, ray.put(weights), checksum.value(), weights.nbytes)
+    refs = []
+    nbytes = 0
+    for part in host_parts(checksum.over(tensors), part_bytes):
+        refs.append(ray.put(part))
+        nbytes += part.nbytes
+        del part  # Before the next one is copied.
+    return WeightVersion(version, refs[0], checksum.value(), nbytes, further_parts=tuple(refs[1:]))
 
 
 class Publisher:
@@ -90,7 +111,7 @@ class Publisher:
         self._dtype = getattr(torch, config.model.dtype.value)
         self._base: WeightVersion | None = None
         self.push = None
-        if config.sync.backend is not SyncBackend.object_store:
+        if config.sync.backend in (SyncBackend.nccl, SyncBackend.ipc):
             # Imports vLLM.
             from actors.engine.weight_push import WeightPush
 
@@ -107,22 +128,34 @@ class Publisher:
         """Put what engines pull into the object store: the weights or, for `sync.adapter=hot`, the adapter and, once,
         what it stands on."""
         if not self._config.swaps_adapters:
-            return self.pack(version)
+            return self.pack(version, part_bytes=PACKED_BYTES)
         from actors.engine.weights import adapter_tensors
         from raft_ray.models.adapters import peft_names
 
-        self._base = self._base or self.pack(0, merge=False)
+        self._base = self._base or self.pack(0, merge=False, part_bytes=PACKED_BYTES)
         tensors = peft_names(self._model, dict(adapter_tensors(self._model, self._config.learner.zero_stage)))
         adapter = ((name, tensor.to(self._dtype)) for name, tensor in tensors.items())
         return replace(pack(version, adapter, self._rank), base=self._base)
 
-    def pack(self, version: int, *, merge: bool = True) -> WeightVersion:
-        """Put the whole weights into the object store: a run's first, and its last, which the export reads. `merge`:
-        with the adapter, if there is one."""
+    def pack(self, version: int, *, merge: bool = True, part_bytes: int = sys.maxsize) -> WeightVersion:
+        """Put the whole weights into the object store. `merge`: with the adapter, if there is one."""
+        return pack(version, self._tensors(merge=merge), self._rank, part_bytes)
+
+    def shards(self, version: int) -> Iterator[WeightVersion]:
+        """Yields the weights on rank 0 as one object for each file of the export. Each is gathered when it is asked
+        for, so the object store never holds the whole model. Other ranks yield nothing, but must iterate as well."""
+        from actors.engine.weights import host_parts
+
+        if self._rank:
+            deque(self._tensors(), maxlen=0)
+            return
+        for ref in map(ray.put, host_parts(self._tensors(), PACKED_BYTES, whole_layers=True)):
+            yield WeightVersion(version, ref)
+
+    def _tensors(self, *, merge: bool = True) -> Iterator[tuple[str, torch.Tensor]]:
         from actors.engine.weights import full_tensors
 
-        zero_stage = self._config.learner.zero_stage
-        return pack(version, full_tensors(self._model, zero_stage, dtype=self._dtype, merge=merge), self._rank)
+        return full_tensors(self._model, self._config.learner.zero_stage, dtype=self._dtype, merge=merge)
 
 
 class WeightReceiver:
@@ -156,11 +189,10 @@ class WeightReceiver:
         base = weights.base
         updates = [base, weights] if base and base.checksum != self._base else [weights]
         # Fetched before anything stops: generation goes on meanwhile, and what is lost costs nothing.
-        packed = ray.get([update.packed for update in updates], timeout=self._sync.timeout)
-        if self._asleep:
-            self._engine.wake_up()
-            self._asleep = False
-        with self._engine.paused():
+        packed = [ray.get(update.parts, timeout=for_bytes(self._sync.timeout, update.nbytes)) for update in updates]
+        waking = self._engine.waking() if self._asleep else nullcontext()
+        self._asleep = False
+        with waking, self._engine.paused():
             announce(self.name, "loading", weights.version)
             for update, tensors in zip(updates, packed, strict=True):
                 (self._swap_adapter if update.base else self._load_whole)(update, tensors)
@@ -176,15 +208,17 @@ class WeightReceiver:
             self._engine.sleep()
         self._asleep = True
 
-    def _load_whole(self, weights: WeightVersion, packed: PackedWeights) -> None:
+    def _load_whole(self, weights: WeightVersion, parts: list[PackedWeights]) -> None:
         self._base = None
         self.start_update()
-        for part in packed.split():
-            self.receive({"packed": part})
+        for packed in parts:
+            for part in packed.split():
+                self.receive({"packed": part})
         self.finish_update(weights.version, weights.checksum)
         self._base = weights.checksum
 
-    def _swap_adapter(self, weights: WeightVersion, packed: PackedWeights) -> None:
+    def _swap_adapter(self, weights: WeightVersion, parts: list[PackedWeights]) -> None:
+        (packed,) = parts
         self.version = None
         lacks = (
             "sync.adapter=hot: vLLM's model has no layer {} for the adapter; set sync.adapter=merged, or name others "

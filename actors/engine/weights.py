@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import warnings
 import zlib
 from collections.abc import Iterable, Iterator, Sequence
@@ -12,6 +13,7 @@ import torch
 
 from raft_ray.distill.learner_memory import PACKED_BYTES
 from raft_ray.models.adapters import adapter_parameters, base_parameters, merged, persistent_buffers
+from raft_ray.models.architectures import LAYER
 from raft_ray.models.quantised import dense, quantised_layers
 
 _BITS = {1: torch.uint8, 2: torch.int16, 4: torch.int32, 8: torch.int64}
@@ -73,14 +75,40 @@ class PackedWeights(list[tuple[str, torch.Tensor]]):
 
     def split(self, size: int = PACKED_BYTES) -> Iterator[PackedWeights]:
         """The same in parts of up to `size` bytes, or of one tensor."""
-        part, filled = PackedWeights(), 0
-        for name, tensor in self:
-            if part and filled + tensor.nbytes > size:
-                yield part
-                part, filled = PackedWeights(), 0
-            part.append((name, tensor))
-            filled += tensor.nbytes
-        yield part
+        return host_parts(self, size)
+
+
+def host_parts(
+    tensors: Iterable[tuple[str, torch.Tensor]], size: int, *, whole_layers: bool = False
+) -> Iterator[PackedWeights]:
+    """Copies tensors to host memory, and yields them in parts of at most `size` bytes. A larger tensor stands alone.
+
+    Copies from a GPU go into pinned memory, which PyTorch reuses once the caller has dropped the part.
+
+    Args:
+        whole_layers: a part ends only between two layers, so it may exceed `size` by one layer. Checkpoints of some
+            architectures join several tensors of a layer into one.
+    """
+    part = PackedWeights()
+    filled = 0
+    last_layer = None
+    for name, tensor in tensors:
+        layer = found[1] if whole_layers and (found := re.search(LAYER, name)) else name
+        if part and filled + tensor.nbytes > size and layer != last_layer:
+            _wait_for_copies()
+            yield part
+            part = PackedWeights()
+            filled = 0
+        part.append((name, tensor.detach().contiguous().to("cpu", non_blocking=True)))
+        filled += tensor.nbytes
+        last_layer = layer
+    _wait_for_copies()
+    yield part
+
+
+def _wait_for_copies() -> None:
+    if torch.cuda.is_initialized():
+        torch.cuda.current_stream().synchronize()
 
 
 def _unpacked(parts: Any) -> PackedWeights:

@@ -60,7 +60,7 @@ class EvalActor:
         )
         self.context = min(sources.model_context(folder, model), needed)
         several = self.config.eval.ifeval_samples > 1
-        self.engine = Engine(folder, model, self.config.rollout, context=self.context, own_seeds=several)
+        self.engine = Engine(folder, model, self.config.lone_engine, context=self.context, own_seeds=several)
         self.loaded = self.folder
         groups = groupby(sorted(self.token_limits, key=self._group_of), key=self._group_of)
         self.batches = [batch for _, group in groups for batch in equal_parts(list(group), self.config.eval.batch)]

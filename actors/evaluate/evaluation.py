@@ -194,7 +194,7 @@ class Evaluation:
     def answer(self) -> tuple[list[Pair] | None, dict[str, Answered]]:
         """Let every model answer, and fill in what its answers tell. Returns the base's general answers and, by model,
         the answers that judges read (none without judges)."""
-        rollout = self.config.rollout
+        rollout = self.config.lone_engine
         longest = max(self.asked.token_limits(self.config.eval).values())
         options, run_dir = sized_by(rollout), Path(self.config.run.dir).absolute()
         pairs, answered = None, {}

@@ -67,8 +67,8 @@ class ScoreActor:
         """Go on as the model in `folder`. Raises `ModelError` where the engine that made `probe` is another model."""
         # Before the next is loaded: two models need not fit at a time.
         self.model: Any = None
-        model: Any = sources.load_model(folder, self.config.model).eval()
-        self.model = model.to("cuda") if torch.cuda.is_available() else model
+        gpus = self.config.teacher.num_gpus if torch.cuda.is_available() else 0
+        self.model = sources.load_frozen(folder, self.config.model, gpus)
         if probe and (by := probe.difference(model_logprobs(self.model, probe.prompt, probe.answer))):
             raise ModelError(
                 f"{folder}: vLLM and transformers compute it differently, {by}, so its answers cannot be trusted; try "

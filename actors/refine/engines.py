@@ -66,6 +66,7 @@ def plan_pool(config: Config, name: str) -> PoolPlan:
     """The engines of a local model as the config describes them."""
     model, own = model_config(config, name), config.rollout
     if name == SELF:
+        own = config.refining_engine
         # `rollout.gpu_memory_utilization` may count on a GPU that other engines do not share.
         if own.num_gpus and (config.refine.actors > 1 or len(local_models(config.refine)) > 1):
             own = replace(own, gpu_memory_utilization=min(own.gpu_memory_utilization, USED * own.num_gpus))

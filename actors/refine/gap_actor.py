@@ -28,7 +28,7 @@ from raft_ray.config.references import shown
 from raft_ray.errors import DataError, RaftError
 from raft_ray.files import replacing, write_whole
 from raft_ray.hashing import text_hash
-from raft_ray.models import load_chat, load_model, model_context, settled, source
+from raft_ray.models import load_chat, load_frozen, model_context, settled, source
 from raft_ray.models.locations import model_identity
 from raft_ray.models.prompts import PromptEncoder, load_teacher_template
 from raft_ray.refine.gap import COLUMNS, GAP, VALUES, VALUES_SCHEMA, measure_rows, read_gap, summarise_gap
@@ -88,7 +88,7 @@ class GapActor:
             teacher_template=template,
             on_long_reference=config.teacher.on_long_reference,
         )
-        model: Any = load_model(folder, config.model).eval().to("cuda" if config.teacher.num_gpus > 0 else "cpu")
+        model = load_frozen(folder, config.model, config.teacher.num_gpus)
         head = Head.of(model).in_float32()
         self._score = partial(mean_log_likelihoods, model, tokens=config.teacher.tokens, head=head)
 

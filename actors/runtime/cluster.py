@@ -37,7 +37,7 @@ from raft_ray.errors import ConfigError, RaftError
 from raft_ray.files import home, not_linked, writing
 from raft_ray.hashing import text_hash
 from raft_ray.interrupts import interrupts
-from raft_ray.machine import cores, gpu_users
+from raft_ray.machine import GIB, cores, gpu_users, memory
 from raft_ray.user_cache import REUSE_VARIABLE
 
 _TMP = "RAFT_RAY_TMP"
@@ -46,20 +46,22 @@ _FOLDER = "RAFT_RAY_FOLDER"
 """Names the folder that the driver works in."""
 CONNECT = 30.0
 """Seconds to reach a cluster's port."""
+DEFAULT_STORE_SHARE = 0.3
+"""The share of the free memory that Ray gives its object store."""
 STARTS = 3
 """Of a local Ray, until it is up."""
 
 
 @contextmanager
-def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL) -> Iterator[None]:
+def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes: int = 0) -> Iterator[None]:
     """Ray for the time of the block. A local one is started and ended; a given one is joined and left; one that this
     process has joined already is used and kept. `others`: of what trains there, one at a time, beside `config`'s own.
     `scope`: what there must be room for. Raises `ConfigError` when the cluster lacks CPUs or GPUs for the roles, or any
-    node those of a process, naming what asks for how much."""
+    node those of a process, naming what asks for how much. `store_bytes`: the least size of a local object store."""
     ours = not ray.is_initialized()
     fork_server.start_for(config, *others)
     try:
-        claim = start(config, *others, scope=scope)
+        claim = start(config, *others, scope=scope, store_bytes=store_bytes)
     except BaseException:
         fork_server.stop()
         raise
@@ -86,7 +88,7 @@ def address_of(config: Config) -> str | None:
     return (os.environ.get("RAY_ADDRESS") or named) if named in (None, "auto") else named
 
 
-def start(config: Config, *others: Config, scope: Scope = Scope.ALL) -> PlacementGroup | None:
+def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes: int = 0) -> PlacementGroup | None:
     """Join or start Ray; see `cluster`. Returns what `take_room` does."""
     address = address_of(config)
     key = "run.ray_address" if address == config.run.ray_address else "RAY_ADDRESS"
@@ -138,7 +140,9 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL) -> Placemen
             logical = config.run.local_cpus or max(cores(), math.ceil(required_resources(trainings)[0]))
             with loopback(), fork_server.serving():
                 # The dashboard would take most of a GB, a dozen processes and a port.
-                _start_local(num_cpus=logical, include_dashboard=False, **common)
+                _start_local(
+                    num_cpus=logical, include_dashboard=False, object_store_memory=store_size(store_bytes), **common
+                )
             private_token()
     except (ConnectionError, RuntimeError, ValueError) as error:  # of other versions, or no address
         own = "for a Ray of this machine's own set run.ray_address=null, and unset RAY_ADDRESS"
@@ -149,6 +153,22 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL) -> Placemen
     finally:
         interrupts.install()
     return take_room(needs, shared=bool(address), grows=config.run.wait_for_nodes)
+
+
+def store_size(needed: int) -> int | None:
+    """Returns the bytes of a local object store that holds `needed`, or None if Ray's default is to be taken."""
+    _, free = memory()
+    default = DEFAULT_STORE_SHARE * free
+    if needed <= default or not os.path.isdir("/dev/shm"):
+        return None
+    possible = int(min(0.95 * shutil.disk_usage("/dev/shm").free, 0.8 * free))
+    if possible < needed:
+        print(
+            f"the object store needs {needed / GIB:.1f} GiB, and shared memory has room for {possible / GIB:.1f}, so "
+            "weights may spill to disk; free some memory, or enlarge /dev/shm (docker run --shm-size)",
+            file=sys.stderr,
+        )
+    return min(needed, possible) if possible > default else None
 
 
 def _start_local(**options: Any) -> None:
@@ -309,6 +329,18 @@ def use_threads(threads: int | None) -> None:
     import torch
 
     torch.set_num_threads(threads or cores())
+
+
+@contextmanager
+def starting_threads(threads: int | None) -> Iterator[None]:
+    """Lets torch compute with a third of the cores during the block, and as `use_threads` says after it.
+
+    Engine, teacher and learner start at the same time. With all cores each, their threads would spin while they wait
+    for one another's cores.
+    """
+    use_threads(threads or max(1, cores() // 3))
+    yield
+    use_threads(threads)
 
 
 def log_to_file(run_dir: Path, name: str) -> None:

@@ -7,20 +7,25 @@ import time
 from collections.abc import Callable, Iterator
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 import ray
 
 from actors.runtime.cluster import here, on_node
 from raft_ray.errors import ConfigError
+from raft_ray.machine import Machine, this_machine
 from raft_ray.runs.lock import LOCK
 
 NFS_DELAY = 60.0
 """Seconds for which NFS may hide a new file from other nodes."""
 
 
-def on_each_node(work: Callable[[], object], timeout: float) -> Iterator[tuple[int, int]]:
+def on_each_node(
+    work: Callable[[], object], timeout: float, results: list[Any] | None = None
+) -> Iterator[tuple[int, int]]:
     """Do `work` on the nodes with CPUs and on this one; yields how many are done, and of how many. A node that is lost
-    meanwhile counts as done. Raises what `work` raises, and Ray's error where none ends for `timeout` seconds."""
+    meanwhile counts as done. Raises what `work` raises, and Ray's error where none ends for `timeout` seconds.
+    The values that `work` returns are appended to `results`."""
     nodes = {node["NodeID"] for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU")}
     nodes.add(ray.get_runtime_context().get_node_id())
     task = ray.remote(num_cpus=0)(lambda: work())  # Ray takes no `partial`.
@@ -30,11 +35,25 @@ def on_each_node(work: Callable[[], object], timeout: float) -> Iterator[tuple[i
         ready, late = ray.wait(list(left), timeout=timeout)
         node = left.pop(call := (ready or late)[0])
         try:
-            ray.get(call, timeout=1)
+            value = ray.get(call, timeout=1)
+            if results is not None:
+                results.append(value)
         except ray.exceptions.RayError:
             if any(each["NodeID"] == node and each["Alive"] for each in ray.nodes()):
                 raise
     yield len(nodes), len(nodes)
+
+
+def cluster_machine() -> Machine:
+    """Returns the cluster as one machine, with the memory of all nodes and every GPU as large as the largest.
+
+    Ray decides where a role runs, so a plan for this machine refuses only a run that fits in no placement.
+    """
+    machines: list[Machine] = []
+    for _ in on_each_node(this_machine, 600, machines):
+        pass
+    gpus = [size for machine in machines for size in machine.gpus]
+    return Machine(sum(machine.memory for machine in machines), [max(gpus) for _ in gpus])
 
 
 def check_shared(run_dir: Path) -> None:

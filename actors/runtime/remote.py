@@ -30,7 +30,9 @@ from raft_ray.config import Config
 from raft_ray.errors import RaftError
 
 FETCH = 600.0
-"""Seconds to fetch an object that another process has put into the store."""
+"""Seconds to fetch an object of bounded size, such as a part of the weights, from the store."""
+BYTES_PER_LIMIT = 8 * 2**30
+"""A time limit for moving weights or checkpoints holds for this many bytes, and grows in proportion above them."""
 FACTOR = 10.0
 FLOOR = 60.0
 """Seconds that every call may take: a busy machine, a page fault, a pause of the garbage collector."""
@@ -79,6 +81,11 @@ class Timeout(float):
 def timeout_of(config: Config, section: str) -> Timeout:
     """The key `timeout` of a section, such as `rollout`."""
     return Timeout(getattr(config, section).timeout, f"{section}.timeout")
+
+
+def for_bytes(seconds: float, nbytes: int) -> float:
+    """Returns the time limit for moving `nbytes`, where `seconds` is the limit for up to `BYTES_PER_LIMIT`."""
+    return seconds * max(1.0, nbytes / BYTES_PER_LIMIT)
 
 
 def waited(timeout: float) -> str:

@@ -63,6 +63,8 @@ class Watch:
         """What was killed since it did not answer, for the message of a training that fails."""
         self._pipeline, self._bars, self._phase = pipeline, bars, phase
         self._limit = self._patience = min(limit, SILENCE)
+        self.step = 0
+        """The most steps that the training was seen to have done."""
         self._controller: Any = None
         self._evaluating: dict[str, int] | None = None
         self._told: Counter[int] = Counter()
@@ -75,7 +77,7 @@ class Watch:
     @contextmanager
     def going_on(self) -> Iterator[None]:
         """Watches from threads of its own during the block."""
-        with repeated(self._look, 0.4, "watch"), repeated(self._look_at_controller, 0.4, "watch-controller"):
+        with repeated(self._look, 0.4, "watch"), repeated(self._look_at_controller, 5.0, "watch-controller"):
             yield
         if interrupts.received is None:
             self._draw(across_restarts(self._pipeline.progress.remote, SILENCE))
@@ -145,6 +147,7 @@ class Watch:
             self._bars.console.print(f"[yellow]{plain(self._phase)}:[/] {plain(text)}", highlight=False)
         self._told[progress["pid"]] = len(progress["notices"])
         if progress["step"] is not None:
+            self.step = max(self.step, progress["step"])
             self._bars.update(self._phase, progress["step"], progress["steps"], _note(progress["last"]))
         before, going, phase = self._evaluating, progress.get("evaluating"), f"{self._phase}: evaluation"
         if (before or {}).get("step") != (going or {}).get("step"):  # Their ends mostly lie between two looks.

@@ -12,7 +12,7 @@ from raft_ray import models
 from raft_ray.auto.choices import Chooser
 from raft_ray.auto.input_profile import InputProfile
 from raft_ray.checks import gpus_needed, stage2
-from raft_ray.config import Config, Dtype, LoraBase, TeacherPlace, settings
+from raft_ray.config import Config, Dtype, LoraBase, SyncAdapter, SyncBackend, TeacherPlace, settings
 from raft_ray.config.conflicts import conflicts
 from raft_ray.distill.memory import check_memory
 from raft_ray.distill.student import training_dtype
@@ -27,7 +27,14 @@ MAX_LEARNERS = 8
 Placement = tuple[str, dict[str, Any]]
 
 _LORA = {"learner.lora.rank": 16}
-_ON_GPU = {"learner.zero_stage": 2, "learner.gradient_checkpointing": True, "eval.batch": 256}
+_ON_GPU: dict[str, Any] = {
+    "learner.zero_stage": 2,
+    "learner.gradient_checkpointing": True,
+    "sync.backend": SyncBackend.auto,
+    "sync.adapter": SyncAdapter.auto,
+    "refine.batch": 256,
+    "eval.batch": 256,
+}
 _SHORT_EVALUATION = {"eval.ifeval_rows": 100, "eval.ifeval_max_new_tokens": 192, "eval.general_max_new_tokens": 128}
 
 

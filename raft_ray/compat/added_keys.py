@@ -27,3 +27,10 @@ CHANGED_AFTER_FORMAT_1 = (
 )
 """Keys whose default, or value in a preset, has changed. A run that began in format 1 keeps its own values when it is
 resumed by the preset's name, unless an override names the key."""
+
+CHANGED_IN_GPU_PRESETS: dict[str, tuple[Any, Any]] = {
+    "refine.batch": (64, 256),
+    "sync.adapter": ("merged", "auto"),
+    "sync.backend": ("object_store", "auto"),
+}
+"""The earlier and the present value of each key. A run that began with the earlier one keeps it in the same way."""

@@ -59,6 +59,7 @@ MOVED = {
     "raft_ray.preflight.target_of": "raft_ray.config:Config.target",
     "raft_ray.prompts.EncodedRow": "raft_ray.models.prompts:EncodedRow",
     "raft_ray.step.train_step": "raft_ray.distill.step:train_step",
+    "actors.run.trained": "actors.stage2:train_method",
     "actors.engine.Engine": "actors.engine.vllm_engine:Engine",
     "actors.refine_engine.RefineEngine": "actors.refine.engines:RefineEngine",
     "actors.rollout.RolloutActor": "actors.distill.rollout:RolloutActor",

@@ -25,7 +25,6 @@ def doubtful_settings(config: Config) -> Iterator[str]:
             yield f"{key}={temperature:g}: vLLM samples at {LOWEST_TEMPERATURE} instead; 0 takes the likeliest token"
     for role, used, key in (
         ("learner", 1, "num_workers"),
-        ("teacher", 1, "actors"),
         ("rollout", config.rollout.tensor_parallel, "tensor_parallel"),
     ):
         if (gpus := getattr(config, role).num_gpus) > used:

@@ -9,7 +9,7 @@ Lengths are tokens, times are seconds, memory is GiB, unless a key says otherwis
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
 from raft_ray.compat.old_sections import add_old_spellings
@@ -134,6 +134,30 @@ class Config:
     def shares_gpus(self) -> bool:
         """These engines are on GPUs with processes of other roles."""
         return self.uses_engines and 0 < self.rollout.num_gpus < 1
+
+    @property
+    def lone_engine(self) -> RolloutConfig:
+        """The resources of an engine that runs while no other role does, as in stage 1 and the evaluation. It has the
+        shares of the GPU that teacher and learner have during training as well."""
+        rollout = self.rollout
+        share = min(1.0, round(rollout.num_gpus + self.teacher.num_gpus + self.learner.num_gpus, 4))
+        if not 0 < rollout.num_gpus < share:
+            return rollout
+        memory = max(rollout.gpu_memory_utilization, share * RolloutConfig.gpu_memory_utilization)
+        return replace(rollout, num_gpus=share, gpu_memory_utilization=memory)
+
+    @property
+    def refining_engine(self) -> RolloutConfig:
+        """The resources of each engine of the original model in stage 1."""
+        refine = self.refine
+        has_others = any(model.path is not None for name, model in refine.models.items() if name in refine.roles)
+        return self.rollout if refine.actors > 1 or has_others else self.lone_engine
+
+    @property
+    def places_learners_first(self) -> bool:
+        """Engines and teachers start once the learners have their places. They would otherwise leave no GPU that a
+        learner fits on, or scatter the learners over the nodes."""
+        return self.learner.num_gpus > 0 or self.learner.num_workers > 1
 
     @property
     def beside_learners(self) -> int:

@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterator, Mapping
+from dataclasses import replace
 from operator import attrgetter
 
 from raft_ray.config import (
@@ -33,6 +34,7 @@ _GIVEN = "where trajectories are given (distill.off_policy, distill.rehearsal.ki
 
 def conflicts(config: Config) -> Iterator[str]:
     """The messages that `config` earns."""
+    config = replace(config, sync=config.sync.fallback)  # `auto` chooses only what the other keys allow.
     for table in (_evaluations, _data, _learners, _adapters, _answers, _engines):
         for message in (message for message, earned in table(config).items() if earned):
             if "$reset" in message:

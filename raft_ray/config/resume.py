@@ -14,7 +14,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
-from raft_ray.compat.added_keys import ADDED_KEYS, CHANGED_AFTER_FORMAT_1
+from raft_ray.compat.added_keys import ADDED_KEYS, CHANGED_AFTER_FORMAT_1, CHANGED_IN_GPU_PRESETS
 from raft_ray.compat.formats import originals
 from raft_ray.compat.old_models import EMBEDDED
 from raft_ray.config import DEFAULT_MODEL, Config, Keep, Schedule, settings
@@ -106,6 +106,9 @@ def keep_earlier_values(config: Config, overrides: list[str]) -> None:
     for key, earlier in ADDED_KEYS.items():
         value_of = attrgetter(key)
         if value_of(saved) == earlier and value_of(config) == value_of(Config()):
+            kept.append(key)
+    for key, values in CHANGED_IN_GPU_PRESETS.items():
+        if (attrgetter(key)(saved), attrgetter(key)(config)) == values:
             kept.append(key)
     if originals(folder, 1).exists():
         kept += CHANGED_AFTER_FORMAT_1

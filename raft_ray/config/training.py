@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from enum import StrEnum
 
 from raft_ray.config.kinds import (
@@ -105,6 +105,9 @@ class SyncBackend(StrEnum):
     ipc = "ipc"
     """vLLM's CUDA IPC: every engine shares a GPU, and so its memory, with a learner. For one node: on several, Ray
     may place an engine where no learner is."""
+    auto = "auto"
+    """`ipc` on a shared GPU and `nccl` across GPUs, if the other keys allow it, and else the object store. A training
+    that fails at its first syncs says so, and starts again with the object store."""
 
 
 class SyncAdapter(StrEnum):
@@ -115,6 +118,9 @@ class SyncAdapter(StrEnum):
     hot = "hot"
     """A and B alone, which vLLM swaps in place; W comes once. Less data (at rank 16 under 4%), but slower tokens: on
     the CPU an engine of 135M parameters read prompts ten times slower. Object store only, no DoRA."""
+    auto = "auto"
+    """`hot` for engines on GPUs, if the other keys allow it, and else `merged`. It falls back as `sync.backend=auto`
+    does."""
 
 
 @dataclass
@@ -145,7 +151,7 @@ class RolloutConfig:
     """KV cache of a CPU engine."""
     gpu_memory_utilization: PositiveFraction = 0.85
     """Share of a GPU's memory that vLLM takes for weights and KV cache, whatever `num_gpus` says; less where engines
-    of stage 1 share one."""
+    of stage 1 share one. An engine that runs alone, in stage 1 or the evaluation, also gets the other roles' shares."""
     sleep_mode: bool = False
     """Engines and learners take turns on the GPUs that they share: while one role works, the other's memory is free,
     and what it needs later lies in host memory. On a CPU they take turns as well, which saves nothing."""
@@ -181,6 +187,7 @@ class TeacherConfig:
     """Tokens per forward pass (padded)."""
     num_cpus: ResourceUnits = 1.0
     num_gpus: ResourceUnits = 0.0
+    """GPUs of each teacher. With 2 or more, its layers are spread over that many GPUs of one node."""
     threads: PositiveInt | None = None
     timeout: PositiveFloat = 600.0
     """Longest wait for the scoring of one rollout batch, and for the model's start; in an evaluation also for a
@@ -281,7 +288,8 @@ class LearnerConfig:
     checkpoint_grace: NonNegativeFloat = 120.0
     """Seconds that Ctrl-C or SIGTERM waits for a checkpoint, if finished steps have none yet; 0 is off. It
     needs a living Ray, so send SIGTERM to the driver alone. `ray job stop` kills the driver after the job's
-    RAY_JOB_STOP_WAIT_TIME_S: 3 by default, an hour with cluster/submit.sh."""
+    RAY_JOB_STOP_WAIT_TIME_S: 3 by default, an hour with cluster/submit.sh. For a checkpoint above 8 GiB, the wait
+    grows in proportion."""
     keep: PositiveInt = 2
     """Checkpoints kept: the last ones."""
     max_restarts: NonNegativeInt = 2
@@ -311,4 +319,13 @@ class SyncConfig:
     adapter: SyncAdapter = SyncAdapter.merged
     """What of a LoRA adapter (`learner.lora`) the rollout actors are given."""
     timeout: PositiveFloat = 300.0
-    """Longest wait for an engine that takes up weights."""
+    """Longest wait for an engine that takes up weights. Above 8 GiB of weights it grows in proportion."""
+
+    @property
+    def fallback(self) -> SyncConfig:
+        """This section with each `auto` replaced by the way that works on every machine."""
+        return replace(
+            self,
+            backend=SyncBackend.object_store if self.backend is SyncBackend.auto else self.backend,
+            adapter=SyncAdapter.merged if self.adapter is SyncAdapter.auto else self.adapter,
+        )

@@ -2,7 +2,7 @@
 
 ```
 one process takes               learner rank       teacher       rollout engine
-  weights                       ZeRO 3 shards      whole         whole, or 1 / tensor_parallel
+  weights                       ZeRO 3 shards      1 / num_gpus  whole, or 1 / tensor_parallel
   gradients, optimizer          by ZeRO stage      -             -
   activations (an estimate)     a micro-batch      teacher.tokens  -
   KV cache                      -                  -             kv_cache_gib, or what its share of a GPU leaves
@@ -30,6 +30,7 @@ import torch
 
 from raft_ray import models
 from raft_ray.config import Balance, Config, Dtype, Graphs, Offload, Optimizer, SyncBackend
+from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.learner_memory import PACKED_BYTES, LearnerBytes, learner_bytes
 from raft_ray.distill.live_memory import HostTensors, LiveTensors, scoring_bytes, training_bytes
@@ -157,7 +158,9 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
         training = max(training, scoring)
     needs = {
         "learner": _learner(config, held, training),
-        "teacher": Need("teacher", _weights(other), process=_process(config.teacher.num_gpus), activations=scoring),
+        "teacher": Need(
+            "teacher", _teacher_weights(config, other), process=_process(config.teacher.num_gpus), activations=scoring
+        ),
         "rollout": _rollout(config, served, machine),
     }
     on_host = Need(
@@ -168,7 +171,7 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
         activations=waiting,
         computes=False,
     )
-    plan = Plan(total, trained, _devices(config, needs, on_host, machine, total))
+    plan = Plan(total, trained, _devices(config, needs, on_host, machine, total, passes))
     if peaks := lines.get("learner"):
         (few, small), (many, large) = peaks[-2:]
         plan = replace(plan, bytes_per_token=(large - small) / (many - few))
@@ -182,8 +185,33 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
     return plan
 
 
+def stored_weight_bytes(config: Config, parameters: int) -> int:
+    """Returns the bytes of weights that Ray's object store holds at once during a training.
+
+    Engines pull one version while the learners put the next. If later versions are pushed, or are adapters, the store
+    holds the first version alone. `auto` counts as two versions, since it may fall back to the object store.
+    """
+    if not config.uses_engines:
+        return 0
+    is_pushed = config.samples and config.sync.backend in (SyncBackend.nccl, SyncBackend.ipc)
+    versions = 1 if is_pushed or config.swaps_adapters else 2
+    return versions * parameters * training_dtype(config).itemsize
+
+
+def object_store_bytes(config: Config, folder: str) -> int:
+    """Returns the size of an object store that spills nothing: the weights, and two parts for samples or the export."""
+    parameters = models.empty_model(folder, config.model).num_parameters()
+    return stored_weight_bytes(config, parameters) + 2 * PACKED_BYTES
+
+
+def checkpoint_bytes(config: Config, folder: str) -> int:
+    """Returns about how large a checkpoint is: the trained weights, their float32 masters, and two moments."""
+    trained = student(config, folder, settles=False).num_parameters(only_trainable=True)
+    return int(trained * (training_dtype(config).itemsize + 12))
+
+
 def _check_cache(config: Config, need: Need, device: str, capacity: int) -> None:
-    """Refuse an engine whose weights fill its share. Stage 1 and the evaluation have the same as rollouts."""
+    """Refuse an engine whose weights fill its share."""
     if need.role == "rollout engine" and need.weights and not need.kv_cache:
         raise ConfigError(
             f"rollout.gpu_memory_utilization={config.rollout.gpu_memory_utilization:g}: the rollout engine's weights "
@@ -209,15 +237,16 @@ def check_memory(config: Config, folder: str, teacher: str, machine: Machine) ->
         )
     generates = config.eval.enabled or config.keeps_answers or "self" in config.refine.roles
     if generates and not config.uses_engines and config.rollout.num_gpus and machine.gpus:
-        _check_cache(
-            config, _rollout(config, models.empty_model(folder, config.model), machine), "GPU 0", machine.gpus[0]
-        )
+        alone = replace(config, rollout=config.lone_engine)
+        need = _rollout(alone, models.empty_model(folder, config.model), machine)
+        _check_cache(alone, need, "GPU 0", machine.gpus[0])
     scores = config.eval.enabled or (config.refine.enabled and config.refine.gap)
     on_gpu = scores and config.teacher.num_gpus and machine.gpus
-    if on_gpu and (whole := _weights(models.empty_model(folder, config.model))) > max(machine.gpus):
+    if on_gpu and (whole := _teacher_weights(config, models.empty_model(folder, config.model))) > max(machine.gpus):
         raise ConfigError(
             f"model.path={config.model.path}: gap and evaluation hold its {_gib(whole)} GiB on one GPU, which has "
-            f"{_gib(max(machine.gpus))}; set teacher.num_gpus=0, or refine.gap=false eval.enabled=false"
+            f"{_gib(max(machine.gpus))}; set teacher.num_gpus=0, or refine.gap=false eval.enabled=false, or spread "
+            "it over more GPUs with a higher teacher.num_gpus"
         )
 
 
@@ -258,7 +287,7 @@ def _pushed(config: Config, model: Any) -> int:
     """Bytes that are on their way from a learner to engines at once: of two parts by NCCL, of one by IPC."""
     if not config.samples:  # What evaluates comes by the object store.
         return 0
-    parts = {SyncBackend.nccl: 2, SyncBackend.ipc: 1}.get(config.sync.backend, 0)
+    parts = {SyncBackend.nccl: 2, SyncBackend.ipc: 1}.get(fastest_sync(config).backend, 0)
     sizes = [parameter.numel() * training_dtype(config).itemsize for parameter in model.parameters()]
     return min(parts * max(PACKED_BYTES, *sizes), sum(sizes))  # No tensor is cut.
 
@@ -333,7 +362,14 @@ def _weights(model: Any) -> int:
     return sum(parameter.nbytes for parameter in model.parameters())
 
 
-def _devices(config: Config, needs: dict[str, Need], on_host: Need, machine: Machine, total: int) -> list[Device]:
+def _teacher_weights(config: Config, model: Any) -> int:
+    """Returns the bytes of weights on each of a teacher's devices."""
+    return _weights(model) // max(1, int(config.teacher.num_gpus))
+
+
+def _devices(
+    config: Config, needs: dict[str, Need], on_host: Need, machine: Machine, total: int, passes: bool
+) -> list[Device]:
     """Every process where it runs: in the machine's memory, or on the first GPU with room for its share. `on_host`:
     what a learner on a GPU takes of the machine's memory."""
     asked = [("learner", config.learner.num_workers, config.learner.num_gpus)]
@@ -352,7 +388,10 @@ def _devices(config: Config, needs: dict[str, Need], on_host: Need, machine: Mac
             for at in take_gpus(free, share):
                 gpus[at].append(needs[role])
     if config.uses_engines:
-        memory.append(Need("object store", total * training_dtype(config).itemsize))
+        # A second version that finds no room spills to disk, which is slow but is no reason to refuse the run.
+        version = total * training_dtype(config).itemsize
+        second = stored_weight_bytes(config, total) - version if passes else 0
+        memory.append(Need("object store", version, buffers=second))
     sizes = dict(enumerate(machine.gpus))
     devices = [Device(f"GPU {at}", sizes.get(at), on_it) for at, on_it in gpus.items()]
     return [*devices, Device("memory", machine.memory, memory)]
@@ -398,6 +437,8 @@ def _fix(config: Config, need: Need, device: Device) -> str:
         elif on_gpu:
             keys.append(f"more learner.num_workers than {learner.num_workers}")
         return f"set {' or '.join(keys) or 'a smaller model.path'}"
+    if need.role == "teacher" and on_gpu and need.count == 1:
+        return f"spread it over more GPUs with teacher.num_gpus={int(config.teacher.num_gpus) + 1}"
     if need.role == "teacher":
         return "lower teacher.actors" if need.count > 1 else "set another teacher.path"
     return f"set {_HALF if config.model.dtype is Dtype.float32 else 'distill.method=sft'}"

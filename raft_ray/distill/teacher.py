@@ -19,7 +19,7 @@ from raft_ray.config import Config
 from raft_ray.distill.head_products import CHUNK_SIZE
 from raft_ray.distill.order import SampleId
 from raft_ray.models.head import Head, Pair, micro_batches
-from raft_ray.models.prefix_tree import enable_prefix_trees, predicting_hidden, tree_depth, tree_groups
+from raft_ray.models.prefix_tree import predicting_hidden, tree_depth, tree_groups
 from raft_ray.models.prompts import EncodedRow, row_in_epoch
 
 PADDING = 256
@@ -31,10 +31,8 @@ TopK = tuple[np.ndarray, np.ndarray, float]
 
 def load_teacher(config: Config, folder: str, *, on_gpu: bool) -> Any:
     """Returns the frozen model in `folder`, ready to score on its device. Raises `ModelError`."""
-    model: Any = models.load_model(folder, config.model)
-    if config.learner.share_prompt is not False:
-        enable_prefix_trees(model, on_gpu=on_gpu)
-    return model.to("cuda" if on_gpu else "cpu").eval().requires_grad_(False)
+    gpus = 1 if config.learners_score else max(1, config.teacher.num_gpus)
+    return models.load_frozen(folder, config.model, gpus * on_gpu, trees=config.learner.share_prompt is not False)
 
 
 def teacher_prompt(table: Mapping[int, EncodedRow], sample: SampleId, config: Config) -> list[int]:

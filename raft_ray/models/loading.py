@@ -144,16 +144,17 @@ def load_model(
     *,
     dropout: bool | None = None,
     base: LoraBase = LoraBase.full,
+    checked: bool = True,
 ) -> PreTrainedModel:
     """The causal language model on the CPU, in `dtype` (default: `model.dtype`). What comes back computes what the run
     assumes: every tensor is the checkpoint's, rotary factors are those of `model.context` for every row, attention
     leaves nothing out, and `Head` makes its logits. `dropout`: of a model that is trained: whether it keeps what its
     config drops at random; all else must be the same each time. `base`: how its linear layers are held; quantised ones
-    are on the GPU, if there is one. Only from safetensors, unless `model.allow_pickle`. Raises `ModelError`."""
+    are on the GPU, if there is one. Only from safetensors, unless `model.allow_pickle`. `checked`: false leaves
+    `check_model` to the caller. Raises `ModelError`."""
     import torch
 
     from raft_ray.models import quantised
-    from raft_ray.models.head import check_head
 
     dtype = dtype if dtype is not None else getattr(torch, config.dtype.value)
     # cuDNN's attention plans anew for every shape, and most batches have a new one.
@@ -164,10 +165,48 @@ def load_model(
     quantised.check_reads(model)
     with _foreign(folder, "its forward pass failed"):
         load_checks.settle_attention(model)
+    if checked:
+        check_model(model, folder, dropout)
+    return model
+
+
+def check_model(model: Any, folder: str, dropout: bool | None = None) -> None:
+    """Checks by forward passes, on the model's device, that it computes what the run assumes. The random state is left
+    as it was. The arguments are those of `load_model`. Raises `ModelError`."""
+    import torch
+
+    from raft_ray.models.head import check_head
+
+    gpus = [model.device] if model.device.type == "cuda" else []
+    with _foreign(folder, "its forward pass failed"), torch.random.fork_rng(gpus):
         check_head(model)
         load_checks.check_causal(model)
         if dropout is not None:
             load_checks.check_repeatable(model, dropout)
+
+
+def load_frozen(folder: str, config: ModelConfig, num_gpus: float, *, trees: bool = False) -> Any:
+    """Returns a model that only scores, on the devices of a role with `num_gpus`, and checked there.
+
+    Args:
+        trees: let a model on a single device read prefix trees, if that is exact.
+
+    Raises:
+        ModelError: as `load_model` does.
+    """
+    from raft_ray.models.devices import place_model, role_devices
+    from raft_ray.models.prefix_tree import enable_prefix_trees
+
+    devices = role_devices(num_gpus)
+    model: Any = load_model(folder, config, checked=not num_gpus)
+    if trees and len(devices) == 1:
+        enable_prefix_trees(model, on_gpu=num_gpus > 0)
+    place_model(model.eval().requires_grad_(False), devices)
+    if num_gpus:
+        try:
+            check_model(model, folder)
+        except ModelError:  # A GPU's kernels may add up in another order each time, so the CPU has the last word.
+            load_model(folder, config)
     return model
 
 
@@ -274,16 +313,19 @@ def check_trainable(folder: str, config: ModelConfig, *, engines: bool = False) 
         )
 
 
-def checkpoint_tensors(folder: str, config: ModelConfig, state: dict[str, torch.Tensor]) -> dict[str, torch.Tensor]:
+def checkpoint_tensors(
+    folder: str, config: ModelConfig, state: dict[str, torch.Tensor], *, with_others: bool = True
+) -> dict[str, torch.Tensor]:
     """A model's tensors under the names and in the form in which checkpoints of its architecture hold them, and beside
     them, as they are, those of the original that transformers passes over. transformers packs the experts of a layer
     into one tensor when it loads them, for instance. `folder`: of the original model. `state`: by their names in the
-    model, `named_parameters` and persistent buffers."""
+    model, `named_parameters` and persistent buffers. `with_others`: false leaves the original's tensors out."""
     from transformers.core_model_loading import revert_weight_conversion
 
     # A checkpoint tells more of its form than its architecture.
     model = _from_checkpoint(folder := locations.base_folder(folder), config, device_map="meta")
-    others = passed_over(files := weights_folder(folder, config), model)
+    files = weights_folder(folder, config)
+    others = passed_over(files, model) if with_others else {}
     stored = as_stored(files, model.config.get_text_config(), revert_weight_conversion(model, state))
     # Copies of parts: safetensors wants memory of its own for each tensor.
     return others | {

@@ -16,6 +16,7 @@ import transformers as hf
 from safetensors.torch import load_file, save_file
 
 from actors.distill import model_export
+from actors.engine.weight_sync import WeightVersion
 from actors.engine.weights import full_tensors
 from raft_ray import models
 from raft_ray.compare.derived import derive_folder, interpolate
@@ -115,7 +116,7 @@ def test_a_published_model_comes_out_as_it_went_in_also_of_a_second_training(
             parameter.data *= 1 if re.search("vis|multi_modal", name) else 1.1
         state = dict(full_tensors(model, 0))
         record = SimpleNamespace(write=lambda _: None)
-        model_export.export_model._function(FLOAT32, str(base), SimpleNamespace(packed=state), str(tuned), record, None)
+        model_export.export_model._function(FLOAT32, str(base), WeightVersion(1, state), str(tuned), record, None)
 
         assert shapes(tuned) == shapes(published)
         said, was = (json.loads((folder / "config.json").read_text()) for folder in (tuned, published))

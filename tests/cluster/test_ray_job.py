@@ -46,11 +46,12 @@ def run_dir(tmp_path_factory: pytest.TempPathFactory) -> Path:
 
 @pytest.fixture(scope="module")
 def jobs(head: Head, run_dir: Path, hub_model: str) -> dict[str, CompletedProcess[str]]:
-    """What three jobs that run side by side have come to."""
+    """What four jobs that run side by side have come to."""
     arguments = {
         "good": [f"model.path={hub_model}", "--run-dir", str(run_dir)],
         "bad config": ["learner.lrr=1"],
         "too large": ["rollout.actors=40", "--run-dir", f"{run_dir}-too-large"],
+        "no memory": ["rollout.kv_cache_gib=100000", "--run-dir", f"{run_dir}-no-memory"],
     }
     with ThreadPoolExecutor() as pool:
         submitted = {
@@ -88,6 +89,11 @@ def test_too_few_cpus_on_the_cluster_end_the_run_before_it_starts(jobs: dict[str
     assert result.returncode != 0
     assert "the roles ask for 43 CPUs" in result.stdout
     assert "the cluster has 8" in result.stdout
+
+
+def test_a_run_that_exceeds_the_memory_of_the_cluster_is_refused(jobs):
+    assert jobs["no memory"].returncode != 0
+    assert "the rollout engine does not fit" in jobs["no memory"].stdout
 
 
 @pytest.mark.usefixtures("jobs")  # After which the cluster takes jobs.

@@ -111,7 +111,7 @@ def life(arguments: dict[str, Any]) -> None:
 
     config, out, stop = arguments["config"], Path(arguments["out"]), arguments["stop"]
     rank, ranks = ray.train.get_context().get_world_rank(), ray.train.get_context().get_world_size()
-    run = {"order": ORDER, "trained": SimpleNamespace(rows="digest of the rows"), "settings": {}}
+    run = {"order": ORDER, "trained": SimpleNamespace(rows="digest of the rows"), "settings": {}, "checkpoint_bytes": 0}
     task: Any = SimpleNamespace(config=config, storage=arguments["storage"], start=arguments["start"], **run)
     checkpoints = Checkpoints(task, KEY)
     engine = make_engine(config, arguments["folder"], universal=checkpoints.universal)
@@ -199,16 +199,16 @@ def dies_in_the_upload(engine: Any, step: int, rank: int, mark: Path) -> None:
     """Rank 1 uploads a piece of step 2's checkpoint and is killed, once."""
     if step != 1 or rank != 1 or mark.exists():
         return
-    from ray.train.v2._internal.execution.storage import StorageContext
+    from actors.distill.checkpoint_uploads import CheckpointUploads
 
-    def cut_off(context: StorageContext, checkpoint: Any, name: str) -> None:
-        target = Path(context.build_checkpoint_path_from_name(name)) / "state"
+    def cut_off(uploads: Any, checkpoint: Any, name: str) -> None:
+        target = uploads._mounted / name / "state"
         target.mkdir(parents=True, exist_ok=True)
         (target / "zero_pp_rank_1_mp_rank_00_optim_states.pt").write_bytes(b"half")
         mark.write_text(checkpoint.path)
         os.kill(os.getpid(), signal.SIGKILL)
 
-    StorageContext.persist_current_checkpoint = cut_off  # type: ignore[method-assign, assignment]
+    CheckpointUploads._move = cut_off
 
 
 def test_a_rank_killed_in_the_middle_of_a_checkpoint_goes_on_from_the_one_before(

@@ -42,8 +42,11 @@ BELOW: dict[str, str] = {
 }
 CLUSTER: dict[str, str] = {
     # Of actors; each may import all of raft_ray but the command line.
-    "run": "refine distill evaluate engine runtime",
-    "compare": "run refine distill evaluate engine runtime",
+    "self_test": "run distill runtime",
+    "run": "stage2 refine distill evaluate engine runtime",
+    "stage2": "training_rows distill evaluate runtime",
+    "training_rows": "refine distill runtime",
+    "compare": "run stage2 refine distill evaluate engine runtime",
     "evaluate": "refine engine runtime",
     "refine": "engine runtime",
     "distill": "engine runtime",

@@ -13,7 +13,7 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from actors import compare, run
+from actors import compare, run, stage2, training_rows
 from actors.distill.learner_task import LearnerTask
 from actors.run import running
 from actors.runtime.progress import Bars
@@ -115,7 +115,7 @@ def test_so_does_one_that_its_checkpoint_refuses(config: Config, monkeypatch: py
 
     with_cluster(monkeypatch)
     with_pipeline(monkeypatch, refuse)
-    monkeypatch.setattr(run, "check_resumable", refuse)
+    monkeypatch.setattr(stage2, "check_resumable", refuse)
     folders = [Path(config.run.dir), Path(config.run.dir, place)]
     folders[1].mkdir(parents=True)
     for folder in folders:
@@ -123,7 +123,7 @@ def test_so_does_one_that_its_checkpoint_refuses(config: Config, monkeypatch: py
     epochs = config.learner.epochs
     config.run.resume, config.learner.epochs = True, epochs + 2
     with pytest.raises(ResumeError), running(config, prepared(config)) as (bars, root):
-        run.trained(config, prepared(config), RowTable(), bars, root, Path(place))
+        stage2.train_method(config, prepared(config), RowTable(), bars, root, Path(place))
     assert [settings.load(str(folder)).learner.epochs for folder in folders] == [epochs, epochs]
 
 
@@ -278,7 +278,7 @@ def test_a_baseline_whose_training_fails_keeps_no_other_method_from_its_own(
         ("prepare", lambda *_, **__: prepared(config)),
         ("running", lambda *_, **__: nullcontext((Bars(Console(quiet=True)), tmp_path))),
         ("refined_rows", lambda *_: []),
-        ("trained", trained),
+        ("train_method", trained),
         ("track_evaluations", lambda *_: []),
     ):
         monkeypatch.setattr(run, name, value)
@@ -321,13 +321,13 @@ def test_every_method_is_scored_by_its_own_teacher(
         ("encode", lambda *_: ({}, [])),
         ("RowOrder", lambda *_, **__: SimpleNamespace(steps=1)),
     ):
-        monkeypatch.setattr(run, name, value)
+        monkeypatch.setattr(training_rows if name in ("encode", "RowOrder") else stage2, name, value)
     monkeypatch.setattr("ray.put", lambda value: value)
     (tmp_path / "other").mkdir()
     other = replace(config, teacher=replace(config.teacher, path=f"{tmp_path}/other"))
     for method, place in ((config, "a"), (other, "b")):
         with pytest.raises(RaftError, match="stop"):
-            run.trained(method, prepared(config), RowTable(), Bars(Console()), tmp_path, Path(place))
+            stage2.train_method(method, prepared(config), RowTable(), Bars(Console()), tmp_path, Path(place))
     assert teachers == ["model", f"{tmp_path}/other"]
 
 
@@ -339,20 +339,21 @@ def with_pipeline(monkeypatch: pytest.MonkeyPatch, train_workers: Callable[..., 
         ("encode", lambda *_: ({}, [])),
         ("RowOrder", lambda *_, **__: SimpleNamespace(steps=1)),
         ("check_resumable", lambda *_: (None, 0)),
+        ("checkpoint_bytes", lambda *_: 0),
         ("train_workers", train_workers),
     ):
-        monkeypatch.setattr(run, name, value)
+        monkeypatch.setattr(training_rows if name in ("encode", "RowOrder") else stage2, name, value)
     monkeypatch.setattr("ray.put", lambda value: value)
     monkeypatch.setattr("ray.get", lambda value, timeout: value)
     monkeypatch.setattr("ray.wait", lambda values, timeout: None)
     monkeypatch.setattr("actors.distill.start.is_up", lambda: True)
     monkeypatch.setattr("ray.kill", lambda *_: None)
     monkeypatch.setattr("ray.get_runtime_context", lambda: SimpleNamespace(get_node_id=lambda: ""))
-    monkeypatch.setattr(run.attach, "reachable", lambda _: nullcontext())
-    monkeypatch.setattr(run.Watch, "going_on", lambda _: nullcontext())
+    monkeypatch.setattr(stage2.attach, "reachable", lambda _: nullcontext())
+    monkeypatch.setattr(stage2.Watch, "going_on", lambda _: nullcontext())
 
 
-@pytest.mark.parametrize(("gpus", "first"), [(0, "prepare"), (0.6, "learners"), (1, "prepare")])
+@pytest.mark.parametrize(("gpus", "first"), [(0, "prepare"), (0.6, "learners"), (1, "learners")])
 def test_learners_that_share_gpus_have_theirs_before_engines_fill_one(
     gpus: float, first: str, config: Config, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
@@ -367,7 +368,7 @@ def test_learners_that_share_gpus_have_theirs_before_engines_fill_one(
     config.learner.num_gpus, config.rollout.num_gpus = gpus, 0.4
     with_pipeline(monkeypatch, begins("learners"), prepare=begins("prepare"), finish=lambda _: None, progress=None)
     with pytest.raises(RaftError, match=first):
-        run.trained(config, prepared(config), RowTable(), Bars(Console()), tmp_path)
+        stage2.train_method(config, prepared(config), RowTable(), Bars(Console()), tmp_path)
 
 
 @pytest.mark.parametrize("exported", [True, False])
@@ -382,7 +383,9 @@ def test_engines_that_are_given_up_once_the_model_is_written_fail_no_training(
     outcomes: list[str] = []
     with_pipeline(monkeypatch, train, prepare=lambda *_: None, finish=outcomes.append, progress=lambda: died)
     with nullcontext() if exported else pytest.raises(RaftError, match="rollout-0 died while starting; see"):
-        assert run.trained(config, prepared(config), RowTable(), Bars(Console()), tmp_path) == str(tmp_path / "model")
+        assert stage2.train_method(config, prepared(config), RowTable(), Bars(Console()), tmp_path) == str(
+            tmp_path / "model"
+        )
     assert outcomes == ["finished" if exported else "failed"]
 
 
@@ -396,7 +399,7 @@ def test_trackers_are_told_of_a_training_that_breaks_off(
     outcomes: list[str] = []
     with_pipeline(monkeypatch, train, prepare=lambda *_: None, finish=outcomes.append, progress=None)
     with pytest.raises(error, match="broken off"):
-        run.trained(config, prepared(config), RowTable(), Bars(Console()), tmp_path)
+        stage2.train_method(config, prepared(config), RowTable(), Bars(Console()), tmp_path)
     assert outcomes == [outcome]
 
 
@@ -436,7 +439,7 @@ def test_scores_of_two_versions_are_not_mixed_without_a_word() -> None:
 @pytest.mark.parametrize(("key", "selects"), [("keep=best", True), ("patience=2", True), ("keep=last", False)])
 def test_a_model_that_other_questions_selected_is_not_kept(tmp_path: Path, key: str, selects: bool) -> None:
     config = settings.load("smoke", ["eval.every=1", "eval.validation=rows.jsonl", f"eval.{key}"])
-    old, new = (Trained(1, "rows", run.hashed(run.what_selects(config, [Row(0, 1, [], a, [a])]))) for a in "ab")
+    old, new = (Trained(1, "rows", stage2.hashed(stage2.what_selects(config, [Row(0, 1, [], a, [a])]))) for a in "ab")
     old.write(tmp_path)
     assert old.is_finished(tmp_path)
     with pytest.raises(ResumeError, match=r"files of eval\.validation") if selects else nullcontext():

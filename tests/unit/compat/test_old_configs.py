@@ -78,7 +78,6 @@ def test_the_embedded_model_is_its_copy_or_the_publishers_but_never_changes_with
         ("run distill.top_k=1", "always 0"),
         ("run data.train=t.jsonl", "may not match data.train=t.jsonl"),
         ("run learner.num_gpus=2", "learner.num_workers"),
-        ("run teacher.num_gpus=2", "teacher.actors"),
         ("run rollout.num_gpus=2", "rollout.tensor_parallel"),
         ("train run.baselines=[sft]", "is for `raft-ray run` alone"),
         ("compare run.baselines=[sft]", "is for `raft-ray run` alone"),

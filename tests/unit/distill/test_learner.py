@@ -53,23 +53,26 @@ class Run:
         self.publisher = SimpleNamespace(
             push=None,
             offer=lambda version: self.say("offer", version),
-            pack=lambda version: self.say("pack", version),
+            shards=lambda version: [self.say("pack", version)],
             publish=lambda version: self.say("push", version),
         )
         pipeline = {
             name: SimpleNamespace(remote=getattr(self, f"_{name}"))
             for name in ("begin", "next_batch", "publish", "regenerate", "scored", "notice")
         }
+        pipeline["has_begun"] = SimpleNamespace(remote=lambda: start > 0)
         pipeline["adopt"] = SimpleNamespace(remote=lambda _: None)
         pipeline["checkpoint_key"] = SimpleNamespace(remote=lambda: bytes(32))
         checkpoints = SimpleNamespace(
             universal=False,
             restore=lambda _: restored,
-            save=lambda _, step, balancer: self.say("save", step),
+            save=lambda _, step, balancer, **__: self.say("save", step),
+            wait=lambda _: None,
+            finish=lambda: None,
         )
         ready = {
             "Checkpoints": lambda *_: checkpoints,
-            "make_engine": lambda *_, **__: engine,
+            "make_engine": lambda *_, universal, checked: vars(self).update(checked=checked) or engine,
             "Publisher": lambda *_: self.publisher,
             "may_share_prompts": lambda *_: (True, None),
             "tree_depth": lambda _: 0,
@@ -101,6 +104,7 @@ class Run:
             storage=None,
             start=None,
             step=0,
+            checkpoint_bytes=0,
             trained=SimpleNamespace(rows=""),
         )
         learner.Rank(task, 0, 1).run()
@@ -153,7 +157,7 @@ class Run:
         return StepLosses(3.0, 1.0, 2.0, 1.0, 0.375)
 
     def _export(
-        self, config: Any, folder: str, weights: WeightVersion, target: str, trained: Any, adapter: Any
+        self, config: Any, folder: str, weights: WeightVersion, target: str, trained: Any, adapter: Any, shards: int
     ) -> None:
         assert (adapter is None) is not self.has_adapter
         self.said.append(("export", weights.packed))
@@ -406,3 +410,7 @@ def test_a_defect_and_what_may_pass_are_left_to_ray_trains_restarts(monkeypatch:
         with pytest.raises(type(error)):
             run_rank(monkeypatch, pipeline, 1, error)
     assert pipeline.reason is None
+
+
+def test_learners_that_start_again_do_not_check_the_model_again(monkeypatch):
+    assert [Run(monkeypatch, "sft", start).checked for start in (0, 1)] == [True, False]

@@ -355,7 +355,8 @@ def test_who_sleeps_leaves_the_gpu_and_keeps_what_it_needs_in_the_machines_memor
     # Adapters are merged, so that the engine's weights come anew.
     kept = learner.weights + learner.gradients + learner.optimizer
     assert host.sum() - together.devices[1].sum() == kept
-    assert plan("sync.adapter=hot").devices[1].sum() - host.sum() == engine.weights
+    # With a hot adapter the engine keeps its weights, and the object store has no second version.
+    assert plan("sync.adapter=hot").devices[1].sum() - host.sum() == engine.weights - host.needs[-1].weights
     # What fits beside an engine that sleeps does not depend on its share.
     keys = ["learner.graphs=two_pass", "rollout.gpu_memory_utilization=0.5"]
     assert plan(*keys).most == plan(keys[0]).most

@@ -365,7 +365,8 @@ async def test_learners_begin_anew_where_the_last_actor_with_the_weights_that_we
             raise ActorLost(f"{actor.name} died while generating")
         return await actor._generate(batch)
 
-    pipeline = start("sync.backend=nccl", f"sync.max_staleness={staleness}", generate=generate)
+    # With a GPU, the engine samples ahead even if an earlier test has left a local Ray in this process.
+    pipeline = start("sync.backend=nccl", "rollout.num_gpus=1", f"sync.max_staleness={staleness}", generate=generate)
     await pipeline.begins()
 
     async def train(step: int) -> None:

@@ -193,3 +193,21 @@ def test_learners_leave_the_device_and_go_on_as_if_they_had_not(
 
     assert torch.equal(train(True), train(False))
     assert passed == [Phase.training, *[Phase.sampling, Phase.training] * 3]
+
+
+def test_frozen_weights_are_copied_to_the_host_once(monkeypatch):
+    monkeypatch.setattr(torch.distributed, "barrier", lambda: None)
+    model = torch.nn.Linear(8, 2)
+    weight = model.weight.requires_grad_(False).clone()
+    engine = SimpleNamespace(module=model, optimizer=torch.optim.SGD([model.bias]))
+    turns = LearnerTurns(config("rollout.sleep_mode=true"), 0, lambda _: None)
+    copied, empty_like = [], torch.empty_like
+    monkeypatch.setattr(torch, "empty_like", lambda piece, **how: copied.append(len(piece)) or empty_like(piece, **how))
+
+    for step in range(3):
+        model.bias.data.fill_(step)
+        with turns.of_engines(engine, Phase.sampling):
+            assert model.weight.untyped_storage().nbytes() == 0
+        assert torch.equal(model.weight, weight)
+        assert model.bias.tolist() == [step, step]
+    assert copied == [64, 8, 8, 8]

@@ -32,6 +32,7 @@ from raft_ray.models import TINY
 def vllm(monkeypatch: pytest.MonkeyPatch) -> Any:
     """In the place of the package, beside a GPU; `LLM` gives what it was called with."""
     monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+    monkeypatch.setattr(torch.cuda, "mem_get_info", lambda: (100, 100))
     for name in ("VLLM_ENABLE_V1_MULTIPROCESSING", "VLLM_LOGGING_LEVEL", "VLLM_NO_USAGE_STATS"):
         monkeypatch.setenv(name, "0")
     parts = ("", ".config", ".config.lora", ".lora", ".lora.request", ".sampling_params")
@@ -222,3 +223,10 @@ def test_whoever_waits_has_the_lock_when_its_holder_gives_way_or_leaves_and_erro
     with lock:
         log.append("still open")
     assert log == ["first turn", "first visit", "second turn", "second visit", "still open"]
+
+
+@pytest.mark.parametrize(("free", "share"), [(100, 0.85), (50, 0.485)])
+def test_an_engine_outside_training_takes_no_more_memory_than_is_free(vllm, monkeypatch, free, share):
+    monkeypatch.setattr(torch.cuda, "mem_get_info", lambda: (free, 100))
+    engine = Engine(TINY, ModelConfig(), RolloutConfig(num_gpus=1), context=64)
+    assert engine.llm.gpu_memory_utilization == pytest.approx(share)

@@ -60,6 +60,12 @@ class FakeEngine:
         assert (prompt, response) == (PROBE.prompt, PROBE.answer)
         return self.found
 
+    def wake_up(self, tags=("the rest",)):
+        self.calls.append(f"wake {tags[0]}")
+
+    _turns = FairLock()
+    waking = Engine.waking
+
     @contextmanager
     def paused(self) -> Iterator[None]:
         self.calls.append("pause")
@@ -184,7 +190,7 @@ def test_an_engine_that_slept_serves_nothing_before_it_has_taken_up_weights_agai
         made.held()
     made.load_weights(ADAPTER)
     # It has kept what the adapter stands on.
-    assert engine.calls == ["sleep", "wake_up", "pause", "swap_adapter", "resume"]
+    assert engine.calls == ["sleep", "wake weights", "pause", "swap_adapter", "resume", "wake the rest"]
     assert made.held() == 7
 
 
@@ -195,6 +201,7 @@ def test_an_engine_that_sleeps_keeps_the_weights_that_no_sync_brings_again(
     asked: list[Any] = []
     engine = Engine.__new__(Engine)
     engine._turns, engine._adapter = FairLock(), adapter
+    engine._keeps_backups = False
     llm: Any = SimpleNamespace(sleep=lambda level: asked.append(level), wake_up=lambda: asked.append("awake"))
     engine.llm = llm
     engine.sleep()

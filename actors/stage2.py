@@ -1,0 +1,209 @@
+"""Runs stage 2 of one method from the driver: starts the pipeline and the learners, and reports how they ended."""
+
+from __future__ import annotations
+
+from contextlib import suppress
+from dataclasses import dataclass, replace
+from functools import partial
+from pathlib import Path
+from typing import Any
+
+import ray
+from ray.train import TrainingFailedError
+
+from actors.distill.checkpoint import check_resumable
+from actors.distill.evaluations import check_continues
+from actors.distill.learner_task import LearnerTask
+from actors.distill.probes import probed_versions
+from actors.distill.start import finishing, start_pipeline, train_workers
+from actors.distill.storage import locate, make_key, read_key
+from actors.evaluate.results import described
+from actors.runtime import attach
+from actors.runtime.cluster import here
+from actors.runtime.progress import Bars
+from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
+from actors.runtime.terminal import console, tell
+from actors.runtime.watch import Watch
+from actors.training_rows import encode_training_rows
+from raft_ray import data
+from raft_ray.config import Config, SyncConfig, settings
+from raft_ray.config.sync_choice import fastest_sync
+from raft_ray.config.usage import unused
+from raft_ray.distill.memory import checkpoint_bytes
+from raft_ray.distill.order import RowOrder
+from raft_ray.errors import RaftError
+from raft_ray.evaluate.validation import ValidationSet, make_validation_set, what_selects
+from raft_ray.files import writing
+from raft_ray.models import load_chat, split
+from raft_ray.models.prompts import rows_digest
+from raft_ray.preflight import Prepared, teacher_folder
+from raft_ray.report.details import chosen_weights
+from raft_ray.runs.records import missing_steps, write_event
+from raft_ray.runs.trained import Trained, hashed, what_decides
+
+
+def train_method(
+    config: Config,
+    prepared: Prepared,
+    rows: data.RowTable,
+    bars: Bars,
+    root: Path,
+    place: Path = Path(),
+    name: str | None = None,
+) -> str:
+    """Trains one method, unless a resumed run has its model already, and returns the model's folder.
+
+    Args:
+        root: the run folder.
+        place: the training's own folder, relative to `root`.
+        name: the name under which progress is shown; by default the method's.
+
+    Raises:
+        RaftError: if the training ends without its model.
+    """
+    run_dir = root / place
+    name = name or config.distill.method.value
+    phase = f"Stage 2: {name}"
+    made = encode_training_rows(config, prepared, rows, bars, root, run_dir, phase)
+    decisive = what_decides(config)
+    selecting = what_selects(config, prepared.validation)
+    goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(decisive | selecting))
+    training = _Training(config, prepared.folder, run_dir, made.order, decisive, goal, bars, phase)
+    if config.run.resume and training.is_finished():
+        return str(training.model)
+
+    with writing(run_dir):
+        run_dir.mkdir(parents=True, exist_ok=True)
+    if not (run_dir / "config.yaml").exists():  # An existing one stays until the checkpoint has accepted the new one.
+        settings.save(config, run_dir / "config.yaml")
+    made.write_records(run_dir)
+    rows_ref = ray.put(made.encoded)
+    del made
+    questions = None
+    if config.eval.every:
+        chat = load_chat(prepared.folder, config.model)
+        questions = make_validation_set(config, chat, prepared.context, prepared.validation)
+    training.train(rows_ref, questions)
+    tell(chosen_weights({name: described(str(training.model))}))
+    return str(training.model)
+
+
+class _SyncUnproven(RaftError):
+    """A training has failed before the way of weight sync that `auto` chose had proved itself."""
+
+
+@dataclass
+class _Training:
+    config: Config
+    """The config as it is stored, in which `sync` may say `auto`."""
+    original: str
+    run_dir: Path
+    order: RowOrder
+    decisive: dict[str, Any]
+    goal: Trained
+    bars: Bars
+    phase: str
+
+    @property
+    def model(self) -> Path:
+        return self.run_dir / "model"
+
+    def is_finished(self) -> bool:
+        return self.goal.is_finished(self.model, unused(self.config))
+
+    def train(self, rows_ref: ray.ObjectRef, questions: ValidationSet | None) -> None:
+        """Trains with the fastest way of weight sync, and again with the fallback if that fails early."""
+        table = [rows_ref] if questions is None else [rows_ref, ray.put(questions)]
+        fallback = self.config.sync.fallback
+        fastest = fastest_sync(self.config, continues_adapter=split(self.original)[1] is not None)
+        if fastest != fallback:
+            console.print(f"Weights reach the engines by {_keys(fastest)}", highlight=False)
+            try:
+                return self._attempt(fastest, table, questions)
+            except _SyncUnproven as error:
+                notice = f"the training failed with {_keys(fastest)}, and starts again with {_keys(fallback)}: {error}"
+                tell([notice])
+                write_event(self.run_dir, "changed", "driver", here(), notice)
+        self._attempt(fallback, table, questions)
+
+    def _attempt(self, sync: SyncConfig, table: list[ray.ObjectRef], questions: ValidationSet | None) -> None:
+        config = replace(self.config, sync=sync)
+        attach.forget(self.run_dir)
+        teacher = teacher_folder(config, self.original)
+        pipeline = start_pipeline(config, self.run_dir, self.order, self.original, teacher)
+        try:
+            self.bars.update(self.phase, 0, self.order.steps, "engines start")
+            task = self._task(config, pipeline, table, questions)
+            watch = Watch(pipeline, self.bars, self.phase, config.learner.timeout)
+            if failure := self._supervise(task, watch):
+                proven_at = task.step + probed_versions(config) + sync.max_staleness + 1
+                if task.may_fall_back and watch.step <= proven_at:
+                    raise _SyncUnproven(failure)
+                raise RaftError(f"{self.phase}: {failure}")
+        finally:
+            # Rollout and teacher actors belong to the pipeline actor and end with it.
+            ray.kill(pipeline)
+
+    def _task(
+        self, config: Config, pipeline: Any, table: list[ray.ObjectRef], questions: ValidationSet | None
+    ) -> LearnerTask:
+        """Finds the checkpoint to continue from. This clears up after a dead run, so the pipeline actor must hold the
+        run's name already, which shows that no other run lives."""
+        storage = locate(config, self.run_dir)
+        if not storage.has_any():
+            make_key(self.run_dir)
+        start, step = check_resumable(storage, read_key(self.run_dir), self.config, self.order, self.goal.rows)
+        if questions is not None:
+            check_continues(config, self.run_dir, questions, step)
+        settings.save(self.config, self.run_dir / "config.yaml")
+        return LearnerTask(
+            config=config,
+            folder=self.original,
+            table=table,
+            pipeline=pipeline,
+            order=self.order,
+            settings=self.decisive,
+            run_dir=str(self.run_dir),
+            node=ray.get_runtime_context().get_node_id(),
+            storage=storage,
+            start=start,
+            step=step,
+            trained=self.goal,
+            checkpoint_bytes=checkpoint_bytes(config, self.original),
+            may_fall_back=config.sync != self.config.sync.fallback,
+        )
+
+    def _supervise(self, task: LearnerTask, watch: Watch) -> str | None:
+        """Runs the learners to their end. Returns why there is no model, or None if it is complete."""
+        pipeline = task.pipeline
+        see_logs = f"see {self.run_dir / 'logs'}"
+        try:
+            if not task.config.places_learners_first:  # Otherwise the learners call it themselves.
+                prepare = partial(pipeline.prepare.remote, task.table, task.step)
+                across_restarts(prepare, task.config.rollout.timeout + 120)
+            # While engines start: a long run's records take minutes to read.
+            for file, count in missing_steps(self.run_dir, task.step).items():
+                lacks = f"{self.run_dir / file} lacks {count} of the {task.step} trained steps"
+                tell([f"{lacks}; put it back, or the report will lack them"])
+            with (
+                attach.reachable(self.run_dir),
+                watch.going_on(),
+                finishing(pipeline, self.order.steps, self.is_finished),
+            ):
+                train_workers(task, watch)
+            if not self.is_finished():  # A finished model needs no engines any more, whatever became of them.
+                reason = across_restarts(pipeline.progress.remote, 60)["error"]
+                return f"{reason or f'no model of step {self.order.steps} in {self.model}'}; {see_logs}"
+        except (ActorLost, ray.exceptions.RayError, TrainingFailedError) as error:
+            cause = str(understood(error) or last_line(root_cause(error)))
+            with suppress(ray.exceptions.RayError):  # A learner may have said why it ended the run.
+                cause = ray.get(pipeline.stopped.remote(), timeout=30) or cause
+            reason = "; ".join([*watch.trouble, cause, see_logs])
+            if not self.is_finished():
+                return reason
+            tell([f"{self.phase}: the model is complete, but trackers may lack its last steps: {reason}"])
+        return None
+
+
+def _keys(sync: SyncConfig) -> str:
+    return f"sync.backend={sync.backend} sync.adapter={sync.adapter}"
