@@ -41,8 +41,9 @@ from actors.distill.optimizer import make_optimizer
 from actors.engine.weights import Checksum, PackedWeights, full_tensors
 from raft_ray.config import Config, LearnerConfig, LoraConfig, Offload, Optimizer
 from raft_ray.config.conflicts import conflicts
+from raft_ray.distill.device_losses import compare_losses, wrong_losses
 from raft_ray.distill.live_memory import HostTensors, training_bytes
-from raft_ray.distill.losses import EmaBalancer, sft_loss, topk_kl_from_hidden
+from raft_ray.distill.losses import EmaBalancer
 from raft_ray.distill.step import train_step
 from raft_ray.distill.student import MicroBatch, Student, make_micro_batches
 from raft_ray.distill.teacher import score
@@ -55,8 +56,6 @@ SHAPES = {
 }
 PEAKS = {"H200": 989e12, "H100": 989e12, "A100": 312e12, "L40S": 362e12, "A10G": 70e12}
 """Dense bfloat16 FLOPs per second, by a part of the GPU's name."""
-ALLOWED = {"float32": 1e-5, "bfloat16": 1e-2}
-"""Largest relative difference of a loss, and of its gradient's norm."""
 KEPT = 512
 DTYPE = torch.bfloat16
 LORA = LoraConfig(rank=16)
@@ -93,39 +92,6 @@ class Trainer:
     def step(self) -> None:
         self.optimizer.step()
         self.optimizer.zero_grad(set_to_none=True)
-
-
-def compare_losses(device: torch.device, vocabulary: int) -> dict[str, dict[str, float]]:
-    """The largest relative difference of each loss, and of its gradient, between the CPU and the device."""
-    seeded = torch.Generator().manual_seed(0)
-    count, width, kept = 64, 256, min(KEPT, vocabulary)
-    hidden = torch.randn(count, width, generator=seeded)
-    head = torch.randn(vocabulary, width, generator=seeded) / width**0.5
-    labels = torch.randint(vocabulary, (count,), generator=seeded)
-    ids = torch.stack([torch.randperm(vocabulary, generator=seeded)[:kept] for _ in range(count)])
-    logprobs = torch.randn(count, kept, generator=seeded).log_softmax(-1)
-    weight = torch.full((count,), 1 / count)
-    found: dict[str, dict[str, float]] = {}
-    for dtype, allowed in ALLOWED.items():
-        found[dtype] = {"allowed": allowed}
-        for name in ("sft", "kl"):
-            results = []
-            for place in (torch.device("cpu"), device):
-                state = hidden.to(place, getattr(torch, dtype)).detach().clone().requires_grad_()
-                rows = head.to(place, getattr(torch, dtype))
-                if name == "sft":
-                    loss = sft_loss(state, rows, labels.to(place), weight.to(place))
-                else:
-                    loss = topk_kl_from_hidden(
-                        state, rows, ids.to(place), logprobs.to(place), weight.to(place), temperature=1.5
-                    )
-                loss.backward()
-                assert state.grad is not None
-                results.append((loss.detach().cpu(), state.grad.float().cpu()))
-            (ours, grad), (theirs, other) = results
-            found[dtype][name] = float((ours - theirs).abs() / ours.abs())
-            found[dtype][f"{name}_gradient"] = float((grad - other).norm() / grad.norm())
-    return found
 
 
 def make_model(shape: dict[str, int], device: torch.device, lora: LoraConfig | None) -> Any:
@@ -308,13 +274,7 @@ def main() -> None:
     for name, value in _flat(found):
         table.add_row(name, f"{value:,.4g}" if isinstance(value, float) else str(value))
     Console(width=100).print(table)
-    wrong = [
-        f"{dtype} {name}: {value:.2g}"
-        for dtype, values in found["losses"].items()
-        for name, value in values.items()
-        if not value <= values["allowed"]
-    ]
-    if wrong:
+    if wrong := wrong_losses(found["losses"]):
         sys.exit(f"losses differ between the CPU and {found['device']}: {', '.join(wrong)}")
 
 

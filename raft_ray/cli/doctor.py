@@ -1,7 +1,7 @@
 """`raft-ray doctor`: whether this machine has what a run needs, and how to mend what it lacks.
 
 Reads package metadata and files; imports neither torch, ray nor vllm, which may be the very thing that is broken; only
-the memory plan of a config needs torch.
+the memory plan of a config and `--gpu` need them.
 """
 
 from __future__ import annotations
@@ -24,6 +24,7 @@ from rich.console import Console
 from rich.table import Column, Table
 
 from raft_ray.cli.app import BEFORE, Overrides, command, named_config, print_choices
+from raft_ray.cli.doctor_gpu import try_devices
 from raft_ray.config import Config, ModelConfig
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.files import home
@@ -71,20 +72,28 @@ def doctor(
     gpu_gib: Annotated[
         float | None, typer.Option("--gpu-gib", metavar="GIB", min=1, help="Plan for GPUs of this size.")
     ] = None,
+    gpu: Annotated[bool, typer.Option("--gpu", help="Try the GPU features on a tiny model.")] = False,
 ) -> None:
     """Check whether this machine has what a run needs.
 
     Versions, memory, GPUs, packages and Ray's token, each with the fix.
     With CONFIG: what each role takes of memory, from the model's
     config.json, and how many tokens would still fit.
+    With --gpu: short trainings that try losses, weight sync, sleep mode,
+    adapters and a resume. Run it first on a machine with GPUs.
     The exit code is 1 if something must be mended.
 
     [bold]Examples[/bold]
       raft-ray doctor
+      raft-ray doctor --gpu
       raft-ray doctor --model ./my-model
       raft-ray doctor demo learner.max_tokens_per_microbatch=8192
       raft-ray doctor single_gpu --gpu-gib 80
     """
+    if gpu:
+        if config or model or gpu_gib:
+            raise ConfigError("--gpu: tries a tiny model of its own; leave the other arguments out")
+        return try_devices()
     if config is not None:
         if model is not None:
             raise ConfigError(f"--model {model}: goes without a CONFIG; set model.path={model} after {config}")

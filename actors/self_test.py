@@ -1,0 +1,164 @@
+"""The checks of `raft-ray doctor --gpu`: each feature that depends on the devices, tried on the tiny model.
+
+Most checks are real trainings of a few steps. A training verifies every weight version by its checksum, and compares
+the engine's log-probabilities with the learner's. Without a GPU, the checks that need none run on the CPU.
+"""
+
+from __future__ import annotations
+
+import json
+import math
+import shutil
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass
+from enum import StrEnum
+from functools import partial
+from importlib.util import find_spec
+from pathlib import Path
+
+import torch
+
+from actors.run import train
+from actors.runtime.cluster import cluster, role_options
+from actors.runtime.remote import run_task
+from actors.runtime.terminal import console
+from raft_ray.config import Config, Dtype, settings
+from raft_ray.config.scope import Scope
+from raft_ray.data.general import general_prompts
+from raft_ray.distill.device_losses import compare_losses, wrong_losses
+from raft_ray.errors import RaftError, first_line
+from raft_ray.json_files import write_lines
+
+STEPS = 4
+RESUME_TOLERANCE = 0.01
+"""The relative difference of a resumed run's cross-entropy. A GPU does not repeat its sums bit for bit."""
+
+_TRAINING = (
+    "data.test=null",
+    "refine.enabled=false",
+    "distill.target=gold",
+    "run.baselines=[]",
+    "run.local_cpus=8",
+    "eval.enabled=false",
+    "rollout.kv_cache_gib=0.125",
+    "learner.zero_stage=2",
+    f"learner.max_steps={STEPS}",
+    "sync.timeout=120",
+    *(f"{role}.{key}" for role in ("rollout", "teacher", "learner") for key in ("max_restarts=0", "threads=1")),
+)
+_ON_ONE_GPU = (
+    "model.dtype=auto",
+    "rollout.num_gpus=0.25",
+    "teacher.num_gpus=0.15",
+    "learner.num_gpus=0.6",
+    "rollout.gpu_memory_utilization=0.2",
+)
+_HOT_ADAPTER = ("learner.lora.rank=8", "learner.lr=0.01", "sync.adapter=hot")
+
+
+class CheckStatus(StrEnum):
+    """The result of a check."""
+
+    passed = "pass"
+    failed = "fail"
+    impossible = "not possible here"
+
+
+def _trains(config: Config) -> list[float]:
+    """Trains, and returns each step's cross-entropy."""
+    lines = (train(config).parent / "metrics.jsonl").read_text().splitlines()
+    return [json.loads(line)["sft_loss"] for line in lines]
+
+
+def _resumes(config: Config) -> None:
+    whole = _trains(config)
+    folder = Path(config.run.dir)
+    shutil.rmtree(folder / "model")
+    shutil.rmtree(max((folder / "checkpoints").glob("checkpoint_0*")))
+    config.run.resume = True
+    for step, (before, after) in enumerate(zip(whole, _trains(config), strict=True)):
+        if not math.isclose(before, after, rel_tol=RESUME_TOLERANCE):
+            raise RaftError(f"step {step} has a cross-entropy of {after:.4g} after the resume, and had {before:.4g}")
+
+
+def _losses_agree(config: Config) -> None:
+    work = partial(compare_losses, torch.device("cuda"), vocabulary=32_000)
+    differences = run_task(work, role_options(config, "learner"), 600, "the losses", retries=0, own_process=True)
+    if wrong := wrong_losses(differences):
+        raise RaftError(f"the GPU differs from the CPU in {', '.join(wrong)}")
+
+
+@dataclass(frozen=True)
+class DeviceCheck:
+    """One row of `raft-ray doctor --gpu`."""
+
+    name: str
+    gpus: int
+    """The fewest GPUs that it needs."""
+    keys: tuple[str, ...]
+    avoid: str
+    """The setting with which a run does without the feature."""
+    work: Callable[[Config], object] = _trains
+
+    def config(self, gpus: int, folder: Path) -> Config:
+        """Returns the check's training on a machine with `gpus`, in a run folder inside `folder`."""
+        files = f"data.train={folder / 'rows.jsonl'}", f"run.dir={folder / self.name.replace(' ', '-')}"
+        preset = str(settings.configs_dir() / "smoke.yaml")
+        return settings.load(preset, [*_TRAINING, *(_ON_ONE_GPU if gpus else ()), *self.keys, *files])
+
+
+CHECKS = (
+    DeviceCheck("losses", 1, (), "model.dtype=float32, or learner.num_gpus=0", _losses_agree),
+    DeviceCheck("sync by object store", 0, (), "learner.share_prompt=false, or distill.method=sft"),
+    DeviceCheck("sync by ipc", 1, ("sync.backend=ipc",), "sync.backend=object_store"),
+    DeviceCheck(
+        "sync by nccl",
+        2,
+        ("sync.backend=nccl", "rollout.num_gpus=1", "learner.num_gpus=1", "teacher.num_gpus=0"),
+        "sync.backend=object_store",
+    ),
+    DeviceCheck("sleep mode", 0, ("rollout.sleep_mode=true",), "rollout.sleep_mode=false"),
+    DeviceCheck("hot adapter", 0, _HOT_ADAPTER, "sync.adapter=merged"),
+    DeviceCheck("hot adapter in sleep mode", 1, (*_HOT_ADAPTER, "rollout.sleep_mode=true"), "sync.adapter=merged"),
+    DeviceCheck("two learners", 2, ("learner.num_workers=2",), "learner.num_workers=1"),
+    DeviceCheck(
+        "teacher on two GPUs",
+        2,
+        ("teacher.num_gpus=2", "learner.num_gpus=0", "distill.method=opd", "distill.off_policy=true"),
+        "teacher.num_gpus=1",
+    ),
+    DeviceCheck(
+        "resume", 0, ("distill.method=sft", "learner.checkpoint_every=2"), "another learner.zero_stage", _resumes
+    ),
+)
+
+
+def run_checks(gpus: int, folder: Path) -> Iterator[tuple[DeviceCheck, CheckStatus, str]]:
+    """Yields each check with its result, and with the reason unless it has passed. A failure ends no other check.
+
+    Args:
+        gpus: the number of GPUs that the installed vLLM can use.
+        folder: an empty folder for the trainings and their logs.
+    """
+    write_lines(folder / "rows.jsonl", [{"prompt": text, "answer": text} for text in general_prompts()[:16]])
+    with cluster(CHECKS[0].config(gpus, folder), scope=Scope.TRAIN):
+        for check in CHECKS:
+            yield check, *_result(check, gpus, folder)
+
+
+def _result(check: DeviceCheck, gpus: int, folder: Path) -> tuple[CheckStatus, str]:
+    if gpus < check.gpus:
+        return CheckStatus.impossible, "needs a GPU" if check.gpus == 1 else f"needs {check.gpus} GPUs"
+    config = check.config(gpus, folder)
+    if config.swaps_adapters and find_spec("peft") is None:
+        return CheckStatus.impossible, "needs the package peft"
+    if config.swaps_adapters and gpus and config.model.dtype is Dtype.float32:
+        return CheckStatus.impossible, "needs a GPU that computes in bfloat16"
+    console.quiet = True
+    try:
+        check.work(config)
+    except Exception as error:  # A defect on this hardware is a result, too.
+        return CheckStatus.failed, first_line(error)
+    finally:
+        console.quiet = False
+    return CheckStatus.passed, ""

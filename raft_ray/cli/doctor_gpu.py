@@ -1,0 +1,40 @@
+"""`raft-ray doctor --gpu`: prints the results of `actors.self_test` as they come."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import tempfile
+from pathlib import Path
+
+import typer
+from rich.console import Console
+from rich.progress import track
+
+from raft_ray.errors import ConfigError
+from raft_ray.printable import plain
+
+
+def try_devices() -> None:
+    """Runs every check that this machine allows. Exits with status 1, and keeps the logs, if one fails."""
+    if os.environ.get("RAY_ADDRESS"):
+        raise ConfigError("--gpu: tries this machine, and RAY_ADDRESS names a cluster; unset it")
+    from actors.self_test import CHECKS, CheckStatus, run_checks
+    from raft_ray.auto.placement import usable_machine
+
+    console = Console(soft_wrap=True, emoji=False, highlight=False)
+    gpus = len(usable_machine().gpus)
+    console.print(f"GPUs that vLLM can use: {gpus or 'none, so these results hold for the CPU only'}")
+    colours = {CheckStatus.passed: "green", CheckStatus.failed: "red", CheckStatus.impossible: "yellow"}
+    folder = Path(tempfile.mkdtemp(prefix="raft-ray-doctor-"))
+    has_failed = False
+    results = track(run_checks(gpus, folder), "checks", total=len(CHECKS), console=console, transient=True)
+    for check, status, reason in results:
+        if status is CheckStatus.failed:
+            has_failed = True
+            reason += f"; to avoid it, set {check.avoid}"
+        console.print(f"{check.name:<27}[{colours[status]}]{status}[/]{': ' * bool(reason)}{plain(reason)}")
+    if has_failed:
+        console.print(f"Logs: {plain(folder)}")
+        raise typer.Exit(1)
+    shutil.rmtree(folder, ignore_errors=True)
