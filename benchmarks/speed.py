@@ -34,7 +34,7 @@ from rich.table import Table
 
 from actors.runtime.cpu_settings import cpu_environment
 from raft_ray import models
-from raft_ray.config import Config, settings
+from raft_ray.config import Config, Dtype, settings
 from raft_ray.data import read_table
 from raft_ray.distill.student import training_dtype
 from raft_ray.json_files import write_lines
@@ -117,6 +117,8 @@ def measure(trainer: str, workload: str, arguments: argparse.Namespace, folder: 
         count += -count % (STALENESS + 1)
     keys += [f"learner.max_steps={count}", f"learner.epochs={count}"]
     config = settings.load("raft", keys)
+    if config.model.dtype is Dtype.float32:  # As the preset `auto` chooses it: a single learner has nothing to shard.
+        keys.insert(0, "learner.zero_stage=0")
     chats = (
         [*WORKLOADS[workload], *row.messages, {"role": "assistant", "content": row.answer}]
         for row in read_table(arguments.rows, config.data, split="train").sample(256)
