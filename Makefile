@@ -43,7 +43,7 @@ $(BIN)/uv pip install --quiet --link-mode copy --python $(BIN)/python --no-deps 
 	{ echo 'uv could not install them; pip does it, which takes longer'; $(PIP) $(1); }
 endef
 
-.PHONY: help demo bench test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env lock browser clean
+.PHONY: help demo bench test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env lock browser s3-server clean
 
 help:
 	@echo 'make demo         fine-tune a 135M model on chemistry facts with RAFT and SFT, and write the report'
@@ -73,7 +73,7 @@ bench: env
 test: env browser
 	$(PYTEST) $(TESTS) $(ARGS)
 
-test-all: env browser
+test-all: env browser s3-server
 	$(PYTEST) tests $(ARGS)
 
 unit: env
@@ -85,7 +85,7 @@ integration: env browser
 faults-test: env
 	$(PYTEST) tests/faults $(ARGS)
 
-cluster-test: env
+cluster-test: env s3-server
 	$(PYTEST) tests/cluster $(ARGS)
 
 stage1-test: env
@@ -149,6 +149,15 @@ browser:
 		apt-get update -qq && apt-get install -y -qq --no-install-recommends chromium chromium-driver >/dev/null; \
 	else \
 		echo 'error: the report is tested in a browser: install chromium and chromium-driver (chromedriver)' >&2; exit 1; \
+	fi
+
+# Checkpoints in a bucket are tested against MinIO.
+s3-server: env
+	@if command -v minio >/dev/null || test -x $(VENV)/s3/bin/minio; then :; \
+	elif conda=$$(command -v micromamba || command -v mamba || command -v conda); then \
+		$$conda create -q -y -p $(CURDIR)/$(VENV)/s3 --override-channels -c conda-forge minio-server; \
+	else \
+		echo 'error: the tests need an S3 server: install minio, or micromamba to fetch it' >&2; exit 1; \
 	fi
 
 clean:

@@ -8,8 +8,8 @@
 #   export RAY_AUTH_TOKEN="$(kubectl get secret raft-ray-token -o jsonpath='{.data.auth_token}' | base64 -d)"
 #   cluster/submit.sh cluster data.train=/mnt/shared/train.jsonl
 #
-# The numbers fit configs/cluster.yaml: 4 rollout + 2 teacher + 8 learner GPUs. With `enableInTreeAutoscaling: true` in
-# `spec` workers come when a run with run.wait_for_nodes=true asks for them.
+# The numbers fit configs/cluster.yaml: 4 rollout + 2 teacher + 8 learner GPUs. With a lower `minReplicas`, idle
+# pods leave, and a run with run.wait_for_nodes=true waits for them to return.
 apiVersion: ray.io/v1
 kind: RayCluster
 metadata:
@@ -38,7 +38,7 @@ spec:
               - { name: RAFT_RAY_CACHE, value: /mnt/shared/cache }
               - { name: HF_HOME, value: /mnt/shared/huggingface }
             resources:
-              # The finished model is written here: the memory must hold it.
+              # The driver runs here, and the finished model is written here.
               requests: { cpu: "4", memory: 32Gi, ephemeral-storage: 50Gi }
               limits: { cpu: "4", memory: 32Gi, ephemeral-storage: 50Gi }
             volumeMounts: &mounts
@@ -55,11 +55,13 @@ spec:
           # Checkpoints before their upload, and objects that Ray spills. It counts as `ephemeral-storage`.
           - name: scratch
             emptyDir: {}
+  enableInTreeAutoscaling: true
   workerGroupSpecs:
-    - groupName: gpu
-      replicas: 2
-      minReplicas: 0
-      maxReplicas: 8
+    # The learners are placed first and packed, so they take this pod. Its number stays fixed.
+    - groupName: learners
+      replicas: 1
+      minReplicas: 1
+      maxReplicas: 1
       rayStartParams: {}
       template:
         spec:
@@ -71,5 +73,23 @@ spec:
               resources:
                 requests: { cpu: "32", memory: 256Gi, ephemeral-storage: 200Gi, nvidia.com/gpu: "8" }
                 limits: { cpu: "32", memory: 256Gi, ephemeral-storage: 200Gi, nvidia.com/gpu: "8" }
+              volumeMounts: *mounts
+          volumes: *volumes
+    # One pod per rollout actor or teacher. More come with `raft-ray scale` or rollout.max_actors.
+    - groupName: rollouts
+      replicas: 6
+      minReplicas: 6
+      maxReplicas: 32
+      rayStartParams: {}
+      template:
+        spec:
+          securityContext: *access
+          containers:
+            - name: ray-worker
+              image: raft-ray:gpu
+              env: *env
+              resources:
+                requests: { cpu: "6", memory: 64Gi, ephemeral-storage: 50Gi, nvidia.com/gpu: "1" }
+                limits: { cpu: "6", memory: 64Gi, ephemeral-storage: 50Gi, nvidia.com/gpu: "1" }
               volumeMounts: *mounts
           volumes: *volumes

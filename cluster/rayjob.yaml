@@ -44,7 +44,7 @@ spec:
                 - { name: RAFT_RAY_CACHE, value: /mnt/shared/cache }
                 - { name: HF_HOME, value: /mnt/shared/huggingface }
               resources:
-                # The finished model is written here: the memory must hold it.
+                # The driver runs here, and the finished model is written here.
                 requests: { cpu: "4", memory: 32Gi, ephemeral-storage: 50Gi }
                 limits: { cpu: "4", memory: 32Gi, ephemeral-storage: 50Gi }
               volumeMounts: &mounts
@@ -61,11 +61,13 @@ spec:
             # Checkpoints before their upload, and objects that Ray spills. It counts as `ephemeral-storage`.
             - name: scratch
               emptyDir: {}
+    enableInTreeAutoscaling: true
     workerGroupSpecs:
-      - groupName: gpu
-        replicas: 2
-        minReplicas: 2
-        maxReplicas: 2
+      # The learners are placed first and packed, so they take this pod. Its number stays fixed.
+      - groupName: learners
+        replicas: 1
+        minReplicas: 1
+        maxReplicas: 1
         rayStartParams: {}
         template:
           spec:
@@ -77,5 +79,23 @@ spec:
                 resources:
                   requests: { cpu: "32", memory: 256Gi, ephemeral-storage: 200Gi, nvidia.com/gpu: "8" }
                   limits: { cpu: "32", memory: 256Gi, ephemeral-storage: 200Gi, nvidia.com/gpu: "8" }
+                volumeMounts: *mounts
+            volumes: *volumes
+      # One pod per rollout actor or teacher. More come with `raft-ray scale` or rollout.max_actors.
+      - groupName: rollouts
+        replicas: 6
+        minReplicas: 6
+        maxReplicas: 32
+        rayStartParams: {}
+        template:
+          spec:
+            securityContext: *access
+            containers:
+              - name: ray-worker
+                image: raft-ray:gpu
+                env: *env
+                resources:
+                  requests: { cpu: "6", memory: 64Gi, ephemeral-storage: 50Gi, nvidia.com/gpu: "1" }
+                  limits: { cpu: "6", memory: 64Gi, ephemeral-storage: 50Gi, nvidia.com/gpu: "1" }
                 volumeMounts: *mounts
             volumes: *volumes

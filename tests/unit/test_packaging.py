@@ -220,7 +220,7 @@ def test_every_pod_of_a_kubernetes_cluster_has_the_token_and_the_shared_folder(n
     assert (content["apiVersion"], content["kind"]) == ("ray.io/v1", kind)
     spec = content["spec"] if kind == "RayCluster" else content["spec"]["rayClusterSpec"]
     pods = containers(spec)
-    assert len(pods) == 2
+    assert len(pods) == 3
 
     # The operator takes the token from here, which the dashboard asks of it as well, and gives it to all pods.
     assert spec["authOptions"] == {"mode": "token", "secretName": "raft-ray-token"}
@@ -245,13 +245,19 @@ def test_the_images_user_may_write_to_the_volume_and_its_programs_find_what_they
 @pytest.mark.parametrize("name", ["rayjob.yaml", "raycluster.yaml"])
 def test_the_kubernetes_workers_have_what_the_cluster_preset_asks_for(name: str) -> None:
     spec = manifest(name)["spec"]
-    (workers,) = spec.get("rayClusterSpec", spec)["workerGroupSpecs"]
-    limits = workers["template"]["spec"]["containers"][0]["resources"]["limits"]
+    spec = spec.get("rayClusterSpec", spec)
+    learners, rollouts = spec["workerGroupSpecs"]
 
-    cpus, gpus = required_resources(stages(settings.load("cluster")))
+    def least(group, resource):
+        return group["minReplicas"] * int(group["template"]["spec"]["containers"][0]["resources"]["limits"][resource])
 
-    assert workers["replicas"] * int(limits["cpu"]) >= cpus
-    assert workers["replicas"] * int(limits["nvidia.com/gpu"]) >= gpus
+    config = settings.load("cluster")
+    for resource, needed in zip(("cpu", "nvidia.com/gpu"), required_resources(stages(config)), strict=True):
+        assert least(learners, resource) + least(rollouts, resource) >= needed
+    assert least(learners, "nvidia.com/gpu") == config.learner.num_workers
+    assert spec["enableInTreeAutoscaling"]
+    assert learners["maxReplicas"] == learners["minReplicas"]
+    assert rollouts["maxReplicas"] > rollouts["minReplicas"]
 
 
 def test_the_jobs_entrypoint_is_a_command_that_raft_ray_understands() -> None:
