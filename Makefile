@@ -101,7 +101,7 @@ elastic-test chaos-test: faults-test cluster-test
 
 SEED ?= 0
 chaos: env
-	PYTHONPATH=tests $(BIN)/python benchmarks/chaos.py --seed $(SEED) $(ARGS)
+	PYTHONPATH=tests/support $(BIN)/python benchmarks/chaos.py --seed $(SEED) $(ARGS)
 
 lint: env
 	$(BIN)/ruff check .

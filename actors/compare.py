@@ -30,6 +30,8 @@ from actors.runtime.progress import Bars
 from actors.runtime.remote import run_task, timeout_of
 from actors.runtime.terminal import console, tell
 from actors.stage2 import train_method
+from raft_ray.checks.notes import rounded_models
+from raft_ray.checks.preflight import Prepared, drop_missing_nli
 from raft_ray.compare.derived import derive_folder, interpolate, prune
 from raft_ray.compare.findings import findings
 from raft_ray.compare.output import write_comparison
@@ -59,8 +61,6 @@ from raft_ray.evaluate.points import ONLY, Block, Grid, choose_points, reported,
 from raft_ray.evaluate.subset import subset
 from raft_ray.files import writing
 from raft_ray.models import source, weights_folder
-from raft_ray.notes import rounded_models
-from raft_ray.preflight import Prepared, drop_missing_nli
 from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights, unscored
 from raft_ray.report.inputs import Run, at, read_metrics

@@ -33,19 +33,19 @@ from actors.stage2 import train_method
 from raft_ray import data
 from raft_ray.auto import choose_settings
 from raft_ray.checks import needs_stage1
+from raft_ray.checks.notes import rounded_models, rounded_serving
+from raft_ray.checks.preflight import MANY, Prepared, preflight, teacher_folder
 from raft_ray.compat.migration import migrate
 from raft_ray.compat.old_names import moved_from
 from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.config.scope import Scope
-from raft_ray.distill.memory import check_memory, object_store_bytes
 from raft_ray.errors import ConfigError, RaftError, ResumeError
 from raft_ray.evaluate.answers import keep, remove_answers
 from raft_ray.json_files import read_json
 from raft_ray.machine import Machine, this_machine
 from raft_ray.models import other_base, settled, source
-from raft_ray.notes import rounded_models, rounded_serving
-from raft_ray.preflight import MANY, Prepared, preflight, teacher_folder
+from raft_ray.planning.memory import check_memory, object_store_bytes
 from raft_ray.printable import plain
 from raft_ray.refine.schema import SUMMARY, describe_summary
 from raft_ray.report import write_refine_report, write_report

@@ -26,17 +26,17 @@ from actors.runtime.terminal import console, tell
 from actors.runtime.watch import Watch
 from actors.training_rows import encode_training_rows
 from raft_ray import data
+from raft_ray.checks.preflight import Prepared, teacher_folder
 from raft_ray.config import Config, SyncConfig, settings
 from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.config.usage import unused
-from raft_ray.distill.memory import checkpoint_bytes
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.validation import ValidationSet, make_validation_set, what_selects
 from raft_ray.files import writing
 from raft_ray.models import load_chat, split
 from raft_ray.models.prompts import rows_digest
-from raft_ray.preflight import Prepared, teacher_folder
+from raft_ray.planning.memory import checkpoint_bytes
 from raft_ray.report.details import chosen_weights
 from raft_ray.runs.records import missing_steps, write_event
 from raft_ray.runs.trained import Trained, hashed, what_decides

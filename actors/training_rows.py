@@ -12,6 +12,7 @@ from actors.refine.reworded_rows import training_rewordings
 from actors.runtime.progress import Bars
 from actors.runtime.terminal import console, tell
 from raft_ray import data
+from raft_ray.checks.preflight import MANY, Prepared, check_targets, encode, encode_rewordings
 from raft_ray.config import Config, ShowReference
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.reference import FILE as REFERENCE_FILE
@@ -19,7 +20,6 @@ from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
 from raft_ray.distill.rehearsal import encode_prompts, read_answers
 from raft_ray.models import load_chat
 from raft_ray.models.prompts import EncodedRow, EncodedRows
-from raft_ray.preflight import MANY, Prepared, check_targets, encode, encode_rewordings
 from raft_ray.printable import plain
 from raft_ray.refine.generation import Generate
 from raft_ray.runs.records import has_begun

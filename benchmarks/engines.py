@@ -25,7 +25,7 @@ from actors.distill.student_engine import make_engine
 from actors.engine.weights import full_tensors
 from raft_ray.config import settings
 from raft_ray.config.conflicts import conflicts
-from raft_ray.distill.losses import EmaBalancer
+from raft_ray.distill.balancers import EmaBalancer
 from raft_ray.distill.step import train_step
 from raft_ray.distill.student import make_micro_batches
 from raft_ray.models import TINY, resolve

@@ -41,14 +41,14 @@ from actors.distill.optimizer import make_optimizer
 from actors.engine.weights import Checksum, PackedWeights, full_tensors
 from raft_ray.config import Config, LearnerConfig, LoraConfig, Offload, Optimizer
 from raft_ray.config.conflicts import conflicts
+from raft_ray.distill.balancers import EmaBalancer
 from raft_ray.distill.device_losses import compare_losses, wrong_losses
-from raft_ray.distill.live_memory import HostTensors, training_bytes
-from raft_ray.distill.losses import EmaBalancer
 from raft_ray.distill.step import train_step
 from raft_ray.distill.student import MicroBatch, Student, make_micro_batches
 from raft_ray.distill.teacher import score
 from raft_ray.models.adapters import adapted_layers, add_adapter
 from raft_ray.models.load_checks import use_liger
+from raft_ray.planning.live_memory import HostTensors, training_bytes
 
 SHAPES = {
     "3b": {"hidden_size": 2048, "intermediate_size": 11008, "num_hidden_layers": 36, "vocab_size": 151936},

@@ -21,17 +21,17 @@ from rich.progress import track
 
 from actors.distill.optimizer import make_optimizer
 from raft_ray import models
+from raft_ray.checks.preflight import encode
 from raft_ray.config import Config, settings
 from raft_ray.data import Row, read_table
-from raft_ray.data.options import options_of
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.step import learning_rate
 from raft_ray.distill.student import Student, make_micro_batches
 from raft_ray.evaluate.drift import DriftReference
 from raft_ray.evaluate.grading import Grader, written_metric
 from raft_ray.evaluate.subset import equal_parts
+from raft_ray.matching.options import options_of
 from raft_ray.models.prefix_tree import enable_prefix_trees, tree_depth
-from raft_ray.preflight import encode
 
 
 def fine_tune(config: Config, rate: float) -> Any:

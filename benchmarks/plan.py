@@ -25,8 +25,8 @@ from rich.table import Table
 
 from raft_ray import models
 from raft_ray.config import DEFAULT_MODEL, Config, settings
-from raft_ray.distill.memory import Need, make_plan
 from raft_ray.machine import this_machine
+from raft_ray.planning.memory import Need, make_plan
 
 MIB = 2**20
 # Blocks of memory that are freed go back to the system at once, in every thread.
@@ -59,7 +59,7 @@ def learner(config: Config, folder: str, tokens: int) -> Iterator[None]:
     from samples import make_samples
 
     from actors.distill.student_engine import make_engine
-    from raft_ray.distill.losses import EmaBalancer
+    from raft_ray.distill.balancers import EmaBalancer
     from raft_ray.distill.step import train_step
     from raft_ray.distill.student import make_micro_batches
 

@@ -27,7 +27,7 @@ from samples import make_samples
 from actors.distill.student_engine import make_engine
 from raft_ray import models
 from raft_ray.config import Config, Dtype
-from raft_ray.distill.losses import EmaBalancer
+from raft_ray.distill.balancers import EmaBalancer
 from raft_ray.distill.step import train_step
 from raft_ray.distill.student import make_micro_batches
 

@@ -30,8 +30,8 @@ from actors.runtime.cluster import cluster, sized_by
 from actors.runtime.watch import repeated
 from raft_ray import models
 from raft_ray.config import Config, settings
-from raft_ray.distill.learner_memory import PACKED_BYTES
-from raft_ray.distill.memory import object_store_bytes
+from raft_ray.planning.learner_memory import PACKED_BYTES
+from raft_ray.planning.memory import object_store_bytes
 
 
 def heap() -> int:

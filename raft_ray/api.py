@@ -34,9 +34,9 @@ def grade(
         >>> grade("Where is the Louvre?", "It is in Paris.", ["Paris"])
         True
     """
-    from raft_ray.data.code import with_marked_result
-    from raft_ray.data.options import offered
     from raft_ray.evaluate.grading import Grader
+    from raft_ray.matching.code import with_marked_result
+    from raft_ray.matching.options import offered
     from raft_ray.models.thinking import without_thinking
 
     right = [answers] if isinstance(answers, str) else list(answers)
@@ -64,7 +64,7 @@ def check_rewrite(
         >>> check_rewrite("How?", "Open the vent before you light the oven.", "Open the vent after you light the oven.")
         'contradiction'
     """
-    from raft_ray.data.code import marked_results
+    from raft_ray.matching.code import marked_results
     from raft_ray.refine.guards import fired_guard
     from raft_ray.refine.judges import Case
     from raft_ray.refine.meaning import changed_meaning
@@ -76,7 +76,7 @@ def check_rewrite(
 def _usable(model: str | None, gold: str) -> str | None:
     """Returns `model`, or `None` with a warning if it is missing or cannot read `gold`."""
     from raft_ray.data.answer_kinds import AnswerKind, answer_kind
-    from raft_ray.data.languages import may_be_english
+    from raft_ray.matching.languages import may_be_english
 
     if model is None:
         return None

@@ -176,7 +176,7 @@ def forks() -> Iterator[None]:
 
     server = ForkServer()
     with pytest.MonkeyPatch.context() as patch:
-        patch.setenv("PYTHONPATH", str(Path(__file__).parent), prepend=os.pathsep)
+        patch.setenv("PYTHONPATH", f"{SITE.parent}{os.pathsep}{SITE.with_name('support')}", prepend=os.pathsep)
         server.start({"OMP_NUM_THREADS": "1"})
     quicken_exports()
     with server.serving():

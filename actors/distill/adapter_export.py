@@ -20,12 +20,12 @@ from actors.distill.model_export import adapter_beside, settle_config, write_cha
 from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.config.settings import flatten
-from raft_ray.distill.memory import student
 from raft_ray.errors import ConfigError
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.files import writing
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.locations import check_links, copy_own_tokenizer, whole_path
+from raft_ray.planning.memory import student
 from raft_ray.runs.trained import check_same_base, hashed, read_trained
 
 _STUDENT = "model."

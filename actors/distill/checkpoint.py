@@ -192,7 +192,7 @@ class Checkpoints:
         folder = self._uploads.new_folder()
         try:
             # The seal covers every byte, and `torch.load` never reads the zip format's own checksums.
-            with _writing(folder), serialization.patch({"save.compute_crc32": False}):
+            with _writing(folder), serialization.patch({"save.compute_crc32": False}):  # type: ignore[attr-defined]
                 torch.save(random_state(), folder / f"random-{self._rank}.pt")
                 engine.save_checkpoint(str(folder), tag=TAG, exclude_frozen_parameters=True)
         except BaseException:

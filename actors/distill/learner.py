@@ -32,7 +32,7 @@ import torch
 from actors.distill.base_teacher import score_with_base
 from actors.distill.checkpoint import Checkpoints
 from actors.distill.evaluations import Decision
-from actors.distill.learner_task import LearnerTask
+from actors.distill.learner_task import LearnerTask, TableRefs
 from actors.distill.learner_turns import LearnerTurns
 from actors.distill.metrics import Clock
 from actors.distill.model_export import export_model, export_shard
@@ -44,9 +44,9 @@ from actors.runtime.cluster import here, log_to_file, on_node, starting_threads,
 from actors.runtime.remote import ActorLost, DataLost, Hung, across_restarts, root_cause, timeout_of, waited
 from raft_ray import models
 from raft_ray.announce import announce
+from raft_ray.checks.preflight import teacher_folder
 from raft_ray.config import Graphs, Keep
-from raft_ray.distill.graph_room import GraphRoom, plan_graph_room
-from raft_ray.distill.losses import BudgetBalancer, EmaBalancer, make_balancer
+from raft_ray.distill.balancers import BudgetBalancer, EmaBalancer, make_balancer
 from raft_ray.distill.order import Phase, balanced_shards
 from raft_ray.distill.step import StepLosses, learning_rate, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_rehearsal, make_micro_batches
@@ -56,7 +56,7 @@ from raft_ray.machine import this_machine
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
-from raft_ray.preflight import teacher_folder
+from raft_ray.planning.graph_room import GraphRoom, plan_graph_room
 
 T = TypeVar("T")
 PATIENCE = 1.5
@@ -85,7 +85,7 @@ def train_loop(arguments: dict[str, Any]) -> None:
             Rank(task, context.get_world_rank(), context.get_world_size()).run()
     except Exception as error:
         cause = root_cause(error)
-        # Of what a rank meets by itself, another process or a file system may be back for the next group.
+        # Lost actors, lost objects and I/O errors may be transient. Raising them lets Ray Train restart the workers.
         passes = cause is error and (isinstance(cause, ActorLost | DataLost) or isinstance(cause.__cause__, OSError))
         if passes or not isinstance(cause, RaftError):
             logging.exception("the rank fails")
@@ -107,7 +107,7 @@ class Rank:
         self.task, self.config = task, config
         self.rank, self.ranks = rank, ranks
         self.name = f"learner-{rank}"
-        self.table: EncodedRows = ray.get(task.table[0], timeout=config.learner.timeout)
+        self.table: EncodedRows = ray.get(TableRefs(*task.table).rows, timeout=config.learner.timeout)
         self.rehearses = task.order.rehearsal is not None
         self.balancer = make_balancer(config.distill)
         use_threads(config.learner.threads)
@@ -125,7 +125,7 @@ class Rank:
         self.device = self.engine.device
         self.share_prompt = config.uses_distillation and self._may_share()
         self.trained = task.trained
-        """What the model at the end is of, by the newest evaluation."""
+        """The provenance that is saved with the model, updated by each evaluation."""
         pairs = self._call(task.pipeline.known_base.remote()) if config.eval.every else None
         # Before `restore`: the engine has the original weights.
         self.drift = DriftMeter(self.engine, config, pairs) if pairs else None
@@ -431,7 +431,8 @@ class Rank:
                 base = models.resolve(models.split(self.task.folder)[0], self.config.model)
                 adapter = adapter_files(self.student.model, tensors, base)
         if self.rank == 0:
-            written = export_model.options(**place).remote(*original, last, target, self.trained, adapter, shards)
+            task: Any = export_model.options(**place)
+            written = task.remote(*original, last, target, self.trained, adapter, shards)
             # Not longer than the other ranks wait.
             self._call(written, "the export of the model", patience=1)
         torch.distributed.barrier()

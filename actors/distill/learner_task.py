@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, NamedTuple
 
 import ray
 
@@ -12,6 +12,13 @@ from actors.runtime.remote import for_bytes
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder
 from raft_ray.runs.trained import Trained
+
+
+class TableRefs(NamedTuple):
+    """Names the entries of `LearnerTask.table`. They travel as a list, in which Ray does not resolve them."""
+
+    rows: ray.ObjectRef
+    validation: ray.ObjectRef | None = None
 
 
 @dataclass
@@ -36,7 +43,7 @@ class LearnerTask:
     step: int
     """Steps that it has done."""
     trained: Trained
-    """What the model at the end is of."""
+    """Provenance saved with the model: steps, data hash and settings hash."""
     checkpoint_bytes: int = 0
     """About how large a checkpoint is."""
     may_fall_back: bool = False

@@ -15,13 +15,13 @@ from actors.runtime.remote import FETCH
 from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import ModelConfig
-from raft_ray.distill.learner_memory import PACKED_BYTES
 from raft_ray.files import writing
 from raft_ray.models import rope
 from raft_ray.models.locations import copy_files, copy_own_tokenizer, other_files
 from raft_ray.models.shards import name_shards, save_shard
 from raft_ray.models.transformers4 import add_old_keys
 from raft_ray.models.weight_files import finish_weights
+from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.runs.trained import Trained
 
 if TYPE_CHECKING:

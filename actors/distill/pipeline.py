@@ -28,6 +28,7 @@ import ray
 from actors.distill.actor_group import ActorGroup
 from actors.distill.evaluations import Decision, Validation
 from actors.distill.flow import Flow
+from actors.distill.learner_task import TableRefs
 from actors.distill.metrics import Gauges, Metrics
 from actors.distill.storage import read_key
 from actors.engine.weight_sync import WeightVersion
@@ -93,9 +94,10 @@ class PipelineActor:
             if self._table:
                 return
             announce("pipeline", "prepare", step)
-            self._table, *asked = [await part for part in table]
-            for questions in asked:
-                self._validation.questions = questions
+            refs = TableRefs(*table)
+            if refs.validation is not None:
+                self._validation.questions = await refs.validation
+            self._table = await refs.rows
             self._rollouts, self._teachers = (
                 ActorGroup(role, self._config, partial(self._make, role, table)) for role in ("rollout", "teacher")
             )

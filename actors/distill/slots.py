@@ -13,14 +13,14 @@ import math
 from collections.abc import Callable
 
 import ray
-from ray._private.state import available_resources_per_node
 from ray.util.placement_group import placement_group, remove_placement_group
 
 from actors.distill.actor_group import ActorGroup, ActorState
 from actors.runtime.loops import Loops
+from actors.runtime.ray_internals import available_resources_per_node
 from actors.runtime.room import claimed, slots
-from raft_ray.checks import required_resources, stage2
 from raft_ray.config import Config
+from raft_ray.planning.resources import required_resources, stage2
 
 RETRY = 2
 """Seconds between two looks for free slots."""

@@ -16,14 +16,11 @@ from typing import Any
 import ray
 from ray.train import CheckpointConfig, ScalingConfig, TrainingFailedError
 from ray.train.torch import TorchTrainer
-from ray.train.v2._internal.callbacks.placement_group_callback import PlacementGroupCleanerCallback
-from ray.train.v2._internal.exceptions import WorkerGroupStartupFailedError, WorkerGroupStartupTimeoutError
-from ray.train.v2._internal.execution.callback import WorkerGroupCallback
 from ray.train.v2.api.callback import UserCallback
 from tenacity import retry, retry_if_exception_type, stop_after_delay, wait_fixed
 
 from actors.distill.learner import train_loop
-from actors.distill.learner_task import LearnerTask
+from actors.distill.learner_task import LearnerTask, TableRefs
 from actors.distill.pipeline import PipelineActor
 from actors.distill.rollout import RolloutActor
 from actors.distill.storage import read_key
@@ -31,6 +28,12 @@ from actors.distill.teacher_actor import TeacherActor
 from actors.runtime import attach
 from actors.runtime.cluster import actor_options, is_local, is_up, on_node, role_options
 from actors.runtime.process_group import ProcessGroupConfig
+from actors.runtime.ray_internals import (
+    PlacementGroupCleanerCallback,
+    WorkerGroupCallback,
+    WorkerGroupStartupFailedError,
+    WorkerGroupStartupTimeoutError,
+)
 from actors.runtime.remote import ActorLost, StartFailed, across_restarts, first_failure, gist, last_line
 from actors.runtime.room import give_back, placements
 from actors.runtime.watch import SILENCE, Watch
@@ -63,7 +66,7 @@ def start_pipeline(config: Config, run_dir: Path, order: RowOrder, folder: str, 
         (kind, of), options = kinds[role], role_options(config, role)
         if role == "rollout" and config.sync.in_flight:
             options["max_concurrency"] = 2  # weights come in while a rollout batch is being written
-        return ray.remote(kind).options(**options).remote(config, of, table[0], name, str(run_dir))
+        return ray.remote(kind).options(**options).remote(config, of, TableRefs(*table).rows, name, str(run_dir))
 
     # A driver that was killed leaves its actor for a moment; the name is free when Ray has ended it.
     taken = retry(

@@ -12,13 +12,13 @@ import torch
 from actors.distill.optimizer import make_optimizer
 from raft_ray import models
 from raft_ray.config import Config, Offload
-from raft_ray.distill.learner_memory import BUCKET
 from raft_ray.distill.student import Student, as_trained, training_dtype
 from raft_ray.errors import ModelError
 from raft_ray.models.head import Head
 from raft_ray.models.load_checks import use_liger
 from raft_ray.models.prefix_tree import enable_prefix_trees
 from raft_ray.models.rounding import Noise, dither
+from raft_ray.planning.learner_memory import BUCKET
 
 
 def load_student(config: Config, folder: str, checked: bool = True) -> Any:

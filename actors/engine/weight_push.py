@@ -37,7 +37,7 @@ from vllm.utils.network_utils import get_open_port
 from actors.engine.weights import Checksum, full_tensors
 from actors.runtime.remote import Hung, failure, for_bytes, timeout_of, waited
 from raft_ray.config import Config, SyncBackend
-from raft_ray.distill.learner_memory import PACKED_BYTES
+from raft_ray.planning.learner_memory import PACKED_BYTES
 
 
 class WeightPush(WeightSource):

@@ -11,10 +11,10 @@ from typing import Any
 
 import torch
 
-from raft_ray.distill.learner_memory import PACKED_BYTES
 from raft_ray.models.adapters import adapter_parameters, base_parameters, merged, persistent_buffers
 from raft_ray.models.architectures import LAYER
 from raft_ray.models.quantised import dense, quantised_layers
+from raft_ray.planning.learner_memory import PACKED_BYTES
 
 _BITS = {1: torch.uint8, 2: torch.int16, 4: torch.int32, 8: torch.int64}
 

@@ -17,7 +17,6 @@ from raft_ray import models as sources
 from raft_ray.announce import announce
 from raft_ray.config import Config, DomainMetric
 from raft_ray.config.references import shown
-from raft_ray.data.options import options_of
 from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answers import Answer, Calls, SampledTokens, answer_lengths, truncated_shares
 from raft_ray.evaluate.grading import Grader, written_metric
@@ -26,6 +25,7 @@ from raft_ray.evaluate.questions import KINDS, AnswerId, Questions, sampled
 from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.evaluate.versions import VLLM
 from raft_ray.hashing import text_hash
+from raft_ray.matching.options import options_of
 from raft_ray.models.chat import Chat
 from raft_ray.models.probe import PROBE_TOKENS, Probe, shortened
 from raft_ray.user_cache import reused

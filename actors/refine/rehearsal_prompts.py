@@ -24,7 +24,6 @@ from actors.runtime.cluster import here
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.data.messages import Messages
-from raft_ray.data.normalise import visible
 from raft_ray.distill.rehearsal import (
     FILE,
     Sieve,
@@ -37,6 +36,7 @@ from raft_ray.distill.rehearsal import (
 from raft_ray.errors import DataError, RaftError, ResumeError
 from raft_ray.evaluate.versions import VLLM
 from raft_ray.files import writing
+from raft_ray.matching.normalise import visible
 from raft_ray.models.chat import Chat
 from raft_ray.refine.cache import CachedGenerate
 from raft_ray.refine.embed import make_embedder

@@ -28,9 +28,9 @@ from tenacity import RetryCallState, Retrying, stop_after_attempt
 
 from actors.runtime.cpu_settings import cpu_environment, takes_all_cores
 from actors.runtime.forks import fork_server
+from actors.runtime.ray_internals import ray_constants, ray_worker
 from actors.runtime.room import check_room, take_room
 from raft_ray import announce
-from raft_ray.checks import gpus_needed, required_resources, stages
 from raft_ray.config import Config
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, RaftError
@@ -38,6 +38,7 @@ from raft_ray.files import home, not_linked, writing
 from raft_ray.hashing import text_hash
 from raft_ray.interrupts import interrupts
 from raft_ray.machine import GIB, cores, gpu_users, memory
+from raft_ray.planning.resources import gpus_needed, required_resources, stages
 from raft_ray.user_cache import REUSE_VARIABLE
 
 _TMP = "RAFT_RAY_TMP"
@@ -65,7 +66,7 @@ def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL, store_byt
     except BaseException:
         fork_server.stop()
         raise
-    node = ray._private.worker._global_node
+    node = ray_worker._global_node
     session = Path(node.get_session_dir_path()) if ours and node is not None and node.is_head() else None
     try:
         yield
@@ -202,8 +203,6 @@ def _start_local(**options: Any) -> None:
 def loopback() -> Iterator[None]:
     """A Ray that starts in the block takes the loopback address for all its ports, also those that ask for no token.
     `ray.init` replaces a loopback address by the host's, unless clusters are switched off, as they are on macOS."""
-    from ray._private import ray_constants
-
     before, ray_constants.ENABLE_RAY_CLUSTER = ray_constants.ENABLE_RAY_CLUSTER, False
     try:
         yield

@@ -13,7 +13,8 @@ from typing import Any
 
 import ray
 from ray.train.torch import TorchConfig
-from ray.train.torch.config import _set_torch_distributed_env_vars, _setup_torch_process_group, _TorchBackend
+
+from actors.runtime.ray_internals import TorchBackend, set_torch_distributed_env_vars, setup_torch_process_group
 
 
 @dataclass
@@ -28,7 +29,7 @@ class ProcessGroupConfig(TorchConfig):
         return ProcessGroupBackend
 
 
-class ProcessGroupBackend(_TorchBackend):
+class ProcessGroupBackend(TorchBackend):
     """Runs in Ray Train's controller, which in a local Ray is on the machine of the workers."""
 
     def on_shutdown(self, worker_group: Any, backend_config: Any) -> None:
@@ -43,11 +44,11 @@ class ProcessGroupBackend(_TorchBackend):
             return super().on_start(worker_group, backend_config)
         # Anew for each group: a file that was used before would be believed.
         store = f"file://{backend_config.folder}/{uuid.uuid4().hex}"
-        worker_group.execute(_set_torch_distributed_env_vars)
+        worker_group.execute(set_torch_distributed_env_vars)
         entered = [
             worker_group.execute_single_async(
                 rank,
-                _setup_torch_process_group,
+                setup_torch_process_group,
                 backend=backend_config.backend,
                 world_rank=rank,
                 world_size=len(worker_group),

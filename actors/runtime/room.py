@@ -21,13 +21,13 @@ from contextlib import suppress
 from itertools import cycle
 
 import ray
-from ray._private.state import available_resources_per_node
 from ray.util.placement_group import PlacementGroup, placement_group, placement_group_table, remove_placement_group
 from tenacity import Retrying, stop_after_delay, wait_fixed
 
-from raft_ray.checks import Processes, gpus_needed, required_resources, stage2
+from actors.runtime.ray_internals import available_resources_per_node
 from raft_ray.config import Config
 from raft_ray.errors import ConfigError
+from raft_ray.planning.resources import Processes, gpus_needed, required_resources, stage2
 
 CLAIM = "raft-ray claims"
 """Begins the name of a claim, which ends with Ray's id of the run's driver, and the CPUs and GPUs that it is for."""

@@ -29,7 +29,7 @@ from trl.experimental.sdft import SDFTConfig, SDFTTrainer
 from raft_ray import models
 from raft_ray.config import Config, Dtype, settings
 from raft_ray.data import read_table
-from raft_ray.distill.losses import EmaBalancer
+from raft_ray.distill.balancers import EmaBalancer
 from raft_ray.distill.order import RowOrder
 from raft_ray.models.prompts import load_teacher_template
 

@@ -6,7 +6,7 @@ import math
 
 from raft_ray.auto.choices import Chooser
 from raft_ray.auto.input_profile import InputProfile
-from raft_ray.config import Method, Target
+from raft_ray.config import Target
 from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.order import RowOrder
@@ -36,7 +36,7 @@ THINKING_TOKENS = 1024
 def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
     """Proposes the gold answers as targets where stage 1 would leave them as they are, or does not run."""
     config = chooser.config
-    if not profile.rows or profile.is_refined or config.distill.method not in (Method.raft, Method.opd):
+    if not profile.rows or profile.is_refined or not config.distill.method.spec.samples:
         return
     gold = {"distill.target": Target.gold}
     if profile.kind is AnswerKind.labels:
@@ -105,7 +105,7 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
         epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
         reason = f"A table of {profile.kind.value} is learned row by row"
         chooser.propose({"learner.epochs": epochs}, reason)
-        if learner.epochs > 1 and epochs > 3 and config.distill.method is Method.raft:
+        if learner.epochs > 1 and epochs > 3 and config.distill.method.spec.teacher_reads_answer:
             chooser.propose(
                 {"distill.rewordings": REWORDINGS},
                 "Answers must also be recalled when they are asked for in other words",

@@ -32,7 +32,7 @@ from raft_ray.machine import GIB, Machine, cores, lacks_libnuma, memory, this_ma
 from raft_ray.printable import plain
 
 if TYPE_CHECKING:
-    from raft_ray.distill.memory import Plan
+    from raft_ray.planning.memory import Plan
 
 DEMO_GIB = 15
 """Of the demo on a CPU that computes in float32; in bfloat16 it takes 12."""
@@ -114,10 +114,11 @@ def doctor(
 def _plan(config: Config, gpu_gib: float | None) -> None:
     """Print the memory plan of a run, and refuse one that cannot fit."""
     from raft_ray import models
-    from raft_ray.checks import check_values, required_resources, stages
+    from raft_ray.checks import check_values
+    from raft_ray.checks.preflight import check_lengths, teacher_folder
     from raft_ray.config.scope import Scope
-    from raft_ray.distill.memory import check_memory, make_plan
-    from raft_ray.preflight import check_lengths, teacher_folder
+    from raft_ray.planning.memory import check_memory, make_plan
+    from raft_ray.planning.resources import required_resources, stages
 
     machine = this_machine()
     print_choices(config, Scope.ALL, None if gpu_gib is None else Machine(machine.memory, [round(gpu_gib * GIB)]))

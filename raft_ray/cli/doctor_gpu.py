@@ -10,9 +10,10 @@ from pathlib import Path
 import typer
 from rich.console import Console
 from rich.progress import track
+from rich.text import Text
 
 from raft_ray.errors import ConfigError
-from raft_ray.printable import plain
+from raft_ray.printable import plain, printable
 
 
 def try_devices() -> None:
@@ -24,7 +25,7 @@ def try_devices() -> None:
 
     console = Console(soft_wrap=True, emoji=False, highlight=False)
     gpus = len(usable_machine().gpus)
-    console.print(f"GPUs that vLLM can use: {gpus or 'none, so these results hold for the CPU only'}")
+    console.print(f"GPUs that vLLM can use: {plain(gpus or 'none, so these results hold for the CPU only')}")
     colours = {CheckStatus.passed: "green", CheckStatus.failed: "red", CheckStatus.impossible: "yellow"}
     folder = Path(tempfile.mkdtemp(prefix="raft-ray-doctor-"))
     has_failed = False
@@ -33,7 +34,8 @@ def try_devices() -> None:
         if status is CheckStatus.failed:
             has_failed = True
             reason += f"; to avoid it, set {check.avoid}"
-        console.print(f"{check.name:<27}[{colours[status]}]{status}[/]{': ' * bool(reason)}{plain(reason)}")
+        detail = printable(f": {reason}") if reason else ""
+        console.print(Text.assemble(check.name.ljust(27), (status, colours[status]), detail))
     if has_failed:
         console.print(f"Logs: {plain(folder)}")
         raise typer.Exit(1)

@@ -24,6 +24,7 @@ from actors.distill.storage import locate, make_key, read_key
 from actors.refine.engines import identity
 from actors.refine.gap_actor import gap_fingerprint
 from raft_ray import models
+from raft_ray.checks.preflight import encode, preflight
 from raft_ray.compare.plan import Training, grid_points, plan
 from raft_ray.compat.format1_checkpoints import newest_checkpoint, seal_checkpoint
 from raft_ray.compat.formats import config_format, originals
@@ -39,7 +40,6 @@ from raft_ray.files import not_linked, replacing, write_whole, writing
 from raft_ray.hashing import text_hash
 from raft_ray.json_files import read_json
 from raft_ray.models.prompts import EncodedRow, load_teacher_template, rows_digest
-from raft_ray.preflight import encode, preflight
 from raft_ray.refine.gap import GAP
 from raft_ray.refine.roles import load_templates, models_used
 from raft_ray.refine.schema import SUMMARY, fingerprint, part_files, part_name, read_refined, write_part

@@ -43,7 +43,7 @@ def _engine(base: Any) -> type:
 
 
 def _train_step(train_step: Callable[..., Any]) -> Callable[..., Any]:
-    from raft_ray.distill.losses import Balancer
+    from raft_ray.distill.balancers import Balancer
 
     def call(engine: Any, batches: Any, *, balancer: Any, hold: bool, **keywords: Any) -> Any:
         return train_step(engine, batches, balancer=balancer or Balancer(0.0), keep_graph=hold, **keywords)

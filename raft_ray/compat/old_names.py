@@ -31,7 +31,11 @@ MOVED = {
     **_all_moved("raft_ray.settings", "raft_ray.config.settings", "MISSING configs_dir flatten for_method load"),
     **_all_moved("raft_ray.settings", "raft_ray.config.settings", "presets save to_yaml"),
     **_all_moved("raft_ray.settings", "raft_ray.config.keys", "keys explained"),
-    **_all_moved("raft_ray.settings", "raft_ray.checks", "check required_resources"),
+    **_all_moved("raft_ray.settings", "raft_ray.checks", "check"),
+    "raft_ray.settings.required_resources": "raft_ray.planning.resources:required_resources",
+    **_all_moved(
+        "raft_ray.checks", "raft_ray.planning.resources", "Processes required_resources gpus_needed stages stage2"
+    ),
     **_all_moved("raft_ray.settings", "raft_ray.runs.folders", "check_run_dir local_storage"),
     "raft_ray.settings.check_same_run": "raft_ray.config.resume:check_same_run",
     "raft_ray.settings.load_saved": "raft_ray.config.settings:load",
@@ -68,6 +72,23 @@ MOVED = {
 }
 """The successor of each old name. Where it is called differently, `raft_ray.compat.old_calls` has an adapter."""
 
+MOVED_MODULES = {
+    "raft_ray.data.code": "raft_ray.matching.code",
+    "raft_ray.data.formulas": "raft_ray.matching.formulas",
+    "raft_ray.data.languages": "raft_ray.matching.languages",
+    "raft_ray.data.normalise": "raft_ray.matching.normalise",
+    "raft_ray.data.number_words": "raft_ray.matching.number_words",
+    "raft_ray.data.options": "raft_ray.matching.options",
+    "raft_ray.data.sentences": "raft_ray.matching.sentences",
+    "raft_ray.distill.graph_room": "raft_ray.planning.graph_room",
+    "raft_ray.distill.learner_memory": "raft_ray.planning.learner_memory",
+    "raft_ray.distill.live_memory": "raft_ray.planning.live_memory",
+    "raft_ray.distill.memory": "raft_ray.planning.memory",
+    "raft_ray.preflight": "raft_ray.checks.preflight",
+    "raft_ray.notes": "raft_ray.checks.notes",
+}
+"""Modules that have moved with all their names."""
+
 REMOVED = {
     "raft_ray.losses.FixedBalancer": "raft_ray.distill.losses.Balancer",
     "raft_ray.settings.ranges.RANGES": "the types in raft_ray.config.kinds",
@@ -80,7 +101,7 @@ REMOVED = {
 SCRIPTS = {"raft_ray.report.__main__": "from raft_ray.compat.old_calls import report_main; report_main()"}
 """Modules that `python -m` ran, each with its code."""
 
-_MODULES = {name.rpartition(".")[0] for name in (*MOVED, *REMOVED)}
+_MODULES = {name.rpartition(".")[0] for name in (*MOVED, *REMOVED)} | MOVED_MODULES.keys()
 
 
 def deprecate(old: str, new: str) -> None:
@@ -99,6 +120,10 @@ def _old_attribute(module: str, name: str) -> Any:
         raise ImportError(f"{old} was removed; use {REMOVED[old]}")
     if old in _MODULES or MOVED.get(old) == f"{old}:":
         return resolve_name(f"{old}:")
+    if old not in MOVED and module in MOVED_MODULES and not name.startswith("__"):
+        value = resolve_name(f"{MOVED_MODULES[module]}:{name}")
+        deprecate(old, f"{MOVED_MODULES[module]}.{name}")
+        return value
     if old not in MOVED:
         raise AttributeError(f"module {module!r} has no attribute {name!r}")
     deprecate(old, MOVED[old].replace(":", "."))
@@ -159,6 +184,8 @@ class OldModules(MetaPathFinder, Loader):
 
     def exec_module(self, module: ModuleType) -> None:
         names = [name for place, _, name in (old.rpartition(".") for old in MOVED) if place == module.__name__]
+        if successor := MOVED_MODULES.get(module.__name__):
+            names += [name for name in vars(resolve_name(f"{successor}:")) if not name.startswith("_")]
         vars(module).update(__getattr__=moved_from(module.__name__), __all__=names)
 
     def get_code(self, fullname: str) -> Any:

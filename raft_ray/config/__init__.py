@@ -74,18 +74,18 @@ class Config:
         """Which answers the cross-entropy is taken on, `auto` resolved."""
         if self.distill.target is not Target.auto:
             return self.distill.target
-        return {Method.sft: Target.gold, Method.sdft: Target.rewrite}.get(self.distill.method, Target.fused)
+        return self.distill.method.spec.target
 
     @property
     def uses_distillation(self) -> bool:
         """The method has rollouts and a teacher for the rows of the training set."""
         switched_off = self.distill.balance is Balance.fixed and self.distill.fixed_lambda == 0
-        return self.distill.method in (Method.opd, Method.raft) and not switched_off
+        return self.distill.method.spec.samples and not switched_off
 
     @property
     def shows_reference(self) -> bool:
         """The teacher reads the reference answer before it scores a response."""
-        return self.uses_distillation and self.distill.method is Method.raft
+        return self.uses_distillation and self.distill.method.spec.teacher_reads_answer
 
     @property
     def uses_rollouts(self) -> bool:

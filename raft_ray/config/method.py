@@ -27,6 +27,10 @@ class Method(StrEnum):
     raft = "raft"
     """Cross-entropy on the fused answers plus answer-conditioned on-policy distillation."""
 
+    @property
+    def spec(self) -> MethodSpec:
+        return METHOD_SPECS[self]
+
 
 class Target(StrEnum):
     """Which answer the cross-entropy is taken on (`distill.target`)."""
@@ -36,6 +40,33 @@ class Target(StrEnum):
     gold = "gold"
     rewrite = "rewrite"
     fused = "fused"
+
+
+@dataclass(frozen=True)
+class MethodSpec:
+    """Everything in which one method differs from another."""
+
+    label: str
+    """Its name in reports."""
+    target: Target
+    """The answers on which it takes the cross-entropy."""
+    samples: bool = False
+    """The student samples a response to each row, and a teacher scores it."""
+    teacher_reads_answer: bool = False
+
+    @property
+    def has_plain_teacher(self) -> bool:
+        """There is a teacher, and it reads the student's own prompt."""
+        return self.samples and not self.teacher_reads_answer
+
+
+METHOD_SPECS = {
+    Method.sft: MethodSpec("SFT", Target.gold),
+    Method.sdft: MethodSpec("SDFT", Target.rewrite),
+    Method.opd: MethodSpec("OPD", Target.fused, samples=True),
+    Method.raft: MethodSpec("RAFT", Target.fused, samples=True, teacher_reads_answer=True),
+}
+"""A new method is a member of `Method` and a line here."""
 
 
 class Loss(StrEnum):

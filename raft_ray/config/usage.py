@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from raft_ray.config import Balance, Config, Method, ShowReference, Target
+from raft_ray.config import Balance, Config, ShowReference, Target
 from raft_ray.config.keys import keys
 
 
@@ -38,7 +38,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
     """Of each part of a run: whether it is on, what it needs, and what its keys begin with."""
     distill, asked = config.distill, config.eval
     refines = config.refine.enabled and config.target is not Target.gold
-    method_has_kl, uses_kl = distill.method in (Method.opd, Method.raft), config.uses_distillation
+    method_has_kl, uses_kl = distill.method.spec.samples, config.uses_distillation
     rehearses, ema = distill.rehearsal.rows > 0, uses_kl and distill.balance is Balance.ema
     budget = rehearses and distill.balance is Balance.budget
     writes_prompts = config.invents_prompts or distill.rewordings > 0

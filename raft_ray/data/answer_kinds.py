@@ -6,10 +6,10 @@ from collections import Counter
 from collections.abc import Sequence
 from enum import StrEnum
 
-from raft_ray.data.code import BACKTICKED, has_bare_code, marked_results
-from raft_ray.data.formulas import only_formulas
-from raft_ray.data.normalise import count_words
 from raft_ray.data.tools import split_calls
+from raft_ray.matching.code import BACKTICKED, has_bare_code, marked_results
+from raft_ray.matching.formulas import only_formulas
+from raft_ray.matching.normalise import count_words
 
 SENTENCE_WORDS = 4
 """An answer that ends like a sentence is prose from this many words on."""

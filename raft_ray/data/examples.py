@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from typing import Any
 
 from raft_ray.config import ColumnsConfig, DataConfig, Turns
-from raft_ray.data.code import with_marked_result
 from raft_ray.data.messages import Messages, checked
 from raft_ray.data.record import is_nothing, named_fields, row_fields, with_usual_names
 from raft_ray.data.shapes import check_trainable_text, history_pairs, why_left_out, with_answer
@@ -19,6 +18,7 @@ from raft_ray.data.turns import Turn, TurnReader
 from raft_ray.errors import ConfigError
 from raft_ray.files import home
 from raft_ray.json_files import Unusable
+from raft_ray.matching.code import with_marked_result
 
 _FILE_NAME = re.compile(r"\S+\.(txt|md|prompt)|[\w.~/-]+/[\w.-]+")
 _INSTRUCTING = ("system", "developer")

@@ -1,7 +1,7 @@
 """The chat of a record: messages with role and content, every other field of them refused rather than dropped.
 
 ShareGPT's `from` and `value` are read as well. Content is text, or a list of text parts, which are joined. Whether a
-chat template takes a role is for whoever has the tokenizer to find out (`raft_ray.preflight`).
+chat template takes a role is for whoever has the tokenizer to find out (`raft_ray.checks.preflight`).
 """
 
 from __future__ import annotations
@@ -10,8 +10,8 @@ from typing import Any
 
 from raft_ray.compat.notices import warn_once
 from raft_ray.compat.old_fields import DROPPED_MESSAGE_FIELDS
-from raft_ray.data.normalise import visible
 from raft_ray.json_files import Unusable
+from raft_ray.matching.normalise import visible
 
 Messages = list[dict[str, str]]
 """A chat: `role` and `content` of each message."""

@@ -22,12 +22,12 @@ from typing import Any
 
 from raft_ray.config import ColumnsConfig
 from raft_ray.config.references import leaves
-from raft_ray.data.code import with_marked_result
 from raft_ray.data.messages import Messages, checked, read_chat
-from raft_ray.data.normalise import Passage, count_words, token_keys
 from raft_ray.data.tools import RESULT, last_question
 from raft_ray.data.turns import TurnReader
 from raft_ray.json_files import Unusable, fields_once
+from raft_ray.matching.code import with_marked_result
+from raft_ray.matching.normalise import Passage, count_words, token_keys
 
 _USUAL = {
     "messages": ("messages", "conversations", "conversation"),
@@ -226,7 +226,8 @@ def _check_beside(
 
 def _agrees(value: Any, texts: list[str]) -> bool:
     """Whether a field beside a chat holds nothing, contains one of `texts` or is a part of one, such as its result.
-    Contained is what `raft_ray.data.normalise` finds: whole words, numbers by value. A number counts as its text."""
+    Contained is what `raft_ray.matching.normalise` finds: whole words, numbers by value.
+    A number counts as its text."""
     if value in (None, [], {}):
         return True
     if isinstance(value, bool) or not isinstance(value, str | int | float):

@@ -19,7 +19,6 @@ from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.config.references import leaves
 from raft_ray.data.examples import ExampleReader
 from raft_ray.data.messages import Messages
-from raft_ray.data.normalise import count_words
 from raft_ray.data.readers import SourceOffset, ending
 from raft_ray.data.record import MISCOUNTED, is_numbered, unread_fields
 from raft_ray.data.shapes import DOCUMENT
@@ -28,6 +27,7 @@ from raft_ray.data.tally import Tally
 from raft_ray.data.tools import TOOLS, last_question
 from raft_ray.errors import DataError
 from raft_ray.json_files import Unusable, write_lines
+from raft_ray.matching.normalise import count_words
 from raft_ray.printable import one_line
 
 CountTokens = Callable[[Messages, str], tuple[int, int]]

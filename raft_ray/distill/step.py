@@ -18,15 +18,41 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import dataclass
-from typing import Any
+from typing import Any, Generic, NamedTuple, TypeVar
 
 import torch
 from torch import Tensor
 
 from raft_ray.config import LearnerConfig, Schedule
-from raft_ray.distill.losses import Balancer, BudgetBalancer, EmaBalancer
+from raft_ray.distill.balancers import Balancer, BudgetBalancer, EmaBalancer
 from raft_ray.distill.student import MEASURES, MicroBatch
 from raft_ray.errors import RaftError
+
+Scalar = TypeVar("Scalar", float, Tensor)
+
+
+class Measures(NamedTuple, Generic[Scalar]):
+    """The numbers that the student returns for one kind of rows."""
+
+    cross_entropy: Scalar
+    kl: Scalar
+    drift: Scalar
+    mass: Scalar
+
+    @property
+    def rehearsal_loss(self) -> Scalar:
+        """One of the two terms is 0: rehearsal rows are sampled for the KL, or replayed for the cross-entropy."""
+        return self.cross_entropy + self.kl
+
+
+class _Totals(NamedTuple):
+    """A step's sums over all micro-batches and ranks."""
+
+    sft: float
+    kl: float
+    mass: float
+    rehearsal: float
+    drift: float
 
 
 @dataclass(frozen=True)
@@ -97,25 +123,26 @@ def train_step(
         return losses
 
     for batch in rehearsal:
-        # One of the two is 0: such rows are sampled for the KL, or replayed for the cross-entropy. The engine averages
-        # over ranks; the losses are parts of a sum.
-        engine.backward(rehearsal_weight * counted(batch, MEASURES)[:2].sum() * ranks)
+        # The engine averages over ranks, but the losses are parts of a sum.
+        engine.backward(rehearsal_weight * Measures(*counted(batch, MEASURES)).rehearsal_loss * ranks)
 
     def again(batch: MicroBatch, state: dict[str, Tensor]) -> Tensor:
         set_random_state(state)
         return engine(batch)
 
-    def reduced() -> list[float]:
+    def reduced() -> _Totals:
         """The step's sums, before an update is made of them."""
-        sft, kl, _, mass, replayed, sampled, drift, _ = reduce(list(measured))
-        sums = {"sft": sft, "kl": kl, "mass": mass, "rehearsal": replayed + sampled, "drift": drift}
-        if wrong := ", ".join(f"{name}={value}" for name, value in sums.items() if not math.isfinite(value)):
-            raise RaftError(f"losses must be finite, got {wrong}; lower learner.lr")
-        return list(sums.values())
+        sums = reduce(list(measured))
+        domain = Measures(*sums[:MEASURES])
+        general = Measures(*sums[MEASURES:])
+        totals = _Totals(domain.cross_entropy, domain.kl, domain.mass, general.rehearsal_loss, general.drift)
+        if wrong := [f"{name}={value}" for name, value in totals._asdict().items() if not math.isfinite(value)]:
+            raise RaftError(f"losses must be finite, got {', '.join(wrong)}; lower learner.lr")
+        return totals
 
     # Each graph is made when its gradient is taken, and gone before the next.
     graphs: Iterable[Tensor] = map(counted, batches)
-    totals: list[float] = []
+    totals: _Totals | None = None
     ema = balancer if uses_distillation and isinstance(balancer, EmaBalancer) else None
     if ema is None:
         weight = balancer.weight
@@ -130,25 +157,29 @@ def train_step(
                 first.append(counted(batch))
         graphs = _kept_graphs(engine, first) if keeps else map(again, batches, states)
         totals = reduced()
-        weight = ema.update(*totals[:2])
+        weight = ema.update(totals.sft, totals.kl)
     for losses in graphs:
-        joined_rehearsal = losses[MEASURES : MEASURES + 2].sum()
-        engine.backward((losses[0] + weight * losses[1] + rehearsal_weight * joined_rehearsal) * ranks)
-    sft, kl, mass, general, drift = totals or reduced()
-    if ema and not totals:
-        ema.update(sft, kl)
+        domain = Measures(*losses[:MEASURES])
+        loss = domain.cross_entropy + weight * domain.kl
+        if len(losses) > MEASURES:
+            loss = loss + rehearsal_weight * Measures(*losses[MEASURES:]).rehearsal_loss
+        engine.backward(loss * ranks)
+    if totals is None:
+        totals = reduced()
+        if ema:
+            ema.update(totals.sft, totals.kl)
     if budget and rehearses:
-        budget.update(drift)
+        budget.update(totals.drift)
     on_gradients()
     engine.step()
     return StepLosses(
-        loss=sft + weight * kl + rehearsal_weight * general,
-        sft=sft,
-        kl=kl if uses_distillation else None,
+        loss=totals.sft + weight * totals.kl + rehearsal_weight * totals.rehearsal,
+        sft=totals.sft,
+        kl=totals.kl if uses_distillation else None,
         weight=weight if uses_distillation or budget else None,
-        topk_mass=mass if uses_distillation else None,
-        rehearsal=general if rehearses else None,
-        drift=drift if rehearses else None,
+        topk_mass=totals.mass if uses_distillation else None,
+        rehearsal=totals.rehearsal if rehearses else None,
+        drift=totals.drift if rehearses else None,
     )
 
 

@@ -16,10 +16,10 @@ from typing import NamedTuple
 
 from pydantic import StrictBool, StrictInt, TypeAdapter, ValidationError
 
-from raft_ray.data.normalise import count_words
 from raft_ray.errors import RaftError
 from raft_ray.files import writing
 from raft_ray.json_files import append_lines, read_lines
+from raft_ray.matching.normalise import count_words
 
 FOLDER = "answers"
 

@@ -3,19 +3,20 @@
 A stricter measure is that the response is such an answer and nothing else (`exact`). Where rows name choices, the
 model's choice can be read off its log-likelihoods instead (`raft_ray.models.likelihood`); `domain_scores` joins them.
 
-Response and answer are read as tokens (the table in `raft_ray.data.normalise`); the answer's tokens must occur in the
-response side by side, numbers with their sign and unit. Three things need more care than that:
+Response and answer are read as tokens (the table in `raft_ray.matching.normalise`); the answer's tokens must occur in
+the response side by side, numbers with their sign and unit. Three things need more care than that:
 
 - An answer of one or two letters with a capital is a symbol (`Au`, `He`, `R`) and is compared with its case; where the
   symbol is an English word too (`In`, `As`, `I`), its use as that word at the start of a sentence does not count.
 - `yes` and `no` (`true` and `false`, and `yes` and `no` in some other languages) exclude each other: the last that the
   response calls its answer decides, else the first but for the question (`true or false`) and idioms (`no doubt`).
-  Other options of a question exclude each other as `raft_ray.data.options` says.
+  Other options of a question exclude each other as `raft_ray.matching.options` says.
 - The word or number after `not`, `isn't` or `non-` is denied, also in bold or in quotes (`not **spam**`), and the
   numbers of steps (`1.`, `Step 2`) are no results.
 
-Code, JSON and formulas have rules of their own (`raft_ray.data.code`, `raft_ray.data.formulas`). A number inside a
-formula is no result, and where a response marks its result (a box, `#### 7`), no other number or formula counts.
+Code, JSON and formulas have rules of their own (`raft_ray.matching.code`, `raft_ray.matching.formulas`). A number
+inside a formula is no result, and where a response marks its result (a box, `#### 7`), no other number or formula
+counts.
 Likewise a stated answer ("The answer is 4") decides over the numbers and names of the working.
 """
 
@@ -28,13 +29,13 @@ from statistics import fmean
 from typing import Any
 
 from raft_ray.config import DomainMetric
-from raft_ray.data.code import has_code, marked_results
-from raft_ray.data.formulas import has_latex, missing_formulas, only_formulas, without_operands
-from raft_ray.data.languages import reader_of
-from raft_ray.data.normalise import OPPOSITES, Passage, has_symbol, is_short, token_keys, tokens, visible
-from raft_ray.data.number_words import in_digits
-from raft_ray.data.options import Options, stated_answer
 from raft_ray.errors import DataError
+from raft_ray.matching.code import has_code, marked_results
+from raft_ray.matching.formulas import has_latex, missing_formulas, only_formulas, without_operands
+from raft_ray.matching.languages import reader_of
+from raft_ray.matching.normalise import OPPOSITES, Passage, has_symbol, is_short, token_keys, tokens, visible
+from raft_ray.matching.number_words import in_digits
+from raft_ray.matching.options import Options, stated_answer
 
 _SI = re.compile(r"(?i)\bs[íì]\b")
 """Yes in Spanish and Italian, whose no is that of English; without its accent it is silicon."""

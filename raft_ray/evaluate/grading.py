@@ -11,13 +11,13 @@ from dataclasses import dataclass
 from raft_ray.config import DomainMetric, EvalConfig
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
-from raft_ray.data.code import marked_results
-from raft_ray.data.languages import may_be_english
-from raft_ray.data.options import Options
-from raft_ray.data.sentences import split_sentences
 from raft_ray.data.tools import split_calls
 from raft_ray.evaluate import domain
 from raft_ray.evaluate.tool_calls import makes_calls
+from raft_ray.matching.code import marked_results
+from raft_ray.matching.languages import may_be_english
+from raft_ray.matching.options import Options
+from raft_ray.matching.sentences import split_sentences
 from raft_ray.models.entailment import Relation, nli_model
 from raft_ray.refine.key_facts import negated_parts
 

@@ -16,11 +16,11 @@ from typing import Any
 
 from raft_ray.config import Config, DomainMetric, EvalConfig, RefineModelConfig
 from raft_ray.data import Row
-from raft_ray.data.normalise import visible
 from raft_ray.errors import ConfigError
 from raft_ray.evaluate.questions import OpenQuestion, chat_of
 from raft_ray.evaluate.subset import equal_parts
 from raft_ray.hashing import text_hash
+from raft_ray.matching.normalise import visible
 from raft_ray.models.templates import load_prompt
 from raft_ray.refine.cache import CachedGenerate, usage
 from raft_ray.refine.judges import JUDGE_FIELDS, Case, JudgeScore, LlmJudge, conversation

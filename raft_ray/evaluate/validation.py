@@ -22,7 +22,6 @@ from typing import TYPE_CHECKING, Any
 from raft_ray.config import Config, DomainMetric, EvalConfig, Keep
 from raft_ray.data import Row, RowTable, length_check, read_table, with_source
 from raft_ray.data.general import general_prompts
-from raft_ray.data.options import Options, options_of
 from raft_ray.data.rows import LONG, CountTokens, too_long_to_match
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import ifeval
@@ -30,6 +29,7 @@ from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
 from raft_ray.evaluate.grading import Grader, matched_literally, written_metric
 from raft_ray.evaluate.subset import subset
 from raft_ray.hashing import text_hash
+from raft_ray.matching.options import Options, options_of
 
 if TYPE_CHECKING:
     from raft_ray.evaluate.drift import Drift

@@ -12,12 +12,12 @@ from enum import StrEnum
 from functools import cache, lru_cache
 from typing import Any
 
-from raft_ray.data.normalise import token_keys
-from raft_ray.data.sentences import statements
 from raft_ray.errors import ModelError, first_line
 from raft_ray.files import home
 from raft_ray.hub import fetch
 from raft_ray.json_files import read_json
+from raft_ray.matching.normalise import token_keys
+from raft_ray.matching.sentences import statements
 
 PREMISE_SENTENCES = 3
 """The largest number of sentences in a premise."""

@@ -12,11 +12,11 @@ from collections.abc import Callable, Iterator
 from dataclasses import replace
 
 from raft_ray.config import RefineConfig
-from raft_ray.data.code import marked_results
-from raft_ray.data.formulas import missing_formulas
-from raft_ray.data.languages import is_english, likelihoods, reader_of
-from raft_ray.data.normalise import words
-from raft_ray.data.options import offered
+from raft_ray.matching.code import marked_results
+from raft_ray.matching.formulas import missing_formulas
+from raft_ray.matching.languages import is_english, likelihoods, reader_of
+from raft_ray.matching.normalise import words
+from raft_ray.matching.options import offered
 from raft_ray.models.templates import fill, literals
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.judges import Case

@@ -15,9 +15,9 @@ from typing import NamedTuple
 import regex
 
 from raft_ray.compat.old_names import call_as_function
-from raft_ray.data.code import BACKTICKED
-from raft_ray.data.languages import is_english, likelihoods
-from raft_ray.data.normalise import (
+from raft_ray.matching.code import BACKTICKED
+from raft_ray.matching.languages import is_english, likelihoods
+from raft_ray.matching.normalise import (
     ARTICLES,
     DENIAL,
     OPPOSITES,
@@ -32,7 +32,7 @@ from raft_ray.data.normalise import (
     tokens,
     words,
 )
-from raft_ray.data.number_words import UNITS
+from raft_ray.matching.number_words import UNITS
 
 LETTER = regex.compile(UNSPACED)
 """Of a script without spaces."""

@@ -7,7 +7,7 @@ runs only on texts that have passed all other checks.
 from __future__ import annotations
 
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
-from raft_ray.data.languages import may_be_english
+from raft_ray.matching.languages import may_be_english
 from raft_ray.models.entailment import Relation, nli_model
 from raft_ray.refine.judges import Case
 

@@ -15,9 +15,9 @@ from functools import cached_property, partial
 
 from raft_ray.config import RefineConfig
 from raft_ray.data import Row
-from raft_ray.data.code import has_bare_code
-from raft_ray.data.normalise import count_words
 from raft_ray.data.tools import split_calls, without_tools
+from raft_ray.matching.code import has_bare_code
+from raft_ray.matching.normalise import count_words
 from raft_ray.models.templates import asking
 from raft_ray.models.thinking import begins_with_thinking, without_thinking
 from raft_ray.refine.embed import Embed

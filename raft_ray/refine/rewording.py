@@ -14,10 +14,10 @@ import numpy as np
 
 from raft_ray.data import Row
 from raft_ray.data.messages import checked
-from raft_ray.data.normalise import Passage, count_words, token_keys, tokens
 from raft_ray.data.tools import has_tools
 from raft_ray.errors import RaftError
 from raft_ray.json_files import Unusable, read_lines, write_lines
+from raft_ray.matching.normalise import Passage, count_words, token_keys, tokens
 from raft_ray.refine.embed import Embed
 from raft_ray.refine.generation import Generate, Request
 from raft_ray.refine.key_facts import invented_facts, negated_parts

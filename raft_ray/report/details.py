@@ -10,8 +10,8 @@ from typing import Any
 from rich.table import Table as Grid
 from rich.text import Text
 
-from raft_ray.data.normalise import count_words
 from raft_ray.evaluate.ifeval import KINDS, Kinds
+from raft_ray.matching.normalise import count_words
 from raft_ray.printable import printable
 from raft_ray.report.inputs import Blocks, Record, at
 from raft_ray.report.parts import Column, Example, Part, Table, TableRow

@@ -12,7 +12,7 @@ from pathlib import Path
 from statistics import median_low
 from typing import Any, Generic, TypeVar
 
-from raft_ray.data.normalise import words as words_of
+from raft_ray.matching.normalise import words as words_of
 from raft_ray.refine.agreement import SAMPLE, Agreement, agreement
 from raft_ray.refine.gap import KINDS, VALUES
 from raft_ray.refine.schema import OFF, answer_source, part_files, read_refined

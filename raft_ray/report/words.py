@@ -9,6 +9,7 @@ from functools import partial
 from itertools import cycle
 from typing import Any, TypeGuard
 
+from raft_ray.config import Method
 from raft_ray.hub import COMMIT
 
 ABSENT = "–"
@@ -68,12 +69,10 @@ def format_p(p: float) -> str:
 
 METHODS = {
     "base": "Base",
-    "sft": "SFT",
+    "sft": Method.sft.spec.label,
     "fapm": "FAPM",
     "wise": "WiSE-FT",
-    "sdft": "SDFT",
-    "opd": "OPD",
-    "raft": "RAFT",
+    **{method.value: method.spec.label for method in Method},
 }
 """What the usual methods are called, from plain to involved."""
 
@@ -87,7 +86,8 @@ def labelled(name: str) -> tuple[str, str]:
     """`method_label` and the class that colours the method, with which a line of a table, a bar or a curve begins.
     A model such as `sft/seed1` has its method's; the colours of names that are not usual are chosen by `coloured`."""
     method = name.partition("/")[0]
-    return method_label(name), f"m-{method}" if method in METHODS else f"m-own{ascii(method).encode().hex()}"
+    has_colour = method in METHODS and method in ("base", *COLOURS)
+    return method_label(name), f"m-{method}" if has_colour else f"m-own{ascii(method).encode().hex()}"
 
 
 COLOURS = ("other1", "other2", "other3", "wise", "opd", "sdft", "fapm", "raft", "sft")

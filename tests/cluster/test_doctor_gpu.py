@@ -7,8 +7,9 @@ import pytest
 from typer.testing import CliRunner
 
 from actors import self_test
-from raft_ray.checks import check_values, gpus_needed, stage2
+from raft_ray.checks import check_values
 from raft_ray.cli import app
+from raft_ray.planning.resources import gpus_needed, stage2
 
 
 def doctor():

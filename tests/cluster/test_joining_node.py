@@ -16,9 +16,9 @@ from elastic_runs import every_row_once, raft_ray, running, state_of, wait_for
 from nodes import running_nodes
 from run_files import lines
 
-from raft_ray.checks import Processes
 from raft_ray.config import Config
 from raft_ray.errors import ConfigError
+from raft_ray.planning.resources import Processes
 from raft_ray.runs.lock import locked
 
 MakeConfig = Callable[..., Config]

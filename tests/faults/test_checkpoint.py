@@ -19,7 +19,7 @@ from run_files import lines, run, without_times
 from actors.distill.storage import Storage
 from actors.runtime.cluster import actor_options
 from raft_ray.config import Config
-from raft_ray.distill.losses import EmaBalancer
+from raft_ray.distill.balancers import EmaBalancer
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.step import train_step
 from raft_ray.distill.student import make_micro_batches

@@ -18,7 +18,7 @@ from run_files import cut_back, lines, outcome, run
 
 from raft_ray import models
 from raft_ray.config import Config
-from raft_ray.distill.losses import BudgetBalancer
+from raft_ray.distill.balancers import BudgetBalancer
 from raft_ray.errors import RaftError
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")

@@ -17,7 +17,7 @@ import torch
 from step_fixture import rows_and_samples
 
 from raft_ray.config import Config, Dtype
-from raft_ray.distill.losses import EmaBalancer
+from raft_ray.distill.balancers import EmaBalancer
 from raft_ray.distill.step import train_step
 from raft_ray.distill.student import Student, make_micro_batches
 from raft_ray.models import TINY, resolve

@@ -17,7 +17,7 @@ from safetensors.torch import load_file
 
 from actors.distill.metrics import Gauges
 from raft_ray.config import Config, Dtype, ModelConfig, RolloutConfig
-from raft_ray.distill.losses import EmaBalancer
+from raft_ray.distill.balancers import EmaBalancer
 from raft_ray.models import TINY, load_model, load_tokenizer, resolve
 from raft_ray.runs.records import PHASES
 

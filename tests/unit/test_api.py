@@ -6,12 +6,12 @@ from pathlib import Path
 import pytest
 
 from raft_ray.api import check_rewrite, grade
+from raft_ray.checks.preflight import preflight
 from raft_ray.config import DEFAULT_NLI_MODEL, DomainMetric, EvalConfig, settings
 from raft_ray.config.resume import settle_names
 from raft_ray.data import Row
 from raft_ray.errors import DataError, ModelError
 from raft_ray.evaluate.grading import Grader, written_metric
-from raft_ray.preflight import preflight
 
 OVEN = "Open the vent before you light the oven."
 FEES = "Members pay 12 euros a month, and guests pay 30 euros a month."

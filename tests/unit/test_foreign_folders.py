@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 
 from actors.runtime import cluster
+from raft_ray.checks.preflight import preflight
 from raft_ray.cli.app import named_config
 from raft_ray.cli.export import export_run
 from raft_ray.config import ModelConfig, settings
@@ -20,7 +21,6 @@ from raft_ray.files import write_whole
 from raft_ray.json_files import append_lines, drop_steps
 from raft_ray.models import check_weights
 from raft_ray.models.locations import copy_files
-from raft_ray.preflight import preflight
 from raft_ray.refine.cache import CompletionStore
 
 

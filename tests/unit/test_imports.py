@@ -21,24 +21,24 @@ ROOT = Path(__file__).parents[2]
 
 BELOW: dict[str, str] = {
     # Of raft_ray: what each room may import, beside itself.
-    "cli": "auto compare report evaluate refine distill runs models data config checks preflight base",
-    "api": "evaluate refine models data config base",
-    "auto": "preflight checks distill models data config base",
-    "preflight": "notes evaluate refine runs distill models data config checks base",
-    "notes": "evaluate refine distill models data config base",
-    "compare": "report evaluate runs models data config checks base",
-    "checks": "evaluate refine models config base",
-    "report": "evaluate refine distill runs models data config base",
-    "evaluate": "refine models data config base",
-    "refine": "models data config base",
+    "cli": "api auto compare checks report evaluate refine planning distill runs models data config base",
+    "api": "auto checks report evaluate refine runs models data matching config base",
+    "auto": "checks planning distill models data matching config base",
+    "compare": "checks report evaluate runs models data config base",
+    "checks": "evaluate refine runs planning distill models data matching config base",
+    "report": "evaluate refine distill runs models data matching config base",
+    "evaluate": "refine models data matching config base",
+    "refine": "models data matching config base",
     "runs": "distill models config base",
-    "distill": "models data config base",
-    "models": "data config base",
-    "data": "config base",
+    "planning": "distill models config base",
+    "distill": "models data matching config base",
+    "models": "data matching config base",
+    "data": "matching config base",
+    "matching": "base",
     "config": "base",
     "base": "",
     # Every room may call it, and it reads what earlier releases left in any of them.
-    "compat": "compare report evaluate refine distill runs models data config checks preflight base",
+    "compat": "compare report evaluate refine distill runs models data config checks planning matching base",
 }
 CLUSTER: dict[str, str] = {
     # Of actors; each may import all of raft_ray but the command line.

@@ -16,12 +16,12 @@ from own_config import on_rows
 
 from raft_ray import models
 from raft_ray.checks import check
+from raft_ray.checks.preflight import preflight
 from raft_ray.config import Config, ModelConfig, settings
 from raft_ray.config.keys import entry_type, keys
 from raft_ray.config.resume import settle_names
 from raft_ray.errors import RaftError
 from raft_ray.files import home
-from raft_ray.preflight import preflight
 from raft_ray.runs.folders import check_run_dir
 
 ROW = {"prompt": "What?", "answer": "This."}

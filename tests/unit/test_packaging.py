@@ -20,8 +20,9 @@ from hatchling.build import build_wheel
 from packaging.requirements import Requirement
 from packaging.utils import canonicalize_name
 
-from raft_ray.checks import check, required_resources, stages
+from raft_ray.checks import check
 from raft_ray.config import settings
+from raft_ray.planning.resources import required_resources, stages
 from requirements.overlaps import checksums, overlaps
 
 ROOT = Path(__file__).parents[2]

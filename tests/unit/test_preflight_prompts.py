@@ -17,13 +17,13 @@ from rich.console import Console
 from transformers import AutoTokenizer, PreTrainedTokenizerFast
 
 from raft_ray import models
+from raft_ray.checks.preflight import encode, preflight
 from raft_ray.cli.app import named_config
 from raft_ray.cli.show_prompts import print_prompts
 from raft_ray.config import Config, Method, ModelConfig, settings
 from raft_ray.config.resume import settle_names
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, DataError, ModelError
-from raft_ray.preflight import encode, preflight
 from raft_ray.runs.folders import check_run_dir
 
 GOOD = {"prompt": "What is iron?", "answer": "A metal."}
@@ -145,7 +145,7 @@ def test_a_baseline_whose_teachers_prompt_does_not_fit_is_refused_before_anythin
 def test_many_rows_are_counted_while_they_are_checked(
     model: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raft_ray.preflight.MANY", 2)
+    monkeypatch.setattr("raft_ray.checks.preflight.MANY", 2)
     seen: list[int] = []
     preflight(config(tmp_path, [GOOD] * 5, "distill.method=sft"), checked=seen.append)
     assert seen == [2, 4]

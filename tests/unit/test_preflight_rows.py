@@ -15,6 +15,7 @@ from transformers import PreTrainedTokenizerBase as Base
 
 from actors.evaluate.score_actor import ScoreActor
 from raft_ray import models
+from raft_ray.checks.preflight import check_targets, preflight
 from raft_ray.config import Config, DomainMetric, ModelConfig, settings
 from raft_ray.config.scope import Scope
 from raft_ray.data import Row
@@ -23,7 +24,6 @@ from raft_ray.evaluate.ifeval import load_prompts
 from raft_ray.evaluate.questions import Questions
 from raft_ray.models.chat import Chat
 from raft_ray.models.likelihood import Chosen
-from raft_ray.preflight import check_targets, preflight
 from raft_ray.refine.embed import make_embedder
 
 PLAIN: dict[str, object] = {"prompt": "What?", "answer": "This."}
@@ -236,7 +236,9 @@ def test_a_key_without_effect_is_told_unless_another_command_reads_it(tmp_path: 
 
 def test_an_embedder_is_loaded_once(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     loaded: list[str] = []
-    monkeypatch.setattr("raft_ray.preflight.make_embedder", lambda name: loaded.append(name) or make_embedder(name))
+    monkeypatch.setattr(
+        "raft_ray.checks.preflight.make_embedder", lambda name: loaded.append(name) or make_embedder(name)
+    )
     keys = ("refine.enabled=true", "distill.rehearsal.rows=1")
     preflight(on_rows(tmp_path, [PLAIN, OTHER], *keys))
     assert loaded == ["wordllama"]

@@ -18,12 +18,12 @@ from actors.distill.learner_task import LearnerTask
 from actors.run import running
 from actors.runtime.progress import Bars
 from raft_ray import models
+from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config, settings
 from raft_ray.config.scope import Scope
 from raft_ray.data import Row, RowTable
 from raft_ray.errors import ConfigError, ModelError, RaftError, ResumeError
 from raft_ray.models import model_identity
-from raft_ray.preflight import Prepared
 from raft_ray.report import write_report
 from raft_ray.runs.trained import Trained
 

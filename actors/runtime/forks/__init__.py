@@ -25,6 +25,7 @@ import tempfile
 import time
 from collections.abc import Iterator
 from contextlib import contextmanager, nullcontext
+from functools import wraps
 from pathlib import Path
 from typing import Any
 
@@ -103,11 +104,11 @@ class ForkServer:
 @contextmanager
 def workers_from(socket: Path) -> Iterator[None]:
     """Every Ray that this process starts in the block takes its workers from the server at `socket`."""
-    import ray._private.workers
-    from ray._private.parameter import RayParams
+    from actors.runtime.ray_internals import RayParams, worker_scripts
 
     usual = RayParams.__init__
 
+    @wraps(usual)
     def with_forks(self: Any, *arguments: Any, **options: Any) -> None:
         usual(self, *arguments, **options)
         self.worker_path, self.setup_worker_path = str(_HERE / "worker_proxy.py"), str(_HERE / "setup_worker.py")
@@ -115,12 +116,12 @@ def workers_from(socket: Path) -> Iterator[None]:
         self.include_log_monitor = False
 
     os.environ[SOCKET_VARIABLE] = str(socket)
-    os.environ[SCRIPTS_VARIABLE] = str(Path(ray._private.workers.__file__).parent)
-    RayParams.__init__ = with_forks  # type: ignore[method-assign]
+    os.environ[SCRIPTS_VARIABLE] = str(Path(worker_scripts.__file__).parent)
+    RayParams.__init__ = with_forks
     try:
         yield
     finally:
-        RayParams.__init__ = usual  # type: ignore[method-assign]
+        RayParams.__init__ = usual
 
 
 def _uses_gpus(config: Config) -> bool:

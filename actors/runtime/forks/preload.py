@@ -8,7 +8,10 @@ import os
 import sys
 from collections.abc import Iterable
 from contextlib import suppress
+from functools import wraps
 from typing import Any
+
+from actors.runtime.ray_internals import PRELOADED_MODULES
 
 IMPORT_ENVIRONMENT = {
     "ARROW_DEFAULT_MEMORY_POOL": "system",
@@ -38,7 +41,7 @@ _WITHOUT_RAY = (
     "nltk",
     "peft",
     "pydantic.v1",
-    "raft_ray.preflight",
+    "raft_ray.checks.preflight",
     "torch.utils.tensorboard",
     "transformers.models.llama.modeling_llama",
     "vllm.distributed.elastic_ep.elastic_execute",
@@ -50,15 +53,11 @@ _WITHOUT_RAY = (
 _WITH_RAY = (
     "ray.data",
     "ray.train.torch",
-    "ray.train.v2._internal.execution.controller",
     "ray.util.state",
     "actors.run",
     "actors.engine.weight_engines",
-    "ray._private.arrow_serialization",
     "ray.dag.compiled_dag_node",
-    "ray.data._internal.execution.operators.actor_pool_map_operator",
-    "ray.data._internal.issue_detection.issue_detector_manager",
-    "ray.data._internal.operator_event_exporter",
+    *PRELOADED_MODULES,
     "ray.tune",
 )
 
@@ -127,6 +126,7 @@ def import_ray() -> None:
 
 def quicken_exports() -> None:
     """Do not disassemble each class of actors to see whether it was exported before, which Ray would only warn of."""
-    from ray._private.function_manager import FunctionActorManager
+    from actors.runtime.ray_internals import FunctionActorManager
 
-    FunctionActorManager.compute_collision_identifier = lambda *_: b""  # type: ignore[method-assign]
+    usual = FunctionActorManager.compute_collision_identifier
+    FunctionActorManager.compute_collision_identifier = wraps(usual)(lambda *_: b"")

@@ -303,14 +303,14 @@ def test_a_run_folder_with_a_name_too_long_is_refused_in_one_line() -> None:
 def test_a_package_that_a_key_needs_and_is_not_there_is_named(
     keys: str, package: str, extra: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raft_ray.checks.find_spec", lambda _: None)
+    monkeypatch.setattr("raft_ray.checks.config_checks.find_spec", lambda _: None)
 
     missing = f"{keys.split()[0]}: the package {package} is not"
     assert_refused(f"train smoke {keys}", [missing, f"'raft-ray[{extra}]', or set"])
 
 
 def test_engines_without_a_gpu_are_refused_where_vllm_computes_on_gpus_alone(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raft_ray.checks.version", lambda _: "0.32.0")
+    monkeypatch.setattr("raft_ray.checks.config_checks.version", lambda _: "0.32.0")
     assert_refused("run smoke", ["rollout.num_gpus=0: the vllm", "set rollout.num_gpus=0.4"])
 
 

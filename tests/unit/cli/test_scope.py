@@ -10,10 +10,10 @@ from typer.testing import CliRunner
 
 from actors.runtime.downloads import models_of
 from raft_ray import cli
+from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config, settings
 from raft_ray.config.scope import Scope
 from raft_ray.errors import RaftError
-from raft_ray.preflight import Prepared
 
 COMMANDS = {"refine": Scope.REFINE, "train": Scope.TRAIN, "eval": Scope.EVALUATE, "run": Scope.ALL}
 ENDPOINT = "refine.models.big={base_url: http://localhost, model: m, api_key_env: NO_SUCH_KEY}"
@@ -76,7 +76,7 @@ def test_a_run_that_was_trained_without_an_evaluation_is_asked_its_test_question
 
 @pytest.mark.usefixtures("started")
 def test_learners_alone_need_no_vllm_that_fits(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raft_ray.checks.version", lambda _: "0.32.0")
+    monkeypatch.setattr("raft_ray.checks.config_checks.version", lambda _: "0.32.0")
     assert "started" in said("train", "distill.method=sft")
     replay = ["distill.rehearsal.rows=1", "distill.rehearsal.kind=replay"]
     assert "computes on GPUs alone" in said("train", "distill.method=sft", *replay)

@@ -21,6 +21,7 @@ from actors import compare as module
 from actors.evaluate import evaluation as evaluation_module
 from actors.run import run
 from actors.runtime.progress import Bars
+from raft_ray.checks.preflight import Prepared
 from raft_ray.compare.output import write_comparison
 from raft_ray.compare.plan import plan
 from raft_ray.config import Config, Dtype, settings
@@ -28,7 +29,6 @@ from raft_ray.data import Row
 from raft_ray.errors import ConfigError, ModelError, RaftError
 from raft_ray.evaluate.answers import keep
 from raft_ray.models import model_identity
-from raft_ray.preflight import Prepared
 from raft_ray.report import page
 from raft_ray.report.inputs import Run
 from raft_ray.runs.trained import Trained
@@ -185,7 +185,7 @@ def test_what_was_derived_of_a_model_fails_with_it(monkeypatch: pytest.MonkeyPat
     def trained(*_: Any) -> str:
         raise ModelError("trained on other rows")
 
-    monkeypatch.setattr(module, "trained", trained)
+    monkeypatch.setattr(module, "train_method", trained)
     config = settings.load("smoke", ["compare.methods=[sft,fapm]", f"run.dir={tmp_path}"])
     prepared: Any = SimpleNamespace(folder="b")
     with Bars(Console(quiet=True)) as bars:
@@ -214,7 +214,7 @@ def test_a_row_with_a_stage_1_of_its_own_trains_on_its_own_rows_and_fails_alone(
 
     trained_on: dict[str, list[str]] = {}
     monkeypatch.setattr(module, "refined_rows", refined_rows)
-    monkeypatch.setattr(module, "trained", trained)
+    monkeypatch.setattr(module, "train_method", trained)
     monkeypatch.setattr(module, "locate", lambda *_: SimpleNamespace(clear=lambda: None))
     own = "compare.overrides={strict: {refine: {tau: 0.9}, distill: {method: sft, target: fused}}}"
     config = settings.load("smoke", ["compare.methods=[sft,strict]", "compare.seeds=[0,1]", "run.seed=7", own])
@@ -299,7 +299,7 @@ def _compared(
     monkeypatch.setattr(module, "prepare", lambda *_, **__: prepared)
     monkeypatch.setattr(module, "running", lambda *_, **__: nullcontext((Bars(Console(quiet=True)), tmp_path)))
     monkeypatch.setattr(module, "refined_rows", lambda *given: refined.append(given) or [])
-    monkeypatch.setattr(module, "trained", trained)
+    monkeypatch.setattr(module, "train_method", trained)
     monkeypatch.setattr(module._Work, "_derive", lambda _, training: training.name)
     monkeypatch.setattr(module, "locate", lambda *_: SimpleNamespace(clear=lambda: None))
     monkeypatch.setattr(evaluation_module, "evaluate_models", evaluate)

@@ -11,7 +11,7 @@ import torch
 from fake_models import letters
 
 from raft_ray.compat.old_fields import with_old_fields
-from raft_ray.compat.old_names import MOVED, REMOVED
+from raft_ray.compat.old_names import MOVED, MOVED_MODULES, REMOVED
 from raft_ray.config import DataConfig, Graphs, LearnerConfig, RefineConfig
 from raft_ray.data import Row
 from raft_ray.data.messages import read_chat
@@ -97,3 +97,11 @@ def test_status_has_the_old_field_beside_the_new():
 def test_a_field_of_a_message_that_was_dropped_is_dropped_with_a_warning(field, capsys):
     assert read_chat([{"role": "user", "content": "Hi", field: "x"}], "messages") == [{"role": "user", "content": "Hi"}]
     assert f"'{field}', which is left out" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize(("before", "now"), MOVED_MODULES.items())
+def test_a_moved_module_serves_all_its_names(before, now):
+    names = {name: value for name, value in vars(import_module(now)).items() if not name.startswith("_")}
+    with pytest.warns(DeprecationWarning, match=f"use {now}"):
+        assert all(old(f"{before}.{name}") is value for name, value in names.items())
+    assert names.keys() <= set(import_module(before).__all__)

@@ -9,11 +9,12 @@ import pytest
 import yaml
 from own_config import OWN_DATA, fine, refused
 
-from raft_ray.checks import check, required_resources, stages
+from raft_ray.checks import check
 from raft_ray.config import Dtype, Method, RefineModelConfig, Target, settings
 from raft_ray.config.keys import explained, hints, keys
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
+from raft_ray.planning.resources import required_resources, stages
 
 PRESETS = settings.presets()
 NUMBERS = [key for key, kind in keys().items() if re.match(r"(?!list).*(int|float)", str(kind))]

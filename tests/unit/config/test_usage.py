@@ -5,11 +5,11 @@ from __future__ import annotations
 import pytest
 from own_config import fine, other_values, with_unused_changed
 
+from raft_ray.checks.notes import idle_keys, unlike_presets
 from raft_ray.config import Config, settings
 from raft_ray.config.keys import keys
 from raft_ray.config.resume import deciding
 from raft_ray.config.usage import _parts, unused
-from raft_ray.notes import idle_keys, unlike_presets
 
 SFT, REHEARSAL = "distill.method=sft", "distill.rehearsal.rows=4"
 

@@ -9,6 +9,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from rows_fixture import write_jsonl
 
+from raft_ray.checks.notes import unread_passages
 from raft_ray.config import ColumnsConfig, Config, DataConfig, OnBadRow, Turns
 from raft_ray.data import read_table
 from raft_ray.data.tally import Tally, describe_tally
@@ -17,7 +18,6 @@ from raft_ray.distill.order import RowOrder
 from raft_ray.errors import DataError
 from raft_ray.evaluate.validation import validation_rows
 from raft_ray.models.prompts import EncodedRow, EncodedRows
-from raft_ray.notes import unread_passages
 from raft_ray.refine.export import export
 from raft_ray.refine.refiner import unrefined
 from raft_ray.refine.schema import refined_table, write_part

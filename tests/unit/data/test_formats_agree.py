@@ -21,9 +21,9 @@ from rows_fixture import read_rows
 
 from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.data import Row, Source, read_table, write_bad_rows
-from raft_ray.data.normalise import visible
 from raft_ray.data.readers import read_file
 from raft_ray.errors import DataError
+from raft_ray.matching.normalise import visible
 
 Pairs = list[tuple[str, str]]
 Write = Callable[[Path, list[dict[str, Any]]], None]

@@ -17,7 +17,7 @@ from actors.distill import learner
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import Hung
 from raft_ray.config import settings
-from raft_ray.distill.losses import BudgetBalancer
+from raft_ray.distill.balancers import BudgetBalancer
 from raft_ray.distill.order import RowOrder, SampleId
 from raft_ray.distill.step import StepLosses
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory

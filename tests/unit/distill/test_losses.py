@@ -13,17 +13,10 @@ from hypothesis import strategies as st
 from torch import Tensor
 
 from raft_ray.config import Loss
-from raft_ray.distill.live_memory import LiveTensors
-from raft_ray.distill.losses import (
-    BudgetBalancer,
-    EmaBalancer,
-    measured_kl,
-    sft_loss,
-    token_weights,
-    topk_kl,
-    topk_kl_from_hidden,
-)
+from raft_ray.distill.balancers import BudgetBalancer, EmaBalancer
+from raft_ray.distill.losses import measured_kl, sft_loss, token_weights, topk_kl, topk_kl_from_hidden
 from raft_ray.models.head import Head
+from raft_ray.planning.live_memory import LiveTensors
 
 
 def defined_kl(logits: Tensor, ids: Tensor, values: Tensor, mask: Tensor, temperature: float) -> Tensor:

@@ -14,6 +14,7 @@ from rich.console import Console
 
 from actors.refine.rehearsal_prompts import _answered, rehearsal_prompts
 from actors.runtime.progress import Bars
+from raft_ray.checks.preflight import preflight
 from raft_ray.config import Config, settings
 from raft_ray.data.general import general_prompts
 from raft_ray.distill.rehearsal import (
@@ -34,7 +35,6 @@ from raft_ray.evaluate.ifeval import load_prompts
 from raft_ray.models import TINY, load_chat, resolve
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import rows_digest
-from raft_ray.preflight import preflight
 from raft_ray.refine.embed import make_embedder
 from raft_ray.refine.generation import Completion
 

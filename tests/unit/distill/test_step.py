@@ -12,7 +12,8 @@ import torch
 from step_fixture import TEMPERATURE, rows_and_samples, tiny_model
 from torch import Tensor
 
-from raft_ray.distill.losses import Balancer, BudgetBalancer, EmaBalancer, front_loaded, topk_kl
+from raft_ray.distill.balancers import Balancer, BudgetBalancer, EmaBalancer
+from raft_ray.distill.losses import front_loaded, topk_kl
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.step import StepLosses, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_rehearsal, make_micro_batches

@@ -18,13 +18,13 @@ from actors.distill.learner_turns import LearnerTurns
 from actors.distill.probes import DriftMeter, make_probe
 from actors.runtime.remote import ActorLost
 from raft_ray.config import Config, DomainMetric, settings
-from raft_ray.distill.live_memory import LiveTensors
 from raft_ray.distill.order import Phase
 from raft_ray.distill.student import Student
 from raft_ray.distill.trajectory import RolloutBatch
 from raft_ray.evaluate.validation import Question, ValidationSet
 from raft_ray.models import TINY, resolve
 from raft_ray.models.prompts import EncodedRow, EncodedRows
+from raft_ray.planning.live_memory import LiveTensors
 
 
 def config(*keys: str) -> Config:

@@ -260,10 +260,10 @@ def test_an_adapter_without_peft_is_refused_and_no_adapter_imports_it(monkeypatc
         add_adapter(tiny_model(0), LORA, seed=0)
     code = (
         "import sys; from step_fixture import tiny_model; from actors.engine.weights import full_tensors;"
-        "list(full_tensors(tiny_model(0), 0)); import raft_ray.checks, raft_ray.preflight;"
+        "list(full_tensors(tiny_model(0), 0)); import raft_ray.checks, raft_ray.checks.preflight;"
         "import actors.distill.student_engine; print('peft' in sys.modules)"
     )
-    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2])}
+    environment = {**os.environ, "PYTHONPATH": str(Path(__file__).parents[2] / "support")}
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, env=environment)
     assert done.returncode == 0, done.stderr
     assert done.stdout.strip() == "False"

@@ -25,6 +25,7 @@ from transformers import (
 from transformers.models.auto.modeling_auto import MODEL_FOR_CAUSAL_LM_MAPPING_NAMES
 
 from raft_ray import models
+from raft_ray.checks.notes import stretched_adapters
 from raft_ray.config import Config, Dtype, ModelConfig
 from raft_ray.errors import ModelError
 from raft_ray.models import likelihood as module
@@ -32,7 +33,6 @@ from raft_ray.models import rope
 from raft_ray.models.architectures import stray_window
 from raft_ray.models.head import Head, Pair, _choose_kernels, check_head
 from raft_ray.models.likelihood import Choices, choose, cut, encode_pair, log_likelihoods
-from raft_ray.notes import stretched_adapters
 
 SMALL = {"vocab_size": 61, "hidden_size": 32, "intermediate_size": 48, "num_hidden_layers": 1, "initializer_range": 0.5}
 FACTORS = {

@@ -12,11 +12,11 @@ import pytest
 from own_config import on_rows
 
 from raft_ray import models
+from raft_ray.checks.preflight import encode, preflight
 from raft_ray.config import ModelConfig, OnLongReference
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import PromptEncoder
 from raft_ray.models.token_cache import TokenCache
-from raft_ray.preflight import encode, preflight
 
 QUESTION = [{"role": "user", "content": "What is ice?"}]
 

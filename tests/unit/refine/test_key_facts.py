@@ -11,7 +11,7 @@ import pytest
 from fake_models import letters
 
 from raft_ray.config import RefineConfig, SimilarityOn
-from raft_ray.data.normalise import Passage
+from raft_ray.matching.normalise import Passage
 from raft_ray.refine.embed import make_embedder
 from raft_ray.refine.judges import Case, make_judges
 from raft_ray.refine.key_facts import invented_facts, key_facts, missing_facts

@@ -6,8 +6,8 @@ import pytest
 from spellings import SAME
 
 from raft_ray.config import RefineConfig
-from raft_ray.data.normalise import count_words
 from raft_ray.evaluate.domain import contains
+from raft_ray.matching.normalise import count_words
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case
 from raft_ray.refine.key_facts import TERSE_WORDS, missing_facts

@@ -11,9 +11,9 @@ import ray
 
 from actors.runtime import cluster, room
 from actors.runtime.room import CLAIM, claimed
-from raft_ray.checks import Processes
 from raft_ray.config import settings
 from raft_ray.errors import ConfigError
+from raft_ray.planning.resources import Processes
 
 FULL, EMPTY = {"CPU": 8.0}, {"CPU": 1.0}
 

@@ -43,7 +43,7 @@ from functools import cached_property, lru_cache
 
 import regex
 
-from raft_ray.data.number_words import MEASURES, NTH, SAME, SCALES, UNITS, in_digits
+from raft_ray.matching.number_words import MEASURES, NTH, SAME, SCALES, UNITS, in_digits
 
 ARTICLES = frozenset({"a", "an", "the"})
 OPPOSITES = (

@@ -8,14 +8,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 
 import numpy as np
 
-from raft_ray.config import Balance, Config, DomainMetric, Dtype, Method, Target
+from raft_ray.config import Balance, Config, DomainMetric, Dtype, Target
 from raft_ray.config.keys import assigned
 from raft_ray.config.settings import as_written, flatten, presets
 from raft_ray.config.usage import unread
 from raft_ray.data import Row, RowTable
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
-from raft_ray.data.code import marked_results
-from raft_ray.data.languages import may_be_english
 from raft_ray.data.messages import Messages
 from raft_ray.data.rows import LONG, LOOKED_AT, too_long_to_match
 from raft_ray.data.tools import has_tools, split_calls
@@ -24,6 +22,8 @@ from raft_ray.distill.rehearsal import GivenPrompts
 from raft_ray.evaluate.grading import Grader, matched_literally
 from raft_ray.files import home
 from raft_ray.hub import COMMIT
+from raft_ray.matching.code import marked_results
+from raft_ray.matching.languages import may_be_english
 from raft_ray.models.chat import Chat
 from raft_ray.models.loading import stretched_context
 from raft_ray.models.weight_files import stored_config
@@ -173,7 +173,7 @@ def unlike_presets(methods: list[Config]) -> Iterator[str]:
     """Notes on what the presets `opd` and `sdft` set, and these methods lack where another preset names them."""
     for each in methods:
         uncapped = each.distill.balance is Balance.ema and each.distill.max_lambda is None
-        if each.distill.method is Method.opd and uncapped and each.teacher.path is None:
+        if each.distill.method.spec.has_plain_teacher and uncapped and each.teacher.path is None:
             yield "distill.max_lambda=null: opd begins with a KL near 0, so that its λ explodes; its preset sets 100"
     fusing = [each for each in methods if each.refine.enabled and each.refine.fuser != "none"]
     if {each.target for each in fusing} - {Target.gold} == {Target.rewrite}:

@@ -7,7 +7,7 @@ from collections.abc import Callable
 from functools import cache, lru_cache, partial
 from typing import Any
 
-from raft_ray.data.normalise import words
+from raft_ray.matching.normalise import words
 
 _THOUSANDS = re.compile(r"(?<![\d.,])([1-9]\d{0,2})\.(?=\d{3}(?![.,]?\d))")
 _DECIMAL_COMMA = ("da", "de", "el", "es", "id", "it", "nl", "pt", "ro", "tr", "vi")

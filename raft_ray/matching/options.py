@@ -16,10 +16,12 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from itertools import pairwise
-from typing import NamedTuple
+from typing import TYPE_CHECKING, NamedTuple
 
-from raft_ray.data.normalise import ARTICLES, OPPOSITES, Token, fold, is_prose, is_short, spells_symbol, tokens
-from raft_ray.data.rows import Row
+from raft_ray.matching.normalise import ARTICLES, OPPOSITES, Token, fold, is_prose, is_short, spells_symbol, tokens
+
+if TYPE_CHECKING:
+    from raft_ray.data.rows import Row
 
 # Of a chat.
 _LETTERED = re.compile(r"""(?<!\S)[(\[{*"]{0,3}([A-Z]|[a-z](?=[.)] ))[*"]{0,2}(?:[.):\]、]| - )""")

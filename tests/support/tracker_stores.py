@@ -1,7 +1,8 @@
 """A process with the trackers' packages: writes a run's steps as the pipeline actor does, or reads a tracker's store.
 
-    PYTHONPATH=.venv/extras:tests python -m tracker_stores TRACKER RUN write:FIRST:LAST:close|interrupted|failed|kill
-    PYTHONPATH=.venv/extras:tests python -m tracker_stores TRACKER RUN evaluate read
+    PYTHONPATH=.venv/extras:tests/support python -m tracker_stores TRACKER RUN
+        write:FIRST:LAST:close|interrupted|failed|kill
+    PYTHONPATH=.venv/extras:tests/support python -m tracker_stores TRACKER RUN evaluate read
 
 `read` prints `{"points": [[key, step, value], ...], "config": {...}, "names": [of the runs that are there]}`, and
 the run's `state` where it has one.

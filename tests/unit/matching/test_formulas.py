@@ -7,8 +7,8 @@ from itertools import permutations
 import pytest
 
 from raft_ray.config import RefineConfig
-from raft_ray.data.formulas import missing_formulas
 from raft_ray.evaluate.domain import contains, exact
+from raft_ray.matching.formulas import missing_formulas
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case
 

@@ -23,7 +23,7 @@ TRACKERS = ["tensorboard", "wandb", "mlflow", "trackio", "swanlab"]
 def process(run: Path, tracker: str, *actions: str) -> subprocess.CompletedProcess[str]:
     assert (LIBRARY / "wandb").is_dir(), "run make env"
     environment = os.environ | {
-        "PYTHONPATH": os.pathsep.join(map(str, (LIBRARY, ROOT, ROOT / "tests", os.environ["PYTHONPATH"]))),
+        "PYTHONPATH": os.pathsep.join(map(str, (LIBRARY, ROOT, ROOT / "tests" / "support", os.environ["PYTHONPATH"]))),
         "WANDB_MODE": "offline",
         "WANDB_API_KEY": KEY,
         "SWANLAB_MODE": "offline",

@@ -9,8 +9,8 @@ from hypothesis import given, settings
 from hypothesis import strategies as st
 from spellings import OTHER, SAME
 
-from raft_ray.data.normalise import fold, has_symbol, token_keys, tokens, visible, words
 from raft_ray.evaluate.domain import contains, exact
+from raft_ray.matching.normalise import fold, has_symbol, token_keys, tokens, visible, words
 from raft_ray.refine.key_facts import invented_facts, key_facts, missing_facts, states
 
 

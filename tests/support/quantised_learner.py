@@ -14,13 +14,13 @@ from actors.distill.student_engine import make_engine
 from actors.engine.weights import full_tensors
 from raft_ray import models
 from raft_ray.config import settings
-from raft_ray.distill.losses import EmaBalancer
-from raft_ray.distill.memory import student
+from raft_ray.distill.balancers import EmaBalancer
 from raft_ray.distill.step import train_step
 from raft_ray.distill.student import make_micro_batches
 from raft_ray.models.adapters import adapter_off
 from raft_ray.models.head import last_hidden
 from raft_ray.models.quantised import quantised_layers, saved_bytes
+from raft_ray.planning.memory import student
 
 IDS = torch.arange(20)[None]
 

@@ -3,7 +3,7 @@ r"""Formulas in answers, in LaTeX or plain text. Their signs, order and case cou
     "So $y = \dfrac{\pi}{2} x^{2}$."  ─spell─►  y=π/2x^2  ─split─►  {"y", "π/2x^2"}
 
 As in the MATH benchmark (arXiv 2103.03874), spelling is unified and no algebra is done: `1 + x` is not `x + 1`.
-Numbers with units are left to `raft_ray.data.normalise`.
+Numbers with units are left to `raft_ray.matching.normalise`.
 """
 
 from __future__ import annotations
@@ -16,9 +16,9 @@ from html.entities import html5
 
 import regex
 
-from raft_ray.data.code import IN_BRACES
-from raft_ray.data.normalise import tokens
-from raft_ray.data.number_words import UNITS
+from raft_ray.matching.code import IN_BRACES
+from raft_ray.matching.normalise import tokens
+from raft_ray.matching.number_words import UNITS
 
 # All nesting is limited: a model that opens bracket after bracket would take quadratic time.
 _GROUP = rf"\{{{IN_BRACES}\}}"

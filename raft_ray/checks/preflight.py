@@ -14,10 +14,26 @@ from operator import attrgetter
 from pathlib import Path
 
 from raft_ray import models
+from raft_ray.checks.notes import (
+    blind_filters,
+    few_steps,
+    foreign_answers,
+    idle_keys,
+    known_questions,
+    long_answers,
+    rounded_models,
+    short_responses,
+    short_rewrites,
+    stretched_adapters,
+    unlike_measures,
+    unlike_presets,
+    unread_passages,
+    unreadable_calls,
+)
 from raft_ray.compat.notices import warn_once
 from raft_ray.compat.old_names import moved_from
 from raft_ray.compat.tolerated import doubtful_settings
-from raft_ray.config import Config, DomainMetric, Method, OnBadRow, Target
+from raft_ray.config import Config, DomainMetric, OnBadRow, Target
 from raft_ray.config.scope import Scope
 from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_source
 from raft_ray.data.general import general_prompts
@@ -36,22 +52,6 @@ from raft_ray.models.locations import check_copied, whole_path
 from raft_ray.models.prompts import EncodedRow, EncodedRows, PromptEncoder, load_teacher_template
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.models.token_cache import TokenCache
-from raft_ray.notes import (
-    blind_filters,
-    few_steps,
-    foreign_answers,
-    idle_keys,
-    known_questions,
-    long_answers,
-    rounded_models,
-    short_responses,
-    short_rewrites,
-    stretched_adapters,
-    unlike_measures,
-    unlike_presets,
-    unread_passages,
-    unreadable_calls,
-)
 from raft_ray.refine.embed import Embed, make_embedder
 from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
 from raft_ray.runs import trained
@@ -263,7 +263,7 @@ def _make_encoder(config: Config, chat: Chat) -> PromptEncoder:
         chat,
         models.model_context(models.source(config.model), config.model),
         config.rollout.max_new_tokens if config.uses_distillation else 0,
-        load_teacher_template(config.teacher) if config.distill.method is Method.raft else None,
+        load_teacher_template(config.teacher) if config.distill.method.spec.teacher_reads_answer else None,
         config.teacher.on_long_reference,
         teacher,
         config.teacher.earlier_turns,

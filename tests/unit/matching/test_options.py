@@ -8,8 +8,8 @@ import pytest
 
 from raft_ray.config import RefineConfig
 from raft_ray.data import Row
-from raft_ray.data.options import options_of
 from raft_ray.evaluate.domain import contains
+from raft_ray.matching.options import options_of
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case
 

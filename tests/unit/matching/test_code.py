@@ -9,8 +9,8 @@ import pytest
 
 from raft_ray.config import DataConfig, RefineConfig
 from raft_ray.data import Row, read_table
-from raft_ray.data.code import has_bare_code, marked_results
 from raft_ray.evaluate.domain import contains, exact
+from raft_ray.matching.code import has_bare_code, marked_results
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case
 from raft_ray.refine.refiner import Refiner, unrefined

@@ -4,7 +4,7 @@ import json
 import shutil
 from pathlib import Path
 
-TEMPLATES = Path(__file__).parents[1] / ".venv" / "peers" / "trl" / "chat_templates"
+TEMPLATES = Path(__file__).parents[2] / ".venv" / "peers" / "trl" / "chat_templates"
 PARAMETERS = {"type": "object", "properties": {"room": {"type": "string", "description": "Where."}}}
 TOOLS = [{"type": "function", "function": {"name": "heat", "description": "Heats.", "parameters": PARAMETERS}}]
 

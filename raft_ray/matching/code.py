@@ -1,5 +1,5 @@
 """Answers that a program reads: JSON, SQL, markup, commands and source code. Their punctuation counts, unlike that of
-prose (`raft_ray.data.normalise`). Code without backticks is known by common beginnings and ends of its lines.
+prose (`raft_ray.matching.normalise`). Code without backticks is known by common beginnings and ends of its lines.
 """
 
 from __future__ import annotations
@@ -10,7 +10,7 @@ from collections.abc import Iterator
 from decimal import Decimal
 from typing import Any
 
-from raft_ray.data.normalise import visible
+from raft_ray.matching.normalise import visible
 
 BACKTICKED = re.compile(r"```(?:[\w+#-]*\r?\n)?(.+?)```|`([^`\n]+)`", re.DOTALL)
 """Group 1 is a fenced block, group 2 inline code."""

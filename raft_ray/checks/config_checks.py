@@ -1,21 +1,18 @@
 """Refuses a config that cannot work, before anything starts: its values, the files and models that its keys name, and
-keys that rule each other out. Says what a run asks for, too.
+keys that rule each other out.
 
-Each group of rules yields a line for a rule that is broken, with key and fix; the first is raised. `raft_ray.preflight`
-then reads the model and the rows themselves.
+Each group of rules yields a line for a rule that is broken, with key and fix; the first is raised.
+`raft_ray.checks.preflight` then reads the model and the rows themselves.
 """
 
 from __future__ import annotations
 
 import sys
-from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from collections.abc import Iterator
 from datetime import date
 from importlib.metadata import PackageNotFoundError, version
 from importlib.util import find_spec
 from itertools import chain
-from operator import attrgetter
-from typing import Any
 
 from raft_ray.config import Config, DomainMetric, LearnerConfig, LoraBase, Method, Optimizer, Target
 from raft_ray.config.conflicts import conflicts
@@ -24,7 +21,8 @@ from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING, for_method, make
 from raft_ray.errors import ConfigError
 from raft_ray.files import split_uri
-from raft_ray.machine import lacks_libnuma, take_gpus
+from raft_ray.machine import lacks_libnuma
+from raft_ray.planning.resources import method_configs, required_resources, stages
 
 SHARED = ("run", "model", "data", "refine", "eval")
 """Sections that belong to the run as a whole, so that all its methods are compared on the same ground."""
@@ -50,10 +48,10 @@ def check(config: Config, scope: Scope = Scope.ALL) -> None:
         if config.eval.domain_metric is DomainMetric.math and find_spec("math_verify") is None:
             raise ConfigError("eval.domain_metric=math: math-verify is not installed; pip install 'raft-ray[math]'")
     _check_vllm(config, scope)
-    for made in _methods(config):
+    for made in method_configs(config):
         if trains:
             _check_packages(made.learner)
-        if (trains and made.distill.method is Method.raft) or (made.refine.enabled and made.refine.gap):
+        if (trains and made.distill.method.spec.teacher_reads_answer) or (made.refine.enabled and made.refine.gap):
             load_teacher_template(made.teacher)
 
 
@@ -67,11 +65,7 @@ def check_values(config: Config, scope: Scope = Scope.ALL) -> None:
 
 def needs_stage1(config: Config) -> bool:
     """Whether the method of a run, or one of its baselines, trains on answers of stage 1."""
-    return any(each.target is not Target.gold for each in _methods(config))
-
-
-def _methods(config: Config) -> list[Config]:
-    return [config, *(for_method(config, name) for name in config.run.baselines)]
+    return any(each.target is not Target.gold for each in method_configs(config))
 
 
 def _check_vllm(config: Config, scope: Scope) -> None:
@@ -107,80 +101,6 @@ def _check_packages(learner: LearnerConfig) -> None:
                 f"{assigned(key, value)}: the package {package} is not installed; pip install 'raft-ray[{extra}]', or "
                 f"set {assigned(key, usual)}"
             )
-
-
-@dataclass(frozen=True)
-class Processes:
-    """Those that a section of the config describes, and that run at the same time."""
-
-    section: str
-    count: int
-    cpus: float
-    """Of each."""
-    gpus: float
-
-
-def required_resources(stages: Iterable[list[Processes]]) -> tuple[float, float]:
-    """The most CPUs and the most GPUs that any of the stages takes."""
-    cpus, gpus = [0.0], [0.0]
-    for stage in stages:
-        cpus.append(sum(one.count * one.cpus for one in stage))
-        gpus.append(sum(one.count * one.gpus for one in stage))
-    # Shares of 0.2, 0.2, 0.2, 0.1 and 0.3 add up to more than 1; Ray counts in ten-thousandths.
-    return round(max(cpus), 4), round(max(gpus), 4)
-
-
-def gpus_needed(stage: list[Processes]) -> int:
-    """GPUs that hold all shares of a stage, none of which lies on two: 0.6 and 0.3 on each of two leave no 0.2."""
-    free: list[float] = []
-    for one in sorted(stage, key=attrgetter("gpus"), reverse=True):
-        for _ in range(one.count if one.gpus else 0):
-            take_gpus(free, one.gpus)
-    return len(free)
-
-
-def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]]:
-    """What runs side by side, stage by stage, in the parts of a run that `scope` has."""
-    config = scope.of(config)
-    if config.refine.enabled:
-        yield _stage1(config)
-        if config.refine.gap:
-            yield [_processes("teacher", config.teacher, config.teacher.actors)]
-    for made in _methods(config) if Scope.TRAIN in scope else ():
-        yield stage2(made)
-        if made.keeps_answers or made.distill.rewordings:  # An engine writes these before the learners start.
-            yield [_processes("rollout", made.refining_engine)]
-    if config.eval.enabled:
-        # An engine, a model as teachers have it, and the judges.
-        yield [_processes("rollout", config.lone_engine)]
-        yield [_processes("teacher", config.teacher)]
-        for name in config.eval.judges:
-            if name in config.refine.models:
-                yield [_processes(f"refine.models.{name}", config.refine.models[name])]
-
-
-def _stage1(config: Config) -> list[Processes]:
-    """The engines of all local models."""
-    used = config.refine.roles  # Names of nobody are refused elsewhere.
-    models = {name: model for name, model in config.refine.models.items() if name in used and model.path is not None}
-    found = [_processes(f"refine.models.{name}", model, model.actors) for name, model in models.items()]
-    return [*found, *([_processes("rollout", config.refining_engine, config.refine.actors)] if "self" in used else [])]
-
-
-def stage2(config: Config) -> list[Processes]:
-    """One training. Distillation and rehearsal run rollout actors, teachers (`teacher.place=own`), learners and one
-    pipeline actor side by side; `sft` and `sdft` alone run learners only, with `eval.every` rollout actors and the
-    pipeline actor as well."""
-    found = [_processes("learner", config.learner, config.learner.num_workers)]
-    if config.uses_engines:
-        found += [_processes("rollout", config.rollout, config.rollout.actors), Processes("pipeline", 1, 1, 0)]
-    if config.uses_teachers:
-        found.append(_processes("teacher", config.teacher, config.teacher.actors))
-    return found
-
-
-def _processes(name: str, section: Any, count: int = 1) -> Processes:
-    return Processes(name, count, section.num_cpus, section.num_gpus)
 
 
 def _of_the_run(config: Config, scope: Scope) -> Iterator[str]:

@@ -32,8 +32,6 @@ from raft_ray import models
 from raft_ray.config import Balance, Config, Dtype, Graphs, Offload, Optimizer, SyncBackend
 from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.distill.head_products import chunk_positions
-from raft_ray.distill.learner_memory import PACKED_BYTES, LearnerBytes, learner_bytes
-from raft_ray.distill.live_memory import HostTensors, LiveTensors, scoring_bytes, training_bytes
 from raft_ray.distill.order import Phase
 from raft_ray.distill.student import as_trained, training_dtype
 from raft_ray.errors import ConfigError
@@ -42,6 +40,8 @@ from raft_ray.models.architectures import longest_sequence
 from raft_ray.models.head import Head
 from raft_ray.models.load_checks import settle_attention
 from raft_ray.models.quantised import saved_bytes
+from raft_ray.planning.learner_memory import PACKED_BYTES, LearnerBytes, learner_bytes
+from raft_ray.planning.live_memory import HostTensors, LiveTensors, scoring_bytes, training_bytes
 
 _NEEDS_VALUES = (RuntimeError, TypeError, ValueError, AttributeError)
 """What models raise on the meta device that look at values."""

@@ -1,4 +1,4 @@
-"""Words for numbers and units, for `raft_ray.data.normalise`, which compares them by value."""
+"""Words for numbers and units, for `raft_ray.matching.normalise`, which compares them by value."""
 
 from __future__ import annotations
 

@@ -13,15 +13,15 @@ from step_fixture import rows_and_samples, tiny_model
 
 from raft_ray import models
 from raft_ray.config import Config, Graphs, LearnerConfig, Offload, Optimizer, settings
-from raft_ray.distill import memory
-from raft_ray.distill.graph_room import plan_graph_room
-from raft_ray.distill.learner_memory import LearnerBytes, learner_bytes
-from raft_ray.distill.live_memory import LiveTensors, scoring_bytes, training_bytes
-from raft_ray.distill.memory import Need, check_memory, make_plan
 from raft_ray.distill.student import Student, make_micro_batches
 from raft_ray.errors import ConfigError
 from raft_ray.machine import GIB, Machine
 from raft_ray.models.adapters import add_adapter
+from raft_ray.planning import memory
+from raft_ray.planning.graph_room import plan_graph_room
+from raft_ray.planning.learner_memory import LearnerBytes, learner_bytes
+from raft_ray.planning.live_memory import LiveTensors, scoring_bytes, training_bytes
+from raft_ray.planning.memory import Need, check_memory, make_plan
 
 QWEN_3B: dict[str, Any] = {
     "architectures": ["Qwen2ForCausalLM"],

@@ -1,0 +1,11 @@
+"""Refuses a run that cannot work, before anything starts.
+
+config_checks.py  the config's values, and the files and packages that it names
+preflight.py      the model and the rows, which it also encodes
+notes.py          warnings about a run that can work
+"""
+
+from raft_ray.checks.config_checks import SHARED, check, check_values, needs_stage1
+from raft_ray.compat.old_names import moved_from
+
+__getattr__ = moved_from(__name__)

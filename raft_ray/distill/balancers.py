@@ -1,0 +1,154 @@
+"""Balancers give λ, the weight of the KL beside the cross-entropy (arXiv 2606.00147, Eqs. 11-12)."""
+
+from __future__ import annotations
+
+import math
+
+from raft_ray.config import Balance, DistillConfig
+
+
+class Balancer:
+    """λ of `L = L_SFT + λ L_KL`: a constant here, and what the losses make of it in the classes below."""
+
+    _kept: tuple[str, ...] = ()
+    """Names of what checkpoints hold."""
+
+    def __init__(self, weight: float) -> None:
+        self.weight = weight
+        """λ of the next step, where it is known before that one's losses."""
+
+    @property
+    def lr_factor(self) -> float:
+        """What the learning rate of the next step is multiplied with."""
+        return 1.0
+
+    def state_dict(self) -> dict[str, float]:
+        return {name: getattr(self, name) for name in self._kept}
+
+    def load_state_dict(self, state: dict[str, float]) -> None:
+        vars(self).update(state)
+
+
+class EmaBalancer(Balancer):
+    """λ of `L = L_SFT + λ L_KL` from the losses' bias-corrected moving averages, Eqs. 11-12.
+
+    `m_k ← β m_k + (1-β) L_k`, `m̂_k = m_k / (1-β^s)`, `λ = m̂_SFT / (m̂_KL + ε)`.
+
+    Feed it losses that are averaged over the whole step (all ranks, all micro-batches), so that λ is one number.
+
+    Args:
+        beta: β in [0, 1).
+        eps: ε.
+        max_lambda: cap on λ; a KL near 0 makes the ratio explode.
+        lags: a step takes the λ of the step before, which departs from Eq. 11. The first step has its own.
+
+    Example:
+        >>> balancer = EmaBalancer(beta=0.5)
+        >>> [round(balancer.update(sft, kl=0.5), 3) for sft in (2.0, 0.5)]
+        [4.0, 2.0]
+    """
+
+    _kept = ("steps", "sft", "kl")
+
+    def __init__(
+        self, beta: float = 0.9, eps: float = 1e-8, max_lambda: float | None = None, lags: bool = False
+    ) -> None:
+        if not 0 <= beta < 1:
+            raise ValueError(f"beta={beta}: must be in [0, 1)")
+        super().__init__(0.0)
+        self.beta = beta
+        self.eps = eps
+        self.lags = lags
+        self.max_lambda: float | None = math.inf if max_lambda is None else max_lambda
+        self.steps, self.sft, self.kl = 0, 0.0, 0.0
+
+    def update(self, sft: float, kl: float) -> float:
+        """Take in the losses of step s = 1, 2, ... and return that step's λ, a constant for the gradient. Raises
+        `ValueError` for a loss that is not finite, before it can poison the averages."""
+        if not (math.isfinite(sft) and math.isfinite(kl)):
+            raise ValueError(f"losses must be finite, got sft={sft}, kl={kl}")
+        self.steps += 1
+        self.sft = self.beta * self.sft + (1 - self.beta) * sft
+        self.kl = self.beta * self.kl + (1 - self.beta) * kl
+        return self.ratio()
+
+    @property
+    def needs_losses(self) -> bool:
+        """Whether the next step's λ depends on that step's own losses."""
+        return not (self.lags and self.steps)
+
+    def ratio(self) -> float:
+        """Returns λ from the averages so far. At least one step must have been taken in."""
+        correction = 1 - self.beta**self.steps
+        ratio = (self.sft / correction) / (self.kl / correction + self.eps)
+        return ratio if self.max_lambda is None else min(ratio, self.max_lambda)
+
+
+class BudgetBalancer(Balancer):
+    """λ of `L = L_SFT + λ (L_KL + w L_rehearsal)`, steered so that the drift stays at a budget.
+
+    As the adaptive KL coefficient of PPO (arXiv 1909.08593, 2.2), λ grows while the drift's bias-corrected moving
+    average m̂ is above the budget and shrinks while it is below. Since the drift answers tens of steps later, λ also
+    follows the error's change, which brakes before the budget is reached:
+    `e_s = min(m̂_s / budget - 1, 1)`, `log λ_{s+1} = log λ_s + 0.05 e_s + (e_s - e_{s-1})`, with `λ_1 = 1`, `e_0 = -1`.
+
+    Above λ = 1 the learning rate is divided by √λ as well. AdamW's steps have the same size at any λ, and their noise
+    alone is a drift that no weight brings down (docs/methods.md).
+
+    Feed it the drift of the whole step (all ranks, all micro-batches), so that λ is one number.
+
+    Args:
+        budget: nats per token, above 0.
+        beta: β of the moving average, in [0, 1).
+        max_lambda: cap on λ; none is 1000. The floor is 0.01, from which λ can come back.
+    """
+
+    _kept = ("steps", "drift", "weight")
+
+    def __init__(self, budget: float, beta: float = 0.9, max_lambda: float | None = None) -> None:
+        self.max_lambda = 1000.0 if max_lambda is None else max_lambda
+        super().__init__(min(1.0, self.max_lambda))
+        self.budget = budget
+        self.beta = beta
+        self.steps, self.drift = 0, 0.0
+
+    @property
+    def mean(self) -> float:
+        """m̂, in nats per token; 0 before the first step."""
+        return self.drift / (1 - self.beta**self.steps) if self.steps else 0.0
+
+    @property
+    def lr_factor(self) -> float:
+        return min(1.0, self.weight**-0.5)
+
+    def update(self, drift: float) -> None:
+        """Take in the drift of a step, in nats per token. Raises `ValueError` for one that is not finite."""
+        if not math.isfinite(drift):
+            raise ValueError(f"the drift must be finite, got {drift}")
+        before = self._error()
+        self.steps += 1
+        self.drift = self.beta * self.drift + (1 - self.beta) * drift
+        error = self._error()
+        self.weight = min(max(self.weight * math.exp(0.05 * error + error - before), 0.01), self.max_lambda)
+
+    def overrun(self) -> str | None:
+        """What to tell a user whose training ends more than a fifth above its budget; else none."""
+        if self._error() <= 0.2:
+            return None
+        capped = " or distill.max_lambda" if self.weight == self.max_lambda else ""
+        return (
+            f"the drift ends at {self.mean:.2g} nats per token, above distill.drift_budget={self.budget:g}, with "
+            f"λ = {self.weight:.3g}; lower learner.lr, or raise distill.rehearsal.rows{capped}"
+        )
+
+    def _error(self) -> float:
+        return min(self.mean / self.budget - 1, 1.0)
+
+
+def make_balancer(config: DistillConfig) -> Balancer:
+    """The balance of a run's losses (`distill.balance`)."""
+    if config.balance is Balance.budget:
+        return BudgetBalancer(config.drift_budget, config.ema_beta, config.max_lambda)
+    if config.balance is Balance.ema:
+        return EmaBalancer(config.ema_beta, max_lambda=config.max_lambda, lags=config.ema_lag)
+    return Balancer(config.fixed_lambda)

@@ -1,0 +1,1 @@
+"""Plans the CPUs, GPUs and memory of a run before anything starts."""

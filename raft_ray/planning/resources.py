@@ -1,0 +1,92 @@
+"""The processes of each stage of a run, and the CPUs and GPUs that they ask for."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+from dataclasses import dataclass
+from operator import attrgetter
+from typing import Any
+
+from raft_ray.config import Config
+from raft_ray.config.scope import Scope
+from raft_ray.config.settings import for_method
+from raft_ray.machine import take_gpus
+
+
+def method_configs(config: Config) -> list[Config]:
+    """Returns the config of the run's method, followed by the configs of its baselines."""
+    return [config, *(for_method(config, name) for name in config.run.baselines)]
+
+
+@dataclass(frozen=True)
+class Processes:
+    """The processes that one section of the config describes. They run at the same time."""
+
+    section: str
+    count: int
+    cpus: float
+    """The CPUs of each process."""
+    gpus: float
+
+
+def required_resources(stages: Iterable[list[Processes]]) -> tuple[float, float]:
+    """The most CPUs and the most GPUs that any of the stages takes."""
+    cpus, gpus = [0.0], [0.0]
+    for stage in stages:
+        cpus.append(sum(one.count * one.cpus for one in stage))
+        gpus.append(sum(one.count * one.gpus for one in stage))
+    # Shares of 0.2, 0.2, 0.2, 0.1 and 0.3 add up to more than 1; Ray counts in ten-thousandths.
+    return round(max(cpus), 4), round(max(gpus), 4)
+
+
+def gpus_needed(stage: list[Processes]) -> int:
+    """GPUs that hold all shares of a stage, none of which lies on two: 0.6 and 0.3 on each of two leave no 0.2."""
+    free: list[float] = []
+    for one in sorted(stage, key=attrgetter("gpus"), reverse=True):
+        for _ in range(one.count if one.gpus else 0):
+            take_gpus(free, one.gpus)
+    return len(free)
+
+
+def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]]:
+    """Yields the processes that run side by side, for each stage within `scope`."""
+    config = scope.of(config)
+    if config.refine.enabled:
+        yield _stage1(config)
+        if config.refine.gap:
+            yield [_processes("teacher", config.teacher, config.teacher.actors)]
+    for made in method_configs(config) if Scope.TRAIN in scope else ():
+        yield stage2(made)
+        if made.keeps_answers or made.distill.rewordings:  # An engine writes these before the learners start.
+            yield [_processes("rollout", made.refining_engine)]
+    if config.eval.enabled:
+        # An engine, a model as teachers have it, and the judges.
+        yield [_processes("rollout", config.lone_engine)]
+        yield [_processes("teacher", config.teacher)]
+        for name in config.eval.judges:
+            if name in config.refine.models:
+                yield [_processes(f"refine.models.{name}", config.refine.models[name])]
+
+
+def _stage1(config: Config) -> list[Processes]:
+    """The engines of all local models."""
+    used = config.refine.roles  # Names of nobody are refused elsewhere.
+    models = {name: model for name, model in config.refine.models.items() if name in used and model.path is not None}
+    found = [_processes(f"refine.models.{name}", model, model.actors) for name, model in models.items()]
+    return [*found, *([_processes("rollout", config.refining_engine, config.refine.actors)] if "self" in used else [])]
+
+
+def stage2(config: Config) -> list[Processes]:
+    """One training. Distillation and rehearsal run rollout actors, teachers (`teacher.place=own`), learners and one
+    pipeline actor side by side; `sft` and `sdft` alone run learners only, with `eval.every` rollout actors and the
+    pipeline actor as well."""
+    found = [_processes("learner", config.learner, config.learner.num_workers)]
+    if config.uses_engines:
+        found += [_processes("rollout", config.rollout, config.rollout.actors), Processes("pipeline", 1, 1, 0)]
+    if config.uses_teachers:
+        found.append(_processes("teacher", config.teacher, config.teacher.actors))
+    return found
+
+
+def _processes(name: str, section: Any, count: int = 1) -> Processes:
+    return Processes(name, count, section.num_cpus, section.num_gpus)
