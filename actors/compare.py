@@ -64,6 +64,7 @@ from raft_ray.models import source, weights_folder
 from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights, unscored
 from raft_ray.report.inputs import Run, at, read_metrics
+from raft_ray.report.model_card import add_card_scores
 from raft_ray.report.words import in_order, method_label
 from raft_ray.runs.records import has_begun, read_evaluations
 
@@ -116,6 +117,8 @@ def compare(config: Config) -> Path:
             grid = work.done(trainings)
             # A row of which no model could be evaluated before may have one that another row was derived from.
             chosen = choose_points(grid, validation) | chosen
+        for name, (method, folder) in own.items():
+            add_card_scores(method, folder, work.evaluated.get(BASE), work.evaluated.get(name))
         tell(track_evaluations(own, work.evaluated, run_dir))
     if validation:
         grid = reported(grid, others)

@@ -15,6 +15,8 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
+import ray
+
 from actors.distill.checkpoint import newest_kept
 from actors.distill.storage import check_storage
 from actors.distill.trackers import check_node, track_evaluations
@@ -52,6 +54,7 @@ from raft_ray.report import write_refine_report, write_report
 from raft_ray.report.advice import advise
 from raft_ray.report.details import summary_table, unscored
 from raft_ray.report.inputs import read_evaluation, read_run
+from raft_ray.report.model_card import add_card_scores
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
 from raft_ray.runs.records import write_event
@@ -77,6 +80,8 @@ def run(config: Config) -> Path:
             result = _evaluated(config, prepared, folders, failed, bars, run_dir)
             placed = {name: (method, run_dir / place) for name, (method, place) in methods.items()}
             measured = {name: block for name, block in result["methods"].items() if "failed" not in block}
+            for name, (method, folder) in placed.items():
+                add_card_scores(method, folder, measured.get("base"), measured.get(name))
             tell(track_evaluations(placed, measured, run_dir))
     tell(rounded_serving(config))
     with console.status("writes the report"):
@@ -187,7 +192,9 @@ def running(
     model = f"model {plain(source(config.model))} in {config.model.dtype.value}"
     planned = [one for one, _ in trainings] if prepared.train else []
     store_bytes = 0
-    if planned and address_of(config) is None:
+    # The caller may have joined a cluster already.
+    on_cluster = bool(address_of(config)) or (ray.is_initialized() and len(ray.nodes()) > 1)
+    if planned and not on_cluster:
         _check_memory(planned, prepared, this_machine())
         store_bytes = max(object_store_bytes(one, prepared.folder) for one in planned)
     if trainings:
@@ -206,9 +213,9 @@ def running(
             configs = [one for one, _ in trainings] or [config]
             with cluster(*configs, scope=scope, store_bytes=store_bytes), own_tmp(run_dir):
                 bars.update("Ray starts", 1, 1)
-                if planned and address_of(config):
+                if planned and on_cluster:
                     _check_memory(planned, prepared, cluster_machine())
-                if trainings and Scope.EVALUATE in scope and config.eval.enabled and address_of(config):
+                if trainings and Scope.EVALUATE in scope and config.eval.enabled and on_cluster:
                     check_shared(run_dir)
                 fetch_weights(chain.from_iterable(models_of(each, scope) for each in configs), bars)
                 check_node(one for one, _ in trainings)

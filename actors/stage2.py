@@ -37,7 +37,9 @@ from raft_ray.files import writing
 from raft_ray.models import load_chat, split
 from raft_ray.models.prompts import rows_digest
 from raft_ray.planning.memory import checkpoint_bytes
+from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights
+from raft_ray.report.model_card import write_card
 from raft_ray.runs.records import missing_steps, write_event
 from raft_ray.runs.trained import Trained, hashed, what_decides
 
@@ -84,6 +86,8 @@ def train_method(
         chat = load_chat(prepared.folder, config.model)
         questions = make_validation_set(config, chat, prepared.context, prepared.validation)
     training.train(rows_ref, questions)
+    for folder in (training.model, run_dir / "adapter"):
+        write_card(config, folder)
     tell(chosen_weights({name: described(str(training.model))}))
     return str(training.model)
 
@@ -117,7 +121,7 @@ class _Training:
         fallback = self.config.sync.fallback
         fastest = fastest_sync(self.config, continues_adapter=split(self.original)[1] is not None)
         if fastest != fallback:
-            console.print(f"Weights reach the engines by {_keys(fastest)}", highlight=False)
+            console.print(f"Weights reach the engines by {plain(_keys(fastest))}", highlight=False)
             try:
                 return self._attempt(fastest, table, questions)
             except _SyncUnproven as error:

@@ -140,7 +140,7 @@ def ratio(a: Grades, b: Grades) -> Estimate:
 
 
 def on_base(own: Grades, base: Grades) -> dict[str, Any]:
-    """What is left of the base's score, as `eval.json` and `compare.json` have it (`docs/design.md`). `base`: nothing
+    """What is left of the base's score, as `eval.json` and `compare.json` have it (`docs/files.md`). `base`: nothing
     where it was not measured, or `own` are the base's. Returns `retention`, `retention_low` and `retention_high`, the
     ratio to the base's mean with its interval, and `on_base`, the paired difference; each is none where it cannot be
     told."""

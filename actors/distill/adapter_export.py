@@ -26,6 +26,7 @@ from raft_ray.files import writing
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.locations import check_links, copy_own_tokenizer, whole_path
 from raft_ray.planning.memory import student
+from raft_ray.report.model_card import write_card
 from raft_ray.runs.trained import check_same_base, hashed, read_trained
 
 _STUDENT = "model."
@@ -71,6 +72,7 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
                 (folder / name).write_bytes(content)
             copy_own_tokenizer(source, folder)
             if not merged:
+                write_card(config, folder)
                 folder.rename(out)
                 return f"adapter of {said}"
             base, model = models.weights_folder(models.split(source)[0], config.model), Path(partial) / "model"
@@ -79,6 +81,7 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
             write_chat(source, config.model, model)
             if any(Path(base).glob("*.safetensors")):  # Pickles are not read tensor by tensor.
                 said += f", weight distance from its base {weight_distance(base, str(model))['total']:.3g}"
+            write_card(config, model)
             model.rename(out)
     return f"merged model of {said}"
 

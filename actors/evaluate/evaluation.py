@@ -125,7 +125,7 @@ def evaluate_models(
     progress: StageProgress = lambda stage, done, total: None,
     base_answers: Path | None = None,
 ) -> dict[str, dict[str, Any]]:
-    """The `methods` part of `eval.json` (see `docs/design.md`): a block of measurements for each model.
+    """The `methods` part of `eval.json` (see `docs/files.md`): a block of measurements for each model.
 
     Args:
         models: folder (or hub name) by method; drift and weight distance are measured against `base`, if there.

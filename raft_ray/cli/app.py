@@ -3,13 +3,9 @@
 from __future__ import annotations
 
 import gc
-import os
 import sys
 from collections.abc import Callable
-from dataclasses import replace
-from errno import EACCES, EDQUOT, EFBIG, EIO, ENAMETOOLONG, ENOSPC, EPERM, EROFS, ESTALE
 from io import TextIOWrapper
-from operator import attrgetter
 from pathlib import Path
 from typing import Annotated, Any
 
@@ -17,25 +13,12 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from raft_ray import __version__
-from raft_ray.auto import choose_settings
-from raft_ray.checks import check, check_values, needs_stage1
-from raft_ray.compat.migration import migrate
-from raft_ray.compat.notices import warn_once
-from raft_ray.config import Config, settings
-from raft_ray.config.keys import assigned
-from raft_ray.config.references import leaves, shown
-from raft_ray.config.resume import check_repeated, settle_names
-from raft_ray.config.scope import Scope
-from raft_ray.config.settings import names
-from raft_ray.errors import ConfigError, RaftError
+from raft_ray.api.command_configs import named_config, print_choices, ready  # noqa: F401
+from raft_ray.api.user_errors import user_error
+from raft_ray.errors import ConfigError
 from raft_ray.interrupts import interrupts
-from raft_ray.machine import Machine
 from raft_ray.printable import one_line, printable
-from raft_ray.runs.folders import check_kind, check_run_dir, is_new
-from raft_ray.runs.trackers import check_trackers
 
-_OF_THE_MACHINE = {EACCES, EDQUOT, EFBIG, EIO, ENAMETOOLONG, ENOSPC, EPERM, EROFS, ESTALE}
-"""What a file system refuses through no fault of the program: full, read-only, not ours, names too long, NFS away."""
 WORK, BEFORE, DURING = "Commands that do the work", "Before a run", "While a run goes on"
 """Where `--help` lists a command."""
 
@@ -83,7 +66,7 @@ class _Commands(TyperGroup):
                 if interrupts.received is not None or isinstance(error, KeyboardInterrupt):
                     interrupts.say()
                     raise typer.Exit(interrupts.status) from None
-                if (known := _known(error)) is None:
+                if (known := user_error(error)) is None:
                     raise
                 print(f"error: {one_line(str(known))}", file=sys.stderr)
                 raise typer.Exit(known.exit_code) from None
@@ -144,153 +127,6 @@ def _top(version: Annotated[bool, typer.Option("--version", help="Print the vers
         raise typer.Exit
 
 
-def named_config(
-    config: str, overrides: list[str] | None, resume: bool = False, run_dir: str | None = None, *, shows: bool = False
-) -> Config:
-    """The config that a command names. `shows`: it is only printed."""
-    if "=" in config and not Path(config).exists():
-        raise ConfigError(f"{config}: name a preset or YAML file before the overrides, such as demo {config}")
-    config = os.path.expanduser(config)
-    is_run = (Path(config) / "config.yaml").is_file()
-    # A run may have been moved or copied, and resumed, since its config was written.
-    keys = [f"run.dir={config}", "run.resume=false"] * is_run + (overrides or [])
-    keys += [f"run.dir={run_dir}"] * (run_dir is not None) + ["run.resume=true"] * resume
-    if shows:
-        return settings.as_written(config, keys)
-    loaded = settings.load(config, keys)
-    if is_run:
-        # Who goes on with a run of their own has asked for all of it before.
-        if not loaded.run.resume or (Path(config) / "config.yaml").stat().st_uid != os.getuid():
-            _check_asked(config, loaded, keys)
-        _check_files(Path(os.path.abspath(config)), loaded, keys)
-    return loaded
-
-
-def _check_asked(run: str, config: Config, overrides: list[str]) -> None:
-    """Refuse what a run folder, which may be another person's, would have done with this user's rights and secrets,
-    unless `overrides` ask for it as well."""
-    for path, value in leaves(shown(config)):
-        key = ".".join(map(str, path))
-        does = {
-            "trust_remote_code": value and "runs Python code of model folders",
-            "allow_pickle": value and "opens weights that can run code",
-            "ray_address": value not in (None, "auto") and "is sent your Ray token",
-            "storage": "://" in str(config.run.storage) and "is sent your checkpoints",
-            "base_url": value and "is sent your rows, and what the config names of your environment",
-        }.get(str(path[-1]))
-        if does and not names(overrides, key):
-            raise ConfigError(
-                f"{run}/config.yaml: {assigned(key, value)} {does}, and a run folder may be another person's; if you "
-                f"want that, add {assigned(key, value)}"
-            )
-
-
-def _check_files(run: Path, config: Config, overrides: list[str]) -> None:
-    """Refuse models and rows that a run's config names from the folder where it was started, and that are others in
-    this one, unless `overrides` name them."""
-    below = Path(str((settings.read(run / "config.yaml").get("run") or {}).get("dir")))
-    if below.is_absolute() or run.parts[-len(below.parts) :] != below.parts:
-        return  # Where it was started is not known.
-    started = run.parents[len(below.parts) - 1]
-    for key in ("model.path", "model.adapter", "teacher.path", "data.test", "data.train"):
-        value = None if names(overrides, key) else attrgetter(key)(config)
-        for name in value if isinstance(value, list) else [value] if value else []:
-            theirs, ours = started / name, Path(name)
-            if theirs.exists() and ours.exists() and not theirs.samefile(ours):
-                raise ConfigError(
-                    f"{run}/config.yaml: {assigned(key, value)} is another file here than in {started}, where that run "
-                    f"was started; go there, or name the one that you mean with {key}=FILE"
-                )
-
-
-def ready(command: str, config: str, overrides: list[str] | None, resume: bool, run_dir: str | None) -> Config:
-    """The config of a run that passed all checks of its command which need neither data, model nor cluster."""
-    loaded = named_config(config, overrides, resume, run_dir)
-    migrate(loaded, overrides)
-    settle_names(loaded, overrides or [])
-    compares, folder = command == "compare", Path(loaded.run.dir)
-    scope = {"refine": Scope.REFINE, "train": Scope.TRAIN}.get(command, Scope.ALL)
-    if compares and not loaded.compare.methods:  # It is of models that are there.
-        scope = Scope.EVALUATE
-    # Presets may set either; what this user names would have no effect.
-    for key in overrides or [] if command != "refine" else ():
-        for own, reader in (("run.baselines", "run"), ("compare", "compare")):
-            if names([key], own) and command != reader and not key.endswith("=[]"):
-                instead = "name rows in compare.methods" if compares else "leave it out"
-                warn_once(f"{key}: is for `raft-ray {reader}` alone, and has no effect here; {instead}")
-    for key in loaded.compare.grid if compares else ():
-        if names(overrides or [], key):
-            raise ConfigError(f"{key}: compare.grid names its values; set them there, or add compare.grid={{}}")
-    lost = command == "run" and _lost_baseline(settings.as_written(config, overrides))
-    if lost and names(overrides or [], "run.baselines"):
-        raise ConfigError(lost)
-    if Scope.TRAIN in scope:
-        check_trackers(loaded.run.trackers)
-    print_choices(loaded, scope)
-    if command == "run":  # A stage 1 that will not run needs no models and no API keys.
-        check_values(loaded)
-        loaded.refine.enabled &= needs_stage1(loaded)
-    check(loaded, scope)
-    if scope is Scope.ALL and loaded.eval.enabled and not (loaded.run.resume and not is_new(folder)):
-        _check_questions(config, loaded, overrides or [])
-    check_run_dir(loaded)
-    if command != "refine" and loaded.run.resume:
-        check_kind(folder, compares=compares)
-    if scope.of(loaded).eval.enabled:
-        check_repeated(loaded, overrides or [])
-    if lost:
-        print(lost)
-    if not compares:  # A comparison's trainings have settings of their own.
-        from actors.runtime.forks import fork_server
-
-        # Its imports then take their time beside those of this process.
-        fork_server.start_for(loaded)
-    return loaded
-
-
-def print_choices(config: Config, scope: Scope, machine: Machine | None = None) -> None:
-    """Chooses the keys of `run.auto` in place, and prints their values with the reasons."""
-    for line in choose_settings(config, scope, machine):
-        print(printable(line), flush=True)
-
-
-def _lost_baseline(config: Config) -> str | None:
-    """A line on a baseline that is left out for having the name of the run's method, though it trains otherwise."""
-    method, named = config.distill.method.value, replace(config, distill=settings.as_named(config.distill))
-    own, usual = (replace(each.distill, target=each.target) for each in (config, named))
-    if method in config.run.baselines and own != usual:
-        return (
-            f"run.baselines: {method} is distill.method as well, and a run trains it once; to have it beside this "
-            "variant, use `raft-ray compare` with compare.overrides"
-        )
-    return None
-
-
-def _check_questions(file: str, config: Config, overrides: list[str]) -> None:
-    """Warn of built-in test questions, which a preset may have brought along, for rows that are not of their domain,
-    unless the user's own `file` or `overrides` ask for them."""
-    asked, *trained = (source.split(":")[:2] for source in (str(config.data.test), *config.data.sources))
-    own = Path(file).is_file() and "test" in (settings.read(Path(file)).get("data") or {})
-    if asked[0] == "domain" and asked not in trained and not (own or names(overrides, "data.test")):
-        key = assigned("data.test", config.data.test)
-        warn_once(
-            f"{key}: the built-in test set may not match {assigned('data.train', config.data.train)}; set "
-            f"data.test=FILE, data.test=null for no questions, or add {key} if you mean these"
-        )
-
-
 def say(what: str, path: Path) -> None:
     """Print where a command's result is."""
     print(printable(f"{what}: {path}"))
-
-
-def _known(error: BaseException) -> RaftError | None:
-    """What of an error is for the user; none of a defect, and of what is no error."""
-    if type(error).__module__.partition(".")[0] == "ray":
-        # A command that got it has Ray imported.
-        from actors.runtime.remote import understood
-
-        return understood(error)
-    if isinstance(error, OSError) and error.errno in _OF_THE_MACHINE:
-        return RaftError(f"{error.filename or 'a file'}: {error.strerror}; see to that, then run this again")
-    return error if isinstance(error, RaftError) else None

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, ready, say
+from raft_ray import api
+from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, say
 
 
 @command("compare")
@@ -19,7 +20,4 @@ def compare(
       raft-ray compare demo "compare.methods=\[sft,raft]" "compare.seeds=\[0,1,2]"
       raft-ray compare runs/comparison --resume
     """
-    checked = ready("compare", config, overrides, resume, run_dir)
-    from actors.compare import compare as compare_methods
-
-    say("comparison", compare_methods(checked))
+    say("comparison", api.compare(config, overrides, run_dir=run_dir, resume=resume).run_dir / "compare.html")

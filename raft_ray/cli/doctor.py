@@ -26,6 +26,7 @@ from rich.table import Column, Table
 from raft_ray.cli.app import BEFORE, Overrides, command, named_config, print_choices
 from raft_ray.cli.doctor_gpu import try_devices
 from raft_ray.config import Config, ModelConfig
+from raft_ray.data_wheels import WHEELS
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.files import home
 from raft_ray.machine import GIB, Machine, cores, lacks_libnuma, memory, this_machine
@@ -233,6 +234,8 @@ def _packages() -> Iterator[Finding]:
         roots = [Path(place) for place in (spec.submodule_search_locations or [])] if spec else []
         there = any(any(root.glob(pattern)) for root in roots)
         found = f"{name} {_version(name)}" if there else f"no {name}"
+        if not there and any(wheel.requirement == need for wheel in WHEELS.values()):
+            found += " (fetched at first use, if the machine is online)"
         yield _unless(there, what, found, f"pip install --no-deps {need}")
 
 

@@ -1,27 +1,14 @@
-"""`raft-ray eval`: which model an argument names, and its measurement."""
+"""`raft-ray eval`: measures a model."""
 
 from __future__ import annotations
 
-import os
-from pathlib import Path
 from typing import Annotated
 
 import typer
 
-from raft_ray.checks import check
-from raft_ray.cli.app import Overrides, Resume, RunDir, command, named_config, print_choices, say
-from raft_ray.compat.migration import folder_format, migrate
-from raft_ray.compat.old_models import available_model
-from raft_ray.config import Config
-from raft_ray.config.references import at_commit
-from raft_ray.config.resume import check_repeated, settle_names
-from raft_ray.config.scope import Scope
-from raft_ray.config.settings import configs_dir, names
-from raft_ray.errors import ConfigError
-from raft_ray.runs.folders import check_one_training, check_run_dir
-
-PRESET = configs_dir() / "raft.yaml"
-"""Whose settings a model alone is measured with; `raft` may be a run here."""
+from raft_ray import api
+from raft_ray.api.evaluated_models import PRESET  # noqa: F401
+from raft_ray.cli.app import Overrides, Resume, RunDir, command, say
 
 
 @command("eval")
@@ -58,75 +45,5 @@ def evaluate(
       raft-ray eval demo --model ./my-model
       raft-ray eval runs/demo --resume
     """
-    config, named, has_base = _read(target, overrides or [], model, base, run_dir)
-    config.run.resume |= resume
-    migrate(config, overrides)
-    if folder_format(Path(target)) == 1 and not names(overrides or [], "model.thinking"):
-        from raft_ray.compat.format1 import template_thinks
-
-        config.model.thinking = template_thinks(config)
-    settle_names(config, overrides or [])
-    print_choices(config, Scope.EVALUATE)
-    check(config, Scope.EVALUATE)
-    check_run_dir(config)
-    check_repeated(config, overrides or [])
-    from raft_ray import models
-    from raft_ray.runs.trained import check_same_base, read_trained
-
-    original = measured = models.source(config.model)
-    if named:
-        measured = models.given(at_commit(available_model(named), "model"), config.model)
-        models.check_weights(measured, config.model)
-        models.load_chat(measured, config.model)
-        # The base that a run's config names may have been trained on since.
-        if not (base or model or names(overrides or [], "model.path")) and (made := read_trained(Path(named))):
-            check_same_base(made.settings, config, "name the base to measure against with model.path=FOLDER")
-    from actors.run import evaluate_model
-
-    evaluate_model(config, measured, base=original if has_base else None)
-    say("results", Path(config.run.dir) / "eval.json")
-
-
-def _read(
-    target: str, overrides: list[str], model: str | None, base: str | None, run_dir: str | None
-) -> tuple[Config, str | None, bool]:
-    """The settings to measure with, the model to measure unless it is theirs, and whether theirs is known as its base.
-    Raises `ConfigError` for an option that does not go with the argument."""
-    path = Path(target)
-    if path.is_dir():
-        is_model = any((path / name).is_file() for name in ("config.json", "adapter_config.json"))
-        if not is_model and not (path / "config.yaml").is_file():
-            raise ConfigError(
-                f"{target}: holds no model (config.json), adapter (adapter_config.json) or run (config.yaml)"
-            )
-    else:  # A built-in name, or one of the hub, which has a slash.
-        named = target.startswith(("random:", "embedded:")) or target.count("/") == 1
-        is_model = named and not path.exists() and path.suffix not in (".yaml", ".yml")
-    if is_model:
-        if model is not None:
-            raise ConfigError(
-                f"--model {model}: goes with a config, and {target} is a model itself; leave one of them out"
-            )
-        if names(overrides, "model.path"):
-            raise ConfigError(f"model.path: would be measured in place of {target}; name a model's base with --base")
-        whole = os.path.abspath(target.replace(":", "/"))
-        folder = f"runs/eval-{os.path.basename(whole) or 'model'}"
-        if Path(whole) in (Path.cwd(), *Path.cwd().parents):  # Not into the model's own folder.
-            folder = f"{whole}-eval"
-        keys = [f"model.path={base or target}", f"run.dir={folder}", *overrides]
-        return named_config(str(PRESET), keys, run_dir=run_dir), base and target, base is not None
-    if base is not None:
-        raise ConfigError(f"--base {base}: goes with a model, and {target} is a config; set model.path={base}")
-    config = named_config(target, overrides, run_dir=run_dir)
-    if run_dir is None and not names(overrides, "run.dir"):
-        # Beside the run folder: a run's own eval.json compares all of its methods, and must not be overwritten.
-        run = Path(config.run.dir)
-        # `.` and `..` have no name of their own.
-        config.run.dir = f"{run if run.name.strip('.') else os.path.abspath(run)}-eval"
-    trained = str(path / "model") if path.is_dir() else None
-    if trained and model is None and not Path(trained).is_dir():
-        check_one_training(path)
-        if any((path / name).exists() for name in ("answers", "eval.json")):
-            raise ConfigError(f"{target}: holds an evaluation, but no model; repeat its command with --resume")
-        raise ConfigError(f"{target}: has no trained model; finish that run with --resume, or name one with --model")
-    return config, model or trained, True
+    result = api.evaluate(target, overrides, model=model, base=base, run_dir=run_dir, resume=resume)
+    say("results", result.run_dir / "eval.json")

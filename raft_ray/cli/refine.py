@@ -7,8 +7,8 @@ from typing import Annotated
 
 import typer
 
-from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, ready, say
-from raft_ray.compat.notices import warn_once
+from raft_ray import api
+from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, say
 
 
 @command("refine")
@@ -32,16 +32,11 @@ def refine(
       raft-ray refine demo data.limit=50 refine.tau=0.9 --run-dir runs/tau9
       raft-ray refine demo --export jsonl refined.jsonl --run-dir runs/rows
     """
-    checked = ready("refine", config, overrides, resume, run_dir)
-    if not checked.refine.enabled:
-        warn_once("refine.enabled=false: every row gets its gold answer; set refine.enabled=true to refine them")
     from raft_ray.refine import export as exports
 
     if export is not None:
         exports.check_export(*export)
-    from actors.run import refine as refine_rows
-
-    folder = refine_rows(checked)
+    folder = api.refine(config, overrides, run_dir=run_dir, resume=resume).run_dir / "refined"
     say("refined rows", folder)
     if export is not None:
         exports.export(folder, *export)

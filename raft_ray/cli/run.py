@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, ready
+from raft_ray import api
+from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command
 
 
 @command("run")
@@ -19,7 +20,4 @@ def run(
       raft-ray run demo "run.baselines=\[sft,opd]" --run-dir runs/three
       raft-ray run runs/three --resume
     """
-    checked = ready("run", config, overrides, resume, run_dir)
-    from actors.run import run as run_all
-
-    run_all(checked)
+    api.run(config, overrides, run_dir=run_dir, resume=resume)

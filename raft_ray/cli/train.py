@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, ready, say
+from raft_ray import api
+from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, say
 
 
 @command("train")
@@ -19,7 +20,4 @@ def train(
       raft-ray train sft data.train=train.jsonl distill.rehearsal.rows=4
       raft-ray train runs/trained --resume
     """
-    checked = ready("train", config, overrides, resume, run_dir)
-    from actors.run import train as train_model
-
-    say("model", train_model(checked))
+    say("model", api.train(config, overrides, run_dir=run_dir, resume=resume).run_dir / "model")

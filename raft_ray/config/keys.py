@@ -243,6 +243,13 @@ def explained(config: Config) -> str:
     return "\n".join(_lines(Config, shown(config), "")).lstrip("\n") + "\n"
 
 
+def meanings_of(key: str) -> list[str]:
+    """Returns the docstring of a dotted key, followed by the docstrings of its values."""
+    *path, name = key.split(".")
+    section = type_at(path)
+    return list(_comments(section, name, hints(section)[name]))
+
+
 def _lines(section: type, values: dict[str, Any], indent: str) -> Iterator[str]:
     for name, kind in hints(section).items():
         if is_section(kind):

@@ -107,7 +107,7 @@ class RefineConfig:
     the fused answer)."""
     judges: list[str] = field(default_factory=lambda: ["embedding", "key_facts"])
     """Who scores candidates in [0, 1], the mean counts: `embedding`, `key_facts`, `exact`, or a model: `self`, or a
-    name in `refine.models`."""
+    name in `refine.models`. A function of your own is named by its import path, as in `my_judges:brief`."""
     models: dict[EntryName, RefineModelConfig] = field(default_factory=dict)
     """Models beside the original one, by names of your own, for the roles above."""
     embedder: str = "wordllama"

@@ -1,6 +1,6 @@
 """Joins the evaluations of methods and seeds into one comparison: means, intervals, retention, tests, the front.
 
-Reads blocks as `eval.json` has them (`docs/design.md`) and returns plain data: the content of `compare.json`. Every
+Reads blocks as `eval.json` has them (`docs/files.md`) and returns plain data: the content of `compare.json`. Every
 score is a measurement of its own; what a method lacks is none, never 0.
 """
 
@@ -35,7 +35,7 @@ NUMBERS = {
 def summarise_methods(
     grid: Grid, chosen: Mapping[str, str], *, main: str = "raft", reference: str = REFERENCE, validation: int = 0
 ) -> dict[str, Any]:
-    """The comparison of methods, each with its evaluation of every seed: `compare.json` of `docs/design.md`. `grid`:
+    """The comparison of methods, each with its evaluation of every seed: `compare.json` of `docs/files.md`. `grid`:
     its `base` (one evaluation) is what retention is measured against. `chosen`: the point that stands for each method.
     `main`: what the comparison is about. `reference`: what the others are tested against. `validation`: how many other
     questions the points were chosen on."""

@@ -148,7 +148,7 @@ def majority(scores: Mapping[str, Sequence[float | None]]) -> tuple[list[bool], 
 
 
 def domain_part(results: Mapping[str, JudgeResult], prompt_file: str, prompt: str) -> tuple[list[bool], dict[str, Any]]:
-    """The grade on each of the domain's questions, and the `judged` part of a `domain` block (`docs/design.md`).
+    """The grade on each of the domain's questions, and the `judged` part of a `domain` block (`docs/files.md`).
     There a judge's `right` is the share of votes for right among the answers that it judged, none if it judged none."""
     correct, unjudged = majority({name: result.scores for name, result in results.items()})
     judges = _judges(results, "right", lambda score: score >= RIGHT, prompt_file, prompt)
@@ -163,7 +163,7 @@ def open_part(
     prompt: str,
 ) -> tuple[list[dict[str, Any]], dict[str, Any]]:
     """All questions with their answers, as `open_answers` of a model's block has some of them, and its `open` part
-    (`docs/design.md`). A question's score is the mean over all judges' scores of all its turns; a question of which no
+    (`docs/files.md`). A question's score is the mean over all judges' scores of all its turns; a question of which no
     turn was judged scores 0 and is `unjudged`. `answers`, and each judge's scores, are one per turn, question by
     question. Raises `ValueError` where the scores are not, or nothing was asked."""
     count = sum(len(question.turns) for question in questions)

@@ -23,6 +23,7 @@ from raft_ray.models.templates import fill
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.embed import Embed, semantic_filter
 from raft_ray.refine.generation import Completion, Generate, Message, Request
+from raft_ray.refine.imported_judges import import_judge, is_import_path
 from raft_ray.refine.key_facts import canonical, key_facts, missing_facts
 
 JUDGE_FIELDS = ("prompt", "answer", "candidate")
@@ -177,6 +178,7 @@ def make_judges(
     `generate`: the model of a name."""
     meaning = partial(judge_meaning, embed=embed, on=refine.similarity_on, by_kind=refine.by_kind)
     rules: dict[str, Judge] = dict(zip(JUDGES, (meaning, judge_key_facts, judge_identity), strict=True))
+    rules |= {name: import_judge(name) for name in refine.judges if is_import_path(name)}
     return {
         name: rules.get(name) or LlmJudge(generate(name), template, refine.judge_max_new_tokens).score
         for name in refine.judges

@@ -6,6 +6,7 @@ is asked: the prompt files, which a run records with their hashes.
 | `self` | the original model, `model.path`, on engines of this run |
 | a key of `refine.models` | a model on engines of this run (`path`), or behind an endpoint (`base_url`) |
 | `embedding`, `key_facts`, `exact` | a judge that is no model |
+| `module:function` | a judge of the user's own |
 | `none` | nobody: no fusion |
 """
 
@@ -20,6 +21,7 @@ from raft_ray.config.keys import nearest
 from raft_ray.errors import ConfigError
 from raft_ray.files import split_uri
 from raft_ray.models.templates import load_prompt
+from raft_ray.refine.imported_judges import import_judge, is_import_path
 from raft_ray.refine.judges import JUDGE_FIELDS, JUDGES
 from raft_ray.refine.rewrite_prompts import EXAMPLES, load_examples
 
@@ -36,7 +38,10 @@ def check_refine(config: Config) -> None:
     _check_names("refine.fuser", [refine.fuser], [*models, NONE])
     if not refine.judges and refine.fuser != NONE:
         raise ConfigError(f"refine.judges: none named; take one or more of {', '.join([*JUDGES, *models])}")
-    _check_names("refine.judges", refine.judges, [*JUDGES, *models])
+    imported = list(filter(is_import_path, refine.judges))
+    _check_names("refine.judges", refine.judges, [*JUDGES, *models, *imported])
+    for path in imported:
+        import_judge(path)
     load_templates(refine)
 
 
@@ -82,7 +87,7 @@ def check_model_judges(key: str, judges: Sequence[str], refine: RefineConfig) ->
 
 def models_used(refine: RefineConfig) -> list[str]:
     """Names of the models that have a role, each once; without stage 1 there is none."""
-    return [name for name in refine.roles if name not in JUDGES]
+    return [name for name in refine.roles if name not in JUDGES and not is_import_path(name)]
 
 
 def local_models(refine: RefineConfig) -> list[str]:
@@ -133,7 +138,7 @@ def load_templates(refine: RefineConfig) -> dict[str, str]:
     fields: dict[str, tuple[str, ...]] = {"rewrite": ("prompt", "answer")}
     if refine.fuser != NONE:
         fields["fuse"] = ("prompt", "answer", "rewrite")
-        if not set(refine.judges) <= set(JUDGES):
+        if not all(name in JUDGES or is_import_path(name) for name in refine.judges):
             fields["judge"] = JUDGE_FIELDS
     keys = {name: f"{name}_prompt" for name in fields}
     texts = {name: load_prompt(getattr(refine, key), fields[name], f"refine.{key}") for name, key in keys.items()}

@@ -3,7 +3,7 @@
     part-<first row>.parquet   rows, and in the metadata: settings (a fingerprint), digest (of the gold rows),
                                content (digest of the refined rows)
 
-`docs/design.md` ("A refined row") says what each column means.
+`docs/files.md` ("A refined row") says what each column means.
 """
 
 from __future__ import annotations
@@ -92,7 +92,7 @@ class Candidate(TypedDict):
 
 
 class RefinedRow(TypedDict):
-    """A row as stage 1 writes it (`docs/design.md`, A refined row)."""
+    """A row as stage 1 writes it (`docs/files.md`, A refined row)."""
 
     row: int
     messages: list[Message]

@@ -1,6 +1,6 @@
 """What a report reads: the files of a run folder, checked, as plain Python values.
 
-Knows the schemas of docs/design.md and nothing about how they are shown. A file that is not there is `None` or
+Knows the schemas of docs/files.md and nothing about how they are shown. A file that is not there is `None` or
 empty (a run without refinement or evaluation is a run); a file that is there and cannot be understood is a
 `RaftError` that names the file, and the line, row or key in it.
 """
@@ -273,7 +273,7 @@ _PARTS = {
     "general_answers": _ANSWERS,
     "open_answers": _List[_shape("score", turns=_TURNS)],
 }
-"""Of `M` in docs/design.md; any of them may be null."""
+"""Of `M` in docs/files.md; any of them may be null."""
 _EVALUATION = _shape(
     main=StrictStr,
     methods=Annotated[_Dict[str, _shape(**{key: (part | None, None) for key, part in _PARTS.items()})], MinLen(1)],

@@ -1,5 +1,5 @@
 """What the reports keep of refined rows: counts, histograms, the style of some texts and a few rows to read, from one
-pass over the files. Memory does not grow with the rows. `docs/design.md` ("A refined row") has their columns."""
+pass over the files. Memory does not grow with the rows. `docs/files.md` ("A refined row") has their columns."""
 
 from __future__ import annotations
 

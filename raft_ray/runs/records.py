@@ -36,7 +36,7 @@ TRACKED = {
 
 
 class RunRecords:
-    """Writes the records of a run folder, which is made if it is missing; see `docs/design.md` for their fields.
+    """Writes the records of a run folder, which is made if it is missing; see `docs/files.md` for their fields.
     `order`: which rows each step trains on. `trackers`: get what `metrics.jsonl` gets."""
 
     def __init__(self, run_dir: str | Path, order: RowOrder, trackers: Trackers | None = None) -> None:

@@ -37,7 +37,7 @@ _WHO = re.compile(rf"({'|'.join(ROLES)})(?:-(\d+))?")
 
 @dataclass(frozen=True)
 class Span:
-    """A line of `spans.jsonl`; see `docs/design.md`. `start` and `end` are seconds since the run's pipeline began;
+    """A line of `spans.jsonl`; see `docs/files.md`. `start` and `end` are seconds since the run's pipeline began;
     `step` is the optimizer step that it was for."""
 
     __pydantic_config__: ClassVar = {"allow_inf_nan": False}

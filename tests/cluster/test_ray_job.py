@@ -149,3 +149,13 @@ def test_a_job_whose_driver_is_killed_is_submitted_again_and_goes_on(
     second = head.submit(*arguments, "--resume", timeout=500)
     assert second.returncode == 0, (second.stdout + second.stderr)[-3000:]
     assert outcome(run) == outcome(undisturbed_run)
+
+
+@pytest.mark.usefixtures("jobs")
+def test_the_example_submits_a_job_and_follows_it(head, tmp_path):
+    keys = ["smoke", "distill.method=sft", "eval.enabled=false", f"run.dir={tmp_path}/my run"]
+    command = [BIN / "python", ROOT / "examples" / "submit_job.py", *keys]
+    done = subprocess.run(command, env=head.environment, capture_output=True, text=True, timeout=500)
+
+    assert done.returncode == 0, done.stdout + done.stderr
+    assert f"Report: {tmp_path}/my run/report.html" in done.stdout

@@ -54,7 +54,7 @@ CLUSTER: dict[str, str] = {
     "runtime": "",
 }
 COMMANDS = "cli"
-"""The one room of raft_ray that may import actors, inside its functions."""
+"""This room and `api` may import actors, inside their functions."""
 MIGRATIONS = "raft_ray.compat.format1"
 """Modules that rewrite the files of actors. They are imported only when an old run is opened."""
 
@@ -125,7 +125,7 @@ def test_the_method_knows_nothing_of_the_cluster_but_for_the_commands_inside_the
     for name, others in IMPORTS.items():
         for other, inside in others:
             if name.startswith("raft_ray") and other.startswith("actors") and not name.startswith(MIGRATIONS):
-                assert room(name) == COMMANDS, f"{name} imports {other}"
+                assert room(name) in (COMMANDS, "api"), f"{name} imports {other}"
                 assert inside, f"{name} imports {other} when it is itself imported"
             if name.startswith("actors") and other.startswith("raft_ray"):
                 assert room(other) != COMMANDS, f"{name} imports {other}"
@@ -161,9 +161,10 @@ def test_the_name_of_a_type_or_public_function_has_one_meaning() -> None:
                 defined.setdefault(name, []).append(module)
     assert {"EmaBalancer", "topk_kl"} <= defined.keys()
     twice = {name: len(modules) for name, modules in defined.items() if len(modules) > 1}
-    # A command and what it drives; the same part of two reports; a guard, whose name is the reason that it gives.
-    same = ["run", "refine", "train", "compare", "title", "sections", "facts", "key_facts"]
-    assert twice == dict.fromkeys(same, 2)
+    # A command, its function and what they drive; the configs of a run and of a model;
+    # the same part of two reports; a guard, whose name is the reason that it gives.
+    same = ["evaluate", "load_config", "title", "sections", "facts", "key_facts"]
+    assert twice == dict.fromkeys(same, 2) | dict.fromkeys(["run", "refine", "train", "compare"], 3)
 
 
 @pytest.mark.parametrize(

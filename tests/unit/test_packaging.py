@@ -48,6 +48,7 @@ def test_the_wheel_holds_code_presets_prompts_and_templates_and_no_tests(wheel: 
     for name in [
         "raft_ray/cli/app.py",
         "actors/run.py",
+        "raft_ray/py.typed",
         "raft_ray/data/general_prompts.jsonl",
         "raft_ray/data/domains/chemistry.yaml",
         "raft_ray/data/domains/geography.yaml",
@@ -320,10 +321,9 @@ def test_every_package_that_is_imported_is_required() -> None:
     assert not [name for name in others if required.isdisjoint(map(canonicalize_name, of_module.get(name, [name])))]
 
 
-def test_the_files_that_import_rays_private_names_are_listed_for_the_next_upgrade() -> None:
-    private = {file for file, name in imports() if name.startswith("ray.") and "._" in name}
-    listed = (ROOT / "CONTRIBUTING.md").read_text().partition("Ray has no public way")[2].partition("\n\n")[0]
-    assert private == set(re.findall(r"`(actors/\S+\.py)`", listed))
+def test_no_import_statement_names_a_private_part_of_ray() -> None:
+    """They come from `actors.runtime.ray_internals`, where the next upgrade finds them."""
+    assert not {file for file, name in imports() if name.startswith("ray.") and "._" in name}
 
 
 def test_wheels_overlap_if_a_file_that_both_have_differs(wheel):

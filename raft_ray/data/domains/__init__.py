@@ -1,4 +1,4 @@
-"""Domains that need no download: question and answer rows of facts in small Python packages and in YAML files here.
+"""Built-in domains: question and answer rows of facts in small Python packages and in YAML files here.
 
 `data.train=domain:chemistry` takes a domain's training questions, `data.test=domain:chemistry` the same facts asked
 twice in other words. `domain:chemistry:200` takes 200 of the facts, spread evenly, the same ones in both. Each fact is
@@ -24,8 +24,8 @@ from typing import Any, Literal, NamedTuple
 
 import yaml
 
+from raft_ray.data_wheels import data_package
 from raft_ray.errors import DataError
-from raft_ray.files import package_folder
 
 Split = Literal["train", "test"]
 QUESTIONS: dict[Split, int] = {"train": 1, "test": 2}
@@ -179,7 +179,7 @@ def _geography(tables: dict[str, Any]) -> Iterator[Fact]:
 
 def _package(domain: str, name: str, install: str) -> Path:
     """The folder of a package. Raises `DataError` if it is missing."""
-    if folder := package_folder(name):
+    if folder := data_package(name):
         return folder
     raise DataError(f"domain:{domain}: the package {name} is missing; pip install {install}")
 

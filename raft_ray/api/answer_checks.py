@@ -1,4 +1,4 @@
-"""raft-ray's functions for Python programs. Importing this module loads no model and no heavy package."""
+"""Grades a single response, or checks a single rewrite, as a run does."""
 
 from __future__ import annotations
 
@@ -8,8 +8,6 @@ from functools import cache
 
 from raft_ray.config import DEFAULT_NLI_MODEL, DomainMetric, RefineConfig
 from raft_ray.errors import DataError, ModelError
-
-__all__ = ["check_rewrite", "grade"]
 
 
 def grade(

@@ -1,0 +1,77 @@
+"""The result of a run: its paths and scores, read from the run folder."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+
+@dataclass(frozen=True)
+class ModelScores:
+    """The main measures of one model. A measure that was not taken is None."""
+
+    accuracy: float | None
+    """The share of the test questions that it answers correctly."""
+    ifeval: float | None
+    """The share of IFEval's prompts that it follows strictly."""
+    drift: float | None
+    """Its KL divergence from the base model on general prompts, in nats per token."""
+    words: float | None
+    """The mean length of its general answers."""
+    failed: str | None = None
+    """The reason, if the model could not be trained or evaluated."""
+
+
+@dataclass(frozen=True)
+class RunResult:
+    """A view of a run folder, also of an earlier run. A path is None if the run has not written it."""
+
+    run_dir: Path
+
+    @property
+    def model(self) -> Path | None:
+        """The trained model, which transformers and vLLM load."""
+        return self._first("model")
+
+    @property
+    def adapter(self) -> Path | None:
+        """The trained LoRA adapter."""
+        return self._first("adapter")
+
+    @property
+    def refined(self) -> Path | None:
+        """Stage 1's rows, which `train` takes."""
+        return self._first("refined")
+
+    @property
+    def report(self) -> Path | None:
+        """The HTML page."""
+        return self._first("compare.html", "report.html", "refine_report.html")
+
+    @property
+    def evaluation(self) -> dict[str, Any]:
+        """The content of `eval.json`, or an empty mapping."""
+        from raft_ray.report.inputs import read_evaluation
+
+        path = self._first("eval.json")
+        return read_evaluation(path) if path else {}
+
+    @property
+    def scores(self) -> dict[str, ModelScores]:
+        """The scores by model, such as `base` and `raft`, or `raft/seed0` in a comparison."""
+        from raft_ray.report.inputs import at
+
+        return {
+            name: ModelScores(
+                accuracy=at(block, "domain.accuracy"),
+                ifeval=at(block, "ifeval.prompt_strict"),
+                drift=at(block, "drift.kl"),
+                words=at(block, "length.words_mean"),
+                failed=block.get("failed"),
+            )
+            for name, block in self.evaluation.get("methods", {}).items()
+        }
+
+    def _first(self, *names: str) -> Path | None:
+        return next((path for name in names if (path := Path(self.run_dir, name)).exists()), None)

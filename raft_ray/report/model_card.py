@@ -1,0 +1,91 @@
+"""Writes the model card, `README.md`, of an exported model or adapter.
+
+A card is published, so it names no local path and quotes no row.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from raft_ray import __version__
+from raft_ray.config import Config
+from raft_ray.config.references import shown
+from raft_ray.files import write_whole
+from raft_ray.hub import COMMIT
+from raft_ray.report.inputs import at
+from raft_ray.runs.trained import read_trained
+
+CARD = "README.md"
+_MEASURES = {
+    "Accuracy on the test questions": ("domain.accuracy", "domain.n", ".1%"),
+    "IFEval (prompt-level, strict)": ("ifeval.prompt_strict", "ifeval.n", ".1%"),
+    "Words per general answer": ("length.words_mean", "length.n", ".0f"),
+    "Drift (KL in nats per token)": ("drift.kl", "drift.rows", ".3f"),
+}
+
+
+def write_card(config: Config, folder: Path) -> None:
+    """Writes the card of the model or adapter in `folder`, unless the folder is missing or has one."""
+    if folder.is_dir() and not (folder / CARD).exists():
+        write_whole(folder / CARD, _card(config, folder))
+
+
+def add_card_scores(config: Config, run_dir: Path, base: dict[str, Any] | None, tuned: dict[str, Any] | None) -> None:
+    """Adds two blocks of `eval.json` to a training's cards. A card that was edited, or has scores, stays as it is."""
+    if not (base and tuned):
+        return
+    for folder in (run_dir / "model", run_dir / "adapter"):
+        if (folder / CARD).is_file() and (folder / CARD).read_bytes() == (card := _card(config, folder)).encode():
+            write_whole(folder / CARD, "\n".join([card, *_scores(base, tuned), ""]))
+
+
+def _card(config: Config, folder: Path) -> str:
+    is_adapter = (folder / "adapter_config.json").exists()
+    base = _hub_name(config.model.path)
+    method = config.distill.method.spec.label
+    metadata = {
+        "library_name": "peft" if is_adapter else "transformers",
+        "pipeline_tag": "text-generation",
+        "base_model": base,
+        "datasets": list(filter(None, map(_hub_name, config.data.sources))),
+        "tags": ["raft-ray", config.distill.method.value],
+    }
+    trained = read_trained(folder)
+    training = {
+        "Steps": trained and (trained.weights_of or trained.steps),
+        "Rows per step": config.learner.global_batch_size,
+        "Rehearsal prompts per step": config.distill.rehearsal.rows,
+        "Learning rate": f"{config.learner.lr:g} ({config.learner.schedule})",
+        "LoRA rank": config.learner.lora.rank,
+        "Precision": config.model.dtype,
+    }
+    origin = f"[{base}](https://huggingface.co/{base})" if base else "a local model"
+    lines = [
+        f"---\n{yaml.safe_dump({key: value for key, value in metadata.items() if value})}---\n",
+        f"# {base.partition('/')[2] if base else 'A model'} fine-tuned with {method}\n",
+        f"This {'LoRA adapter' if is_adapter else 'model'} was trained from {origin} with raft-ray {__version__},",
+        "an implementation of [RAFT](https://arxiv.org/abs/2606.00147). The base model's licence applies.\n",
+        "## Training\n",
+        "| Setting | Value |\n|---|---|",
+        *(f"| {name} | {value} |" for name, value in training.items() if value),
+    ]
+    return "\n".join(lines) + "\n"
+
+
+def _scores(base: dict[str, Any], tuned: dict[str, Any]) -> Iterator[str]:
+    yield "## Evaluation\n"
+    yield "| Measure | Prompts | Base model | This model |\n|---|---:|---:|---:|"
+    for name, (key, count, form) in _MEASURES.items():
+        if at(base, key) is not None and at(tuned, key) is not None:
+            yield f"| {name} | {at(tuned, count)} | {at(base, key):{form}} | {at(tuned, key):{form}} |"
+
+
+def _hub_name(source: str) -> str | None:
+    """Returns the repository of a source that the run has pinned to a commit of the hub."""
+    name, pins = COMMIT.subn("", shown(source))
+    return name if pins and re.fullmatch(r"\w[\w.-]*/[\w.-]+", name) else None
