@@ -31,6 +31,7 @@ OLD_LOCK := requirements/transformers4.lock
 EXTRAS_LOCK := requirements/extras.lock
 # Other trainers that raft-ray is measured against, beside it as well.
 PEERS_LOCK := benchmarks/peers/peers.lock
+DOCS_LOCK := requirements/docs.lock
 STAMP := $(VENV)/.installed
 # A file's tests share fixtures, so they stay together; files begin in the order of the folders, which puts the short
 # unit tests last, where they fill what the long files leave.
@@ -43,11 +44,13 @@ $(BIN)/uv pip install --quiet --link-mode copy --python $(BIN)/python --no-deps 
 	{ echo 'uv could not install them; pip does it, which takes longer'; $(PIP) $(1); }
 endef
 
-.PHONY: help demo bench test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env lock browser s3-server clean
+.PHONY: help demo bench results docs api-test test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env lock browser s3-server clean
 
 help:
 	@echo 'make demo         fine-tune a 135M model on chemistry facts with RAFT and SFT, and write the report'
 	@echo 'make bench        measure raft-ray and TRL in turn'
+	@echo 'make results      compare the methods on three tables; DATA=FOLDER has the data sets'
+	@echo 'make docs         build the manual into build/site'
 	@echo 'make test         unit and integration tests'
 	@echo 'make test-all     all tests: these and the suites below'
 	@echo 'make unit         unit tests only'
@@ -55,9 +58,10 @@ help:
 	@echo 'make cluster-test jobs on clusters that are started as users do; nodes that join and die'
 	@echo 'make stage1-test  stage 1 on engines, behind a server, killed and resumed'
 	@echo 'make compare-test the comparison of all methods, other trainers, and our numbers against those of lm-eval'
+	@echo 'make api-test     the examples and other programs that call raft_ray.api'
 	@echo 'make chaos        50 random kills in one long run; SEED=1 for others'
 	@echo 'make lint types   ruff and mypy'
-	@echo 'make format       let ruff rewrite the code'
+	@echo 'make format       let ruff rewrite the code, and generate docs/configuration.md'
 	@echo 'make env          only build .venv'
 	@echo 'make clean        remove .venv, caches and builds; runs/ stays'
 
@@ -69,6 +73,12 @@ demo: env
 
 bench: env
 	$(BIN)/python benchmarks/speed.py $(ARGS)
+
+results: env
+	$(BIN)/python benchmarks/full_results.py $(DATA) $(ARGS)
+
+docs: env
+	NO_MKDOCS_2_WARNING=1 PYTHONPATH=$(VENV)/docs $(BIN)/python -m mkdocs build --strict
 
 test: env browser
 	$(PYTEST) $(TESTS) $(ARGS)
@@ -94,6 +104,9 @@ stage1-test: env
 compare-test: env
 	$(PYTEST) tests/comparison $(ARGS)
 
+api-test: env
+	$(PYTEST) tests/api $(ARGS)
+
 # Names of the first release.
 .PHONY: elastic-test resume-test chaos-test
 resume-test: faults-test
@@ -113,11 +126,12 @@ types: env
 format: env
 	$(BIN)/ruff check --fix-only .
 	$(BIN)/ruff format .
+	$(BIN)/python -m raft_ray.config.manual_page > docs/configuration.md
 
 env: $(STAMP)
 
 # torch goes first and by itself, so that only this one package is looked for in TORCH_INDEX.
-$(STAMP): $(LOCK) $(OLD_LOCK) $(EXTRAS_LOCK) $(PEERS_LOCK) pyproject.toml
+$(STAMP): $(LOCK) $(OLD_LOCK) $(EXTRAS_LOCK) $(PEERS_LOCK) $(DOCS_LOCK) pyproject.toml
 	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
 		{ echo 'error: $(PYTHON) is older than Python 3.11; set it with make PYTHON=/path/to/python3.11' >&2; exit 1; }
 	test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
@@ -131,6 +145,7 @@ $(STAMP): $(LOCK) $(OLD_LOCK) $(EXTRAS_LOCK) $(PEERS_LOCK) pyproject.toml
 	@$(call install,--upgrade --target $(VENV)/transformers4 -r $(OLD_LOCK),$(BYTECODE))
 	@$(call install,--upgrade --target $(VENV)/extras -r $(EXTRAS_LOCK))
 	@$(call install,--upgrade --target $(VENV)/peers -r $(PEERS_LOCK))
+	@$(call install,--upgrade --target $(VENV)/docs -r $(DOCS_LOCK))
 	$(PIP) --no-build-isolation -e .
 	@touch $@
 

@@ -23,7 +23,7 @@ rollout:
 
 learner:
   global_batch_size: 4
-  # RAFT needs the second pass more than plain fine-tuning does (docs/results.md).
+  # RAFT needs the second pass more than plain fine-tuning does.
   epochs: 2
 
 compare:

@@ -2,7 +2,7 @@
 #
 #     raft-ray compare benchmarks/front.yaml
 #
-# A row with rehearsal takes about 35 minutes on two cores. docs/results.md has those that were run.
+# A row with rehearsal takes about 35 minutes on two cores.
 extends: demo
 
 run:

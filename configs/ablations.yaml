@@ -17,7 +17,7 @@ compare:
     fixed_0_1: {distill: {method: raft, balance: fixed, fixed_lambda: 0.1}}
     fixed_1: {distill: {method: raft, balance: fixed, fixed_lambda: 1.0}}
     # λ at most 1; not in the paper. While the KL is small, as at the start, λ is large, and most of a step is the KL's:
-    # a remedy for runs of few steps (docs/rehearsal.md).
+    # a remedy for runs of few steps (docs/methods.md).
     capped: {distill: {method: raft, max_lambda: 1.0}}
     # τ of the semantic filter (Eq. 3): every rewrite that the guards pass, and none but copies of the gold answer.
     tau_0: {distill: {method: raft}, refine: {tau: 0.0}}

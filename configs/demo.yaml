@@ -45,7 +45,7 @@ learner:
 distill:
   # A student close to its teacher has a KL near 0, and λ = SFT / KL explodes.
   max_lambda: 20.0
-  # Rehearsal keeps more (docs/results.md), but makes a step about twice as long: too much for a first try. With it:
+  # Rehearsal keeps more (docs/methods.md), but makes a step about twice as long: too much for a first try. With it:
   #   raft-ray run auto data.train=domain:chemistry:40 data.test=domain:chemistry:40
 
 eval:

@@ -6,6 +6,7 @@ import json
 import os
 import subprocess
 import sys
+import tarfile
 from pathlib import Path
 
 import numpy as np
@@ -21,6 +22,15 @@ from raft_ray.config import settings
 from raft_ray.report.words import method_label
 
 ROOT = Path(__file__).parents[2]
+
+
+@pytest.fixture(scope="module")
+def stored(tmp_path_factory):
+    """A folder with `compare.json` files that earlier releases wrote."""
+    folder = tmp_path_factory.mktemp("comparisons")
+    with tarfile.open(ROOT / "tests" / "released" / "comparisons.tar.xz") as archive:
+        archive.extractall(folder)
+    return folder
 
 
 def _environment() -> dict[str, str]:
@@ -79,11 +89,13 @@ def test_trls_own_trainer_trains_on_the_same_rows(tmp_path: Path) -> None:
     assert any((before[name] != after[name]).any() for name in before)
 
 
-def test_comparisons_are_joined_by_the_names_of_their_folders_whatever_rows_they_have(tmp_path: Path) -> None:
+def test_comparisons_are_joined_by_the_names_of_their_folders_whatever_rows_they_have(
+    stored: Path, tmp_path: Path
+) -> None:
     files = [tmp_path / name / "compare.json" for name in ("front", "baselines")]
     for file in files:
         file.parent.mkdir()
-        file.write_bytes((ROOT / "docs" / f"{file.parent.name}.json").read_bytes())
+        file.write_bytes((stored / f"{file.parent.name}.json").read_bytes())
     command = [sys.executable, ROOT / "benchmarks/domains.py", *files, "--chart", tmp_path / "front.png"]
     command += ["--series", "budget_02,budget_05"]
     done = subprocess.run(command, capture_output=True, text=True, timeout=120, check=True)
@@ -96,20 +108,20 @@ def test_comparisons_are_joined_by_the_names_of_their_folders_whatever_rows_they
 @pytest.mark.parametrize(
     "runs", ["plain-web.json,plain-bank.json", "front.json,baselines.json", "tuned.json,tuned.json"]
 )
-def test_comparisons_of_other_questions_or_models_or_with_a_grid_are_not_joined(runs: str) -> None:
+def test_comparisons_of_other_questions_or_models_or_with_a_grid_are_not_joined(stored: Path, runs: str) -> None:
     with pytest.raises(SystemExit, match="cannot be joined"):
-        _read([ROOT / "docs" / name for name in runs.split(",")])
+        _read([stored / name for name in runs.split(",")])
 
 
-def test_comparisons_in_different_precisions_are_not_joined(tmp_path: Path) -> None:
-    comparison = _read([ROOT / "docs" / "front.json"])
+def test_comparisons_in_different_precisions_are_not_joined(stored: Path, tmp_path: Path) -> None:
+    comparison = _read([stored / "front.json"])
     for dtype in ("float32", "bfloat16"):
         comparison["facts"]["precision"] = dtype
         (tmp_path / dtype).write_text(json.dumps(comparison))
     assert _read([tmp_path / "float32"] * 2)
     with pytest.raises(SystemExit, match="cannot be joined"):
         _read([tmp_path / "float32", tmp_path / "bfloat16"])
-    unsaid = [ROOT / "docs" / "front.json", tmp_path / "bfloat16"]
+    unsaid = [stored / "front.json", tmp_path / "bfloat16"]
     assert _read(unsaid)
     comparison["methods"]["base"]["words"]["mean"] += 1
     unsaid[1].write_text(json.dumps(comparison))
@@ -117,36 +129,20 @@ def test_comparisons_in_different_precisions_are_not_joined(tmp_path: Path) -> N
         _read(unsaid)
 
 
-def test_the_table_of_the_readme_is_that_of_the_published_comparisons() -> None:
-    domains = ("chemistry", "web", "trivia", "bank")
-    runs = [f"plain-{name}.json,{'spaced' if name == 'bank' else 'front-load'}-{name}.json" for name in domains]
-    command = [
-        sys.executable,
-        ROOT / "benchmarks/domains.py",
-        *runs,
-        *(f"front-load-{name}-seed1.json" for name in domains),
-    ]
-    done = subprocess.run(command, cwd=ROOT / "docs", capture_output=True, text=True, timeout=120, check=True)
-    rows = {cells[0]: cells for cells in (line.strip("| ").split(" | ") for line in done.stdout.splitlines())}
-    for name, label in (("SFT", "SFT"), ("RAFT", "RAFT"), ("front", "RAFT with rehearsal")):
-        _, right, _, _, drift, _, _, ifeval, _, words = rows[name]
-        assert (
-            f"| {label} | {float(right[:-1]):.0f}% | {drift} | {ifeval} | {words} |" in (ROOT / "README.md").read_text()
-        )
-
-
 @pytest.mark.parametrize("lacks", ["domain", "ifeval"])
-def test_a_comparison_without_domain_questions_or_an_instruction_followed_is_drawn(tmp_path: Path, lacks: str) -> None:
-    comparison = json.loads((ROOT / "docs/front.json").read_text())
+def test_a_comparison_without_domain_questions_or_an_instruction_followed_is_drawn(
+    stored: Path, tmp_path: Path, lacks: str
+) -> None:
+    comparison = json.loads((stored / "front.json").read_text())
     for result in comparison["methods"].values():
         result["scores"][lacks] = None if lacks == "domain" else {"mean": 0.0}
     chart({"front": comparison}, tmp_path / "front.png")
     assert (tmp_path / "front.png").exists()
 
 
-def test_every_published_comparison_can_be_averaged() -> None:
+def test_every_stored_comparison_can_be_averaged(stored: Path) -> None:
     """Among them those without SFT, RAFT or IFEval."""
-    contents = {file.stem: json.loads(file.read_text()) for file in (ROOT / "docs").glob("*.json")}
+    contents = {file.stem: json.loads(file.read_text()) for file in stored.glob("*.json")}
     comparisons = {name: content for name, content in contents.items() if {"methods", "chosen"} <= set(content)}
     assert {"lora", "reference-dropout", "baselines"} <= comparisons.keys()
     for name, comparison in comparisons.items():
@@ -170,11 +166,11 @@ def test_a_second_domain_starts_from_the_first_model_alone_and_what_is_there_is_
     assert main_row(compared) == "rehearsal_second"
 
 
-def test_the_chart_of_intervals_has_each_seed_once_at_its_files_values() -> None:
-    files = [str(ROOT / f"docs/{name}.json") for name in ("front-load-bank-seed1", "plain-bank", "spaced-bank")]
+def test_the_chart_of_intervals_has_each_seed_once_at_its_files_values(stored: Path) -> None:
+    files = [str(stored / f"{name}.json") for name in ("front-load-bank-seed1", "plain-bank", "spaced-bank")]
     figure = intervals.chart({"bank": intervals.read_trainings(files)}, {"sft": "SFT"})
     scores = [json.loads(Path(file).read_text())["methods"]["sft"]["scores"]["domain"] for file in files[1::-1]]
     drawn = [np.asarray(line.get_xdata()).tolist() for line in figure.axes[0].lines]
     assert drawn == [values for one in scores for values in ([one["mean"]], [one["low"], one["high"]])]
     with pytest.raises(SystemExit, match="is not of one seed"):
-        intervals.read_trainings([str(ROOT / "docs/front-seeds.json")])
+        intervals.read_trainings([str(stored / "front-seeds.json")])

@@ -12,6 +12,7 @@ import typer
 from raft_ray.checks import check_values
 from raft_ray.cli import app
 from raft_ray.config import settings
+from raft_ray.config.manual_page import configuration_page
 from raft_ray.config.scope import Scope
 
 ROOT = Path(__file__).parents[3]
@@ -22,10 +23,10 @@ PATTERNS = (
 )
 
 
-def shown() -> list[str]:
+def shown(patterns=PATTERNS) -> list[str]:
     """What stands behind `raft-ray` on a line of its own or in backticks, up to a remark, and behind `submit.sh`."""
     found = []
-    for path in (path for pattern in PATTERNS for path in sorted(ROOT.glob(pattern))):
+    for path in (path for pattern in patterns for path in sorted(ROOT.glob(pattern))):
         text = re.sub(r"\\\n[\s#]*", "", path.read_text()).replace("\\[", "[").replace("\\n", "\n")
         text = re.sub(r"(`raft-ray[^`\n]*)\n\s*([^`\n]*`)", r"\1 \2", text)  # one that a paragraph has wrapped
         text = re.sub(r"(RAY_ADDRESS=\S+ )?cluster/submit.sh", "raft-ray run", text)
@@ -48,3 +49,12 @@ def test_a_config_that_is_shown_can_be_loaded(tmp_path: Path, name: str) -> None
     for block in re.findall(r"```yaml\n(.*?)```", (ROOT / "docs" / f"{name}.md").read_text(), re.DOTALL):
         (tmp_path / "shown.yaml").write_text(block)
         check_values(settings.load(str(tmp_path / "shown.yaml")), Scope.NONE)
+
+
+def test_the_documentation_shows_every_command():
+    assert {command.split()[0] for command in shown()} == set(PROGRAM.commands)
+    assert "doctor --gpu" in shown(["docs/*.md"])
+
+
+def test_the_page_of_keys_is_current():
+    assert (ROOT / "docs" / "configuration.md").read_text() == configuration_page(), "run make format"

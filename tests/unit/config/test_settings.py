@@ -21,8 +21,8 @@ NUMBERS = [key for key, kind in keys().items() if re.match(r"(?!list).*(int|floa
 
 
 def test_the_documentation_names_every_preset() -> None:
-    readme = (Path(__file__).parents[3] / "README.md").read_text()
-    assert [name for name in PRESETS if f"`{name}`" in readme] == PRESETS != []
+    page = (Path(__file__).parents[3] / "docs" / "methods.md").read_text()
+    assert [name for name in PRESETS if f"`{name}`" in page] == PRESETS != []
 
 
 @pytest.mark.parametrize("preset", PRESETS)

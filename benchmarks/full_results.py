@@ -1,0 +1,153 @@
+"""Compares the base model, SFT, the paper's RAFT and the preset `auto` on three tables (`make results DATA=FOLDER`).
+
+    python benchmarks/full_results.py FOLDER [KEY=VALUE ...] [--only PATTERN] [--out FOLDER] [--runs FOLDER]
+
+Every method has the steps that `auto` chooses for the table. SFT is shown at both of its rates, so nothing is chosen on
+test questions. Each finished training is added to `results.json`, and the table and the picture are written again.
+The same command continues after an interruption, also on another machine that has that file.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import shutil
+from collections import defaultdict
+from collections.abc import Iterator
+from fnmatch import fnmatch
+from itertools import product
+from pathlib import Path
+from statistics import fmean
+from typing import Any, NamedTuple
+
+from matplotlib.figure import Figure
+from result_tables import Splits, load_tables
+
+from raft_ray import api
+from raft_ray.files import write_whole
+from raft_ray.runs.records import steps_done
+from raft_ray.stats import estimate
+
+_PLAIN = ["distill.rehearsal.rows=0", "distill.rewordings=0"]
+_PAPER = ["teacher.reference=template", "distill.max_lambda=null", "distill.target=fused", "refine.by_kind=false"]
+METHODS = {
+    "auto": [],
+    "sft-1e-4": [*_PLAIN, "distill.method=sft", "learner.lr=1e-4"],
+    "sft-2.5e-4": [*_PLAIN, "distill.method=sft", "learner.lr=2.5e-4"],
+    "paper": [*_PLAIN, *_PAPER, "refine.fuser=self"],
+}
+Measured = dict[str, dict[str, Any]]
+
+
+class Cell(NamedTuple):
+    """One training."""
+
+    size: str
+    table: str
+    method: str
+    seed: int
+
+    @property
+    def name(self) -> str:
+        return f"{self.size}/{self.table}/{self.method}/seed{self.seed}"
+
+
+def cells() -> Iterator[Cell]:
+    for seed, table, method in product((0, 1), ("facts", "labels", "prose"), METHODS):
+        yield Cell("135M", table, method, seed)
+    for method in ("auto", "sft-1e-4"):
+        yield Cell("360M", "facts", method, 0)
+
+
+def measure(cell: Cell, table: Splits, runs: Path, overrides: list[str]) -> dict[str, Any]:
+    """Trains and evaluates, and returns the scores of the base and of the trained model."""
+    keys = [f"model.path=HuggingFaceTB/SmolLM2-{cell.size}-Instruct", "model.dtype=float32", f"run.seed={cell.seed}"]
+    keys += ["eval.ifeval_rows=null", "eval.batch=180", *METHODS[cell.method], *overrides]
+    result = api.run("auto", keys, train=table.train, test=table.test, run_dir=runs / cell.name, resume=True)
+    shutil.rmtree(result.run_dir / "checkpoints", ignore_errors=True)
+    blocks = result.evaluation["methods"]
+    return {
+        "steps": steps_done(result.run_dir),
+        "base": _scores(blocks["base"]),
+        "tuned": _scores(blocks[result.evaluation["main"]]),
+    }
+
+
+def _scores(block: dict[str, Any]) -> dict[str, Any]:
+    """Grades are kept as a string with one digit per question."""
+    grades = {name: "".join(str(int(each)) for each in block[name]["correct"]) for name in ("domain", "ifeval")}
+    return grades | {"drift": block["drift"]["kl"], "words": block["length"]["words_mean"], "scorer": block["scorer"]}
+
+
+def _by_table(measured: Measured) -> dict[str, dict[str, list[dict[str, Any]]]]:
+    """Returns the scores of each seed, by table and method."""
+    tables: dict[str, dict[str, list[dict[str, Any]]]] = defaultdict(dict)
+    for cell in (cell for cell in cells() if cell.name in measured):
+        methods = tables[f"{cell.table}, {cell.size}"]
+        methods.setdefault("base", [measured[cell.name]["base"]])
+        methods.setdefault(cell.method, []).append(measured[cell.name]["tuned"])
+    return tables
+
+
+def _grades(seeds: list[dict[str, Any]], name: str) -> Any:
+    return estimate([list(map(int, seed[name])) for seed in seeds])
+
+
+def markdown(measured: Measured) -> str:
+    lines = ["| table | method | seeds | accuracy | IFEval | drift | words |", "|---|---|---:|---:|---:|---:|---:|"]
+    for table, methods in _by_table(measured).items():
+        for method, seeds in methods.items():
+            shares = (_grades(seeds, name) for name in ("domain", "ifeval"))
+            accuracy, ifeval = (f"{one.mean:.1%} ({100 * one.low:.0f} to {100 * one.high:.0f})" for one in shares)
+            drift, words = (fmean(seed[name] for seed in seeds) for name in ("drift", "words"))
+            lines.append(f"| {table} | {method} | {len(seeds)} | {accuracy} | {ifeval} | {drift:.3f} | {words:.0f} |")
+    return "\n".join(lines) + "\n"
+
+
+def draw(measured: Measured, path: Path) -> None:
+    tables = _by_table(measured)
+    figure = Figure(figsize=(1 + 3.2 * len(tables), 3.4), layout="constrained")
+    panels = figure.subplots(1, len(tables), squeeze=False, sharey=True)[0]
+    for panel, (table, methods) in zip(panels, tables.items(), strict=True):
+        for method, seeds in methods.items():
+            accuracy = _grades(seeds, "domain")
+            drift = fmean(seed["drift"] for seed in seeds)
+            colour = f"C{[*METHODS, 'base'].index(method)}"
+            panel.vlines(drift, accuracy.low, accuracy.high, colour)
+            panel.plot(drift, accuracy.mean, "o", color=colour, label=method)
+        panel.set(title=table, xlabel="drift (nats per token)")
+    panels[0].set_ylabel("accuracy, with 95% interval")
+    panels[0].legend()
+    figure.savefig(path, dpi=120)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("data", type=Path, help="the data sets that benchmarks/result_tables.py describes")
+    parser.add_argument("overrides", nargs="*", metavar="KEY=VALUE")
+    parser.add_argument("--only", default="*", help="the trainings to run, such as '135M/facts/*/seed0'")
+    parser.add_argument("--out", type=Path, default=Path(__file__).parent / "results")
+    parser.add_argument("--runs", type=Path, default=Path("runs/results"))
+    arguments = parser.parse_args()
+    try:
+        tables = load_tables(arguments.data)
+    except (OSError, ValueError) as error:
+        parser.error(str(error))
+    file = arguments.out / "results.json"
+    saved: Any = json.loads(file.read_text()) if file.exists() else {"overrides": arguments.overrides, "trainings": {}}
+    if saved["overrides"] != arguments.overrides:
+        parser.error(f"{file} was measured with the overrides {saved['overrides']}; name another folder with --out")
+    measured = saved["trainings"]
+    missing = [cell for cell in cells() if cell.name not in measured and fnmatch(cell.name, arguments.only)]
+    arguments.out.mkdir(parents=True, exist_ok=True)
+    for number, cell in enumerate(missing, 1):
+        print(f"Training {number} of {len(missing)}: {cell.name}", flush=True)
+        measured[cell.name] = measure(cell, tables[cell.table], arguments.runs, arguments.overrides)
+        write_whole(file, json.dumps(saved, indent=1) + "\n")
+        write_whole(arguments.out / "results.md", markdown(measured))
+        draw(measured, arguments.out / "results.png")
+    print(markdown(measured))
+
+
+if __name__ == "__main__":
+    main()

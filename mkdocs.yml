@@ -1,0 +1,36 @@
+site_name: raft-ray
+site_dir: build/site
+# The pages then also open from the file system.
+use_directory_urls: false
+theme:
+  name: material
+  font: false
+  features: [content.code.copy]
+markdown_extensions:
+  - toc: { permalink: true }
+  - pymdownx.superfences
+validation:
+  omitted_files: warn
+  anchors: warn
+  unrecognized_links: warn
+nav:
+  - Overview: index.md
+  - Install: install.md
+  - Training on your table: auto.md
+  - Your data: data.md
+  - Choosing a method: methods.md
+  - Reading the report: report.md
+  - Refining answers: refinement.md
+  - Comparing methods: comparison.md
+  - One GPU: gpu.md
+  - Clusters: clusters.md
+  - Stop and resume: resume.md
+  - Trackers: trackers.md
+  - Security: security.md
+  - Python API: api.md
+  - Configuration: configuration.md
+  - Design: design.md
+  - Run files: files.md
+  - Results: results.md
+  - Benchmarks: benchmarks.md
+  - Upgrading: upgrading.md

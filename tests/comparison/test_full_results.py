@@ -1,0 +1,31 @@
+"""`make results`, on the tiny model."""
+
+import json
+import sys
+from importlib import import_module
+from pathlib import Path
+
+from benchmarks.result_tables import Splits
+from raft_ray.checks import check_values
+from raft_ray.config import settings
+
+
+def test_a_finished_training_is_in_the_table_and_is_not_repeated(ray_cluster, workspace, monkeypatch, capsys):
+    monkeypatch.syspath_prepend(Path(__file__).parents[2] / "benchmarks")
+    full_results = import_module("full_results")
+    rows = [{"question": f"What is {n} + 1?", "answer": f"{n + 1}"} for n in range(8)]
+    monkeypatch.setattr(full_results, "load_tables", lambda _: {"facts": Splits(rows, rows[:4])})
+    keys = "model.path=random:tiny learner.max_steps=2 eval.ifeval_rows=2 eval.ifeval_max_new_tokens=4"
+    keys += " eval.general_rows=2 eval.general_max_new_tokens=4 --only 135M/facts/sft-1e-4/seed0 --out out"
+    monkeypatch.setattr(sys, "argv", ["results", "data", *keys.split()])
+
+    full_results.main()
+    full_results.main()
+
+    assert capsys.readouterr().out.count("Training 1 of 1") == 1
+    (training,) = json.loads((workspace / "out/results.json").read_text())["trainings"].values()
+    assert (training["steps"], len(training["tuned"]["domain"])) == (2, 4)
+    assert "| facts, 135M | sft-1e-4 | 1 |" in (workspace / "out/results.md").read_text()
+    assert (workspace / "out/results.png").stat().st_size > 5000
+    for method in full_results.METHODS.values():
+        check_values(settings.load("auto", ["data.train=rows.csv", *method]))
