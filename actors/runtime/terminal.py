@@ -8,8 +8,9 @@ from rich.console import Console
 
 from raft_ray.printable import plain
 
-console = Console(soft_wrap=True, emoji=False)
-"""Breaks no line: in the log of a job each is found whole. `:100:` in a name is no picture."""
+console = Console(soft_wrap=True, emoji=False, force_jupyter=False)
+"""It wraps no line, so that a job's log can be searched, and leaves `:100:` in a name as it is. A notebook gets plain
+lines, since live displays there need ipywidgets."""
 
 
 def tell(notices: Iterable[str]) -> None:

@@ -101,7 +101,7 @@ def doctor(
         return _plan(named_config(config, overrides), gpu_gib)
     if gpu_gib is not None:
         raise ConfigError(f"--gpu-gib {gpu_gib:g}: goes with a CONFIG, whose memory is planned; name one before it")
-    table = Table("", "what", "found", "fix")
+    table = Table("", "what", "found", Column("fix", overflow="fold"))
     findings = examine(model)
     colours = {"ok": "green", "warn": "yellow", "fail": "red"}
     for finding in findings:

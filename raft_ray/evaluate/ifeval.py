@@ -165,14 +165,16 @@ def verifiers() -> types.ModuleType:
     folder = _package("lm_eval", "lm-eval") / "tasks"
     if not (folder / "ifeval" / "utils.py").is_file():
         raise _missing(f"{folder}/ifeval is not there")
-    parent = types.ModuleType("lm_eval.tasks")
-    parent.__path__ = [str(folder)]
-    sys.modules["lm_eval.tasks"] = parent
+    parents = {"lm_eval": folder.parent, "lm_eval.tasks": folder}  # A fetched package is not on `sys.path`.
+    added = parents.keys() - sys.modules.keys()
+    for name in added:
+        sys.modules[name] = types.ModuleType(name)
+        sys.modules[name].__path__ = [str(parents[name])]
     try:
         return importlib.import_module("lm_eval.tasks.ifeval.utils")
     finally:
-        # Whoever imports lm_eval.tasks later must get the real one.
-        del sys.modules["lm_eval.tasks"]
+        for name in added:  # Whoever imports them later must get the real ones.
+            del sys.modules[name]
 
 
 def _package(name: str, distribution: str) -> Path:

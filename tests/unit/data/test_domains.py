@@ -121,6 +121,7 @@ def test_chemistry_takes_symbols_and_families_from_the_packaged_data_base() -> N
 
 
 def test_a_missing_package_is_named_with_the_command_that_installs_it(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setenv("RAFT_RAY_CACHE", "/no/cache")
     monkeypatch.setattr(importlib.util, "find_spec", lambda wanted: None)
     for name, package in (("chemistry", "mendeleev"), ("geography", "countryinfo")):
         with pytest.raises(DataError, match=rf"domain:{name}: the package {package} is missing; pip .*{package}"):

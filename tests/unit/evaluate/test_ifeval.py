@@ -5,8 +5,10 @@ from __future__ import annotations
 import importlib.util
 import json
 import random
+import shutil
 import subprocess
 import sys
+from pathlib import Path
 from typing import Any
 
 import pytest
@@ -196,6 +198,7 @@ def test_a_missing_sentence_splitter_is_not_downloaded(monkeypatch: pytest.Monke
 
 
 def _hide(monkeypatch: pytest.MonkeyPatch, package: str) -> None:
+    monkeypatch.setenv("RAFT_RAY_CACHE", "/no/cache")
     find = importlib.util.find_spec
     monkeypatch.setattr(importlib.util, "find_spec", lambda name: None if name == package else find(name))
 
@@ -211,3 +214,19 @@ def test_scores_are_those_of_lm_eval() -> None:
         assert ours[f"prompt_{kind}"] == sum(row[f"prompt_level_{kind}_acc"] for row in rows) / 539
         assert ours[f"instruction_{kind}"] == utils.agg_inst_level_acc([row[f"inst_level_{kind}_acc"] for row in rows])
     assert 0 < ours["prompt_strict"] < ours["prompt_loose"] < ours["instruction_loose"] < 1
+
+
+def test_the_verifiers_load_from_a_fetched_folder_when_lm_eval_cannot_be_imported(tmp_path, monkeypatch):
+    class NotInstalled:
+        def find_spec(self, name, *_):
+            if name == "lm_eval":
+                raise ModuleNotFoundError(name)
+
+    fetched = tmp_path / "packages" / "lm-eval-0.4.13" / "tasks" / "ifeval"
+    shutil.copytree(Path(ifeval.verifiers().__file__).parent, fetched)
+    monkeypatch.setenv("RAFT_RAY_CACHE", str(tmp_path))
+    monkeypatch.setattr(sys, "meta_path", [NotInstalled(), *sys.meta_path])
+    for name in [name for name in sys.modules if name.startswith("lm_eval")]:
+        monkeypatch.delitem(sys.modules, name)
+
+    assert ifeval.verifiers().__file__ == str(fetched / "utils.py")
