@@ -22,7 +22,7 @@ from raft_ray.evaluate.mmlu import load_mmlu, scores
 from raft_ray.models.likelihood import choose
 from raft_ray.models.prompts import PromptEncoder
 
-REFERENCE = Path(__file__).parents[1] / "lm_eval_reference.py"
+REFERENCE = Path(__file__).parents[1] / "support" / "lm_eval_reference.py"
 SUBJECT = "elementary_mathematics"
 ITEMS = 8
 

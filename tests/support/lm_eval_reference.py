@@ -1,6 +1,6 @@
 """lm-eval's own run of a model on questions of local files, item by item, as JSON on the last line of stdout.
 
-    python tests/lm_eval_reference.py MODEL PROMPTS.jsonl MAX_NEW_TOKENS TEST.jsonl DEV.jsonl SUBJECT SHOTS...
+    python tests/support/lm_eval_reference.py MODEL PROMPTS.jsonl MAX_NEW_TOKENS TEST.jsonl DEV.jsonl SUBJECT SHOTS...
 
 IFEval's result is under `ifeval`, MMLU's under each number of shots. A program of its own: importing lm-eval's
 evaluator changes what a process has loaded. Everything is lm-eval's: the task's template is read from its package, and

@@ -92,7 +92,7 @@ def running_head(folder: Path) -> Iterator[Head]:
     process = subprocess.Popen(
         [
             sys.executable,
-            str(ROOT / "tests" / "with_forks.py"),
+            str(Path(__file__).with_name("with_forks.py")),
             "ray.scripts.scripts",
             "start",
             "--head",
