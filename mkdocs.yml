@@ -6,6 +6,7 @@ theme:
   name: material
   font: false
   features: [content.code.copy]
+extra_css: [site.css]
 markdown_extensions:
   - toc: { permalink: true }
   - pymdownx.superfences

@@ -165,6 +165,7 @@ class DataConfig:
     train_split: str = "train"
     """Split of a Hugging Face dataset."""
     test_split: str = "test"
+    """The split of `data.test`, where that is a data set or a folder."""
     streaming: bool = False
     """Read a Hugging Face data set over the network as it is needed, without a copy in the cache of `datasets`."""
     on_bad_row: OnBadRow = OnBadRow.error
@@ -234,6 +235,7 @@ class EvalConfig:
     ifeval_rows: NonNegativeInt | None = None
     """IFEval prompts (a seeded subset); null takes all 541, 0 leaves IFEval out."""
     ifeval_max_new_tokens: PositiveInt = 512
+    """The token limit of an answer to IFEval."""
     ifeval_samples: PositiveInt = 1
     """Answers to each IFEval prompt, whose mean counts. Several are sampled, each with its own seed, at
     `eval.temperature`, or at 0.7 where that is 0."""
@@ -246,7 +248,9 @@ class EvalConfig:
     general: str | None = None
     """Prompts for response length and drift: a file with `prompt` fields; null takes the 60 that are shipped."""
     general_rows: PositiveInt | None = None
+    """The number of general prompts that are asked."""
     general_max_new_tokens: PositiveInt = 256
+    """The token limit of an answer to a general prompt."""
     judges: list[str] = field(default_factory=list)
     """Models that read the answers to domain and open questions: `self` (the original model), or names in
     `refine.models`; `[]` leaves them out."""

@@ -132,6 +132,7 @@ class RolloutConfig:
     min_actors: PositiveInt | None = None
     """With `max_actors`: actors are added while learners wait for them, and removed while fewer would do."""
     max_actors: PositiveInt | None = None
+    """The most actors of a run that scales itself; see `min_actors`."""
     batch_rows: PositiveInt | None = None
     """Rows per call of an engine; null cuts a step's rows evenly over the actors. A fixed number makes the samples
     independent of the number of actors."""
@@ -140,7 +141,9 @@ class RolloutConfig:
     temperature: SamplingTemperature = 1.0
     """The sampling temperature of rollouts; the KL has `distill.temperature`."""
     top_p: PositiveFraction = 1.0
+    """Nucleus sampling keeps the likeliest tokens up to this total probability."""
     num_cpus: ResourceUnits = 1.0
+    """Logical CPUs that Ray reserves for each process."""
     num_gpus: ResourceUnits = 0.0
     """GPUs of each actor, as in the other sections. Below 1 it shares a GPU; shares on one add up to 1 at most."""
     threads: PositiveInt | None = None
@@ -175,6 +178,7 @@ class TeacherConfig:
     """Where the teacher is. With `learner` keys `actors`, `max_restarts` and `path` are refused, and `num_cpus`,
     `num_gpus`, `threads` and `timeout` are for the evaluation and stage 1's gap alone."""
     actors: PositiveInt = 1
+    """Teacher actors, each with a copy of the model."""
     path: str | None = None
     """Another frozen teacher with the same vocabulary and end of turn, which reads its own chat template; null takes
     the original model (the paper's choice), which is `model.path` with `model.adapter`."""
@@ -186,9 +190,11 @@ class TeacherConfig:
     tokens: PositiveInt = 4096
     """Tokens per forward pass (padded)."""
     num_cpus: ResourceUnits = 1.0
+    """Logical CPUs that Ray reserves for each process."""
     num_gpus: ResourceUnits = 0.0
     """GPUs of each teacher. With 2 or more, its layers are spread over that many GPUs of one node."""
     threads: PositiveInt | None = None
+    """Torch threads of each process; null takes all cores of its node."""
     timeout: PositiveFloat = 600.0
     """Longest wait for the scoring of one rollout batch, and for the model's start; in an evaluation also for a
     model's drift and weight distance, and for the making of a derived one."""
@@ -254,15 +260,20 @@ class LearnerConfig:
     lr: PositiveFloat = 5e-6
     """Learning rate. The default is for models of about 3B parameters; smaller ones want more."""
     epochs: PositiveInt = 3
+    """Passes over the training rows."""
     max_steps: PositiveInt | None = None
     """Stop after so many steps, even if `epochs` would go on."""
     optimizer: Optimizer = Optimizer.adamw
     weight_decay: NonNegativeFloat = 0.01
+    """AdamW's decoupled weight decay."""
     beta1: DecayRate = 0.9
+    """The decay rate of AdamW's first moment."""
     beta2: DecayRate = 0.999
+    """The decay rate of AdamW's second moment."""
     grad_clip: PositiveFloat = 1.0
     """Largest global gradient norm."""
     warmup_steps: NonNegativeInt = 0
+    """Steps during which the learning rate rises linearly."""
     schedule: Schedule = Schedule.constant
     """How the learning rate goes after the warm-up: `linear` and `cosine` fall to 0. With rehearsal, try `linear`."""
     max_tokens_per_microbatch: PositiveInt = 4096
@@ -276,6 +287,7 @@ class LearnerConfig:
     lora: LoraConfig = field(default_factory=LoraConfig)
     graphs: Graphs = Graphs.auto
     gradient_checkpointing: bool = False
+    """Compute each layer again in the backward pass, which saves memory and costs time."""
     offload: list[Offload] = field(default_factory=list)
     """What lies in host memory: some of `optimizer`, `parameters`, `activations`. Less GPU memory, slower steps."""
     liger: bool = False
@@ -297,8 +309,11 @@ class LearnerConfig:
     until the command ends: raise it for days on many nodes. A failed start of the learners counts too, but clears the
     count of their other deaths."""
     num_cpus: ResourceUnits = 1.0
+    """Logical CPUs that Ray reserves for each process."""
     num_gpus: ResourceUnits = 0.0
+    """GPUs of each rank. Below 1 it shares a GPU with other roles."""
     threads: PositiveInt | None = None
+    """Torch threads of each process; null takes all cores of its node."""
     timeout: PositiveFloat = 1800.0
     """Longest wait for a step's data; without `run.wait_for_nodes` also for room for the learners, over a whole run."""
 
