@@ -144,12 +144,14 @@ def tiny_model() -> Path:
 
 
 @pytest.fixture(scope="session")
-def hub_model(tiny_model: Path) -> str:
+def hub_model(tiny_model: Path, common_folder: Path) -> str:
     """The name under which the hub's cache has the tiny model."""
     cached = Path(os.environ["HF_HUB_CACHE"], "models--acme--tiny")
-    shutil.copytree(tiny_model, cached / "snapshots" / ("0" * 40))
-    (cached / "refs").mkdir()
-    (cached / "refs" / "main").write_text("0" * 40)
+    with FileLock(common_folder / "hub.lock"):  # All test processes share the cache.
+        if not cached.exists():
+            shutil.copytree(tiny_model, cached / "snapshots" / ("0" * 40))
+            (cached / "refs").mkdir()
+            (cached / "refs" / "main").write_text("0" * 40)
     return "acme/tiny"
 
 
