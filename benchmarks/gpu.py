@@ -38,7 +38,7 @@ from samples import make_samples
 
 from actors.distill.learner_turns import park, restore
 from actors.distill.optimizer import make_optimizer
-from actors.engine.weights import Checksum, PackedWeights, full_tensors
+from actors.engine.weights import Checksum, full_tensors, host_parts
 from raft_ray.config import Config, LearnerConfig, LoraConfig, Offload, Optimizer
 from raft_ray.config.conflicts import conflicts
 from raft_ray.distill.balancers import EmaBalancer
@@ -48,6 +48,7 @@ from raft_ray.distill.student import MicroBatch, Student, make_micro_batches
 from raft_ray.distill.teacher import score
 from raft_ray.models.adapters import adapted_layers, add_adapter
 from raft_ray.models.load_checks import use_liger
+from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.planning.live_memory import HostTensors, training_bytes
 
 SHAPES = {
@@ -230,9 +231,9 @@ def pack(shape: dict[str, int], device: torch.device) -> dict[str, float]:
 
     checked = timed(check, device, 3)
     start = time.perf_counter()
-    packed = PackedWeights.of(full_tensors(model, 0))
+    nbytes = sum(part.nbytes for part in host_parts(full_tensors(model, 0), PACKED_BYTES))
     seconds = time.perf_counter() - start
-    return {"bytes": packed.nbytes, "checksum_seconds": checked, "pack_seconds": seconds}
+    return {"bytes": nbytes, "checksum_seconds": checked, "pack_seconds": seconds}
 
 
 def _free(device: torch.device) -> None:
