@@ -6,7 +6,6 @@ the engine's log-probabilities with the learner's. Without a GPU, the checks tha
 
 from __future__ import annotations
 
-import json
 import math
 import shutil
 from collections.abc import Callable, Iterator
@@ -28,6 +27,7 @@ from raft_ray.data.general import general_prompts
 from raft_ray.distill.device_losses import compare_losses, wrong_losses
 from raft_ray.errors import RaftError, first_line
 from raft_ray.json_files import write_lines
+from raft_ray.report.inputs import read_metrics
 
 STEPS = 4
 RESUME_TOLERANCE = 0.01
@@ -66,8 +66,7 @@ class CheckStatus(StrEnum):
 
 def _trains(config: Config) -> list[float]:
     """Trains, and returns each step's cross-entropy."""
-    lines = (train(config).parent / "metrics.jsonl").read_text().splitlines()
-    return [json.loads(line)["sft_loss"] for line in lines]
+    return [line["sft_loss"] for line in read_metrics(train(config).parent / "metrics.jsonl")]
 
 
 def _resumes(config: Config) -> None:

@@ -14,7 +14,6 @@ from __future__ import annotations
 
 import shutil
 import tempfile
-import threading
 from concurrent.futures import Future, wait
 from pathlib import Path
 from typing import Any
@@ -22,6 +21,7 @@ from typing import Any
 import ray.train
 
 from actors.distill.storage import Storage, seal
+from actors.runtime.daemon_calls import call_in_daemon
 from raft_ray.announce import announce
 from raft_ray.files import writing
 
@@ -60,18 +60,7 @@ class CheckpointUploads:
 
     def start(self, folder: Path, state: dict[str, Any]) -> None:
         """Begins to upload `folder`, which is removed afterwards. `state` is the checkpoint's `TrainingState`."""
-        upload = self._upload = Future()
-
-        def work() -> None:
-            try:
-                self._store(folder, state)
-            except BaseException as error:
-                upload.set_exception(error)
-            else:
-                upload.set_result(None)
-
-        # A daemon, since it may wait for a rank that has died.
-        threading.Thread(target=work, name="checkpoint-upload", daemon=True).start()
+        self._upload = call_in_daemon(lambda: self._store(folder, state), "checkpoint-upload")
 
     def wait(self, timeout: float) -> bool:
         """Returns whether the last upload ends within `timeout` seconds. Raises its error if it has failed."""

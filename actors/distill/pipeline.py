@@ -217,7 +217,7 @@ class PipelineActor:
         if self._config.samples:
             # All versions have one size, and the last is not packed where no engine takes it up.
             before = self._flow.published
-            record["object_store_peak"] += 2 * before.nbytes + (before.base.nbytes if before.base else 0)
+            record["object_store_peak"] += before.nbytes + before.bytes_to_load
             record["sync_bytes"] = before.nbytes
         line = self._records.add(step, infos, record, quarantined)
         self._flow.evaluation = self._validation.evaluation_of(weights.version)

@@ -21,7 +21,6 @@ learner, and Ray Train starts the group of learners again.
 
 from __future__ import annotations
 
-import threading
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import FIRST_COMPLETED, FIRST_EXCEPTION, Future, wait
 from typing import Any
@@ -35,6 +34,7 @@ from vllm.distributed.weight_transfer.nccl_engine import NCCLTrainerInitInfo
 from vllm.utils.network_utils import get_open_port
 
 from actors.engine.weights import Checksum, full_tensors
+from actors.runtime.daemon_calls import call_in_daemon
 from actors.runtime.remote import Hung, failure, for_bytes, timeout_of, waited
 from raft_ray.config import Config, SyncBackend
 from raft_ray.planning.learner_memory import PACKED_BYTES
@@ -178,19 +178,15 @@ class WeightPush(WeightSource):
 
     def _entered(self, info: TrainerInitInfo) -> Any:
         """The trainer in its group; in a thread, since NCCL waits for ever for a member that does not come."""
-        entered: Future[Any] = Future()
         # The current device is a thread's own.
         device = torch.accelerator.current_device_index() if torch.accelerator.is_available() else None
 
-        def enter() -> None:
-            try:
-                if device is not None:
-                    torch.accelerator.set_device_index(device)
-                entered.set_result(WeightTransferTrainerFactory.trainer_init(info, client=self, source=self))
-            except BaseException as error:
-                entered.set_exception(error)
+        def enter() -> Any:
+            if device is not None:
+                torch.accelerator.set_device_index(device)
+            return WeightTransferTrainerFactory.trainer_init(info, client=self, source=self)
 
-        threading.Thread(target=enter, name="weight-sync-group", daemon=True).start()
+        entered = call_in_daemon(enter, "weight-sync-group")
         # All actors answer within `sync.timeout`, or the client fails; what is left is the trainer's own part.
         timeout = timeout_of(self._config, "sync") * 2
         wait([self.failed, entered], timeout=timeout, return_when=FIRST_COMPLETED)
