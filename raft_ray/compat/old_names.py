@@ -1,7 +1,7 @@
 """Serves the Python names of earlier releases, each with a `DeprecationWarning`. A later move is one line in `MOVED`.
 
 A module that no longer exists is made by an import hook, which `raft_ray/__init__.py` installs. A module that still
-exists and has lost a name says `__getattr__ = moved_from(__name__)`.
+exists and has lost a name or a submodule says `__getattr__ = moved_from(__name__)`.
 """
 
 from __future__ import annotations

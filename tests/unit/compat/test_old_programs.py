@@ -105,3 +105,10 @@ def test_a_moved_module_serves_all_its_names(before, now):
     with pytest.warns(DeprecationWarning, match=f"use {now}"):
         assert all(old(f"{before}.{name}") is value for name, value in names.items())
     assert names.keys() <= set(import_module(before).__all__)
+
+
+@pytest.mark.parametrize("name", sorted({name.rpartition(".")[0] for name in MOVED} | MOVED_MODULES.keys()))
+def test_an_old_module_is_an_attribute_of_its_package_without_an_import(name, monkeypatch):
+    package, _, attribute = name.rpartition(".")
+    monkeypatch.delitem(vars(import_module(package)), attribute, raising=False)
+    assert old(name) is import_module(name)
