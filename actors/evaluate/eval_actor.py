@@ -119,7 +119,8 @@ class EvalActor:
             return generate()
         model, rollout = self.config.model, self.config.rollout
         engine = [model.dtype.value, model.context, VLLM, rollout.num_gpus > 0, rollout.tensor_parallel]
-        return reused(["answers", self.identity, engine, asked], list[SampledTokens], generate)
+        decisive = asked if asked["temperature"] else asked | {"seed": 0}  # Greedy answers are those of every seed.
+        return reused(["answers", self.identity, engine, decisive], list[SampledTokens], generate)
 
     def _grade(self, question: int, response: str) -> None:
         """Grades a response as soon as it is written, so that a slow measure counts toward its batch's time limit."""

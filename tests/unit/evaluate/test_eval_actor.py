@@ -358,3 +358,9 @@ def test_a_base_model_answers_general_prompts_once_for_all_tables(config, tiny_m
     assert [calls("One?"), calls("One?"), calls("Another?"), calls("One?", is_base=False)] == [2, 0, 1, 2]
     config.eval.general_max_new_tokens -= 1
     assert calls("One?") == 1
+    config.run.seed += 1
+    assert calls("One?") == 0
+    config.eval.temperature = 0.7
+    assert [calls("One?"), calls("One?")] == [2, 0]
+    config.run.seed += 1
+    assert calls("One?") == 2
