@@ -15,8 +15,6 @@ from itertools import chain
 from pathlib import Path
 from typing import Any
 
-import ray
-
 from actors.distill.checkpoint import newest_kept
 from actors.distill.storage import check_storage
 from actors.distill.trackers import check_node, track_evaluations
@@ -26,7 +24,7 @@ from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.results import check_inputs, check_same_models, described, measured_before, write_evaluation
 from actors.refine.gap_actor import measure_gap
 from actors.refine.stage1 import refine_rows
-from actors.runtime.cluster import address_of, cluster, here, notices_logged, own_tmp
+from actors.runtime.cluster import cluster, here, is_on_cluster, notices_logged, own_tmp
 from actors.runtime.downloads import fetch_weights, models_of
 from actors.runtime.nodes import check_shared, cluster_machine
 from actors.runtime.progress import Bars
@@ -192,8 +190,7 @@ def running(
     model = f"model {plain(source(config.model))} in {config.model.dtype.value}"
     planned = [one for one, _ in trainings] if prepared.train else []
     store_bytes = 0
-    # The caller may have joined a cluster already.
-    on_cluster = bool(address_of(config)) or (ray.is_initialized() and len(ray.nodes()) > 1)
+    on_cluster = is_on_cluster(config)
     if planned and not on_cluster:
         _check_memory(planned, prepared, this_machine())
         store_bytes = max(object_store_bytes(one, prepared.folder) for one in planned)

@@ -19,7 +19,7 @@ from actors.distill.start import finishing, start_pipeline, train_workers
 from actors.distill.storage import locate, make_key, read_key
 from actors.evaluate.results import described
 from actors.runtime import attach
-from actors.runtime.cluster import here
+from actors.runtime.cluster import here, is_on_cluster
 from actors.runtime.progress import Bars
 from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
 from actors.runtime.terminal import console, tell
@@ -72,6 +72,7 @@ def train_method(
     goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(decisive | selecting))
     training = _Training(config, prepared.folder, run_dir, made.order, decisive, goal, bars, phase)
     if config.run.resume and training.is_finished():
+        training.write_cards()  # The run may have ended right after the export.
         return str(training.model)
 
     with writing(run_dir):
@@ -86,8 +87,7 @@ def train_method(
         chat = load_chat(prepared.folder, config.model)
         questions = make_validation_set(config, chat, prepared.context, prepared.validation)
     training.train(rows_ref, questions)
-    for folder in (training.model, run_dir / "adapter"):
-        write_card(config, folder)
+    training.write_cards()
     tell(chosen_weights({name: described(str(training.model))}))
     return str(training.model)
 
@@ -115,11 +115,16 @@ class _Training:
     def is_finished(self) -> bool:
         return self.goal.is_finished(self.model, unused(self.config))
 
+    def write_cards(self) -> None:
+        for folder in (self.model, self.run_dir / "adapter"):
+            write_card(self.config, folder)
+
     def train(self, rows_ref: ray.ObjectRef, questions: ValidationSet | None) -> None:
         """Trains with the fastest way of weight sync, and again with the fallback if that fails early."""
         table = [rows_ref] if questions is None else [rows_ref, ray.put(questions)]
         fallback = self.config.sync.fallback
-        fastest = fastest_sync(self.config, continues_adapter=split(self.original)[1] is not None)
+        has_adapter = split(self.original)[1] is not None
+        fastest = fastest_sync(self.config, continues_adapter=has_adapter, on_cluster=is_on_cluster(self.config))
         if fastest != fallback:
             console.print(f"Weights reach the engines by {plain(_keys(fastest))}", highlight=False)
             try:

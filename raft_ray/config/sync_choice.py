@@ -9,24 +9,27 @@ from raft_ray.config import Config, SyncAdapter, SyncBackend, SyncConfig
 from raft_ray.config.conflicts import conflicts
 
 
-def fastest_sync(config: Config, *, continues_adapter: bool = False) -> SyncConfig:
+def fastest_sync(config: Config, *, continues_adapter: bool = False, on_cluster: bool = False) -> SyncConfig:
     """Returns the section `sync` with the fastest way that the other keys allow in place of `auto`.
 
     Args:
         continues_adapter: the model has an adapter already, which engines cannot swap.
+        on_cluster: the run has joined a cluster that its config need not name, as a submitted job has.
     """
-    candidates = _candidates(config, continues_adapter or config.model.adapter is not None)
+    continues_adapter |= config.model.adapter is not None
+    on_cluster |= config.run.ray_address is not None
+    candidates = _candidates(config, continues_adapter, on_cluster)
     allowed = (sync for sync in candidates if not any(conflicts(replace(config, sync=sync))))
     return next(allowed, config.sync.fallback)
 
 
-def _candidates(config: Config, continues_adapter: bool) -> Iterator[SyncConfig]:
+def _candidates(config: Config, continues_adapter: bool, on_cluster: bool) -> Iterator[SyncConfig]:
     if not (config.uses_engines and config.rollout.num_gpus):  # On a CPU, a hot adapter slows every token down.
         return
     sync = config.sync
     if sync.adapter is SyncAdapter.auto and not continues_adapter:
         yield replace(sync.fallback, adapter=SyncAdapter.hot)
     if sync.backend is SyncBackend.auto and config.samples:
-        if config.run.ray_address is None:  # On a cluster, Ray may restart an engine where no learner is.
+        if not on_cluster:  # There, Ray may restart an engine where no learner is.
             yield replace(sync.fallback, backend=SyncBackend.ipc)
         yield replace(sync.fallback, backend=SyncBackend.nccl)

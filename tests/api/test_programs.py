@@ -36,6 +36,10 @@ def test_the_table_example_runs_in_the_callers_ray_and_its_model_has_a_card(
     assert "| Accuracy on the test questions | 4 |" in card.text
     assert str(workspace) not in card.content
 
+    (result.model / "README.md").unlink()
+    runpy.run_path(str(EXAMPLES / "own_table.py"))
+    assert ModelCard.load(result.model / "README.md").content == card.content
+
     (result.model / "README.md").write_text("Mine.")
     assert runpy.run_path(str(EXAMPLES / "own_table.py"))["result"].scores == result.scores
     assert (result.model / "README.md").read_text() == "Mine."

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 
 from actors.refine.engines import plan_pool
+from actors.runtime.cluster import is_on_cluster
 from raft_ray.checks import check_values
 from raft_ray.config import settings
 from raft_ray.config.resume import keep_earlier_values
@@ -36,6 +37,12 @@ def test_auto_takes_the_fastest_way_that_the_other_keys_allow(line, backend, ada
     check_values(load(line))
     sync = fastest_sync(load(line))
     assert (sync.backend, sync.adapter) == (backend, adapter)
+
+
+def test_a_submitted_job_does_not_choose_ipc(monkeypatch):
+    monkeypatch.setenv("RAY_ADDRESS", "127.0.0.1:6379")
+    config = load("gpu_80gb")
+    assert fastest_sync(config, on_cluster=is_on_cluster(config)).backend == "object_store"
 
 
 @pytest.mark.parametrize(
