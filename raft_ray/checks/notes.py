@@ -5,6 +5,8 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
+from functools import cache
+from typing import Any
 
 import numpy as np
 
@@ -141,6 +143,11 @@ def long_answers(config: Config, test: list[Row]) -> str | None:
     )
 
 
+@cache
+def _preset_values() -> list[dict[str, Any]]:
+    return [flatten(as_written(name)) for name in presets()]
+
+
 def idle_keys(methods: list[Config]) -> Iterator[str]:
     """A note on the values for each part that none of the `methods` which have them has turned on. They are not
     refused, since rows of a comparison share them. Values that a preset has are not told: `demo distill.method=sft`
@@ -153,7 +160,7 @@ def idle_keys(methods: list[Config]) -> Iterator[str]:
         if _unpinned(values.get(key)) != default.get(key)
         and all(key in off for own, off in each if own[key] == values[key])
     ]
-    inherited = [flatten(as_written(name)) for name in presets()] if given else []
+    inherited = _preset_values() if given else []
     if not any(method.refine.by_kind for method in methods):  # Then the config does not come from the preset `auto`.
         inherited = [preset for preset in inherited if not preset["refine.by_kind"]]
     by_part: dict[str, dict[str, None]] = {}

@@ -42,8 +42,14 @@ class Reference(str):
         return Reference, (str(self), self.reference)
 
 
+_SCALARS = frozenset({type(None), bool, int, float, str})
+"""The exact types of most values. They are tested first, since `isinstance` with an abstract class is slow."""
+
+
 def shown(value: Any) -> Any:
     """`value` as it is written and printed: plain containers, with references in place of what they resolved to."""
+    if type(value) in _SCALARS:
+        return value
     if isinstance(value, Reference):
         return value.reference
     if isinstance(value, Enum):
@@ -59,7 +65,10 @@ def leaves(values: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[tuple[Any,
     """Path -> value, of everything in plain containers that is no container."""
     if isinstance(values, Mapping | list):
         for name, value in values.items() if isinstance(values, Mapping) else enumerate(values):
-            yield from leaves(value, (*path, name))
+            if type(value) in _SCALARS:
+                yield (*path, name), value
+            else:
+                yield from leaves(value, (*path, name))
     else:
         yield path, values
 
@@ -70,7 +79,7 @@ def texts(section: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[tuple[Any,
     for name, value in owner.items() if isinstance(owner, Mapping) else enumerate(owner):
         if isinstance(value, str) and not isinstance(value, Enum):
             yield (*path, name), owner, value
-        elif is_dataclass(value) or isinstance(value, Mapping | list):
+        elif type(value) not in _SCALARS and (is_dataclass(value) or isinstance(value, Mapping | list)):
             yield from texts(value, (*path, name))
 
 

@@ -180,6 +180,8 @@ def _by_value(side: str) -> str:
 def _spelled(formula: str) -> str:
     """In plain text, without spaces, idle brackets and signs of multiplication."""
     for _ in range(5):  # from the outside in
+        if "{" not in formula and "frac" not in formula:
+            break
         formula = regex.sub(rf"\\boxed({_GROUP})", lambda box: box[1][1:-1], formula)
         formula = regex.sub(rf"\\[dt]?frac{_ARGUMENT}{_ARGUMENT}", _quotient, formula)
         formula = regex.sub(rf"([_^√]|{_FUNCTION}) *({_GROUP})", lambda of: f"{of[1]}({of[2][1:-1]})", formula)

@@ -21,7 +21,7 @@ from torch import Tensor
 from torch.autograd.graph import saved_tensors_hooks
 from torch.nn import functional
 from torch.utils._python_dispatch import TorchDispatchMode
-from torch.utils._pytree import tree_leaves, tree_map_only
+from torch.utils._pytree import tree_leaves
 
 from raft_ray.distill.head_products import CHUNK_SIZE
 from raft_ray.distill.losses import sft_loss, topk_kl_from_hidden
@@ -39,6 +39,14 @@ def _layout(tensor: Tensor) -> Layout:
     return tensor.shape, tensor.stride(), tensor.dtype, tensor.device
 
 
+def _with_layouts(value: Any) -> Any:
+    """Returns an operation's argument with each tensor's layout in its place. PyTorch's `tree_map` would take longer
+    than the operation."""
+    if isinstance(value, list | tuple):
+        return [_with_layouts(each) for each in value]
+    return _layout(value) if isinstance(value, Tensor) else value
+
+
 class LiveTensors(TorchDispatchMode):
     """Adds up the bytes of the tensors that are made while it is active, for as long as each lives. Parameters and
     buffers of the `model`, and views of them, do not count."""
@@ -47,7 +55,7 @@ class LiveTensors(TorchDispatchMode):
         super().__init__()
         self.now = self.peak = 0
         self._known: dict[int, Any] = {}
-        self._layouts: dict[str, Layout] = {}
+        self._layouts: dict[tuple[Any, str], Layout] = {}
         for tensor in (*model.parameters(), *model.buffers()):
             self._known[tensor.untyped_storage()._cdata] = tensor
 
@@ -56,7 +64,7 @@ class LiveTensors(TorchDispatchMode):
             # Models ask whether a mask hides nothing; here none does.
             return True
         made = self._result(func, args, kwargs or {})
-        for tensor in tree_leaves(made):
+        for tensor in [made] if isinstance(made, Tensor) else tree_leaves(made):
             if isinstance(tensor, Tensor):
                 self._add(tensor.untyped_storage())
         return made
@@ -66,7 +74,7 @@ class LiveTensors(TorchDispatchMode):
         tensor is found once for the same arguments."""
         if func.is_view or func._schema.is_mutable:
             return func(*args, **kwargs)
-        key = f"{func}{tree_map_only(Tensor, _layout, (args, kwargs))}"
+        key = func, repr(_with_layouts((args, *kwargs.items())))
         if key in self._layouts:
             shape, strides, dtype, device = self._layouts[key]
             return torch.empty_strided(shape, strides, dtype=dtype, device=device)
