@@ -21,13 +21,16 @@ from statistics import fmean
 from typing import Any, NamedTuple
 
 from matplotlib.figure import Figure
+from matplotlib.ticker import PercentFormatter
 from result_tables import Splits, load_tables
 
 from raft_ray import api
 from raft_ray.files import write_whole
 from raft_ray.runs.records import steps_done
-from raft_ray.stats import estimate
+from raft_ray.stats import Estimate, estimate, ratio
 
+# All general prompts go to vLLM in one call, and its KV cache holds the 256 that it answers at a time.
+_EVALUATION = ["eval.ifeval_rows=null", "eval.batch=600", "rollout.kv_cache_gib=4"]
 _PLAIN = ["distill.rehearsal.rows=0", "distill.rewordings=0"]
 _PAPER = ["teacher.reference=template", "distill.max_lambda=null", "distill.target=fused", "refine.by_kind=false"]
 METHODS = {
@@ -36,6 +39,7 @@ METHODS = {
     "sft-2.5e-4": [*_PLAIN, "distill.method=sft", "learner.lr=2.5e-4"],
     "paper": [*_PLAIN, *_PAPER, "refine.fuser=self"],
 }
+LABELS = {"auto": "auto", "sft-1e-4": "SFT, 1e-4", "sft-2.5e-4": "SFT, 2.5e-4", "paper": "paper's RAFT", "base": "base"}
 Measured = dict[str, dict[str, Any]]
 
 
@@ -62,7 +66,7 @@ def cells() -> Iterator[Cell]:
 def measure(cell: Cell, table: Splits, runs: Path, overrides: list[str]) -> dict[str, Any]:
     """Trains and evaluates, and returns the scores of the base and of the trained model."""
     keys = [f"model.path=HuggingFaceTB/SmolLM2-{cell.size}-Instruct", "model.dtype=float32", f"run.seed={cell.seed}"]
-    keys += ["eval.ifeval_rows=null", "eval.batch=180", *METHODS[cell.method], *overrides]
+    keys += [*_EVALUATION, *METHODS[cell.method], *overrides]
     result = api.run("auto", keys, train=table.train, test=table.test, run_dir=runs / cell.name, resume=True)
     shutil.rmtree(result.run_dir / "checkpoints", ignore_errors=True)
     blocks = result.evaluation["methods"]
@@ -89,18 +93,36 @@ def _by_table(measured: Measured) -> dict[str, dict[str, list[dict[str, Any]]]]:
     return tables
 
 
-def _grades(seeds: list[dict[str, Any]], name: str) -> Any:
-    return estimate([list(map(int, seed[name])) for seed in seeds])
+def _grades(seeds: list[dict[str, Any]], name: str) -> list[list[int]]:
+    return [list(map(int, seed[name])) for seed in seeds]
+
+
+def _percent(share: Estimate, digits: int) -> str:
+    interval = "" if share.low is None or share.high is None else f" ({100 * share.low:.0f} to {100 * share.high:.0f})"
+    return f"{share.mean:.{digits}%}{interval}"
 
 
 def markdown(measured: Measured) -> str:
-    lines = ["| table | method | seeds | accuracy | IFEval | drift | words |", "|---|---|---:|---:|---:|---:|---:|"]
+    lines = [
+        "| table | method | seeds | accuracy | IFEval | IFEval kept | drift | words |",
+        "|---|---|---:|---:|---:|---:|---:|---:|",
+    ]
     for table, methods in _by_table(measured).items():
+        base_followed = _grades(methods["base"], "ifeval")
         for method, seeds in methods.items():
-            shares = (_grades(seeds, name) for name in ("domain", "ifeval"))
-            accuracy, ifeval = (f"{one.mean:.1%} ({100 * one.low:.0f} to {100 * one.high:.0f})" for one in shares)
-            drift, words = (fmean(seed[name] for seed in seeds) for name in ("drift", "words"))
-            lines.append(f"| {table} | {method} | {len(seeds)} | {accuracy} | {ifeval} | {drift:.3f} | {words:.0f} |")
+            followed = _grades(seeds, "ifeval")
+            is_trained = method != "base"
+            row = [
+                "" if is_trained else table,
+                LABELS[method],
+                str(len(seeds)) if is_trained else "",
+                _percent(estimate(_grades(seeds, "domain")), 1),
+                f"{estimate(followed).mean:.1%}",
+                _percent(ratio(followed, base_followed), 0) if is_trained and any(base_followed[0]) else "",
+                f"{fmean(seed['drift'] for seed in seeds):.3f}",
+                f"{fmean(seed['words'] for seed in seeds):.0f}",
+            ]
+            lines.append(f"| {' | '.join(row)} |")
     return "\n".join(lines) + "\n"
 
 
@@ -110,15 +132,21 @@ def draw(measured: Measured, path: Path) -> None:
     panels = figure.subplots(1, len(tables), squeeze=False, sharey=True)[0]
     for panel, (table, methods) in zip(panels, tables.items(), strict=True):
         for method, seeds in methods.items():
-            accuracy = _grades(seeds, "domain")
+            accuracy = estimate(_grades(seeds, "domain"))
             drift = fmean(seed["drift"] for seed in seeds)
-            colour = f"C{[*METHODS, 'base'].index(method)}"
+            colour = f"C{list(LABELS).index(method)}"
             panel.vlines(drift, accuracy.low, accuracy.high, colour)
-            panel.plot(drift, accuracy.mean, "o", color=colour, label=method)
+            panel.plot(drift, accuracy.mean, "o", color=colour, label=LABELS[method])
         panel.set(title=table, xlabel="drift (nats per token)")
     panels[0].set_ylabel("accuracy, with 95% interval")
-    panels[0].legend()
+    panels[0].yaxis.set_major_formatter(PercentFormatter(1))
+    figure.legend(*panels[0].get_legend_handles_labels(), loc="outside upper center", ncols=len(LABELS), frameon=False)
     figure.savefig(path, dpi=120)
+
+
+def publish(measured: Measured, folder: Path) -> None:
+    write_whole(folder / "results.md", markdown(measured))
+    draw(measured, folder / "results.png")
 
 
 def main() -> None:
@@ -144,8 +172,9 @@ def main() -> None:
         print(f"Training {number} of {len(missing)}: {cell.name}", flush=True)
         measured[cell.name] = measure(cell, tables[cell.table], arguments.runs, arguments.overrides)
         write_whole(file, json.dumps(saved, indent=1) + "\n")
-        write_whole(arguments.out / "results.md", markdown(measured))
-        draw(measured, arguments.out / "results.png")
+        publish(measured, arguments.out)
+    if measured and not missing:
+        publish(measured, arguments.out)
     print(markdown(measured))
 
 

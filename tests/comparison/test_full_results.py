@@ -25,7 +25,7 @@ def test_a_finished_training_is_in_the_table_and_is_not_repeated(ray_cluster, wo
     assert capsys.readouterr().out.count("Training 1 of 1") == 1
     (training,) = json.loads((workspace / "out/results.json").read_text())["trainings"].values()
     assert (training["steps"], len(training["tuned"]["domain"])) == (2, 4)
-    assert "| facts, 135M | sft-1e-4 | 1 |" in (workspace / "out/results.md").read_text()
+    assert "| SFT, 1e-4 | 1 |" in (workspace / "out/results.md").read_text()
     assert (workspace / "out/results.png").stat().st_size > 5000
     for method in full_results.METHODS.values():
         check_values(settings.load("auto", ["data.train=rows.csv", *method]))
