@@ -6,6 +6,7 @@ one config that they vary. Tests that need a cluster of their own end the shared
 
 from __future__ import annotations
 
+import gc
 import os
 import runpy
 import shutil
@@ -114,6 +115,11 @@ def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:
         return 2 if hasattr(module, "running_nodes") else int(hasattr(module, "make_engine"))
 
     items.sort(key=turn)
+
+
+def pytest_collection_finish() -> None:
+    """Keeps the garbage collector from searching the imported modules and the collected tests."""
+    gc.freeze()
 
 
 @pytest.fixture(scope="session")

@@ -15,6 +15,8 @@ from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
+import pytest
+from drawn_once import share_charts
 from page import Page
 
 from raft_ray.evaluate.ifeval import measure_against_base
@@ -327,5 +329,7 @@ def edit_evaluation(folder: Path, change: Callable[[dict[str, Any]], None]) -> N
 
 
 def report(folder: Path) -> Page:
-    """The report of a run folder."""
-    return Page(write_report(folder).read_text(encoding="utf-8"))
+    """Returns the report of a run folder. A chart that an earlier report had is not drawn again."""
+    with pytest.MonkeyPatch.context() as monkeypatch:
+        share_charts(monkeypatch)
+        return Page(write_report(folder).read_text(encoding="utf-8"))

@@ -336,4 +336,5 @@ def test_bad_data_or_a_bad_model_is_refused_in_one_line_before_ray_starts(
 
     monkeypatch.setattr("actors.runtime.cluster.start", must_not_run)
 
-    assert_refused(command, pieces)
+    # The preset has hundreds of test questions, which every case would read.
+    assert_refused(command.replace(" smoke ", " smoke data.test=domain:chemistry:4 "), pieces)

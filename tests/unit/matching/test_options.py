@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from functools import cache
 from itertools import permutations
 
 import pytest
@@ -59,14 +60,17 @@ UNDECIDED = [
 ]
 
 
+@cache
+def rows_with_options(question, answers, choices):
+    asked = [{"role": "user", "content": question}]
+    rows = [Row(0, 1, asked, answer, [answer], list(choices) or None) for answer in answers]
+    return list(zip(rows, options_of(rows), strict=True))
+
+
 def right_for(response: str, question: str, answers: list[str], choices: list[str] | None = None) -> set[str]:
     """Those of `answers`, which are a test row each, that the response counts as."""
-    rows = [Row(0, 1, [{"role": "user", "content": question}], answer, [answer], choices) for answer in answers]
-    return {
-        row.answer
-        for row, options in zip(rows, options_of(rows), strict=True)
-        if contains(response, row.answers, options)
-    }
+    rows = rows_with_options(question, tuple(answers), tuple(choices or ()))
+    return {row.answer for row, options in rows if contains(response, row.answers, options)}
 
 
 @pytest.mark.parametrize(("question", "answers"), [*OFFERS, ("It broke.", MOODS * 3)])
