@@ -1,6 +1,6 @@
 """Seconds per step by phase, synchronous against asynchronous, with a real model, in one run, in turn.
 
-    python benchmarks/asynchrony.py [--steps 12] [--rounds 2] [--out docs] [KEY=VALUE ...]
+    python benchmarks/asynchrony.py [--steps 12] [--rounds 2] [--out FOLDER] [KEY=VALUE ...]
 
 Trains RAFT on 64 facts of chemistry with `max_staleness` 0, 1, and 1 with weights in flight, one after the other, as
 many rounds as asked for. The first three steps of each run, which wait for engines, are left out. Prints the medians
@@ -43,7 +43,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--steps", type=int, default=12)
     parser.add_argument("--rounds", type=int, default=2)
-    parser.add_argument("--out", type=Path, default=Path("docs"))
+    parser.add_argument("--out", type=Path, default=Path(__file__).parent / "results")
     parser.add_argument("overrides", nargs="*", metavar="KEY=VALUE")
     arguments = parser.parse_args()
     arguments.out.mkdir(parents=True, exist_ok=True)

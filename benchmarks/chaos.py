@@ -1,6 +1,6 @@
 """Random deaths: a long run of the tiny model in which processes are killed at random states; nothing may be lost.
 
-    make chaos SEED=0 ARGS="--kills 50 --out docs"
+    make chaos SEED=0 ARGS="--kills 50 --out FOLDER"
 
 Any role may be hit at any state that it announces: rollout actors, teachers, learner ranks, the pipeline actor. Ends
 with an error unless every row was trained exactly once per epoch and the result equals, bit for bit, that of the same
@@ -62,7 +62,7 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     for name, default in (("kills", 50), ("seed", 0), ("steps", 220)):
         parser.add_argument(f"--{name}", type=int, default=default)
-    parser.add_argument("--out", type=Path, default=Path("docs"))
+    parser.add_argument("--out", type=Path, default=Path(__file__).parent / "results")
     arguments = parser.parse_args()
     arguments.out.mkdir(parents=True, exist_ok=True)
     console = Console()

@@ -1,6 +1,6 @@
 """Memory of every process of stage 1 over many rows; flat is what one wants to see.
 
-    python benchmarks/refine_memory.py [--rows 100000] [--out docs]
+    python benchmarks/refine_memory.py [--rows 100000] [--out FOLDER]
 
 `raft-ray refine` of so many made-up rows, rewritten by an endpoint of its own that answers at once (no model), with
 guards, embeddings and the filter; no fusion, no gap. Prints each process's memory when a fifth of the rows were
@@ -56,7 +56,7 @@ def serve() -> None:
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--rows", type=int, default=100_000)
-    parser.add_argument("--out", type=Path, default=Path("docs"))
+    parser.add_argument("--out", type=Path, default=Path(__file__).parent / "results")
     parser.add_argument("--serve", action="store_true", help=argparse.SUPPRESS)
     arguments = parser.parse_args()
     arguments.out.mkdir(parents=True, exist_ok=True)

@@ -1,6 +1,6 @@
 """Stage 1 over data sets of several domains: acceptance, compatibility gap before and after, time.
 
-    python benchmarks/refinement.py DATA.jsonl ... [--rows 300] [--out docs] [KEY=VALUE ...]
+    python benchmarks/refinement.py DATA.jsonl ... [--rows 300] [--out FOLDER] [KEY=VALUE ...]
 
 Takes rows that are spread evenly over each file (`rows.py`). A domain is called after its file's folder, or after the
 file where that is not called `train`. The model is the default one, and the settings those of the preset `demo`, with
@@ -33,7 +33,7 @@ def main() -> None:
     parser.add_argument("inputs", nargs="+", metavar="DATA.jsonl | KEY=VALUE")
     parser.add_argument("--rows", type=int, default=300, help="rows of each file")
     parser.add_argument("--work", type=Path, default=Path("runs/benchmark-refinement"))
-    parser.add_argument("--out", type=Path, default=Path("docs"))
+    parser.add_argument("--out", type=Path, default=Path(__file__).parent / "results")
     arguments = parser.parse_intermixed_args()
     overrides = [text for text in arguments.inputs if "=" in text]
     results = []

@@ -7,7 +7,7 @@
 
 Only the engines' computing is replaced, by waits of fixed length; calls, references, versions and the records are those
 of a run. In `scaling` a few processes wait for all rollout actors, since a thousand do not fit on a machine; each is
-called as if it were alone. Prints a table and writes JSON and a picture to --out (docs/).
+called as if it were alone. Prints a table and writes JSON and a picture to --out (benchmarks/results/).
 """
 
 from __future__ import annotations
@@ -286,7 +286,7 @@ def main() -> None:
     parser.add_argument("--rollouts", type=int, nargs="+", default=[1, 8, 64, 256, 1024])
     parser.add_argument("--row-seconds", type=float, default=0.5, help="what an engine of `scaling` waits for a row")
     parser.add_argument("--steps", type=int, default=7, help="of `scaling`, of which the first two do not count")
-    parser.add_argument("--out", type=Path, default=Path("docs"))
+    parser.add_argument("--out", type=Path, default=Path(__file__).parent / "results")
     arguments = parser.parse_args()
     arguments.out.mkdir(parents=True, exist_ok=True)
     console = Console()

@@ -1,6 +1,6 @@
 """Memory of every process of a run over many steps of the tiny model; flat is what one wants to see.
 
-    python benchmarks/soak.py [--steps 500] [--out docs]
+    python benchmarks/soak.py [--steps 500] [--out FOLDER]
 
 Trains RAFT on the tiny model with `max_staleness=1` and two rollout actors. Prints each process's memory early in
 training, when a fifth of its steps were done, and at its end, and writes a picture and JSON.
@@ -29,7 +29,7 @@ ROLES = {
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("--steps", type=int, default=500)
-    parser.add_argument("--out", type=Path, default=Path("docs"))
+    parser.add_argument("--out", type=Path, default=Path(__file__).parent / "results")
     arguments = parser.parse_args()
     arguments.out.mkdir(parents=True, exist_ok=True)
     with tempfile.TemporaryDirectory() as folder:
