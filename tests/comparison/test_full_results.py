@@ -29,3 +29,11 @@ def test_a_finished_training_is_in_the_table_and_is_not_repeated(ray_cluster, wo
     assert (workspace / "out/results.png").stat().st_size > 5000
     for method in full_results.METHODS.values():
         check_values(settings.load("auto", ["data.train=rows.csv", *method]))
+
+
+def test_the_manual_shows_the_table_of_the_raw_results(monkeypatch):
+    root = Path(__file__).parents[2]
+    monkeypatch.syspath_prepend(root / "benchmarks")
+    measured = json.loads((root / "benchmarks/results/results.json").read_text())["trainings"]
+
+    assert import_module("full_results").markdown(measured) in (root / "docs/results.md").read_text()
