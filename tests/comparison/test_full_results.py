@@ -25,7 +25,9 @@ def test_a_finished_training_is_in_the_table_and_is_not_repeated(ray_cluster, wo
     assert capsys.readouterr().out.count("Training 1 of 1") == 1
     (training,) = json.loads((workspace / "out/results.json").read_text())["trainings"].values()
     assert (training["steps"], len(training["tuned"]["domain"])) == (2, 4)
-    assert "| SFT, 1e-4 | 1 |" in (workspace / "out/results.md").read_text()
+    base, trained = (workspace / "out/results.md").read_text().splitlines()[2:]
+    assert base.startswith("| facts, 135M | base |")
+    assert trained.startswith("|  | SFT, 1e-4 | 1 |")
     assert (workspace / "out/results.png").stat().st_size > 5000
     for method in full_results.METHODS.values():
         check_values(settings.load("auto", ["data.train=rows.csv", *method]))
