@@ -34,12 +34,12 @@ from raft_ray import data
 from raft_ray.auto import choose_settings
 from raft_ray.checks import needs_stage1
 from raft_ray.checks.notes import rounded_models, rounded_serving
-from raft_ray.checks.preflight import MANY, Prepared, preflight, teacher_folder
-from raft_ray.compat.migration import migrate
+from raft_ray.checks.preflight import MANY, Prepared, preflight
 from raft_ray.compat.old_names import moved_from
 from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.config.scope import Scope
+from raft_ray.distill.encoding import teacher_folder
 from raft_ray.errors import ConfigError, RaftError, ResumeError
 from raft_ray.evaluate.answers import keep, remove_answers
 from raft_ray.json_files import read_json
@@ -56,6 +56,7 @@ from raft_ray.report.model_card import add_card_scores
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
 from raft_ray.runs.records import write_event
+from raft_ray.upgrade.migration import migrate
 
 
 def run(config: Config) -> Path:

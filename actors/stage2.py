@@ -26,10 +26,11 @@ from actors.runtime.terminal import console, tell
 from actors.runtime.watch import Watch
 from actors.training_rows import encode_training_rows
 from raft_ray import data
-from raft_ray.checks.preflight import Prepared, teacher_folder
+from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config, SyncConfig, settings
 from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.config.usage import unused
+from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.validation import ValidationSet, make_validation_set, what_selects

@@ -12,8 +12,9 @@ from actors.refine.reworded_rows import training_rewordings
 from actors.runtime.progress import Bars
 from actors.runtime.terminal import console, tell
 from raft_ray import data
-from raft_ray.checks.preflight import MANY, Prepared, check_targets, encode, encode_rewordings
+from raft_ray.checks.preflight import MANY, Prepared, check_targets
 from raft_ray.config import Config, ShowReference
+from raft_ray.distill.encoding import encode, encode_rewordings
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.reference import FILE as REFERENCE_FILE
 from raft_ray.distill.reference import ReferenceTrial, read_reference_trial

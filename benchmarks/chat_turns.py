@@ -18,9 +18,9 @@ from rich.console import Console
 from rich.table import Table
 
 from raft_ray import models
-from raft_ray.checks.preflight import encode
 from raft_ray.config import Config
 from raft_ray.data import read_table
+from raft_ray.distill.encoding import encode
 from raft_ray.distill.student import Student, make_micro_batches
 from raft_ray.json_files import write_lines
 from raft_ray.models.prefix_tree import enable_prefix_trees, tree_depth

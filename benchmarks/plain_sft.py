@@ -21,9 +21,9 @@ from rich.progress import track
 
 from actors.distill.optimizer import make_optimizer
 from raft_ray import models
-from raft_ray.checks.preflight import encode
 from raft_ray.config import Config, settings
 from raft_ray.data import Row, read_table
+from raft_ray.distill.encoding import encode
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.step import learning_rate
 from raft_ray.distill.student import Student, make_micro_batches

@@ -44,9 +44,9 @@ from actors.runtime.cluster import here, log_to_file, on_node, starting_threads,
 from actors.runtime.remote import ActorLost, DataLost, Hung, across_restarts, root_cause, timeout_of, waited
 from raft_ray import models
 from raft_ray.announce import announce
-from raft_ray.checks.preflight import teacher_folder
 from raft_ray.config import Graphs, Keep
 from raft_ray.distill.balancers import BudgetBalancer, EmaBalancer, make_balancer
+from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.order import Phase, balanced_shards
 from raft_ray.distill.step import StepLosses, learning_rate, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_rehearsal, make_micro_batches

@@ -10,7 +10,6 @@ from pathlib import Path
 
 from raft_ray.auto import choose_settings
 from raft_ray.checks import check, check_values, needs_stage1
-from raft_ray.compat.migration import migrate
 from raft_ray.compat.notices import warn_once
 from raft_ray.config import Config, settings
 from raft_ray.config.keys import assigned
@@ -23,6 +22,7 @@ from raft_ray.machine import Machine
 from raft_ray.printable import printable
 from raft_ray.runs.folders import check_kind, check_run_dir, is_new
 from raft_ray.runs.trackers import check_trackers
+from raft_ray.upgrade.migration import migrate
 
 
 def named_config(

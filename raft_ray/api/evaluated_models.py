@@ -7,7 +7,6 @@ from pathlib import Path
 
 from raft_ray.api.command_configs import named_config, print_choices
 from raft_ray.checks import check
-from raft_ray.compat.migration import folder_format, migrate
 from raft_ray.compat.old_models import available_model
 from raft_ray.config import Config
 from raft_ray.config.references import at_commit
@@ -16,6 +15,7 @@ from raft_ray.config.scope import Scope
 from raft_ray.config.settings import configs_dir, names
 from raft_ray.errors import ConfigError
 from raft_ray.runs.folders import check_one_training, check_run_dir
+from raft_ray.upgrade.migration import folder_format, migrate
 
 PRESET = configs_dir() / "raft.yaml"
 """Whose settings a model alone is measured with; `raft` may be a run here."""
@@ -29,7 +29,7 @@ def ready_evaluation(
     config.run.resume |= resume
     migrate(config, overrides)
     if folder_format(Path(target)) == 1 and not names(overrides, "model.thinking"):
-        from raft_ray.compat.format1 import template_thinks
+        from raft_ray.upgrade.format1 import template_thinks
 
         config.model.thinking = template_thinks(config)
     settle_names(config, overrides)

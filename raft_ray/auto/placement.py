@@ -11,9 +11,9 @@ from typing import Any
 from raft_ray import models
 from raft_ray.auto.choices import Chooser
 from raft_ray.auto.input_profile import InputProfile
-from raft_ray.checks.preflight import teacher_folder
 from raft_ray.config import Config, Dtype, LoraBase, SyncAdapter, SyncBackend, TeacherPlace, settings
 from raft_ray.config.conflicts import conflicts
+from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.student import training_dtype
 from raft_ray.errors import ConfigError
 from raft_ray.machine import GIB, Machine, this_machine

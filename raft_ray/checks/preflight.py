@@ -6,8 +6,8 @@ Loads tokenizers, configs and the embedder, never a language model's weights. Wh
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping
-from contextlib import contextmanager, suppress
+from collections.abc import Callable, Iterable, Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from operator import attrgetter
@@ -30,16 +30,17 @@ from raft_ray.checks.notes import (
     unread_passages,
     unreadable_calls,
 )
+from raft_ray.checks.tolerated import doubtful_settings
 from raft_ray.compat.notices import warn_once
 from raft_ray.compat.old_names import moved_from
-from raft_ray.compat.tolerated import doubtful_settings
-from raft_ray.config import Config, DomainMetric, OnBadRow, Target
+from raft_ray.config import Config, DomainMetric, Target
 from raft_ray.config.scope import Scope
 from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_source
 from raft_ray.data.general import general_prompts
 from raft_ray.data.messages import Messages
 from raft_ray.data.tally import Tally, describe_tally
 from raft_ray.data.tools import without_tools
+from raft_ray.distill.encoding import make_encoder, target_answer, teacher_folder
 from raft_ray.distill.rehearsal import GivenPrompts, given_prompts
 from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.evaluate.mmlu import LETTERS
@@ -49,7 +50,7 @@ from raft_ray.files import home
 from raft_ray.models.chat import Chat
 from raft_ray.models.entailment import nli_model
 from raft_ray.models.locations import check_copied, whole_path
-from raft_ray.models.prompts import EncodedRow, EncodedRows, PromptEncoder, load_teacher_template
+from raft_ray.models.prompts import PromptEncoder
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.models.token_cache import TokenCache
 from raft_ray.refine.embed import Embed, make_embedder
@@ -146,7 +147,7 @@ def preflight(
     asked = asked_questions(config, replace(measured, domain=test or []))
     tokens = TokenCache() if trains else None
     if scope.reads_rows:
-        encoders = [_make_encoder(each, chat) for each in methods]
+        encoders = [make_encoder(each, chat) for each in methods]
         embedder = cache(make_embedder)  # Of this call alone: one may take gigabytes.
         rewriters = _check_stage1(methods, embedder)
         if trains:
@@ -225,12 +226,6 @@ def check_lengths(config: Config, context: int, *, trains: bool = True) -> None:
             raise ConfigError(f"{key}={tokens}: leaves no room for a prompt in a context of {context}; lower it")
 
 
-def teacher_folder(config: Config, folder: str) -> str:
-    """The folder, or hub name, of a method's teacher: of another model, or of the original one in `folder`."""
-    path = config.teacher.path
-    return models.settled(models.given(path, config.model)) if path else folder
-
-
 def _check_teacher(config: Config, folder: str, chat: Chat) -> None:
     """Refuse a teacher whose token ids do not mean what those of the student in `folder` do, or which ends answers
     otherwise than its `chat` does: the KL is taken id by id."""
@@ -252,22 +247,6 @@ def _check_teacher(config: Config, folder: str, chat: Chat) -> None:
             f"teacher.path={config.teacher.path}: reads at most {context} tokens, and the student {needed}; set "
             f"model.context={context}"
         )
-
-
-def _make_encoder(config: Config, chat: Chat) -> PromptEncoder:
-    """The prompt encoder of a run's method: with the teacher template where the teacher reads the answer, and the chat
-    template of a teacher that is another model."""
-    other = teacher_folder(config, "") if config.uses_distillation else ""
-    teacher = models.load_chat(other, config.model) if other else None
-    return PromptEncoder(
-        chat,
-        models.model_context(models.source(config.model), config.model),
-        config.rollout.max_new_tokens if config.uses_distillation else 0,
-        load_teacher_template(config.teacher) if config.distill.method.spec.teacher_reads_answer else None,
-        config.teacher.on_long_reference,
-        teacher,
-        config.teacher.earlier_turns,
-    )
 
 
 def _check_stage1(methods: list[Config], embedder: Callable[[str], Embed]) -> list[Chat]:
@@ -355,7 +334,7 @@ def _training_rows(
             rewriter.prompt(without_tools(row.messages))
         for (_, target), encode_row in wanted.items():
             # What stage 1 will write is not known; `encode` looks at it.
-            encode_row(row.index, row.messages, _answer(row, target))
+            encode_row(row.index, row.messages, target_answer(row, target))
         if (row.index + 1) % MANY == 0:
             checked(row.index + 1)
 
@@ -401,50 +380,6 @@ def _test_rows(config: Config, chat: Chat, context: int) -> RowTable:
     return test
 
 
-def encode(
-    config: Config, folder: str, rows: Iterable[Row], tokens: TokenCache | None = None
-) -> tuple[EncodedRows, list[BadRow]]:
-    """The training rows of a method as token ids, by index: its target answer, and its teacher's prompt. A row whose
-    rewrite or fused answer does not fit keeps its gold answer under `data.on_bad_row=skip`, as one whose rewrite was
-    refused, and is among the second list's. Raises `DataError` for a row that does not fit. Whether the rows have the
-    target at all, `check_targets` says. `tokens`: has the ids of rows that stage 1 has not changed."""
-    encoder, target = _make_encoder(config, models.load_chat(folder, config.model)), config.target
-    encode_row = tokens.around(encoder) if tokens else encoder.row
-    encoded, unfit = EncodedRows(), []
-    for row in rows:
-        answer = _answer(row, target)
-        try:
-            try:
-                found = encode_row(row.index, row.messages, answer)
-            except DataError as error:
-                if answer == row.answer:
-                    raise
-                if config.data.on_bad_row is OnBadRow.error:
-                    raise DataError(
-                        f"{error}; or train on its gold answer instead with data.on_bad_row=skip"
-                    ) from error
-                found = encode_row(row.index, row.messages, row.answer)
-                said = f"{target.value} answer: {error}; trained on its gold answer"
-                unfit.append(BadRow(row.line, row.unit, row.file, said))
-        except DataError as error:
-            raise DataError(f"data.train={config.data.train}: {row.where}: {error}") from error
-        encoded.extend([found])
-    return encoded, unfit
-
-
-def encode_rewordings(
-    config: Config, folder: str, rows: RowTable, rewordings: Mapping[int, list[str]]
-) -> Iterator[EncodedRow]:
-    """Yields a row, under its own index, for each of its reworded questions that fits the context."""
-    encoder = _make_encoder(config, models.load_chat(folder, config.model))
-    for index, questions in rewordings.items():
-        row = rows[index]
-        for question in questions:
-            messages = [*row.messages[:-1], {"role": "user", "content": question}]
-            with suppress(DataError):
-                yield encoder.row(index, messages, _answer(row, config.target))
-
-
 def check_targets(config: Config, rows: RowTable) -> None:
     """Raises `DataError` if a method trains on fused answers and a row has none. A row without a rewrite keeps its gold
     answer; if no row has one, the method is plain SFT, and a warning says so."""
@@ -462,8 +397,3 @@ def check_targets(config: Config, rows: RowTable) -> None:
             f"{source}: {lacking.where}: no fused answer; have `raft-ray run` write it (refine.enabled=true), run "
             "`raft-ray refine` first, or train on the gold answers with distill.target=gold"
         )
-
-
-def _answer(row: Row, target: Target) -> str:
-    """The answer of a row that a target means; the gold one where it has none, or none yet."""
-    return {Target.gold: None, Target.rewrite: row.rewrite, Target.fused: row.fused}[target] or row.answer

@@ -116,8 +116,9 @@ def _plan(config: Config, gpu_gib: float | None) -> None:
     """Print the memory plan of a run, and refuse one that cannot fit."""
     from raft_ray import models
     from raft_ray.checks import check_values
-    from raft_ray.checks.preflight import check_lengths, teacher_folder
+    from raft_ray.checks.preflight import check_lengths
     from raft_ray.config.scope import Scope
+    from raft_ray.distill.encoding import teacher_folder
     from raft_ray.planning.memory import check_memory, make_plan
     from raft_ray.planning.resources import required_resources, stages
 

@@ -61,7 +61,8 @@ def show_prompts(
 def print_examples(config: Config) -> None:
     """Prints each training example as a line of JSON, and the run's notices on standard error."""
     from raft_ray import models
-    from raft_ray.checks.preflight import encode, preflight
+    from raft_ray.checks.preflight import preflight
+    from raft_ray.distill.encoding import encode
 
     prepared = preflight(config, _SHOWN)
     _print_notices(prepared, Console(stderr=True))
@@ -92,7 +93,8 @@ def print_prompts(config: Config, row: int, console: Console) -> None:
     """Takes the row's fused answer or rewrite where the file has one, else its gold answer. Raises as `preflight`
     does."""
     from raft_ray import models
-    from raft_ray.checks.preflight import encode, preflight
+    from raft_ray.checks.preflight import preflight
+    from raft_ray.distill.encoding import encode
     from raft_ray.refine.refiner import kept_verbatim
     from raft_ray.refine.rewrite_prompts import rewrite_chat
     from raft_ray.refine.roles import is_local_model, load_templates, model_config

@@ -61,6 +61,8 @@ MOVED = {
     },
     **{f"raft_ray.cli.watch.{name}": f"raft_ray.cli.{name}:{name}" for name in ("status", "scale")},
     "raft_ray.preflight.target_of": "raft_ray.config:Config.target",
+    **_all_moved("raft_ray.preflight", "raft_ray.distill.encoding", "encode encode_rewordings"),
+    **_all_moved("raft_ray.checks.preflight", "raft_ray.distill.encoding", "encode encode_rewordings"),
     "raft_ray.prompts.EncodedRow": "raft_ray.models.prompts:EncodedRow",
     "raft_ray.step.train_step": "raft_ray.distill.step:train_step",
     "actors.run.trained": "actors.stage2:train_method",
@@ -70,7 +72,7 @@ MOVED = {
     "actors.teacher.TeacherActor": "actors.distill.teacher_actor:TeacherActor",
     "actors.pipeline.PipelineActor": "actors.distill.pipeline:PipelineActor",
 }
-"""The successor of each old name. Where it is called differently, `raft_ray.compat.old_calls` has an adapter."""
+"""The successor of each old name. Where it is called differently, `raft_ray.upgrade.old_calls` has an adapter."""
 
 MOVED_MODULES = {
     "raft_ray.data.code": "raft_ray.matching.code",
@@ -86,6 +88,11 @@ MOVED_MODULES = {
     "raft_ray.distill.memory": "raft_ray.planning.memory",
     "raft_ray.preflight": "raft_ray.checks.preflight",
     "raft_ray.notes": "raft_ray.checks.notes",
+    "raft_ray.compat.tolerated": "raft_ray.checks.tolerated",
+    "raft_ray.compat.migration": "raft_ray.upgrade.migration",
+    "raft_ray.compat.format1": "raft_ray.upgrade.format1",
+    "raft_ray.compat.format1_checkpoints": "raft_ray.upgrade.format1_checkpoints",
+    "raft_ray.compat.old_calls": "raft_ray.upgrade.old_calls",
 }
 """Modules that have moved with all their names."""
 
@@ -98,7 +105,7 @@ REMOVED = {
 }
 """Names that cannot be served, each with its successor."""
 
-SCRIPTS = {"raft_ray.report.__main__": "from raft_ray.compat.old_calls import report_main; report_main()"}
+SCRIPTS = {"raft_ray.report.__main__": "from raft_ray.upgrade.old_calls import report_main; report_main()"}
 """Modules that `python -m` ran, each with its code."""
 
 _MODULES = {name.rpartition(".")[0] for name in (*MOVED, *REMOVED)} | MOVED_MODULES.keys()
@@ -128,7 +135,7 @@ def _old_attribute(module: str, name: str) -> Any:
         raise AttributeError(f"module {module!r} has no attribute {name!r}")
     deprecate(old, MOVED[old].replace(":", "."))
     successor = resolve_name(MOVED[old])
-    return resolve_name("raft_ray.compat.old_calls:adapted_successor")(old, successor)
+    return resolve_name("raft_ray.upgrade.old_calls:adapted_successor")(old, successor)
 
 
 def old_keywords(**renamed: str) -> Callable[[AnyFunction], AnyFunction]:
@@ -157,7 +164,7 @@ def also_names_first(function: AnyFunction) -> AnyFunction:
         if "names" not in keywords and not (arguments and isinstance(arguments[0], list | tuple)):
             return function(*arguments, **keywords)
         deprecate("make_judges(names, embedder)", "make_judges(refine, embed, template, generate)")
-        return resolve_name("raft_ray.compat.old_calls:named_judges")(*arguments, **keywords)
+        return resolve_name("raft_ray.upgrade.old_calls:named_judges")(*arguments, **keywords)
 
     return cast(AnyFunction, call)
 

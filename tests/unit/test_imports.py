@@ -22,7 +22,8 @@ ROOT = Path(__file__).parents[2]
 BELOW: dict[str, str] = {
     # Of raft_ray: what each room may import, beside itself.
     "cli": "api auto compare checks report evaluate refine planning distill runs models data config base",
-    "api": "auto checks report evaluate refine runs models data matching config base",
+    "api": "upgrade auto checks report evaluate refine runs models data matching config base",
+    "upgrade": "compare checks report refine distill runs models data config base",
     "auto": "checks planning distill models data matching config base",
     "compare": "checks report evaluate runs models data config base",
     "checks": "evaluate refine runs planning distill models data matching config base",
@@ -37,9 +38,11 @@ BELOW: dict[str, str] = {
     "matching": "base",
     "config": "base",
     "base": "",
-    # Every room may call it, and it reads what earlier releases left in any of them.
-    "compat": "compare report evaluate refine distill runs models data config checks planning matching base",
+    # Every room may import it.
+    "compat": "base",
 }
+UPWARD = ["raft_ray.compat.old_fields imports raft_ray.evaluate.ifeval"]
+"""The one exception: `upgrade_evaluation` imports this when it meets an `eval.json` of format 1."""
 CLUSTER: dict[str, str] = {
     # Of actors; each may import all of raft_ray but the command line.
     "self_test": "run distill runtime",
@@ -55,7 +58,7 @@ CLUSTER: dict[str, str] = {
 }
 COMMANDS = "cli"
 """This room and `api` may import actors, inside their functions."""
-MIGRATIONS = "raft_ray.compat.format1"
+MIGRATIONS = "raft_ray.upgrade.format1"
 """Modules that rewrite the files of actors. They are imported only when an old run is opened."""
 
 
@@ -118,7 +121,17 @@ def test_every_room_imports_only_rooms_below_it() -> None:
                 rooms = BELOW if name.startswith("raft_ray") else CLUSTER
                 if room(other) not in (room(name), "compat", *rooms[room(name)].split()):
                     wrong.append(f"{name} imports {other}")
-    assert not wrong
+    assert wrong == UPWARD
+
+
+def test_no_room_is_both_above_and_below_another() -> None:
+    graph = {name: {*below.split(), "compat"} - {name} for name, below in BELOW.items() if name != "base"}
+    assert list(TopologicalSorter(graph).static_order())[:2] == ["base", "compat"]
+
+
+def test_only_the_entry_points_import_the_migrations() -> None:
+    importers = {name for name, others in IMPORTS.items() if any(room(other) == "upgrade" for other, _ in others)}
+    assert {name for name in importers if room(name) not in ("api", "upgrade")} == {"actors.run"}
 
 
 def test_the_method_knows_nothing_of_the_cluster_but_for_the_commands_inside_their_functions() -> None:

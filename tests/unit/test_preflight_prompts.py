@@ -17,12 +17,13 @@ from rich.console import Console
 from transformers import AutoTokenizer, PreTrainedTokenizerFast
 
 from raft_ray import models
-from raft_ray.checks.preflight import encode, preflight
+from raft_ray.checks.preflight import preflight
 from raft_ray.cli.app import named_config
 from raft_ray.cli.show_prompts import print_prompts
 from raft_ray.config import Config, Method, ModelConfig, settings
 from raft_ray.config.resume import settle_names
 from raft_ray.config.scope import Scope
+from raft_ray.distill.encoding import encode
 from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.runs.folders import check_run_dir
 

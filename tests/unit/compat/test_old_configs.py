@@ -5,10 +5,10 @@ from pathlib import Path
 import pytest
 
 from raft_ray import models
+from raft_ray.checks.tolerated import doubtful_settings
 from raft_ray.cli.app import ready
 from raft_ray.compat.old_keys import RENAMED_KEYS
 from raft_ray.compat.old_models import EMBEDDED
-from raft_ray.compat.tolerated import doubtful_settings
 from raft_ray.config import DEFAULT_MODEL, Config, ModelConfig, settings
 from raft_ray.errors import ConfigError, ModelError
 

@@ -15,10 +15,10 @@ from actors.distill.storage import Storage
 from actors.evaluate.results import measured_before
 from raft_ray.cli import app
 from raft_ray.cli.app import ready
-from raft_ray.compat import migration
 from raft_ray.compat.formats import FORMAT, write_format
 from raft_ray.errors import ResumeError
 from raft_ray.runs.trained import Trained
+from raft_ray.upgrade import migration
 
 
 def invoke(*arguments):

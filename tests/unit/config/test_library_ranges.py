@@ -9,7 +9,7 @@ import pytest
 import ray
 import torch
 
-from raft_ray.compat.tolerated import LOWEST_TEMPERATURE
+from raft_ray.checks.tolerated import LOWEST_TEMPERATURE
 from raft_ray.config import settings
 from raft_ray.config.keys import keys
 from raft_ray.errors import ConfigError

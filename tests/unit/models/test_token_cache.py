@@ -12,8 +12,9 @@ import pytest
 from own_config import on_rows
 
 from raft_ray import models
-from raft_ray.checks.preflight import encode, preflight
+from raft_ray.checks.preflight import preflight
 from raft_ray.config import ModelConfig, OnLongReference
+from raft_ray.distill.encoding import encode
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import PromptEncoder
 from raft_ray.models.token_cache import TokenCache

@@ -16,10 +16,11 @@ from rows_fixture import read_rows
 from typer.testing import CliRunner
 
 from raft_ray import models
-from raft_ray.checks.preflight import encode, preflight
+from raft_ray.checks.preflight import preflight
 from raft_ray.cli import app
 from raft_ray.config import DataConfig, settings
 from raft_ray.data import Row
+from raft_ray.distill.encoding import encode
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.refine.export import check_export, export, exported_rows
 from raft_ray.refine.gap import GAP, VALUES

@@ -11,7 +11,7 @@ from raft_ray.config import Config, settings
 from raft_ray.config.resume import keep_earlier_values
 from raft_ray.runs.lock import locked
 
-MIGRATIONS = {1: "raft_ray.compat.format1:migrate_format_1"}
+MIGRATIONS = {1: "raft_ray.upgrade.format1:migrate_format_1"}
 """For each format, the function that turns a folder of it into one of the next. It takes the folder and the config of
 the command. It must keep what it replaces in `originals`, and give the same result if it is repeated after a kill."""
 

@@ -24,9 +24,8 @@ from actors.distill.storage import locate, make_key, read_key
 from actors.refine.engines import identity
 from actors.refine.gap_actor import gap_fingerprint
 from raft_ray import models
-from raft_ray.checks.preflight import encode, preflight
+from raft_ray.checks.preflight import preflight
 from raft_ray.compare.plan import Training, grid_points, plan
-from raft_ray.compat.format1_checkpoints import newest_checkpoint, seal_checkpoint
 from raft_ray.compat.formats import config_format, originals
 from raft_ray.compat.old_fields import OLD_FILES
 from raft_ray.compat.old_keys import current_spelling
@@ -34,6 +33,7 @@ from raft_ray.compat.old_models import thinks_by_default
 from raft_ray.config import Config, settings
 from raft_ray.config.scope import Scope
 from raft_ray.data import RowTable, read_table
+from raft_ray.distill.encoding import encode
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import ResumeError
 from raft_ray.files import not_linked, replacing, write_whole, writing
@@ -47,6 +47,7 @@ from raft_ray.report.inputs import read_evaluation
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, steps_done
 from raft_ray.runs.trained import Trained, hashed, what_decides
+from raft_ray.upgrade.format1_checkpoints import newest_checkpoint, seal_checkpoint
 
 RELEASE = "a090f6c"
 _FIX = f"put the rows back, finish the run with release {RELEASE}, or start a new run with --run-dir"

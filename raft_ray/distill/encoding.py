@@ -1,0 +1,96 @@
+"""Encodes training rows as the token ids that a method's student and teacher read."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Mapping
+from contextlib import suppress
+
+from raft_ray import models
+from raft_ray.config import Config, OnBadRow, Target
+from raft_ray.data import BadRow, Row, RowTable
+from raft_ray.errors import DataError
+from raft_ray.models.chat import Chat
+from raft_ray.models.prompts import EncodedRow, EncodedRows, PromptEncoder, load_teacher_template
+from raft_ray.models.token_cache import TokenCache
+
+
+def teacher_folder(config: Config, folder: str) -> str:
+    """The folder, or hub name, of a method's teacher: of another model, or of the original one in `folder`."""
+    path = config.teacher.path
+    return models.settled(models.given(path, config.model)) if path else folder
+
+
+def make_encoder(config: Config, chat: Chat) -> PromptEncoder:
+    """The prompt encoder of a run's method: with the teacher template where the teacher reads the answer, and the chat
+    template of a teacher that is another model."""
+    other = teacher_folder(config, "") if config.uses_distillation else ""
+    teacher = models.load_chat(other, config.model) if other else None
+    return PromptEncoder(
+        chat,
+        models.model_context(models.source(config.model), config.model),
+        config.rollout.max_new_tokens if config.uses_distillation else 0,
+        load_teacher_template(config.teacher) if config.distill.method.spec.teacher_reads_answer else None,
+        config.teacher.on_long_reference,
+        teacher,
+        config.teacher.earlier_turns,
+    )
+
+
+def encode(
+    config: Config, folder: str, rows: Iterable[Row], tokens: TokenCache | None = None
+) -> tuple[EncodedRows, list[BadRow]]:
+    """Encodes each row with the method's target answer and its teacher's prompt.
+
+    A row that lacks the target keeps its gold answer; `raft_ray.checks.preflight.check_targets` reports such rows.
+
+    Args:
+        folder: the student's original model.
+        tokens: the cached ids of rows that stage 1 has not changed.
+
+    Returns:
+        The encoded rows by index, and the rows that keep their gold answer under `data.on_bad_row=skip` because their
+        rewrite or fused answer does not fit.
+
+    Raises:
+        DataError: if a row does not fit the context.
+    """
+    encoder, target = make_encoder(config, models.load_chat(folder, config.model)), config.target
+    encode_row = tokens.around(encoder) if tokens else encoder.row
+    encoded, unfit = EncodedRows(), []
+    for row in rows:
+        answer = target_answer(row, target)
+        try:
+            try:
+                found = encode_row(row.index, row.messages, answer)
+            except DataError as error:
+                if answer == row.answer:
+                    raise
+                if config.data.on_bad_row is OnBadRow.error:
+                    raise DataError(
+                        f"{error}; or train on its gold answer instead with data.on_bad_row=skip"
+                    ) from error
+                found = encode_row(row.index, row.messages, row.answer)
+                said = f"{target.value} answer: {error}; trained on its gold answer"
+                unfit.append(BadRow(row.line, row.unit, row.file, said))
+        except DataError as error:
+            raise DataError(f"data.train={config.data.train}: {row.where}: {error}") from error
+        encoded.extend([found])
+    return encoded, unfit
+
+
+def encode_rewordings(
+    config: Config, folder: str, rows: RowTable, rewordings: Mapping[int, list[str]]
+) -> Iterator[EncodedRow]:
+    """Yields a row, under its own index, for each of its reworded questions that fits the context."""
+    encoder = make_encoder(config, models.load_chat(folder, config.model))
+    for index, questions in rewordings.items():
+        row = rows[index]
+        for question in questions:
+            messages = [*row.messages[:-1], {"role": "user", "content": question}]
+            with suppress(DataError):
+                yield encoder.row(index, messages, target_answer(row, config.target))
+
+
+def target_answer(row: Row, target: Target) -> str:
+    """Returns the row's answer for `target`, or its gold answer if it has no such answer yet."""
+    return {Target.gold: None, Target.rewrite: row.rewrite, Target.fused: row.fused}[target] or row.answer
