@@ -30,7 +30,7 @@ from raft_ray.errors import ModelError, RaftError
 from raft_ray.models import load_chat, model_context, model_identity, settled, source
 from raft_ray.models.probe import reference_probe
 from raft_ray.refine.generation import Completion, Generate, Request, Sampling, request_seed
-from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
+from raft_ray.refine.roles import SELF, is_local_model, model_config
 
 PING = 60.0
 """Seconds within which a pool answers, while its engines may take hours."""
@@ -68,7 +68,7 @@ def plan_pool(config: Config, name: str) -> PoolPlan:
     if name == SELF:
         own = config.refining_engine
         # `rollout.gpu_memory_utilization` may count on a GPU that other engines do not share.
-        if own.num_gpus and (config.refine.actors > 1 or len(local_models(config.refine)) > 1):
+        if own.num_gpus and (config.refine.actors > 1 or len(config.refine.local_models) > 1):
             own = replace(own, gpu_memory_utilization=min(own.gpu_memory_utilization, USED * own.num_gpus))
         return PoolPlan(name, model, settled(source(model)), config.refine.actors, own)
     section = config.refine.models[name]

@@ -149,9 +149,8 @@ class Config:
     @property
     def refining_engine(self) -> RolloutConfig:
         """The resources of each engine of the original model in stage 1."""
-        refine = self.refine
-        has_others = any(model.path is not None for name, model in refine.models.items() if name in refine.roles)
-        return self.rollout if refine.actors > 1 or has_others else self.lone_engine
+        has_others = any(name != "self" for name in self.refine.local_models)
+        return self.rollout if self.refine.actors > 1 or has_others else self.lone_engine
 
     @property
     def places_learners_first(self) -> bool:

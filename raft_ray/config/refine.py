@@ -17,6 +17,9 @@ from raft_ray.config.kinds import (
     SamplingTemperature,
 )
 
+SELF = "self"
+"""The name of the original model in a role."""
+
 
 class SimilarityOn(StrEnum):
     """What the semantic filter embeds (`refine.similarity_on`)."""
@@ -170,3 +173,12 @@ class RefineConfig:
         """Who rewrites, fuses or judges, each name once; without stage 1 nobody."""
         names = [self.rewriter] if self.fuser == "none" else [self.rewriter, self.fuser, *self.judges]
         return list(dict.fromkeys(names)) if self.enabled else []
+
+    def is_local(self, name: str) -> bool:
+        """Returns whether `name` is a model on this run's engines: the original, or one of `models` with a path."""
+        return name == SELF or (name in self.models and self.models[name].path is not None)
+
+    @property
+    def local_models(self) -> list[str]:
+        """The names in `roles` for which stage 1 starts engines."""
+        return [name for name in self.roles if self.is_local(name)]

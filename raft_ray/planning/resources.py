@@ -70,8 +70,8 @@ def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]
 
 def _stage1(config: Config) -> list[Processes]:
     """The engines of all local models."""
-    used = config.refine.roles  # Names of nobody are refused elsewhere.
-    models = {name: model for name, model in config.refine.models.items() if name in used and model.path is not None}
+    used = config.refine.local_models
+    models = {name: model for name, model in config.refine.models.items() if name in used}
     found = [_processes(f"refine.models.{name}", model, model.actors) for name, model in models.items()]
     return [*found, *([_processes("rollout", config.refining_engine, config.refine.actors)] if "self" in used else [])]
 

@@ -18,6 +18,7 @@ from socket import gethostname
 
 from raft_ray.config import Config, ModelConfig, RefineConfig, RefineModelConfig
 from raft_ray.config.keys import nearest
+from raft_ray.config.refine import SELF as SELF
 from raft_ray.errors import ConfigError
 from raft_ray.files import split_uri
 from raft_ray.models.templates import load_prompt
@@ -25,7 +26,6 @@ from raft_ray.refine.imported_judges import import_judge, is_import_path
 from raft_ray.refine.judges import JUDGE_FIELDS, JUDGES
 from raft_ray.refine.rewrite_prompts import EXAMPLES, load_examples
 
-SELF = "self"
 NONE = "none"
 
 
@@ -92,12 +92,12 @@ def models_used(refine: RefineConfig) -> list[str]:
 
 def local_models(refine: RefineConfig) -> list[str]:
     """The models of stage 1's roles that run on engines of this run."""
-    return [name for name in models_used(refine) if is_local_model(refine, name)]
+    return refine.local_models
 
 
 def is_local_model(refine: RefineConfig, name: str) -> bool:
     """The model of this name is on engines of this run, not behind an endpoint."""
-    return name == SELF or refine.models[name].path is not None
+    return refine.is_local(name)
 
 
 def model_config(config: Config, name: str) -> ModelConfig:
