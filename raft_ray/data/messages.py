@@ -2,10 +2,14 @@
 
 ShareGPT's `from` and `value` are read as well. Content is text, or a list of text parts, which are joined. Whether a
 chat template takes a role is for whoever has the tokenizer to find out (`raft_ray.checks.preflight`).
+
+`raft_ray.data.turns` adds tools, reasoning and joined replies on top of these functions. `read_chat` must not gain
+them: stored runs with `data.reader=1` resume only on the rows that it accepted.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator
 from typing import Any
 
 from raft_ray.compat.notices import warn_once
@@ -35,9 +39,26 @@ def read_chat(value: Any, field: str) -> Messages:
     message and field, for what cannot be honoured: other roles than `ROLES`, parts that are no text, and fields beside
     role and content that hold anything but `METADATA`. `weight` may be 0 (`train` or `loss` false) where nothing is
     trained, before the last message, and 1 (true) anywhere."""
+    return [read_message(message, number, number == len(value)) for number, message in numbered_messages(value, field)]
+
+
+def numbered_messages(value: Any, field: str) -> Iterator[tuple[int, dict[str, Any]]]:
+    """Yields each message of a chat with its number, from 1. Raises `Unusable` unless `value` is a list of objects."""
     if not isinstance(value, list) or not value:
         raise Unusable(f"field '{field}' is not a list of messages")
-    return [read_message(message, number, number == len(value)) for number, message in enumerate(value, start=1)]
+    for number, message in enumerate(value, start=1):
+        yield number, _as_object(message, number)
+
+
+def _as_object(message: Any, number: int) -> dict[str, Any]:
+    if not isinstance(message, dict):
+        raise Unusable(f"message {number} is not an object with role and content")
+    return message
+
+
+def read_weight(value: Any) -> bool | None:
+    """Returns whether a message with this weight is trained on, or None if the weight means neither 0 nor 1."""
+    return TRAINED_VALUES.get(str(value).strip().lower())
 
 
 def checked(value: Any, what: str) -> str:
@@ -64,8 +85,7 @@ def writable(text: str, what: str) -> str:
 
 def read_message(message: Any, number: int, is_last: bool = False) -> dict[str, str]:
     """Returns the role and text of a chat's message `number`. Raises `Unusable` as `read_chat` does."""
-    if not isinstance(message, dict):
-        raise Unusable(f"message {number} is not an object with role and content")
+    message = _as_object(message, number)
     is_sharegpt = "role" not in message and {"from", "value"} <= message.keys()
     role_field, content_field = ("from", "value") if is_sharegpt else ("role", "content")
     for name, value in message.items():
@@ -75,7 +95,7 @@ def read_message(message: Any, number: int, is_last: bool = False) -> dict[str, 
             warn_once(f"messages have a field '{name}', which is left out; to train on it, write it into the content")
             continue
         if name in WEIGHT_FIELDS:
-            trained = TRAINED_VALUES.get(str(value).strip().lower())
+            trained = read_weight(value)
             ignored = trained or (trained is False and not is_last)
             wrong = f"{name} {value!r}; an answer counts whole: leave the row or the field out"
         else:

@@ -7,7 +7,15 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
 
-from raft_ray.data.messages import TRAINED_VALUES, WEIGHT_FIELDS, Messages, checked, read_message, writable
+from raft_ray.data.messages import (
+    WEIGHT_FIELDS,
+    Messages,
+    checked,
+    numbered_messages,
+    read_message,
+    read_weight,
+    writable,
+)
 from raft_ray.data.tally import Tally
 from raft_ray.data.tools import RESULT, TOOLS, ToolCall, join_calls, read_calls, read_tools
 from raft_ray.json_files import Unusable
@@ -51,11 +59,9 @@ class TurnReader:
             answered: another field has the answer, so a closing user message is the question.
             context: the number of leading messages that are a prompt, and are trained on only if a weight says so.
         """
-        if not isinstance(value, list) or not value:
-            raise Unusable(f"field '{name}' is not a list of messages")
         turns: list[Turn] = []
-        for number, message in enumerate(value, start=1):
-            if isinstance(message, dict) and message.get("role") == TOOLS:
+        for number, message in numbered_messages(value, name):
+            if message.get("role") == TOOLS:
                 self.tools = read_tools(message.get("content"))
                 continue
             turn = _turn(message, number)
@@ -77,10 +83,8 @@ class TurnReader:
         return [turn.message() for turn in turns]
 
 
-def _turn(message: Any, number: int) -> Turn:
+def _turn(message: dict[str, Any], number: int) -> Turn:
     what = f"message {number}"
-    if not isinstance(message, dict):
-        raise Unusable(f"{what} is not an object with role and content")
     rest = {name: value for name, value in message.items() if value is not None}
     role_field, content_field = ("from", "value") if "from" in rest and "role" not in rest else ("role", "content")
     role, content = rest.pop(role_field, None), rest.pop(content_field, None)
@@ -115,7 +119,7 @@ def _trained(message: dict[str, Any], what: str) -> bool | None:
     said = []
     for name in (*WEIGHT_FIELDS, "loss_weight"):
         if (value := message.pop(name, "")) != "":
-            said.append(TRAINED_VALUES.get(str(value).strip().lower()))
+            said.append(read_weight(value))
             if said[-1] is None:
                 raise Unusable(f"{what} has {name} {value!r}; an answer counts whole or not at all, so write 1 or 0")
     return all(said) if said else None
