@@ -38,6 +38,7 @@ from raft_ray.files import writing
 from raft_ray.models import load_chat, split
 from raft_ray.models.prompts import rows_digest
 from raft_ray.planning.memory import checkpoint_bytes
+from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights
 from raft_ray.report.model_card import write_card
@@ -71,7 +72,7 @@ def train_method(
     decisive = what_decides(config)
     selecting = what_selects(config, prepared.validation)
     goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(decisive | selecting))
-    training = _Training(config, prepared.folder, run_dir, made.order, decisive, goal, bars, phase)
+    training = _Training(config, prepared.folder, prepared.counts, run_dir, made.order, decisive, goal, bars, phase)
     if config.run.resume and training.is_finished():
         training.write_cards()  # The run may have ended right after the export.
         return str(training.model)
@@ -102,6 +103,7 @@ class _Training:
     config: Config
     """The config as it is stored, in which `sync` may say `auto`."""
     original: str
+    counts: KnownCounts
     run_dir: Path
     order: RowOrder
     decisive: dict[str, Any]
@@ -179,7 +181,7 @@ class _Training:
             start=start,
             step=step,
             trained=self.goal,
-            checkpoint_bytes=checkpoint_bytes(config, self.original),
+            checkpoint_bytes=checkpoint_bytes(config, self.original, self.counts),
             may_fall_back=config.sync != self.config.sync.fallback,
         )
 

@@ -53,6 +53,7 @@ from raft_ray.models.locations import check_copied, whole_path
 from raft_ray.models.prompts import PromptEncoder
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.models.token_cache import TokenCache
+from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.refine.embed import Embed, make_embedder
 from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
 from raft_ray.runs import trained
@@ -82,6 +83,8 @@ class Prepared:
     """The parts of the run that were checked, and may start."""
     tokens: TokenCache | None = None
     """The ids that the checks made of the training rows, if anything trains."""
+    counts: KnownCounts = field(default_factory=KnownCounts)
+    """The parameter counts of the trainings, which the memory check fills in."""
 
     @property
     def refined(self) -> bool:

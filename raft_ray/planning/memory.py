@@ -42,6 +42,7 @@ from raft_ray.models.load_checks import settle_attention
 from raft_ray.models.quantised import saved_bytes
 from raft_ray.planning.learner_memory import PACKED_BYTES, LearnerBytes, learner_bytes
 from raft_ray.planning.live_memory import HostTensors, LiveTensors, scoring_bytes, training_bytes
+from raft_ray.planning.parameter_counts import KnownCounts, ParameterCount
 
 _NEEDS_VALUES = (RuntimeError, TypeError, ValueError, AttributeError)
 """What models raise on the meta device that look at values."""
@@ -112,6 +113,8 @@ class Plan:
     """Key -> the largest value of it that fits beside all else; 0 where none does."""
     bytes_per_token: float | None = None
     """What one more token adds to a learner's graph; None if its passes were not counted."""
+    original: int = 0
+    """The parameters of the original model; `parameters` includes those of an adapter."""
 
 
 Peaks = list[tuple[int, int]]
@@ -171,7 +174,9 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
         activations=waiting,
         computes=False,
     )
-    plan = Plan(total, trained, _devices(config, needs, on_host, machine, total, passes))
+    plan = Plan(
+        total, trained, _devices(config, needs, on_host, machine, total, passes), original=served.num_parameters()
+    )
     if peaks := lines.get("learner"):
         (few, small), (many, large) = peaks[-2:]
         plan = replace(plan, bytes_per_token=(large - small) / (many - few))
@@ -198,15 +203,17 @@ def stored_weight_bytes(config: Config, parameters: int) -> int:
     return versions * parameters * training_dtype(config).itemsize
 
 
-def object_store_bytes(config: Config, folder: str) -> int:
+def object_store_bytes(config: Config, folder: str, counts: KnownCounts | None = None) -> int:
     """Returns the size of an object store that spills nothing: the weights, and two parts for samples or the export."""
-    parameters = models.empty_model(folder, config.model).num_parameters()
+    known = counts.get(config) if counts else None
+    parameters = known.original if known else models.empty_model(folder, config.model).num_parameters()
     return stored_weight_bytes(config, parameters) + 2 * PACKED_BYTES
 
 
-def checkpoint_bytes(config: Config, folder: str) -> int:
+def checkpoint_bytes(config: Config, folder: str, counts: KnownCounts | None = None) -> int:
     """Returns about how large a checkpoint is: the trained weights, their float32 masters, and two moments."""
-    trained = student(config, folder, settles=False).num_parameters(only_trainable=True)
+    known = counts.get(config) if counts else None
+    trained = known.trained if known else student(config, folder, settles=False).num_parameters(only_trainable=True)
     return int(trained * (training_dtype(config).itemsize + 12))
 
 
@@ -219,9 +226,18 @@ def _check_cache(config: Config, need: Need, device: str, capacity: int) -> None
         )
 
 
-def check_memory(config: Config, folder: str, teacher: str, machine: Machine) -> None:
-    """Refuse a run that cannot fit: what is certain of its roles is more than a device has. Raises `ConfigError`."""
-    for device in make_plan(config, folder, teacher, machine, passes=False).devices:
+def check_memory(
+    config: Config, folder: str, teacher: str, machine: Machine, counts: KnownCounts | None = None
+) -> None:
+    """Refuse a run that cannot fit: what is certain of its roles is more than a device has. Raises `ConfigError`.
+
+    The model's parameter counts are added to `counts`, from which `object_store_bytes` and `checkpoint_bytes` take
+    them instead of building the model again.
+    """
+    plan = make_plan(config, folder, teacher, machine, passes=False)
+    if counts is not None:
+        counts.add(config, ParameterCount(plan.original, plan.trained))
+    for device in plan.devices:
         if device.capacity is None:
             continue
         for need in device.needs:

@@ -22,6 +22,7 @@ from raft_ray.planning.graph_room import plan_graph_room
 from raft_ray.planning.learner_memory import LearnerBytes, learner_bytes
 from raft_ray.planning.live_memory import LiveTensors, scoring_bytes, training_bytes
 from raft_ray.planning.memory import Need, check_memory, make_plan
+from raft_ray.planning.parameter_counts import KnownCounts
 
 QWEN_3B: dict[str, Any] = {
     "architectures": ["Qwen2ForCausalLM"],
@@ -439,3 +440,15 @@ def test_graphs_are_kept_as_far_as_the_machine_has_room(tiny_model):
     assert small.holds([4096] * 2)
     assert not small.holds([4096] * 200)
     assert large.holds([4096] * 200)
+
+
+def test_sizes_reuse_the_counts_of_the_memory_check(few: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    trainings = [config(f"learner.lora.rank={rank}") for rank in (0, 4, 8)]
+    sizes = (memory.object_store_bytes, memory.checkpoint_bytes)
+    expected = [size(training, few) for training in trainings for size in sizes]
+    counts = KnownCounts()
+    for training in trainings:
+        check_memory(training, few, few, Machine(memory=1000 * GIB), counts)
+
+    monkeypatch.delattr(models, "empty_model")
+    assert [size(training, few, counts) for training in trainings for size in sizes] == expected
