@@ -56,7 +56,7 @@ from raft_ray.report.model_card import add_card_scores
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
 from raft_ray.runs.records import write_event
-from raft_ray.upgrade.migration import migrate
+from raft_ray.upgrade.migration import migrate, needs_migration
 
 
 def run(config: Config) -> Path:
@@ -95,7 +95,13 @@ def run(config: Config) -> Path:
 
 
 def complete_config(config: Config, scope: Scope) -> None:
-    """Migrates a resumed run's folder and chooses the keys of `run.auto`, unless the command line has done so."""
+    """Settles a config that a program has passed directly: migrates its run folder and chooses the keys of `run.auto`.
+
+    A config is settled if no key is left to choose and its folder needs no migration. Such a config, which is what
+    `raft_ray.api` passes, is left alone.
+    """
+    if not config.run.auto and not needs_migration(config):
+        return
     migrate(config)
     for line in choose_settings(config, scope):
         console.print(plain(line), highlight=False)
@@ -194,7 +200,7 @@ def running(
     on_cluster = is_on_cluster(config)
     if planned and not on_cluster:
         _check_memory(planned, prepared, this_machine())
-        store_bytes = max(object_store_bytes(one, prepared.folder) for one in planned)
+        store_bytes = max(object_store_bytes(one, prepared.folder, prepared.counts) for one in planned)
     if trainings:
         check_storage(config)
     with locked(run_dir, console.print):
@@ -226,7 +232,8 @@ def running(
 
 def _check_memory(trainings: Iterable[Config], prepared: Prepared, machine: Machine) -> None:
     for config in trainings:
-        check_memory(prepared.scope.of(config), prepared.folder, teacher_folder(config, prepared.folder), machine)
+        teacher = teacher_folder(config, prepared.folder)
+        check_memory(prepared.scope.of(config), prepared.folder, teacher, machine, prepared.counts)
 
 
 def _check_kept(config: Config, folder: Path) -> None:

@@ -95,48 +95,82 @@ def _check_files(run: Path, config: Config, overrides: list[str]) -> None:
 
 
 def ready(command: str, config: str, overrides: list[str] | None, resume: bool, run_dir: str | None) -> Config:
-    """The config of a run that passed all checks of its command which need neither data, model nor cluster."""
+    """Returns the settled config of a command: loads it, migrates its run folder, chooses its keys and checks it.
+
+    Ray is not started, but this function does more than read a config:
+
+    - Resuming a run of an earlier format reads its rows and tokenizer, and rewrites files in its folder.
+    - Names of the hub are pinned to commits, which may ask the hub.
+    - Choosing the keys of `run.auto` reads the rows, the tokenizer and the model's config, and prints the choices.
+    - Except for a comparison, the workers' fork server may be started.
+
+    The model and the rows are checked afterwards, by `raft_ray.checks.preflight`.
+
+    Raises:
+        RaftError: if the config, or an input that one of these steps reads, cannot be used.
+    """
+    overrides = overrides or []
     loaded = named_config(config, overrides, resume, run_dir)
     migrate(loaded, overrides)
-    settle_names(loaded, overrides or [])
-    compares, folder = command == "compare", Path(loaded.run.dir)
-    scope = {"refine": Scope.REFINE, "train": Scope.TRAIN}.get(command, Scope.ALL)
-    if compares and not loaded.compare.methods:  # It is of models that are there.
-        scope = Scope.EVALUATE
-    # Presets may set either; what this user names would have no effect.
-    for key in overrides or [] if command != "refine" else ():
-        for own, reader in (("run.baselines", "run"), ("compare", "compare")):
-            if names([key], own) and command != reader and not key.endswith("=[]"):
-                instead = "name rows in compare.methods" if compares else "leave it out"
-                warn_once(f"{key}: is for `raft-ray {reader}` alone, and has no effect here; {instead}")
-    for key in loaded.compare.grid if compares else ():
-        if names(overrides or [], key):
-            raise ConfigError(f"{key}: compare.grid names its values; set them there, or add compare.grid={{}}")
+    settle_names(loaded, overrides)
+    scope = _command_scope(command, loaded)
+
+    # These mistakes are refused before the choices, which take time.
+    _check_overrides(command, loaded, overrides)
     lost = command == "run" and _lost_baseline(settings.as_written(config, overrides))
-    if lost and names(overrides or [], "run.baselines"):
+    if lost and names(overrides, "run.baselines"):
         raise ConfigError(lost)
     if Scope.TRAIN in scope:
         check_trackers(loaded.run.trackers)
+
     print_choices(loaded, scope)
     if command == "run":  # A stage 1 that will not run needs no models and no API keys.
         check_values(loaded)
         loaded.refine.enabled &= needs_stage1(loaded)
-    check(loaded, scope)
-    if scope is Scope.ALL and loaded.eval.enabled and not (loaded.run.resume and not is_new(folder)):
-        _check_questions(config, loaded, overrides or [])
-    check_run_dir(loaded)
-    if command != "refine" and loaded.run.resume:
-        check_kind(folder, compares=compares)
-    if scope.of(loaded).eval.enabled:
-        check_repeated(loaded, overrides or [])
+
+    _check_settled(command, config, loaded, scope, overrides)
     if lost:
         print(lost)
-    if not compares:  # A comparison's trainings have settings of their own.
+    if command != "compare":  # A comparison's trainings have settings of their own.
         from actors.runtime.forks import fork_server
 
         # Its imports then take their time beside those of this process.
         fork_server.start_for(loaded)
     return loaded
+
+
+def _command_scope(command: str, config: Config) -> Scope:
+    """Returns the parts of a run that a command does."""
+    if command == "compare" and not config.compare.methods:  # It compares existing models.
+        return Scope.EVALUATE
+    return {"refine": Scope.REFINE, "train": Scope.TRAIN}.get(command, Scope.ALL)
+
+
+def _check_overrides(command: str, config: Config, overrides: list[str]) -> None:
+    """Warns about overrides that the command ignores, and refuses those that `compare.grid` would replace."""
+    compares = command == "compare"
+    # Presets may set either; what this user names would have no effect.
+    for key in overrides if command != "refine" else ():
+        for own, reader in (("run.baselines", "run"), ("compare", "compare")):
+            if names([key], own) and command != reader and not key.endswith("=[]"):
+                instead = "name rows in compare.methods" if compares else "leave it out"
+                warn_once(f"{key}: is for `raft-ray {reader}` alone, and has no effect here; {instead}")
+    for key in config.compare.grid if compares else ():
+        if names(overrides, key):
+            raise ConfigError(f"{key}: compare.grid names its values; set them there, or add compare.grid={{}}")
+
+
+def _check_settled(command: str, file: str, config: Config, scope: Scope, overrides: list[str]) -> None:
+    """Checks the final values of a config that was loaded from `file`, by themselves and against its run folder."""
+    folder = Path(config.run.dir)
+    check(config, scope)
+    if scope is Scope.ALL and config.eval.enabled and not (config.run.resume and not is_new(folder)):
+        _check_questions(file, config, overrides)
+    check_run_dir(config)
+    if command != "refine" and config.run.resume:
+        check_kind(folder, compares=command == "compare")
+    if scope.of(config).eval.enabled:
+        check_repeated(config, overrides)
 
 
 def print_choices(config: Config, scope: Scope, machine: Machine | None = None) -> None:

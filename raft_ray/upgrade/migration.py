@@ -26,12 +26,17 @@ def folder_format(folder: Path) -> int:
     return FORMAT
 
 
+def needs_migration(config: Config) -> bool:
+    """Returns whether `config` resumes a run of an earlier format. Raises `ConfigError` for a newer format."""
+    return config.run.resume and folder_format(Path(config.run.dir).absolute()) != FORMAT
+
+
 def migrate(config: Config, overrides: list[str] | None = None) -> None:
     """Migrates `run.dir` if `config` resumes a run of an earlier format there, and gives `config` that run's values
     for keys whose defaults have changed and which `overrides` do not name. Raises `RaftError`."""
-    folder = Path(config.run.dir).absolute()
-    if not config.run.resume or folder_format(folder) == FORMAT:
+    if not needs_migration(config):
         return
+    folder = Path(config.run.dir).absolute()
     with locked(folder, print):
         for number in range(folder_format(folder), FORMAT):
             # After a kill, `config.yaml` may be the new one already.

@@ -4,16 +4,20 @@ from __future__ import annotations
 
 from contextlib import AbstractContextManager
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 from typer.testing import CliRunner
 
+from actors import run
 from actors.runtime.downloads import models_of
 from raft_ray import cli
+from raft_ray.auto import choose_settings
 from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config, settings
 from raft_ray.config.scope import Scope
 from raft_ray.errors import RaftError
+from raft_ray.upgrade.migration import migrate
 
 COMMANDS = {"refine": Scope.REFINE, "train": Scope.TRAIN, "eval": Scope.EVALUATE, "run": Scope.ALL}
 ENDPOINT = "refine.models.big={base_url: http://localhost, model: m, api_key_env: NO_SUCH_KEY}"
@@ -100,3 +104,35 @@ def test_the_models_of_these_parts_alone_are_downloaded(scope: Scope, evaluates:
     config = settings.load("smoke", [*keys, "refine.enabled=true", f"eval.enabled={evaluates}"])
     names = {name for name, _ in models_of(config, scope)}
     assert {name.removeprefix("acme/") for name in names if name.startswith("acme/")} == wanted
+
+
+@pytest.fixture
+def steps(monkeypatch: pytest.MonkeyPatch) -> Mock:
+    """Records the calls of `migrate` and `choose_settings`, which still do their work."""
+    steps = Mock()
+    steps.migrate.side_effect = migrate
+    steps.choose.side_effect = choose_settings
+    for module in ("actors.run", "raft_ray.api.command_configs"):
+        monkeypatch.setattr(f"{module}.migrate", steps.migrate)
+        monkeypatch.setattr(f"{module}.choose_settings", steps.choose)
+    monkeypatch.setattr("raft_ray.api.evaluated_models.migrate", steps.migrate)
+    return steps
+
+
+@pytest.mark.usefixtures("started")
+@pytest.mark.parametrize("command", COMMANDS)
+def test_a_command_settles_its_config_once(command: str, steps: Mock) -> None:
+    assert "error: started" in said(command, "run.auto=[learner.warmup_steps]")
+    assert [name for name, *_ in steps.mock_calls] == ["migrate", "choose"]
+
+
+@pytest.mark.usefixtures("started")
+@pytest.mark.parametrize("entry_point", ["run", "refine", "train"])
+def test_an_entry_point_settles_a_programs_config_once(entry_point: str, steps: Mock) -> None:
+    config = settings.load("smoke", ["distill.target=gold"])
+    config.run.auto = ["learner.lr"]
+
+    with pytest.raises(RaftError, match="started"):
+        getattr(run, entry_point)(config)
+    assert not config.run.auto
+    assert [name for name, *_ in steps.mock_calls] == ["migrate", "choose"]

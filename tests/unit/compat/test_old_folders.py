@@ -13,9 +13,12 @@ from typer.testing import CliRunner
 from actors.distill.checkpoint import weights_only
 from actors.distill.storage import Storage
 from actors.evaluate.results import measured_before
+from actors.run import complete_config
 from raft_ray.cli import app
 from raft_ray.cli.app import ready
 from raft_ray.compat.formats import FORMAT, write_format
+from raft_ray.config import settings
+from raft_ray.config.scope import Scope
 from raft_ray.errors import ResumeError
 from raft_ray.runs.trained import Trained
 from raft_ray.upgrade import migration
@@ -73,6 +76,13 @@ def test_a_migration_keeps_every_file_and_can_be_repeated_after_a_kill(command, 
     ready(command, name, [], True, None)
     # The gap names the part files by their times.
     assert contents(run) | {"refined/_gap.json": b""} == once | {"refined/_gap.json": b""}
+    assert migration.folder_format(run) == FORMAT
+
+
+def test_a_config_that_a_program_passes_directly_has_its_folder_migrated(workspace):
+    run = unpack(FIRST, "interrupted", workspace)
+    complete_config(settings.load(str(run), [f"run.dir={run}", "run.resume=true"]), Scope.ALL)
+
     assert migration.folder_format(run) == FORMAT
 
 
