@@ -18,10 +18,31 @@ environment, and the run's files and logs keep the reference instead of the valu
 The defaults below hold where the preset sets nothing. `raft-ray show-config auto --explain` prints a preset's values.
 Lengths are in tokens, times in seconds and memory in GiB."""
 
+COMMON_KEYS = {
+    "data.train": "The training rows: a file, a folder or a Hugging Face data set.",
+    "data.test": "The questions on which domain accuracy is measured.",
+    "data.columns.prompt": "The column with the question, if it has an unusual name.",
+    "data.columns.answer": "The column with the answer, if it has an unusual name.",
+    "model.path": "The model to fine-tune: a Hugging Face name or folder.",
+    "run.dir": "The folder for the trained model, the checkpoints and the report.",
+    "run.baselines": "Other methods to train on the same rows for comparison, such as `[sft]`.",
+    "distill.method": "The training method, such as `raft` or `sft`.",
+    "learner.lr": "The learning rate.",
+    "learner.epochs": "The number of passes over the training rows.",
+    "learner.global_batch_size": "The number of rows per step.",
+    "learner.lora.rank": "The rank of a LoRA adapter; 0 trains all weights.",
+}
+"""The keys that open the page, each with a summary."""
+
 
 def configuration_page() -> str:
-    """Returns the page as Markdown, with a table for each section."""
-    lines = [_INTRODUCTION]
+    """Returns the page as Markdown, with a table of the common keys and one for each section."""
+    lines = [_INTRODUCTION, "", "## Keys that most users need", ""]
+    lines += ["The preset [`auto`](auto.md) chooses the `learner` keys in this table unless you set them.", ""]
+    lines += ["| key | meaning |", "|---|---|"]
+    for key, summary in COMMON_KEYS.items():
+        section = key.partition(".")[0]
+        lines.append(f"| [`{key}`](#{section}) | {summary} |")
     defaults = settings.flatten(Config(model=ModelConfig(dtype=Dtype.auto)))
     for section, keys in groupby(defaults, key=lambda key: key.partition(".")[0]):
         lines += ["", f"## {section}", "", "| key and default | meaning |", "|---|---|"]

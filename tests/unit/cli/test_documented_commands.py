@@ -12,7 +12,7 @@ import typer
 from raft_ray.checks import check_values
 from raft_ray.cli import app
 from raft_ray.config import settings
-from raft_ray.config.manual_page import configuration_page
+from raft_ray.config.manual_page import COMMON_KEYS, configuration_page
 from raft_ray.config.scope import Scope
 
 ROOT = Path(__file__).parents[3]
@@ -54,6 +54,14 @@ def test_a_config_that_is_shown_can_be_loaded(tmp_path: Path, name: str) -> None
 def test_the_documentation_shows_every_command():
     assert {command.split()[0] for command in shown()} == set(PROGRAM.commands)
     assert "doctor --gpu" in shown(["docs/*.md"])
+
+
+def test_the_page_of_keys_opens_with_common_keys_that_exist():
+    opening, reference = configuration_page().split("\n## ", 2)[1:]
+    for key in COMMON_KEYS:
+        assert f"[`{key}`]" in opening
+        assert f"**`{key}`**" in reference
+        assert not key.startswith("learner.") or key in settings.load("auto", []).run.auto
 
 
 def test_the_page_of_keys_is_current():
