@@ -1,4 +1,4 @@
-"""When a text states an answer: evaluation and stage 1 read texts by the same rules. Every case is worked by hand."""
+"""When a text states an answer: evaluation and stage 1 read texts by the same rules. Each case is a worked example."""
 
 from __future__ import annotations
 
