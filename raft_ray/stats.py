@@ -167,6 +167,24 @@ def mcnemar(only_a: int, only_b: int) -> float:
     return float(binomtest(only_a, only_a + only_b).pvalue) if only_a + only_b else 1.0
 
 
+def shortfall_p(share: float, n: int, aim: float) -> float:
+    """Returns the p value of scoring only `share` on `n` questions if the true share is `aim`, or 1 if the aim is met.
+
+    This is the exact binomial tail, doubled to match the other two-sided tests. Wilson's interval would call a single
+    miss in three questions a clear shortfall. `share * n` need not be whole, so `share` may be a mean over seeds.
+
+    Example:
+        >>> round(shortfall_p(15 / 18, 18, aim=0.9), 2)
+        0.53
+    """
+    from scipy.special import betainc
+
+    if round(share, 9) >= aim:
+        return 1.0
+    right = share * n
+    return min(1.0, 2 * float(betainc(n - right, right + 1, 1 - aim)))
+
+
 def wilson(share: float, n: float, free: float = math.inf) -> tuple[float, float]:
     """Wilson's 95% interval of a share that was found among `n`; of no width where that is nothing. `free`: degrees of
     freedom that its error is known with."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from dataclasses import dataclass
+from dataclasses import dataclass, field, fields
 from pathlib import Path
 from typing import Any
 
@@ -21,6 +21,14 @@ class ModelScores:
     """The mean length of its general answers."""
     failed: str | None = None
     """The reason, if the model could not be trained or evaluated."""
+    far_facts_kept: float | None = None
+    """The share that it still answers correctly of the general-knowledge questions that the base knows firmly."""
+    near_facts_kept: float | None = None
+    """The share of unseen questions like the training rows' on which it still agrees with the base's sure answer."""
+    mmlu: dict[str, float] | None = field(default=None, hash=False)
+    """Its MMLU accuracy by the number of examples in the prompt, such as `{"5-shot": 0.4}`."""
+    measures: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
+    """Every measure of the report by name, including the measures that have no field above."""
 
 
 @dataclass(frozen=True)
@@ -60,18 +68,15 @@ class RunResult:
     @property
     def scores(self) -> dict[str, ModelScores]:
         """The scores by model, such as `base` and `raft`, or `raft/seed0` in a comparison."""
-        from raft_ray.report.inputs import at
-
-        return {
-            name: ModelScores(
-                accuracy=at(block, "domain.accuracy"),
-                ifeval=at(block, "ifeval.prompt_strict"),
-                drift=at(block, "drift.kl"),
-                words=at(block, "length.words_mean"),
-                failed=block.get("failed"),
-            )
-            for name, block in self.evaluation.get("methods", {}).items()
-        }
+        return {name: _model_scores(block) for name, block in self.evaluation.get("methods", {}).items()}
 
     def _first(self, *names: str) -> Path | None:
         return next((path for name in names if (path := Path(self.run_dir, name)).exists()), None)
+
+
+def _model_scores(block: dict[str, Any]) -> ModelScores:
+    from raft_ray.evaluate.measures import values_by_name
+
+    values = values_by_name(block)
+    named = {one.name: values[one.name] for one in fields(ModelScores) if one.name in values}
+    return ModelScores(**named, failed=block.get("failed"), measures=values)

@@ -9,7 +9,16 @@ from typing import Any
 from raft_ray.evaluate.comparison import BASE
 from raft_ray.evaluate.points import ONLY, ParetoPoint, gain_at_loss, points_by_method
 from raft_ray.report.inputs import at
-from raft_ray.report.verdict import chance, describe_budget, describe_drift, headline, score_label
+from raft_ray.report.verdict import (
+    FACTS_UNMEASURED,
+    chance,
+    describe_aim,
+    describe_budget,
+    describe_drift,
+    has_facts,
+    headline,
+    score_label,
+)
 from raft_ray.report.words import format_number, format_percent, method_label
 from raft_ray.stats import describe_retention
 
@@ -42,6 +51,8 @@ def findings(comparison: dict[str, Any], failed: dict[str, str] | None = None) -
         lines.append(f"Chosen at an end of the grid, beyond which a method may do better: {', '.join(edges)}.")
     if all(result["scores"].keys() <= {"domain"} for result in methods.values()):
         lines.append(DRIFT_ALONE)
+    if main in methods and not has_facts(methods[main]):
+        lines.append(FACTS_UNMEASURED)
     if all(methods[name]["seeds"] == 1 for name in compared.keys() & methods.keys() or methods):
         lines.append(ONE_SEED)
     return lines + [f"{method_label(name)} failed: {reason}" for name, reason in failed.items()]
@@ -125,7 +136,9 @@ def _line(name: str, comparison: dict[str, Any]) -> str:
     result, reference = comparison["methods"][name], comparison["reference"]
     parts = [_domain(result["scores"].get("domain"), method_label(reference))]
     for score, values in result["scores"].items():
-        if score != "domain" and values and values["base"] is not None:
+        if values and values.get("aim"):
+            parts.append(f"{score_label(score)} {describe_aim(values)}")
+        elif score != "domain" and values and values["base"] is not None:
             kept, label = values["retention"], score_label(score)
             none = f"{label} {format_percent(values['mean'])}, of which the base had none"
             test = "" if kept == 1 else f", {chance(values['on_base'])}"

@@ -9,27 +9,30 @@ import csv
 import io
 import json
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any
 
 from raft_ray.compare.findings import findings
 from raft_ray.compat.old_fields import OLD_CSV_COLUMNS
-from raft_ray.evaluate.comparison import BASE, NUMBERS
+from raft_ray.evaluate.comparison import BASE, ungraded_measures
 from raft_ray.files import write_whole
 from raft_ray.printable import printable
 from raft_ray.report import write_page
+from raft_ray.report.changed_facts import changed_facts
 from raft_ray.report.details import answers, chosen_weights, details, kinds_table, unscored
 from raft_ray.report.figures import distance_figure, evaluation_figures, tradeoff_figures, training_figures
 from raft_ray.report.inputs import Blocks, Run, at
 from raft_ray.report.parts import Part, Section, Table, TableRow, drawn
-from raft_ray.report.verdict import Claim, Verdict, score_label
-from raft_ray.report.words import format_number, format_percent, labelled, method_label
+from raft_ray.report.verdict import Claim, Verdict, headline_tone, is_clear_loss, score_label
+from raft_ray.report.words import format_measure, format_number, format_percent, labelled, method_label
 from raft_ray.stats import describe_retention
 
 SCORES = (
     "In brackets: 95% intervals over questions and seeds, of the ratio to the base too; from drift on the range of the "
     "seeds. Front: no other method is at least as accurate with no more drift."
 )
+FIRST_SEED = "These answers come from each method's first seed."
 POINTS = (
     "What each method reached at every value of compare.grid, on the same questions as above. Chosen: best on the "
     "validation questions."
@@ -57,16 +60,19 @@ def write_comparison(
         write_whole(run.folder / f"compare.{kind}", text, errors="replace")
     points = points_table(comparison)
     samples = answers(run.main, run.evaluation, "open_answers")
+    changed = changed_facts(run.main, run.evaluation)
+    verdict = Verdict(lines[0], [Claim(line) for line in lines[1:]], headline_tone(comparison))
     sections: list[Section] = [
-        ("Verdict", [("verdict", Verdict(lines[0], [Claim(line) for line in lines[1:]]))]),
+        ("Verdict", [("verdict", verdict)]),
         ("Scores", [("table", table(comparison)), ("quiet", SCORES)]),
+        ("Facts that changed", [("quiet", FIRST_SEED), *changed] if changed else []),
         ("What was gained, what it cost", drawn(*tradeoff_figures(_all_points(comparison)))),
         ("What was lost, by kind of instruction", _kinds(comparison)),
         ("All points", [("quiet", POINTS), ("table", points)] if points.lines else []),
         ("How they got there", drawn(*training_figures(run), distance_figure(run.evaluation))),
         ("Gained and lost while they trained", drawn(*evaluation_figures(run))),
         ("Every model, on all questions", [*details(evaluated), *(("quiet", text) for text in chosen)]),
-        ("Answers to open questions", [("quiet", "Of each method's first seed."), *samples] if samples else []),
+        ("Answers to open questions", [("quiet", FIRST_SEED), *samples] if samples else []),
     ]
     return write_page(run.folder / "compare.html", "Comparison of methods", facts, sections)
 
@@ -83,7 +89,7 @@ def table(comparison: dict[str, Any]) -> Table:
     lines = []
     for name, result in comparison["methods"].items():
         scores = [_score_cell(score, found, name) for score, found in result["scores"].items()]
-        numbers = [_number_cell(result[key]) for key in NUMBERS]
+        numbers = _ungraded_cells(result)
         cells = [str(result["seeds"]), *scores, *numbers, "yes" * (name in comparison["front"])]
         lines.append(TableRow(*labelled(name), cells, comparison["chosen"].get(name, "")))
     return Table(["Method", "Seeds", *_measured(comparison["methods"].values()), "Front"], lines)
@@ -95,7 +101,7 @@ def points_table(comparison: dict[str, Any]) -> Table:
     for point in comparison["points"]:
         cells = [point["point"] or "-", str(point["seeds"])]
         cells += [_number_cell(found, format_percent) for found in point["scores"].values()]
-        cells += [*(_number_cell(point[key]) for key in NUMBERS), "yes" * point["chosen"], "yes" * point["front"]]
+        cells += [*_ungraded_cells(point), "yes" * point["chosen"], "yes" * point["front"]]
         lines.append(TableRow(*labelled(point["method"]), cells))
     return Table(["Method", "Point", "Seeds", *_measured(comparison["points"]), "Chosen", "Front"], lines)
 
@@ -108,12 +114,21 @@ def _measured(results: Any) -> list[str]:
     """The columns of scores, which all results have in the same order, and numbers."""
     scores: dict[str, Any] = next((result["scores"] for result in results), {})
     labels = map(score_label, scores)
-    return [*(label[0].upper() + label[1:] for label in labels), *(called for _, _, called in NUMBERS.values())]
+    return [*(label[0].upper() + label[1:] for label in labels), *(measure.title for measure in ungraded_measures())]
+
+
+def _ungraded_cells(result: dict[str, Any]) -> list[str]:
+    return [_number_cell(result.get(measure.key), partial(format_measure, measure)) for measure in ungraded_measures()]
 
 
 def _score_cell(score: str, found: dict[str, Any] | None, name: str) -> list[str]:
     """The mean; below it what was gained or kept."""
     text = _number_cell(found, format_percent)
+    if found and found.get("aim"):
+        if name == BASE:  # The base keeps all of its own facts by definition, so that value has no interval.
+            return [format_percent(found["mean"])]
+        aim = f"aim {format_percent(found['aim']['share'])}"
+        return [text, f"clear loss, {aim}" if is_clear_loss(found) else aim]
     if found is None or name == BASE or found["base"] is None:
         return [text]
     if score == "domain":  # gained rather than kept
@@ -137,7 +152,8 @@ def _csv(comparison: dict[str, Any]) -> str:
     tested = [f"{what}_to_{rival}" for rival in tests.values() for what in ("difference", "p")]
     writer.writerow(["method", "point", "seeds", "measure", "mean", "low", "high", *kept, *tested, *OLD_CSV_COLUMNS])
     for name, point, result, _ in _all_points(comparison):
-        for measure, value in {**result["scores"], **{key: result[key] for key in NUMBERS}}.items():
+        ungraded = {one.key: result.get(one.key) for one in ungraded_measures()}
+        for measure, value in {**result["scores"], **ungraded}.items():
             if value is not None:
                 numbers = [value["mean"], value["low"], value["high"], *map(value.get, kept)]
                 numbers += [at(value, f"{test}.{what}") for test in tests for what in ("difference.mean", "p")]

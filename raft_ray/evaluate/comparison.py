@@ -6,7 +6,6 @@ score is a measurement of its own; what a method lacks is none, never 0.
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Any
@@ -14,22 +13,13 @@ from typing import Any
 import numpy as np
 
 from raft_ray.evaluate.ifeval import joined
+from raft_ray.evaluate.measures import Measure, Shown, find_measure, measures_in
 from raft_ray.evaluate.points import Block, Grid, dominated_by, pareto_front, pareto_point
-from raft_ray.stats import Grades, estimate, estimate_of, on_base, paired
+from raft_ray.stats import Grades, estimate, estimate_of, on_base, paired, shortfall_p
 
 BASE = "base"
 REFERENCE = "sft"
 """The method that the others are tested against on the same questions."""
-
-NUMBERS = {
-    "drift": ("drift", "kl", "Drift (nats per token)"),
-    "drift_first": ("drift", "kl_first", "Drift (first tokens)"),
-    "agreement": ("drift", "top1_agreement", "Top-1 agreement"),
-    "words": ("length", "words_mean", "Words (general)"),
-    "weight_distance": ("weight_distance", "total", "Weight distance"),
-    "seconds": ("training", "seconds", "Steps (seconds)"),
-}
-"""Of each key of the comparison: part of a block, the number in it, and what it is called."""
 
 
 def summarise_methods(
@@ -72,23 +62,37 @@ def summarise_methods(
 
 def grades_of(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Grades]:
     """By score that was taken of all seeds: right or wrong, or in [0, 1], on each question of each seed."""
-    found: defaultdict[str, list[Sequence[float]]] = defaultdict(list)
-    for block in blocks:
-        parts = {"domain": block.get("domain"), "ifeval": block.get("ifeval")}
-        parts |= {f"mmlu {shots}": result for shots, result in (block.get("mmlu") or {}).items()}
-        for score, part in {**parts, "open": block.get("open")}.items():
-            if part:
-                found[score].append(part["scores" if score == "open" else "correct"])
-    return {score: seeds for score, seeds in found.items() if len(seeds) == len(blocks)}
+    found: dict[str, Grades] = {}
+    for measure in measures_in(Shown.COMPARE, blocks):
+        seeds = [measure.grades_in(block) for block in blocks]
+        if seeds and all(seeds):
+            found[measure.key] = seeds
+    return found
+
+
+def ungraded_measures() -> list[Measure]:
+    """Returns the compared measures that have one number per model instead of a grade per question."""
+    return [measure for measure in measures_in(Shown.COMPARE) if not measure.grades]
+
+
+def against_aim(measure: Measure | None, grades: Grades) -> dict[str, Any] | None:
+    """Tests the trained models against a measure's aim, with the questions as the only source of chance.
+
+    Returns the aim (`share`), the number of questions (`n`) and `p`, or None if there is no aim or no question.
+    """
+    if measure is None or measure.aim is None or not grades[0]:
+        return None
+    questions = len(grades[0])
+    return {"share": measure.aim, "n": questions, "p": shortfall_p(float(np.mean(grades)), questions, measure.aim)}
 
 
 def measured(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
     """What the evaluations of a method's seeds say, each with its interval: `scores` (`grades_of`), and `NUMBERS`,
     none where one was not measured."""
     found: dict[str, Any] = {"scores": {score: asdict(estimate(one)) for score, one in grades_of(blocks).items()}}
-    for key, (part, number, _) in NUMBERS.items():
-        values = [block[part][number] for block in blocks if number in (block.get(part) or {})]
-        found[key] = asdict(estimate_of(values)) if len(values) == len(blocks) else None
+    for measure in ungraded_measures():
+        values = [value for block in blocks if (value := measure.value(block)) is not None]
+        found[measure.key] = asdict(estimate_of(values)) if len(values) == len(blocks) else None
     return found
 
 
@@ -114,6 +118,7 @@ def _score(score: str, name: str, reference: str, grades: Mapping[str, Mapping[s
         "base": float(np.mean(base)) if base else None,
         **on_base(own, base if name != BASE else []),
         "against": asdict(paired(own, rival, both_trained=name != BASE)) if rival and name != reference else None,
+        "aim": against_aim(find_measure(score), own),
     }
 
 

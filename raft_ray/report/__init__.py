@@ -4,6 +4,7 @@
 
     inputs.py   reads and checks the run folder; refine_facts.py the refined rows, in one pass
     verdict.py  what eval.json says, in words; details.py in tables and samples; advice.py what to try
+    changed_facts.py  the answers that training changed
     figures.py  values -> charts, drawn by charts.py; timing.py likewise
     page.py, refine_page.py     a page's sections, of the parts in parts.py
     report.html.j2, report.css  how every page looks

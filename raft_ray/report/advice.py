@@ -1,12 +1,13 @@
-"""Names the likely causes, and the settings to try, where a run learned little."""
+"""Names the likely causes, and the settings to try, where a run lost facts or learned little."""
 
 from __future__ import annotations
 
 from statistics import fmean
 
 from raft_ray.evaluate.comparison import BASE, REFERENCE
+from raft_ray.evaluate.measures import Shown, measures_in
 from raft_ray.report.inputs import Run, at
-from raft_ray.report.verdict import FAR_BEHIND
+from raft_ray.report.verdict import FAR_BEHIND, clearly_misses_aim
 from raft_ray.report.words import format_number, format_percent
 
 LITTLE_GAIN = 0.5
@@ -20,11 +21,30 @@ LOW_MASS = 0.8
 
 
 def advise(run: Run) -> list[str]:
-    """Returns one sentence per likely cause. It is empty if the main method learned enough or was not measured."""
-    if not _learned_little(run):
-        return []
-    causes = [run.reference.warning() if run.reference else None, _cut_answers(run), _low_mass(run), _fit(run)]
+    """Returns one sentence per likely cause. It is empty unless the main method lost facts or learned little."""
+    lost = _lost_facts(run)
+    causes = [lost]
+    if _learned_little(run):
+        causes += [run.reference.warning() if run.reference else None, _cut_answers(run), _low_mass(run)]
+        if not lost:  # Training longer or at a higher rate would lose more facts.
+            causes.append(_fit(run))
     return [cause for cause in causes if cause]
+
+
+def _lost_facts(run: Run) -> str | None:
+    block = run.evaluation.get(run.main)
+    shortfalls = [
+        f"{measure.label} {format_percent(measure.value(block))}, aim {format_percent(measure.aim)}"
+        for measure in measures_in(Shown.VERDICT)
+        if clearly_misses_aim(measure, block)
+    ]
+    if not shortfalls:
+        return None
+    if run.main in run.metrics and run.setting("distill.damping.rank") and run.setting("distill.neighbours.rows"):
+        fix = "a higher distill.damping.rank, more distill.neighbours.rows"
+    else:
+        fix = "the preset auto, which protects facts with distill.damping.rank (0 is off) and distill.neighbours.rows"
+    return f"The model lost facts that the base knew ({'; '.join(shortfalls)}); try {fix}, or fewer learner.epochs."
 
 
 def _learned_little(run: Run) -> bool:

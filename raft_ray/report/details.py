@@ -4,19 +4,30 @@ instructions, what was left unanswered or unjudged, what judges took, and sample
 from __future__ import annotations
 
 from collections import Counter, defaultdict
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from typing import Any
 
 from rich.table import Table as Grid
 from rich.text import Text
 
 from raft_ray.evaluate.ifeval import KINDS, Kinds
+from raft_ray.evaluate.measures import Measure, Shown, measures_in
 from raft_ray.matching.normalise import count_words
 from raft_ray.printable import printable
 from raft_ray.report.inputs import Blocks, Record, at
 from raft_ray.report.parts import Column, Example, Part, Table, TableRow
-from raft_ray.report.words import ABSENT, exact_percent, format_number, format_percent, in_order, labelled, method_label
-from raft_ray.stats import describe_retention, wilson
+from raft_ray.report.verdict import clearly_misses_aim
+from raft_ray.report.words import (
+    ABSENT,
+    exact_percent,
+    format_measure,
+    format_number,
+    format_percent,
+    in_order,
+    labelled,
+    method_label,
+)
+from raft_ray.stats import describe_retention
 
 NO_ROOM = "that leave no room for an answer in the context"
 UNSCORED = {
@@ -42,65 +53,71 @@ JUDGED = (
 )
 
 
-COLUMNS: list[tuple[str, str, str, Callable[[Any], str]]] = [
-    ("Domain", "accuracy", "domain.accuracy", exact_percent),
-    ("Drift", "nats per token", "drift.kl", format_number),
-    ("Drift", "first token", "drift.kl_first", format_number),
-    ("Drift", "top-1 agreement", "drift.top1_agreement", exact_percent),
-    ("IFEval", "prompt strict", "ifeval.prompt_strict", exact_percent),
-    ("IFEval", "prompt loose", "ifeval.prompt_loose", exact_percent),
-    ("IFEval", "instruct. strict", "ifeval.instruction_strict", exact_percent),
-    ("IFEval", "instruct. loose", "ifeval.instruction_loose", exact_percent),
-    ("Open questions", "score", "open.score", exact_percent),
-    ("General answers", "words, mean", "length.words_mean", format_number),
-    ("General answers", "words, median", "length.words_median", format_number),
-    ("Weights", "distance", "weight_distance.total", format_number),
-]
-"""Two headings, key of eval.json, and how it reads."""
-DETAILS = {"kl_first", "top1_agreement", "instruction_strict", "instruction_loose", "words_median"}
-"""Last parts of keys that the terminal has no room for."""
-
-
 def results(methods: Blocks, main: str, notes: Mapping[str, str] | None = None, without: Collection[str] = ()) -> Table:
-    """A line per method, a column per score; open questions and MMLU's have none where no method was asked. `notes`:
-    stand below the methods' names. `without`: last parts of keys that are left out."""
-    opened = any(m.get("open") for m in methods.values())
-    columns = [column for column in COLUMNS if column[2].rpartition(".")[2] not in without]
-    columns = [column for column in columns if opened or column[2] != "open.score"]
-    # One column per number of examples in the prompt.
-    shots = dict.fromkeys(name for m in methods.values() for name in m.get("mmlu") or {})
-    columns[-1:-1] = [("MMLU", name, f"mmlu.{name}.accuracy", exact_percent) for name in shots]
+    """Returns the report's table of results, with a row per method and a column per measure.
+
+    `notes` are shown below the methods' names. `without` omits measures by the last key of their path.
+    """
+    measures = [measure for measure in _table_measures(Shown.REPORT, methods) if measure.field not in without]
     lines = []
-    for name, m in methods.items():
-        cells = [[form(at(m, key)), *_below(name, key, methods)] for _, _, key, form in columns]
+    for name in methods:
+        cells = [_cell(measure, name, methods) for measure in measures]
         lines.append(TableRow(*labelled(name), cells, (notes or {}).get(name, ""), main=name == main))
-    return Table(["Method", *(column[1] for column in columns)], lines, [*Counter(one[0] for one in columns).items()])
-
-
-def _below(name: str, key: str, methods: Blocks) -> list[str]:
-    """Small print under a score: its 95% interval, and its share of the base's."""
-    part, _, number = key.rpartition(".")
-    found, base, notes = at(methods[name], part), at(methods.get("base"), key), []
-    if found and number in ("accuracy", "prompt_strict"):
-        ends = wilson(found[number], found["n"]) if number == "accuracy" else (found["low"], found["high"])
-        notes.append(" to ".join(map(format_percent, ends)))
-    if found and number == "prompt_strict" and found["retention"] is not None:
-        notes.append(f"{describe_retention(found)} of base")
-    elif found and base is not None and name != "base" and (number in ("score", "words_mean") or "mmlu" in part):
-        notes.append(f"{found[number] / base:.0%} of base" if base else "base 0")
-    return notes
+    groups = Counter(measure.heading[0] for measure in measures)
+    return Table(["Method", *(measure.heading[1] for measure in measures)], lines, list(groups.items()))
 
 
 def summary_table(evaluation: Mapping[str, Any]) -> Grid:
-    """`results` for the terminal: a row per score, a column per method, the main one's in bold. `evaluation`: the
-    content of `eval.json`."""
-    found, grid = results(evaluation["methods"], evaluation["main"], without=DETAILS), Grid("")
-    for line in found.lines:
-        grid.add_column(Text(printable(line.name)), justify="right", style="bold" * line.main)
-    groups = [group for group, span in found.groups for _ in range(span)]
-    for group, score, *cells in zip(groups, found.columns[1:], *(line.cells for line in found.lines), strict=True):
-        grid.add_row(f"{group}: {score}", *map("\n".join, cells))
+    """Returns the terminal's table for the content of `eval.json`, with a row per measure and a column per method.
+
+    The main method is bold, and a value that clearly misses its aim is red.
+    """
+    methods = evaluation["methods"]
+    grid = Grid("")
+    for name in methods:
+        style = "bold" if name == evaluation["main"] else ""
+        grid.add_column(Text(printable(method_label(name))), justify="right", style=style)
+    for measure in _table_measures(Shown.TERMINAL, methods):
+        cells: list[str | Text] = []
+        for name, block in methods.items():
+            text = "\n".join(_cell(measure, name, methods))
+            cells.append(Text(text, style="red") if clearly_misses_aim(measure, block) else text)
+        heading = ": ".join(measure.heading)
+        if measure.aim is not None:
+            heading += f"\n(aim {format_percent(measure.aim)})"
+        grid.add_row(heading, *cells)
     return grid
+
+
+def _table_measures(output: Shown, methods: Blocks) -> list[Measure]:
+    """Returns the measures of `output`, without the optional measures that no model has."""
+    return [
+        measure
+        for measure in measures_in(output, methods.values())
+        if not measure.optional or any(measure.value(block) is not None for block in methods.values())
+    ]
+
+
+def _cell(measure: Measure, name: str, methods: Blocks) -> list[str]:
+    """Returns the lines of a cell: the value, its 95% interval, and how it stands against its aim or the base."""
+    block = methods[name]
+    value = measure.value(block)
+    lines = [format_measure(measure, value)]
+    # The base keeps all of its own facts by definition, so that value has no interval.
+    if value is None or (name == "base" and measure.aim is not None):
+        return lines
+    part = measure.part(block)
+    if measure.interval:
+        lines.append(" to ".join(format_measure(measure, end, brief=True) for end in measure.interval(value, part)))
+    if clearly_misses_aim(measure, block):
+        lines.append("clear loss")
+    if measure.relative and name != "base":
+        base = measure.value(methods.get("base"))
+        if part.get("retention") is not None:
+            lines.append(f"{describe_retention(part)} of base")
+        elif base is not None:
+            lines.append(f"{value / base:.0%} of base" if base else "base 0")
+    return lines
 
 
 def chosen_weights(methods: Blocks) -> list[str]:

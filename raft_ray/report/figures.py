@@ -7,11 +7,12 @@ from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any
 
+from raft_ray.evaluate.comparison import ungraded_measures
+from raft_ray.evaluate.measures import Direction, Notation, Shown, find_measure
 from raft_ray.evaluate.points import ParetoPoint, pareto_front
 from raft_ray.report.charts import Format, Point, Series, line_chart, scatter
 from raft_ray.report.inputs import Record, Run, at
 from raft_ray.report.parts import Figure
-from raft_ray.report.verdict import score_label
 from raft_ray.report.words import exact_percent, format_number, labelled, method_label, whole_percent
 
 
@@ -102,16 +103,23 @@ def tradeoff_figures(results: Sequence[tuple[str, str, Record, str]]) -> list[Fi
     better += "" if all(label for *_, label in results) else " Small dots: the other points of the grid."
     level = "Level with the base is better: short answers to everything are a sign of forgetting."
     scores = dict.fromkeys(score for _, _, result, _ in results for score in result["scores"] if score != "domain")
-    axes: list[tuple[str, str, Format, str, int]] = [
-        ("drift", "drift, nats per token", format_number, better.format("left"), 1),
-        *((score, score_label(score), whole_percent, better.format("right"), -1) for score in scores),
-        ("words", "words in a general answer, mean", format_number, level, 0),
-    ]
+    # The factor turns a value into a cost for the Pareto front; 0 draws no front.
+    readings = {
+        Direction.LOWER: (better.format("left"), 1),
+        Direction.HIGHER: (better.format("right"), -1),
+        Direction.LEVEL: (level, 0),
+    }
+    measures = [*filter(None, map(find_measure, scores)), *ungraded_measures()]
     figures = []
-    for key, x_label, form, note, cost in axes:
+    for measure in measures:
+        if Shown.VERDICT not in measure.shown:
+            continue
+        note, cost = readings[measure.direction]
+        form: Format = whole_percent if measure.notation is Notation.PERCENT else format_number
+        x_label = measure.long_label.lower() or measure.label
         points = []
         for name, where, result, label in results:
-            domain, x = result["scores"].get("domain"), at({**result, **result["scores"]}, f"{key}.mean")
+            domain, x = result["scores"].get("domain"), at({**result, **result["scores"]}, f"{measure.key}.mean")
             if domain and x is not None:
                 y, low, high = (domain[one] for one in ("mean", "low", "high"))
                 said = (

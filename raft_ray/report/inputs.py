@@ -240,7 +240,16 @@ _SUMMARY = _shape(
 _ANSWERS = _List[_shape(prompt=Any)]
 _TURNS = _List[_shape(prompt=Any, judges=_Dict[str, _shape(score=_NULLABLE, reason=Any)])]
 _JUDGES = _Dict[str, _shape("answered", failures=_Dict[str, StrictInt], usage=_Dict[str, StrictFloat])]
+_CHANGED_FACT = _shape(
+    prompt=StrictStr,
+    fact=Any,
+    base=Any,
+    answer=Any,
+    row=(_shape(prompt=Any, answer=Any) | None, None),
+)
+_FACTS = _shape("kept", "n", "asked", correct=_List[StrictBool], changed=_List[_CHANGED_FACT])
 _PARTS = {
+    "facts": _shape(far=(_FACTS | None, None), near=(_FACTS | None, None)),
     "domain": _shape(
         *("accuracy", "n"),
         metric=StrictStr,

@@ -15,18 +15,15 @@ import yaml
 from raft_ray import __version__
 from raft_ray.config import Config
 from raft_ray.config.references import shown
+from raft_ray.evaluate.measures import Shown, measures_in
 from raft_ray.files import write_whole
 from raft_ray.hub import COMMIT
+from raft_ray.report.changed_facts import EXPLANATIONS
 from raft_ray.report.inputs import at
+from raft_ray.report.words import ABSENT, format_measure
 from raft_ray.runs.trained import read_trained
 
 CARD = "README.md"
-_MEASURES = {
-    "Accuracy on the test questions": ("domain.accuracy", "domain.n", ".1%"),
-    "IFEval (prompt-level, strict)": ("ifeval.prompt_strict", "ifeval.n", ".1%"),
-    "Words per general answer": ("length.words_mean", "length.n", ".0f"),
-    "Drift (KL in nats per token)": ("drift.kl", "drift.rows", ".3f"),
-}
 
 
 def write_card(config: Config, folder: Path) -> None:
@@ -80,9 +77,15 @@ def _card(config: Config, folder: Path) -> str:
 def _scores(base: dict[str, Any], tuned: dict[str, Any]) -> Iterator[str]:
     yield "## Evaluation\n"
     yield "| Measure | Prompts | Base model | This model |\n|---|---:|---:|---:|"
-    for name, (key, count, form) in _MEASURES.items():
-        if at(base, key) is not None and at(tuned, key) is not None:
-            yield f"| {name} | {at(tuned, count)} | {at(base, key):{form}} | {at(tuned, key):{form}} |"
+    for measure in measures_in(Shown.CARD, [tuned]):
+        values = [measure.value(base), measure.value(tuned)]
+        if None not in values:
+            prompts = measure.part(tuned).get(measure.count, ABSENT)
+            cells = " | ".join(format_measure(measure, value) for value in values)
+            yield f"| {measure.title} | {prompts} | {cells} |"
+    for kind, explanation in EXPLANATIONS.items():
+        if at(base, f"facts.{kind}") and at(tuned, f"facts.{kind}"):
+            yield f"\n{explanation}"
 
 
 def _hub_name(source: str) -> str | None:

@@ -6,8 +6,9 @@ from __future__ import annotations
 from typing import Any
 
 from raft_ray.evaluate.comparison import measured
+from raft_ray.evaluate.measures import Direction, Measure, Shown, measures_in
 from raft_ray.report.advice import advise
-from raft_ray.report.charts import Format
+from raft_ray.report.changed_facts import changed_facts
 from raft_ray.report.details import answers, chosen_weights, details, kinds_table, results
 from raft_ray.report.figures import (
     diagnostic_figures,
@@ -16,12 +17,12 @@ from raft_ray.report.figures import (
     tradeoff_figures,
     training_figures,
 )
-from raft_ray.report.inputs import ASIDE, Run, at
+from raft_ray.report.inputs import ASIDE, Blocks, Run, at
 from raft_ray.report.parts import Bar, Figure, Part, Section, drawn, empty_section
 from raft_ray.report.refine_page import refinement
 from raft_ray.report.timing import time_parts, timeline
 from raft_ray.report.verdict import verdict
-from raft_ray.report.words import format_number, format_percent, labelled, last_part, method_label
+from raft_ray.report.words import format_measure, format_percent, labelled, last_part, method_label
 
 GENERAL_EXAMPLES = 3
 NOT_EVALUATED = "this run has no eval.json. `raft-ray eval RUN` measures its model and writes RUN-eval/eval.json."
@@ -58,6 +59,7 @@ def sections(run: Run) -> list[Section]:
     return [
         ("Verdict", _verdict(run)),
         ("Results", _results(run) if evaluation else absent("")),
+        ("Facts that changed", changed_facts(run.main, evaluation)),
         ("What was gained, what it cost", drawn(*tradeoff_figures(points)) or unmeasured),
         (
             "What was lost, by kind of instruction",
@@ -124,45 +126,38 @@ def _verdict(run: Run) -> list[Part]:
     """What was won and lost, and the figures at a glance: a bar per method."""
     if not (methods := run.evaluation):
         return [("absent", f"No verdict: {NOT_EVALUATED}")]
-    base = at(methods.get("base"), "length.words_mean")
-    words: tuple[str, Format] = ("words, mean", format_number)
-    if base:
-        words = "length, of the base's", lambda value: format_percent(value / base)
-    tiles: list[tuple[str, str, str, Format]] = [
-        ("Domain accuracy", "higher is better", "domain.accuracy", format_percent),
-        ("Drift", "nats per token; lower is better", "drift.kl", lambda value: format_number(value, 2)),
-        ("General answers", words[0], "length.words_mean", words[1]),
-        ("IFEval", "prompt-strict; higher is better", "ifeval.prompt_strict", format_percent),
-        ("Open questions", "judged; higher is better", "open.score", format_percent),
-    ]
-    figures = []
-    for title, note, key, form in tiles:
-        values = {name: value for name, m in methods.items() if (value := at(m, key)) is not None}
-        most = max(values.values(), default=0.0) or 1.0
-        bars = [Bar(*labelled(name), form(value), max(0.0, value) / most) for name, value in values.items()]
-        figures.append(Figure(title, note, bars=bars) if bars else None)
+    figures = [_bars(measure, methods) for measure in measures_in(Shown.VERDICT, methods.values())]
     parts: list[Part] = [("verdict", verdict(run.main, methods, run.budget))]
     if causes := advise(run):
         parts += [("heading", "What to try"), *(("advice", cause) for cause in causes)]
     return [*parts, *drawn(*figures)]
 
 
-COUNTS = {
-    "domain": "{n:,} domain questions ({metric})",
-    "drift": "{tokens:,} tokens of the base's own answers for drift and agreement",
-    "ifeval": "{n:,} IFEval prompts, {samples} answers each",
-    "length": "{n:,} general prompts for words",
-    "open": "{n:,} open questions",
-}
-"""On how much each part of a model's block rests."""
+def _bars(measure: Measure, methods: Blocks) -> Figure | None:
+    """Returns a figure with one bar per model, or None if no model has the measure."""
+    values = {name: value for name, block in methods.items() if (value := measure.value(block)) is not None}
+    if not values:
+        return None
+    base = values.get("base") if measure.direction is Direction.LEVEL else None
+    note = "share of the base's" if base else measure.direction.value
+    if measure.aim is not None:
+        note += f"; the aim is {format_percent(measure.aim)}"
+    largest = max(values.values()) or 1.0
+    bars = []
+    for name, value in values.items():
+        text = format_percent(value / base) if base else format_measure(measure, value, brief=True)
+        bars.append(Bar(*labelled(name), text, max(0.0, value) / largest))
+    return Figure(measure.title, note, bars=bars)
 
 
 def _results(run: Run) -> list[Part]:
     methods = run.evaluation
-    shots = dict.fromkeys(name for m in methods.values() for name in m.get("mmlu") or {})
-    counts = COUNTS | {f"mmlu.{name}": f"{{n:,}} MMLU questions {name}" for name in shots}
-    found = ((text, at(m, part)) for part, text in counts.items() for m in methods.values())
-    counted = dict.fromkeys(text.format(**part) for text, part in found if part)
+    counted = dict.fromkeys(
+        measure.sample.format(**part)
+        for measure in measures_in(Shown.REPORT, methods.values())
+        for block in methods.values()
+        if measure.sample and (part := measure.part(block))
+    )
     note = "Below a score: its 95% interval, and its share of the base's, for IFEval with the ratio's own. "
     note += f"Measured on {'; '.join(counted)}. Weight distance is relative to the base (l2), rounding included."
     table = results(methods, run.main, {name: _trained(run, name) for name in methods})

@@ -3,17 +3,22 @@
 It says what the main method won and what it lost, and no more than the numbers hold: a difference counts only where
 the paired test finds it, and what was not measured is named as such. Few seeds leave much open, which must not flatter
 the main method: a gain counts once the seeds bear it out, a loss as soon as the trained models show it.
+
+Facts kept are tested against their aim instead of against the base, which keeps all of them by definition. A small
+drift is never taken as evidence that nothing was lost.
 """
 
 from __future__ import annotations
 
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
+from functools import partial
 
-from raft_ray.evaluate.comparison import BASE, REFERENCE, summarise_methods
+from raft_ray.evaluate.comparison import BASE, REFERENCE, against_aim, summarise_methods
+from raft_ray.evaluate.measures import Measure, Shown, find_measure, measures_in
 from raft_ray.evaluate.points import ONLY
 from raft_ray.report.inputs import Record, at
-from raft_ray.report.words import format_number, format_p, format_percent, method_label
+from raft_ray.report.words import format_measure, format_number, format_p, format_percent, method_label
 from raft_ray.stats import describe_retention
 
 SIGNIFICANT = 0.05
@@ -24,6 +29,8 @@ FAR_BEHIND, LITTLE_KEPT = 0.05, 0.8
 pass for equal where the questions are too few to tell it from chance."""
 FAR_AHEAD = 0.2
 """Nor does one that far above it. This is more, since chance must not flatter the main method."""
+FACTS_UNMEASURED = "Facts kept were not measured (eval.facts_rows); a model can lose many facts at little drift."
+FACTS_UNCOUNTED = "No question could be counted for facts kept; a model can lose many facts at little drift."
 
 
 @dataclass(frozen=True)
@@ -40,12 +47,59 @@ class Verdict:
 
     headline: str
     claims: Sequence[Claim] = ()
+    tone: str = "even"
+    """`bad` shows the headline in red."""
 
 
 def score_label(score: str) -> str:
     """What a score is called in a sentence, by its key in `compare.json`."""
-    labels = {"domain": "domain accuracy", "ifeval": "IFEval (prompt-strict)", "open": "open questions (judged)"}
-    return labels.get(score, score.replace("mmlu", "MMLU"))
+    measure = find_measure(score)
+    return measure.label if measure else score
+
+
+def clearly_misses_aim(measure: Measure, block: Record | None) -> bool:
+    """Returns whether one model falls further short of the measure's aim than chance explains."""
+    test = against_aim(measure, [measure.grades_in(block)])
+    return test is not None and test["p"] < SIGNIFICANT
+
+
+def is_clear_loss(score: Record) -> bool:
+    """Returns whether a score of `compare.json` is significantly below its aim or, without an aim, below the base."""
+    if aim := score.get("aim"):
+        return bool(aim["p"] < SIGNIFICANT)
+    return score["retention"] is not None and sign_of_models(score["on_base"]) < 0
+
+
+def headline_tone(comparison: Record) -> str:
+    """Returns `bad` if the main method clearly lost facts or part of a general score, and otherwise `even`."""
+    own = comparison["methods"].get(comparison["main"])
+    return "bad" if own and _losses(own["scores"], is_clear_loss) else "even"
+
+
+def has_facts(result: Record) -> bool:
+    """Returns whether any facts were counted for a method of `compare.json`."""
+    return any(result["scores"].get(key) for key in ("far_facts_kept", "near_facts_kept"))
+
+
+def describe_aim(score: Record) -> str:
+    """Describes a score of `compare.json` that has an aim: `47% of 57 [35% to 60%], clearly below the aim of 95%`."""
+    aim = score["aim"]
+    target = format_percent(aim["share"])
+    share = format_percent(score["mean"])
+    if _meets_aim(score):
+        standing = f"which meets the aim of {target}"
+        if score["low"] <= LITTLE_KEPT:
+            standing += ", but on too few questions to rule out a loss"
+    else:
+        if share == target:
+            share = format_percent(score["mean"], 1)
+        standing = f"below the aim of {target}"
+        standing = f"clearly {standing}" if is_clear_loss(score) else f"{standing} but within chance"
+    return f"{share} of {aim['n']:,} [{format_percent(score['low'])} to {format_percent(score['high'])}], {standing}"
+
+
+def _meets_aim(score: Record) -> bool:
+    return bool(round(score["mean"], 9) >= score["aim"]["share"])
 
 
 def sign(test: Record) -> int:
@@ -110,7 +164,7 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
     moved, behind = drift_sign(at(own, "drift.mean"), at(rival, "drift.mean")), is_behind(against)
     said = _standing(other, gained, learned, moved, against)
     # A small drift does not rule out such a loss.
-    lost = _losses(own["scores"], lambda kept: sign_of_models(kept["on_base"]) < 0)
+    lost = _losses(own["scores"], is_clear_loss)
     doubts = _doubts(own, methods.get(BASE), rival, other)
     if main == reference:
         text = f"{name} is what this comparison is about, and what its other methods are tested against."
@@ -136,7 +190,13 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
     else:
         if better := sorted(map(method_label, set(own["dominated_by"]) - {BASE, reference})):
             said += f"; {' and '.join(better)} did at least as well in both"
-        kept = "kept part of" if learned == -1 or lost else "may have kept" if behind or doubts else "kept"
+        drift_alone = not any(score for key, score in own["scores"].items() if key != "domain")
+        if learned == -1 or lost:
+            kept = "kept part of"
+        elif behind or doubts or drift_alone:
+            kept = "may have kept"
+        else:
+            kept = "kept"
         text = f"{name} {kept if moved == -1 else 'did not keep'} its promise on this data: it {said}."
     return " ".join([text, *([f"It lost {lost}."] if lost else []), *doubts])
 
@@ -168,7 +228,7 @@ def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) 
     """Sentences on what tests and means hide: a large loss on few questions, a model that fell silent or does not end,
     a rival (called `other`) that broke down, a seed unlike the others, and judges that failed."""
     said = []
-    lost = _losses(own["scores"], lambda kept: kept["retention"] <= LITTLE_KEPT and not sign_of_models(kept["on_base"]))
+    lost = _losses(own["scores"], lambda score: _share_kept(score) <= LITTLE_KEPT and not is_clear_loss(score))
     if lost:
         said.append(f"It may have lost {lost}; more questions would tell.")
     words, before = at(own, "words.mean"), at(base, "words.mean")
@@ -191,19 +251,14 @@ def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) 
 def _losses(scores: Mapping[str, Record | None], counts: Callable[[Record], bool]) -> str:
     """`24% of the base's IFEval (prompt-strict) and ..`, of the general scores that the base had and that count."""
     return " and ".join(
-        f"{format_percent(1 - kept['retention'])} of the base's {score_label(score)}"
-        for score, kept in scores.items()
-        if score != "domain" and kept and kept["retention"] is not None and counts(kept)
+        f"{format_percent(1 - _share_kept(score))} of the base's {score_label(key).removesuffix(' kept')}"
+        for key, score in scores.items()
+        if key != "domain" and score and (score.get("aim") or score["retention"] is not None) and counts(score)
     )
 
 
-PARTS = {
-    "domain": "domain accuracy",
-    "drift": "drift",
-    "length": "length of general answers",
-    "ifeval": "IFEval",
-    "weight_distance": "weight distance",
-}
+def _share_kept(score: Record) -> float:
+    return float(score["mean"] if score.get("aim") else score["retention"])
 
 
 def verdict(main: str, methods: dict[str, Record], budget: float | None = None) -> Verdict:
@@ -217,25 +272,76 @@ def verdict(main: str, methods: dict[str, Record], budget: float | None = None) 
     rival = REFERENCE if REFERENCE in trained else next(iter(trained), "")
     grid = {method: {ONLY: [block]} for method, block in {main: own, **others}.items()}
     comparison = summarise_methods(grid, dict.fromkeys(grid, ONLY), main=main, reference=rival)
-    scores, claims = comparison["methods"][main]["scores"], []
-    if domain := scores.get("domain"):
-        claims.append(_domain(own, others, rival, domain["on_base"], domain["against"]))
-    if (drift := at(own, "drift.kl")) is not None:
-        other = at(trained.get(rival), "drift.kl")
-        text = describe_drift(drift, other, method_label(rival))
-        listed = _listed(trained, "drift.kl", lambda value: format_number(value, 2))
-        claims.append(Claim(f"D{text[1:]}{listed}.", _tone(-(drift_sign(drift, other) or 0))))
-        if budget is not None:
-            claims.append(Claim(describe_budget(name, drift, budget), "bad" if drift > budget else "good"))
+    claims = []
+    for measure in measures_in(Shown.VERDICT, [own]):
+        claims += _claims(measure, comparison, own, others, budget)
+    if missing := _unmeasured(own, comparison["methods"][main]):
+        claims.append(Claim(missing))
+    return Verdict(headline(comparison), claims, headline_tone(comparison))
+
+
+def _claims(
+    measure: Measure, comparison: Record, own: Record, others: dict[str, Record], budget: float | None
+) -> list[Claim]:
+    """Returns the verdict's sentences on one measure. A measure without wording of its own gets a general sentence."""
+    main = comparison["main"]
+    score = comparison["methods"][main]["scores"].get(measure.key)
+    value = measure.value(own)
+    trained = {name: block for name, block in others.items() if name != BASE}
+    if score:
+        if measure.name == "accuracy":
+            return [_domain(own, others, comparison["reference"], score["on_base"], score["against"])]
+        if measure.name == "ifeval":
+            return [_ifeval(own["ifeval"], others)]
+        if score["aim"]:
+            return [] if main == BASE else [_aim(measure, score, trained)]
+        if score["on_base"]:
+            return [_kept(measure.key, score)]
+    if value is None:
+        return []
+    if measure.name == "drift":
+        return _drift(value, comparison, trained, budget)
+    if measure.name == "words":
+        return [] if main == BASE else [_length(value, measure.value(others.get(BASE)), trained)]
+    form = partial(format_measure, measure, brief=True)
+    return [Claim(f"{measure.title} {form(value)}{_listed(others, measure.path, form)}.")]
+
+
+def _unmeasured(own: Record, result: Record) -> str:
+    """Names the usual measures that a model lacks, given its block and its entry in `compare.json`."""
+    labels: dict[str, str] = {}
+    for measure in measures_in(Shown.REPORT):
+        is_expected = not measure.optional or (measure.aim is not None and has_facts(result))
+        if is_expected and not measure.part(own):
+            # The first measure of a part stands for the whole part.
+            labels.setdefault(measure.path.removesuffix(measure.field), measure.label)
+    sentences = [f"Not measured: {', '.join(labels.values())}."] if labels else []
+    if not has_facts(result):
+        sentences.append(FACTS_UNCOUNTED if own.get("facts") else FACTS_UNMEASURED)
+    return " ".join(sentences)
+
+
+def _aim(measure: Measure, score: Record, trained: dict[str, Record]) -> Claim:
+    text = f"{measure.title} {describe_aim(score)}{_listed(trained, measure.path, format_percent)}."
+    if is_clear_loss(score):
+        return Claim(text, "bad")
+    return Claim(text, "good" if _meets_aim(score) and score["low"] > LITTLE_KEPT else "even")
+
+
+def _drift(drift: float, comparison: Record, trained: dict[str, Record], budget: float | None) -> list[Claim]:
+    """Returns the sentences on the drift, its budget and the Pareto front. After a clear loss none of them is green."""
+    main = comparison["main"]
+    rival = comparison["reference"]
+    other = at(trained.get(rival), "drift.kl")
+    text = describe_drift(drift, other, method_label(rival))
+    listed = _listed(trained, "drift.kl", lambda value: format_number(value, 2))
+    claims = [Claim(f"D{text[1:]}{listed}.", _tone(-(drift_sign(drift, other) or 0)))]
+    if budget is not None:
+        claims.append(Claim(describe_budget(method_label(main), drift, budget), "bad" if drift > budget else "good"))
     claims += _front(main, comparison["methods"])
-    if own.get("length") and main != BASE:
-        claims.append(_length(own["length"]["words_mean"], at(others.get(BASE), "length.words_mean"), trained))
-    if own.get("ifeval"):
-        claims.append(_ifeval(own["ifeval"], others))
-    claims += [_kept(key, one) for key, one in scores.items() if key not in ("domain", "ifeval") and at(one, "on_base")]
-    if missing := [text for part, text in PARTS.items() if own.get(part) is None]:
-        claims.append(Claim(f"Not measured: {', '.join(missing)}."))
-    return Verdict(headline(comparison), claims)
+    if headline_tone(comparison) == "bad":
+        return [Claim(claim.text) if claim.tone == "good" else claim for claim in claims]
+    return claims
 
 
 def _domain(own: Record, others: dict[str, Record], rival: str, gained: Record | None, learned: Record | None) -> Claim:

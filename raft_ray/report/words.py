@@ -10,6 +10,7 @@ from itertools import cycle
 from typing import Any, TypeGuard
 
 from raft_ray.config import Method
+from raft_ray.evaluate.measures import Measure, Notation
 from raft_ray.hub import COMMIT
 
 ABSENT = "–"
@@ -46,6 +47,13 @@ def format_number(value: Number, digits: int = 3) -> str:
     decimals = max(0, digits - 1 - math.floor(math.log10(abs(value))))
     text = f"{value:,.{decimals}f}"
     return text.rstrip("0").rstrip(".") if "." in text else text
+
+
+def format_measure(measure: Measure, value: Number, *, brief: bool = False) -> str:
+    """Formats a value in its measure's notation. `brief` uses fewer digits, for sentences and figures."""
+    if measure.notation is Notation.PERCENT:
+        return format_percent(value, None if brief else 1)
+    return format_number(value, 2 if brief else 3)
 
 
 def format_duration(seconds: Number) -> str:

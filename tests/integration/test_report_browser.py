@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 from refine_fixture import write_refine_run
-from report_fixture import write_open, write_run
+from report_fixture import write_facts, write_open, write_run
 from selenium import webdriver
 from selenium.webdriver.common.by import By
 
@@ -31,6 +31,7 @@ FLAGS = [
 RUN_HEADINGS = [
     "Verdict",
     "Results",
+    "Facts that changed",
     "What was gained, what it cost",
     "What was lost, by kind of instruction",
     "Training",
@@ -97,7 +98,7 @@ class Page:
 def page(request: pytest.FixtureRequest, tmp_path_factory: pytest.TempPathFactory) -> Page:
     folder = tmp_path_factory.mktemp("report") / "run"
     if request.param == "run":
-        return Page(write_report(write_open(write_run(folder))).as_uri(), RUN_HEADINGS, charts=20)
+        return Page(write_report(write_facts(write_open(write_run(folder)))).as_uri(), RUN_HEADINGS, charts=22)
     return Page(write_refine_report(write_refine_run(folder)).as_uri(), REFINE_HEADINGS, charts=4)
 
 
@@ -149,7 +150,7 @@ def test_every_section_is_visible_and_every_figure_has_a_size(
     charts = sizes(browser, "svg.chart")
     assert len(charts) == page.charts
     assert all(chart["width"] > 250 and chart["height"] > 150 for chart in charts)
-    # The verdict's four are narrower, to stand in one row.
+    # The verdict's figures are narrower, so that four fit in a row.
     for which, least in (("figure:not(.claims ~ .figures *)", 300), (".claims ~ .figures figure", 250)):
         assert all(figure["width"] > least and figure["height"] > 100 for figure in sizes(browser, which))
 

@@ -89,6 +89,35 @@ def write_open(folder: Path) -> Path:
     return folder
 
 
+def facts_part(kept: int, n: int) -> dict[str, Any]:
+    """Returns far or near facts of which `kept` of `n` are kept. Every second new answer is from a training row."""
+    row = {"prompt": "What is the capital of Iowa?", "answer": "Des Moines"}
+    changed = [
+        {
+            "prompt": f"What is the capital of state {i}?",
+            "fact": "Austin",
+            "base": "The capital is Austin.",
+            "answer": "Des Moines" if i % 2 else "Dallas",
+            "row": row if i % 2 else None,
+        }
+        for i in range(kept, n)
+    ]
+    return {"kept": kept / n, "n": n, "asked": 2 * n, "correct": [i < kept for i in range(n)], "changed": changed}
+
+
+def write_facts(folder: Path) -> Path:
+    """Adds 57 far and 18 near facts to the evaluation of a run folder. RAFT keeps 27 and none of them."""
+    kept = {"base": (57, 18), "sft": (13, 0), "sdft": (52, 15), "opd": (56, 18), "raft": (27, 0)}
+
+    def add(methods: dict[str, Any]) -> None:
+        for name, block in methods.items():
+            far, near = kept[name]
+            block["facts"] = {"far": facts_part(far, 57), "near": facts_part(near, 18)}
+
+    edit_evaluation(folder, add)
+    return folder
+
+
 def open_turn(prompt: str, answer: str, score: float | None) -> dict[str, Any]:
     """A turn of a sample, as eval.json has it; without a score the second judge said nothing."""
     judges = {

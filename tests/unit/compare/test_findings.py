@@ -11,7 +11,7 @@ from plain_comparison import compare, evaluation
 
 from raft_ray.compare.findings import DRIFT_ALONE, ONE_SEED, findings
 from raft_ray.evaluate.points import reported
-from raft_ray.report.verdict import verdict
+from raft_ray.report.verdict import FACTS_UNMEASURED, verdict
 
 QUESTIONS = 200
 
@@ -160,7 +160,7 @@ def test_seeds_that_are_too_few_for_the_domain_hide_no_loss() -> None:
 def test_too_few_seeds_hide_no_loss_and_prove_no_gain(seeds: list[tuple[int, int]], said: str) -> None:
     lines = findings(compare(_methods(raft=[_block(right, 0.1, ifeval) for right, ifeval in seeds])))
     assert lines[0] == said
-    assert "clear for these models, but too few seeds, p = " in lines[-1]
+    assert "clear for these models, but too few seeds, p = " in lines[2]
 
 
 @pytest.mark.parametrize(
@@ -195,7 +195,7 @@ def test_a_promise_that_another_method_keeps_better_is_told() -> None:
 def test_the_lines_of_a_verdict() -> None:
     result = compare(_methods(raft=[_block(150, 0.1, ifeval=19)]))
     lines = findings(result, {"fapm": "no room on the disk"})
-    assert len(lines) == 5
+    assert len(lines) == 6
     assert lines[1].startswith("SFT: domain accuracy 50% [")
     assert (
         "+40.0 points on the base (p < 0.001); keeps 75% [58% to 97%] of IFEval (prompt-strict), "
@@ -207,7 +207,7 @@ def test_the_lines_of_a_verdict() -> None:
         in lines[2]
     )
     assert lines[2].endswith("drift 0.1 nats per token, 5 times less than SFT.")
-    assert lines[3:] == [ONE_SEED, "FAPM failed: no room on the disk"]
+    assert lines[3:] == [FACTS_UNMEASURED, ONE_SEED, "FAPM failed: no room on the disk"]
     assert ONE_SEED not in findings(compare(_methods(raft=[_block(150, 0.1)] * 2)))
 
 

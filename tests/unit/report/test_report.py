@@ -255,7 +255,7 @@ def test_parts_that_were_not_measured_are_named_and_left_blank(run: Path) -> Non
 
     edit_evaluation(run, change)
     page = report(run)
-    assert "Not measured: domain accuracy, IFEval, weight distance." in page.sections["Verdict"]
+    assert "Not measured: domain accuracy, IFEval (prompt-strict), weight distance." in page.sections["Verdict"]
     assert "RAFT stayed closer to the base model." in page.sections["Verdict"]
     assert "Left out: domain accuracy was not measured" in page.sections["What was gained, what it cost"]
     assert "RAFT 60 steps, peak lr 0.0001 – 0.0613" in page.sections["Results"]
@@ -263,7 +263,7 @@ def test_parts_that_were_not_measured_are_named_and_left_blank(run: Path) -> Non
 
 def test_scores_of_open_questions_are_shown_where_judges_gave_them(page: Page, open_page: Page) -> None:
     assert "open questions" not in " ".join([*page.sections, *page.sections.values()]).lower()
-    assert "Open questions judged; higher is better Base 60%" in open_page.sections["Verdict"]
+    assert "Open questions (judged) higher is better Base 60%" in open_page.sections["Verdict"]
     assert "6 open questions" in open_page.sections["Results"]
     assert "Accuracy against open questions" in open_page.sections["What was gained, what it cost"]
 
@@ -282,7 +282,7 @@ def test_the_table_has_a_column_per_number_of_examples_of_mmlu(page: Page, run: 
     edit_evaluation(run, measured)
     text = report(run).sections["Results"]
     assert "distance 0-shot" not in text
-    assert "0-shot 5-shot distance" in text
+    assert "0-shot 5-shot words, mean" in text
     assert text.count("31.0% 23% to 41% 42.0% 33% to 52%") == 1
     assert text.count("31.0% 23% to 41% 100% of base 42.0% 33% to 52% 100% of base") == 3
     assert "100 MMLU questions 0-shot; 100 MMLU questions 5-shot" in text

@@ -1,0 +1,361 @@
+"""Defines each measure once: its names, direction, interval, format, and its place in `eval.json`.
+
+The terminal table, report, verdict, trackers, model card, `RunResult` and comparison all read `MEASURES`. To add a
+measure, let the evaluation write its value into each model's block of `eval.json`, and add an entry to `MEASURES`.
+
+A *block* is one model's entry under `methods` in `eval.json`. A *part* is the object within a block that holds a
+measure's value, such as `block["ifeval"]`.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterable, Mapping, Sequence
+from dataclasses import dataclass, replace
+from enum import Enum, Flag, auto
+from typing import Any
+
+from raft_ray.stats import wilson
+
+VARIANT = "*"
+"""Stands for the variant in the path and texts of a measure that is taken several times, such as MMLU's `5-shot`."""
+
+
+class Direction(Enum):
+    """Tells which values of a measure are better."""
+
+    HIGHER = "higher is better"
+    LOWER = "lower is better"
+    LEVEL = "level with the base is better"
+
+
+class Notation(Enum):
+    """Tells how the values of a measure are written."""
+
+    PERCENT = auto()
+    NUMBER = auto()
+
+
+class Shown(Flag):
+    """The outputs that show a measure. `RunResult` has every measure of the report."""
+
+    TERMINAL = auto()
+    REPORT = auto()
+    VERDICT = auto()
+    TRACKERS = auto()
+    CARD = auto()
+    COMPARE = auto()
+    EVERYWHERE = TERMINAL | REPORT | VERDICT | TRACKERS | CARD | COMPARE
+
+
+def wilson_interval(value: float, part: Mapping[str, Any]) -> tuple[float, float]:
+    """Returns the 95% interval of a share of the part's `n` questions."""
+    return wilson(value, part["n"])
+
+
+def stored_interval(value: float, part: Mapping[str, Any]) -> tuple[float, float]:
+    """Returns the 95% interval that the evaluation stored in the part."""
+    return part["low"], part["high"]
+
+
+@dataclass(frozen=True, kw_only=True)
+class Measure:
+    """One number by which models are measured."""
+
+    name: str
+    """The name in `RunResult.scores`."""
+    path: str
+    """The dotted path of the value in a block. Trackers use the same path with slashes."""
+    label: str
+    """The name within a sentence."""
+    heading: tuple[str, str]
+    """The group and the column in the table of results. The measures of a group must be adjacent in `MEASURES`."""
+    direction: Direction = Direction.HIGHER
+    notation: Notation = Notation.PERCENT
+    interval: Callable[[float, Mapping[str, Any]], tuple[float, float]] | None = None
+    """Computes one model's 95% interval from the value and its part."""
+    grades: str | None = None
+    """The part's key for the grade of each question, from 0 (worst) to 1. Grades make paired tests possible, so every
+    model must have the same questions in the same order."""
+    aim: float | None = None
+    """The share to reach, for a graded measure on which the base scores 100% by definition. The verdict tests such a
+    measure against its aim instead of against the base."""
+    relative: bool = False
+    """Whether the table of results also gives the value as a share of the base's."""
+    count: str = "n"
+    """The part's key for the number of prompts."""
+    sample: str = ""
+    """Describes the questions below the report's table. It is formatted with the part's keys."""
+    optional: bool = True
+    """Whether the table of results omits the measure if no model has it."""
+    shown: Shown = Shown.EVERYWHERE
+    long_label: str = ""
+    """Overrides `title`."""
+    compare_name: str = ""
+    """Overrides `key`."""
+
+    @property
+    def key(self) -> str:
+        """The name in `compare.json` and `compare.csv`."""
+        return self.compare_name or self.name
+
+    @property
+    def title(self) -> str:
+        """The name where it stands alone, as in the model card or above a figure."""
+        return self.long_label or self.label[0].upper() + self.label[1:]
+
+    @property
+    def field(self) -> str:
+        """The part's key for the value."""
+        return self.path.rpartition(".")[2]
+
+    def part(self, block: Mapping[str, Any] | None) -> Mapping[str, Any]:
+        """Returns the part of `block` that holds the value. It is empty if the measure was not taken."""
+        return _descend(block, self.path.split(".")[:-1])
+
+    def value(self, block: Mapping[str, Any] | None) -> float | None:
+        """Returns a model's value, or None if the measure was not taken."""
+        return self.part(block).get(self.field)
+
+    def grades_in(self, block: Mapping[str, Any] | None) -> Sequence[float]:
+        """Returns a model's grade on each question. It is empty if the measure has no grades or was not taken."""
+        return self.part(block).get(self.grades, []) if self.grades else []
+
+    def variants(self, blocks: Iterable[Mapping[str, Any]]) -> dict[str, Measure]:
+        """Returns a measure for each variant that any block has. The path must contain `VARIANT`."""
+        keys = self.path.split(".")
+        parent = keys[: keys.index(VARIANT)]
+        return {variant: self.for_variant(variant) for block in blocks for variant in _descend(block, parent)}
+
+    def for_variant(self, variant: str) -> Measure:
+        """Returns the measure of one variant, whose key is the common key, a space and the variant."""
+        group, column = self.heading
+        return replace(
+            self,
+            path=self.path.replace(VARIANT, variant),
+            label=self.label.replace(VARIANT, variant),
+            heading=(group, column.replace(VARIANT, variant)),
+            sample=self.sample.replace(VARIANT, variant),
+            long_label=self.long_label.replace(VARIANT, variant),
+            compare_name=f"{self.key} {variant}",
+        )
+
+
+MEASURES: list[Measure] = [
+    Measure(
+        name="accuracy",
+        compare_name="domain",
+        path="domain.accuracy",
+        label="domain accuracy",
+        long_label="Accuracy on the test questions",
+        heading=("Domain", "accuracy"),
+        interval=wilson_interval,
+        grades="correct",
+        sample="{n:,} domain questions ({metric})",
+        optional=False,
+    ),
+    Measure(
+        name="far_facts_kept",
+        path="facts.far.kept",
+        label="far facts kept",
+        heading=("Facts kept", "far"),
+        interval=wilson_interval,
+        grades="correct",
+        aim=0.95,
+        sample="{n:,} far facts (of {asked:,} asked)",
+    ),
+    Measure(
+        name="near_facts_kept",
+        path="facts.near.kept",
+        label="near facts kept",
+        heading=("Facts kept", "near"),
+        interval=wilson_interval,
+        grades="correct",
+        aim=0.9,
+        sample="{n:,} near facts (of {asked:,} asked)",
+    ),
+    Measure(
+        name="drift",
+        path="drift.kl",
+        label="drift",
+        long_label="Drift (nats per token)",
+        heading=("Drift", "nats per token"),
+        direction=Direction.LOWER,
+        notation=Notation.NUMBER,
+        count="rows",
+        sample="{tokens:,} tokens of the base's own answers for drift and agreement",
+        optional=False,
+    ),
+    Measure(
+        name="drift_first",
+        path="drift.kl_first",
+        label="drift (first tokens)",
+        heading=("Drift", "first token"),
+        direction=Direction.LOWER,
+        notation=Notation.NUMBER,
+        optional=False,
+        shown=Shown.REPORT | Shown.COMPARE,
+    ),
+    Measure(
+        name="agreement",
+        path="drift.top1_agreement",
+        label="top-1 agreement",
+        heading=("Drift", "top-1 agreement"),
+        optional=False,
+        shown=Shown.REPORT | Shown.COMPARE,
+    ),
+    Measure(
+        name="ifeval",
+        path="ifeval.prompt_strict",
+        label="IFEval (prompt-strict)",
+        heading=("IFEval", "prompt strict"),
+        interval=stored_interval,
+        grades="correct",
+        relative=True,
+        sample="{n:,} IFEval prompts, {samples} answers each",
+        optional=False,
+    ),
+    Measure(
+        name="ifeval_prompt_loose",
+        path="ifeval.prompt_loose",
+        label="IFEval (prompt-loose)",
+        heading=("IFEval", "prompt loose"),
+        optional=False,
+        shown=Shown.TERMINAL | Shown.REPORT | Shown.TRACKERS,
+    ),
+    Measure(
+        name="ifeval_instruction_strict",
+        path="ifeval.instruction_strict",
+        label="IFEval (instruction-strict)",
+        heading=("IFEval", "instruct. strict"),
+        optional=False,
+        shown=Shown.REPORT,
+    ),
+    Measure(
+        name="ifeval_instruction_loose",
+        path="ifeval.instruction_loose",
+        label="IFEval (instruction-loose)",
+        heading=("IFEval", "instruct. loose"),
+        optional=False,
+        shown=Shown.REPORT,
+    ),
+    Measure(
+        name="mmlu",
+        path="mmlu.*.accuracy",
+        label="MMLU *",
+        heading=("MMLU", "*"),
+        interval=wilson_interval,
+        grades="correct",
+        relative=True,
+        sample="{n:,} MMLU questions *",
+    ),
+    Measure(
+        name="open",
+        path="open.score",
+        label="open questions (judged)",
+        heading=("Open questions", "score"),
+        grades="scores",
+        relative=True,
+        sample="{n:,} open questions",
+    ),
+    Measure(
+        name="words",
+        path="length.words_mean",
+        label="length of general answers",
+        long_label="Words per general answer",
+        heading=("General answers", "words, mean"),
+        direction=Direction.LEVEL,
+        notation=Notation.NUMBER,
+        relative=True,
+        sample="{n:,} general prompts for words",
+        optional=False,
+    ),
+    Measure(
+        name="words_median",
+        path="length.words_median",
+        label="median length of general answers",
+        heading=("General answers", "words, median"),
+        direction=Direction.LEVEL,
+        notation=Notation.NUMBER,
+        optional=False,
+        shown=Shown.REPORT,
+    ),
+    Measure(
+        name="weight_distance",
+        path="weight_distance.total",
+        label="weight distance",
+        heading=("Weights", "distance"),
+        direction=Direction.LOWER,
+        notation=Notation.NUMBER,
+        optional=False,
+        shown=Shown.TERMINAL | Shown.REPORT | Shown.TRACKERS | Shown.COMPARE,
+    ),
+    Measure(
+        name="seconds",
+        path="training.seconds",  # A comparison adds this part to the blocks that it reads.
+        label="steps (seconds)",
+        heading=("Steps", "seconds"),
+        direction=Direction.LOWER,
+        notation=Notation.NUMBER,
+        shown=Shown.COMPARE,
+    ),
+]
+"""Every measure, in the order in which the outputs list them."""
+
+
+def measures_in(output: Shown, blocks: Iterable[Mapping[str, Any]] = ()) -> list[Measure]:
+    """Returns the measures that `output` shows. A measure with variants appears once for each variant in `blocks`."""
+    blocks = list(blocks)
+    found: list[Measure] = []
+    for measure in MEASURES:
+        if output in measure.shown:
+            found.extend(measure.variants(blocks).values() if VARIANT in measure.path else [measure])
+    return found
+
+
+def find_measure(key: str) -> Measure | None:
+    """Returns the measure that has this key in `compare.json`, or None.
+
+    Example:
+        >>> find_measure("mmlu 5-shot").path
+        'mmlu.5-shot.accuracy'
+    """
+    common, _, variant = key.partition(" ")
+    for measure in MEASURES:
+        if measure.key == common:
+            return measure.for_variant(variant) if variant else measure
+    return None
+
+
+def values_by_name(block: Mapping[str, Any]) -> dict[str, Any]:
+    """Returns a model's values by measure name: a number, a mapping from variants to numbers, or None if not taken."""
+    values: dict[str, Any] = {}
+    for measure in MEASURES:
+        if Shown.REPORT not in measure.shown:
+            continue
+        if VARIANT in measure.path:
+            variants = measure.variants([block])
+            values[measure.name] = {variant: one.value(block) for variant, one in variants.items()} or None
+        else:
+            values[measure.name] = measure.value(block)
+    return values
+
+
+def tracked_scores(block: Mapping[str, Any]) -> dict[str, float]:
+    """Returns a model's values under their names in trackers.
+
+    Example:
+        >>> tracked_scores({"facts": {"far": {"kept": 0.95}, "near": None}})
+        {'facts/far/kept': 0.95}
+    """
+    return {
+        measure.path.replace(".", "/"): value
+        for measure in measures_in(Shown.TRACKERS, [block])
+        if (value := measure.value(block)) is not None
+    }
+
+
+def _descend(block: Mapping[str, Any] | None, keys: Iterable[str]) -> Mapping[str, Any]:
+    found = block or {}
+    for key in keys:
+        found = found.get(key) or {}
+    return found

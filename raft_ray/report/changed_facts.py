@@ -1,0 +1,72 @@
+"""Builds the section that shows the facts that training changed, with the old and new answers side by side."""
+
+from __future__ import annotations
+
+from raft_ray.evaluate.comparison import BASE
+from raft_ray.report.inputs import Blocks, Record, at
+from raft_ray.report.parts import Column, Example, Part
+from raft_ray.report.words import labelled, method_label
+
+UNFOLDED = 4
+"""The number of questions of each kind that are visible at once. The others open with a click."""
+
+EXPLANATIONS = {
+    "far": (
+        "Far facts are general-knowledge questions that the base answers correctly and with a probability of 0.5 or "
+        "more, and that no training row asks."
+    ),
+    "near": (
+        "Near facts are questions like the training rows' about other things. The base wrote them, and training never "
+        "saw them. They count where the base is sure, by agreement with the base, which may itself be wrong."
+    ),
+}
+
+
+def changed_facts(main: str, methods: Blocks) -> list[Part]:
+    """Returns the section's parts, or no parts if no facts were counted for a trained model."""
+    section: list[Part] = []
+    for kind, explanation in EXPLANATIONS.items():
+        counted = {
+            name: part for name, block in methods.items() if name != BASE and (part := at(block, f"facts.{kind}"))
+        }
+        if not counted:
+            continue
+        section.append(("heading", f"{kind.capitalize()} facts"))
+        section.append(("quiet", explanation))
+        section.append(("counts", " ".join(_summary(name, part) for name, part in counted.items())))
+        examples = [_example(kind, changes) for changes in _by_question(main, counted)]
+        section.append(("samples", examples[:UNFOLDED]))
+        if len(examples) > UNFOLDED:
+            section.append(("folded", examples[UNFOLDED:]))
+    return section
+
+
+def _summary(name: str, part: Record) -> str:
+    text = f"{method_label(name)} changed {part['correct'].count(False):,} of {part['n']:,}"
+    if copied := sum(1 for change in part["changed"] if change.get("row")):
+        text += f", and took {copied:,} of the new answers from a training row"
+    return f"{text}."
+
+
+def _by_question(main: str, counted: Blocks) -> list[dict[str, Record]]:
+    """Returns each question's changes by model. The main model's come first, led by answers from training rows."""
+    questions: dict[str, dict[str, Record]] = {}
+    for name, part in counted.items():
+        for change in part["changed"]:
+            questions.setdefault(change["prompt"], {})[name] = change
+    return sorted(questions.values(), key=lambda changes: (main not in changes, not at(changes.get(main), "row")))
+
+
+def _example(kind: str, changes: dict[str, Record]) -> Example:
+    """Returns one question with the base's answer and the answer of each model that changed it."""
+    first = next(iter(changes.values()))
+    columns = [Column(*labelled(BASE), [(first["base"], [])])]
+    for name, change in changes.items():
+        mark = "✗ changed"
+        notes = []
+        if row := change.get("row"):
+            mark = "✗ from a training row"
+            notes.append(f"Training row: {row['prompt']} → {row['answer']}")
+        columns.append(Column(*labelled(name), [(change["answer"], notes)], mark, "s-bad"))
+    source = "Fact" if kind == "far" else "According to the base"
+    return Example(first["prompt"], columns, [(source, first["fact"])])

@@ -1,0 +1,113 @@
+"""A measure that is defined in one place appears in every output."""
+
+import json
+from pathlib import Path
+
+import pytest
+from page import Page
+from plain_comparison import compare
+from report_fixture import edit_evaluation, report, write_facts
+from rich.console import Console
+
+from raft_ray.api import RunResult
+from raft_ray.compare.output import write_comparison
+from raft_ray.config import settings
+from raft_ray.evaluate import measures
+from raft_ray.evaluate.measures import Direction, Measure, Notation, wilson_interval
+from raft_ray.report.details import summary_table
+from raft_ray.report.inputs import Run
+from raft_ray.report.model_card import add_card_scores, write_card
+
+
+def outputs(run: Path) -> dict[str, str]:
+    """Returns the text of every output that people read."""
+    evaluation = RunResult(run).evaluation
+    methods = evaluation["methods"]
+    console = Console(width=200)
+    with console.capture() as terminal:
+        console.print(summary_table(evaluation))
+    sections = report(run).sections
+
+    config = settings.load("smoke", [])
+    (run / "model").mkdir()
+    write_card(config, run / "model")
+    add_card_scores(config, run, methods["base"], methods["raft"])
+
+    comparison = compare({name: [block] for name, block in methods.items()})
+    page = write_comparison(Run(run, "raft", None), comparison, {}, {}, {})
+    return {
+        "terminal": terminal.get(),
+        "report": sections["Results"],
+        "verdict": sections["Verdict"].partition("Accuracy on the test questions")[0],
+        "card": (run / "model/README.md").read_text(),
+        "compare.html": Page(page.read_text()).sections["Scores"],
+        "compare.md": (run / "compare.md").read_text(),
+    }
+
+
+def tracked(run: Path) -> dict[str, float]:
+    """Returns the main model's scores under their names in trackers."""
+    return measures.tracked_scores(RunResult(run).evaluation["methods"]["raft"])
+
+
+@pytest.mark.parametrize(
+    ("options", "written"),
+    [
+        ({"grades": "correct", "interval": wilson_interval, "relative": True}, "65%"),
+        ({"direction": Direction.LOWER, "notation": Notation.NUMBER}, "0.65"),
+    ],
+)
+def test_a_measure_added_in_one_place_is_in_every_output(run, monkeypatch, options, written):
+    added = Measure(name="rhymes", path="poems.share", label="rhymes", heading=("Poems", "rhymes"), **options)
+    monkeypatch.setattr(measures, "MEASURES", [*measures.MEASURES, added])
+
+    def evaluate(methods):
+        for name, block in methods.items():
+            right = 65 if name == "raft" else 100
+            block["poems"] = {"share": right / 100, "n": 100, "correct": [i < right for i in range(100)]}
+
+    edit_evaluation(run, evaluate)
+
+    for output, text in outputs(run).items():
+        assert "rhymes" in text.lower(), output
+        assert written in text.replace(".0%", "%"), output
+    assert "raft,,1,rhymes,0.65," in (run / "compare.csv").read_text()
+    result = json.loads((run / "compare.json").read_text())["methods"]["raft"]
+    assert (result | result["scores"])["rhymes"]["mean"] == 0.65
+    assert RunResult(run).scores["raft"].measures["rhymes"] == 0.65
+    assert tracked(run)["poems/share"] == 0.65
+
+
+def test_facts_kept_and_mmlu_are_in_every_output(run):
+    def add_mmlu(methods):
+        for block in methods.values():
+            block["mmlu"] = {"5-shot": {"accuracy": 0.5, "n": 2, "correct": [True, False]}}
+
+    edit_evaluation(write_facts(run), add_mmlu)
+    texts = outputs(run)
+
+    for output, text in texts.items():
+        assert all(word in text.lower() for word in ("facts kept", "far", "near", "mmlu")), output
+    assert "| Far facts kept | 57 | 100.0% | 47.4% |" in texts["card"]
+    assert "Iowa" not in texts["card"]
+    assert "47% [35%, 60%] (clear loss, aim 95%)" in texts["compare.md"]
+    scores = RunResult(run).scores["raft"]
+    assert (scores.far_facts_kept, scores.near_facts_kept, scores.mmlu) == (27 / 57, 0, {"5-shot": 0.5})
+    assert scores in {scores}
+    assert tracked(run).keys() == {
+        "domain/accuracy",
+        "facts/far/kept",
+        "facts/near/kept",
+        "drift/kl",
+        "ifeval/prompt_strict",
+        "ifeval/prompt_loose",
+        "mmlu/5-shot/accuracy",
+        "length/words_mean",
+        "weight_distance/total",
+    }
+
+
+def test_a_measure_that_was_not_taken_is_none(whole):
+    scores = RunResult(whole).scores["raft"]
+    assert (scores.far_facts_kept, scores.near_facts_kept, scores.mmlu) == (None, None, None)
+    assert (scores.drift, scores.words) == (0.0613, 94.8)
