@@ -1,4 +1,4 @@
-"""The reports of a run, each one page that needs nothing else, made from the files of the run folder.
+"""Writes a run's reports, each a self-contained HTML page, from the files of the run folder.
 
 `report.html` is about the run; `refine_report.html` about stage 1, also of a run that only refined.
 
@@ -49,8 +49,10 @@ def write_report(run_dir: Path, run: Run | None = None) -> Path:
 
 
 def write_refine_report(run_dir: Path, run: Run | None = None) -> Path:
-    """Write `run_dir/refine_report.html` alone and return its path. `run`: its content, where it has been read.
-    Raises `RaftError` as `write_report` does."""
+    """Writes only `run_dir/refine_report.html`, and returns its path.
+
+    `run` is the folder's content, if the caller has read it. Raises `RaftError` as `write_report` does.
+    """
     from raft_ray.report.inputs import read_run
     from raft_ray.report.refine_page import facts, sections, title
 
@@ -61,8 +63,10 @@ def write_refine_report(run_dir: Path, run: Run | None = None) -> Path:
 
 
 def write_page(path: Path, title: str, facts: dict[str, Any], sections: Sequence[Section]) -> Path:
-    """Write a page to `path` and return it. `facts`: shown below the title, but for those that are none or blank.
-    Sections without parts are left out."""
+    """Writes a page and returns `path`.
+
+    `facts` are shown below the title. Facts that are None or empty, and sections without parts, are omitted.
+    """
     import re
 
     from jinja2 import Environment, PackageLoader, StrictUndefined

@@ -35,7 +35,7 @@ LEFT, RIGHT, TOP, BOTTOM = 46, 12, 12, 36
 """Margins around the axes."""
 BANDS = 100
 POINTS = 300
-"""Most points of a line; a longer series is drawn as means of neighbouring steps."""
+"""The maximum number of points in a line. A longer series is drawn as means of neighbouring steps."""
 
 COLOUR, INK, QUIET, GRID, CARD, SOFT, DARK = (f"#0a0b{number:02x}" for number in range(7))
 PAINTS = {COLOUR: "c", INK: "ink", QUIET: "quiet", GRID: "grid", CARD: "card", SOFT: "soft", DARK: "inside"}
@@ -61,7 +61,7 @@ STYLE: dict[Any, Any] = {
     "xaxis.labellocation": "right",
 }
 styled = style.context(["default", STYLE])
-"""Draws alike for everyone: a user's matplotlibrc may ask for LaTeX, or for pages cut to what is on them."""
+"""Applies the chart style and ignores the user's matplotlibrc, which may ask for LaTeX or for cropped figures."""
 
 Format = Callable[[float], str]
 
@@ -76,7 +76,7 @@ class Series:
     y: Sequence[float | None]
 
     def binned(self, most: int) -> pd.Series:
-        """By x, with at most `most` points, each the mean of an equal share of neighbours; NaN where there is none."""
+        """Returns at most `most` points, indexed by x. Each is the mean of a bin, or NaN if the bin has no value."""
         y = pd.Series(np.array(self.y, float), np.array(self.x, float), name=self.label)
         size = math.ceil(len(y) / most)
         return y.where(np.isfinite(y)).groupby(np.arange(len(y)) // size).mean().set_axis(y.index[::size])
@@ -96,7 +96,7 @@ class Point:
 
 
 class Chart:
-    """A drawing under way: matplotlib's axes, and the CSS class and hover text of its artists."""
+    """A chart being drawn. It holds matplotlib's axes, and each artist's CSS class and tooltip."""
 
     def __init__(
         self, label: str, x_label: str, width: float = WIDTH, height: float = HEIGHT, left: int = LEFT
@@ -111,23 +111,25 @@ class Chart:
         self._bands = ""
 
     def tell(self, artists: Iterable[Artist] | Artist, css: str, note: str = "") -> None:
-        """Give artists a class and a text for the pointer."""
+        """Gives artists a CSS class and a tooltip."""
         for artist in [artists] if isinstance(artists, Artist) else artists:
             artist.set_gid(f"told{len(self._told)}")
             self._told[f"told{len(self._told)}"] = css, note
 
     def read(self, x: Format, y: Format) -> None:
-        """How the numbers at the axes read."""
+        """Sets the formats of the tick labels."""
 
         def tick(form: Format, value: float, _: int) -> str:
-            return f"{round(100 * value, 6):g}%" if form is whole_percent else form(value)  # It may lie at 2.5%.
+            return f"{round(100 * value, 6):g}%" if form is whole_percent else form(value)  # A tick may be 2.5%.
 
         self.axes.xaxis.set_major_formatter(partial(tick, x))
         self.axes.yaxis.set_major_formatter(partial(tick, y))
 
     def hover(self, lines: Sequence[pd.Series], form: Format) -> None:
-        """Invisible bands side by side that say to the pointer which values are there. They are no artists: a hundred
-        of those would take matplotlib longer than all else."""
+        """Adds invisible vertical bands whose tooltips list the values at that x.
+
+        They are raw SVG, because a hundred artists would take matplotlib longer than the rest of the chart.
+        """
         values = pd.concat(lines, axis=1).sort_index()
         if len(values) > BANDS:
             values = values.iloc[np.linspace(0, len(values) - 1, BANDS).round().astype(int)]
@@ -141,7 +143,7 @@ class Chart:
             self._bands += f'<g class="band"><title>{escape(note)}</title><path d="{path}" fill="none"/></g>'
 
     def markup(self) -> Markup:
-        """The drawing as text for a page: without metadata, clipping and ids of groups, which pages do not need."""
+        """Returns the chart as inline SVG, without the metadata, clip paths and group ids that a page does not need."""
 
         def group(found: re.Match[str]) -> str:
             css, note = self._told.get(found[1], ("", ""))
@@ -172,8 +174,11 @@ def line_chart(
     smooth: bool = False,
     form: Format = format_number,
 ) -> Figure | None:
-    """Lines over a shared x axis; none where no line has a value. `log`: a logarithmic axis, if all values are positive
-    and some far apart. `reference` is a dashed level."""
+    """Draws lines over a shared x axis. Returns None if no line has a value.
+
+    `log` makes the y axis logarithmic if all values are positive and span a wide range. `reference` adds a dashed
+    horizontal line.
+    """
     series = [one for one in series if any(map(usable, one.y))]
     if not series:
         return None
@@ -208,8 +213,10 @@ def line_chart(
 def scatter(
     points: Sequence[Point], *, label: str, note: str, x_label: str, form: Format, front: Sequence[Point] = ()
 ) -> Figure:
-    """Points of a number (`form`) and a share, with error bars, smaller where a point has no label; both axes start at
-    zero. `front` is a dashed line through these points."""
+    """Draws a scatter plot with error bars, where y is a share and `form` formats x.
+
+    Both axes start at zero, and unlabelled points are smaller. A dashed line joins the points of `front`.
+    """
     chart = Chart(label, x_label)
     for point in points:
         ends = [[point.y - point.low], [point.high - point.y]]
@@ -236,11 +243,11 @@ def scatter(
 
 
 PLACES = {(9, 0): "left", (-9, 0): "right", (0, 13): "center", (0, -13): "center", (8, 12): "left", (8, -12): "left"}
-"""Where a point's name may stand: its offset, and which of its sides is at the point."""
+"""The candidate positions of a point's label: the offset, and the horizontal alignment there."""
 
 
 def _name(chart: Chart, point: Point, taken: list[Bbox]) -> None:
-    """Write the name of a point where it covers nothing, or the least."""
+    """Places a point's label where it overlaps the least with the boxes in `taken`."""
     renderer = FigureCanvasAgg(chart.drawing).get_renderer()
     aside: dict[str, Any] = {"xytext": (0, 0), "textcoords": "offset points", "va": "center"}
     name = chart.axes.annotate(point.label, (point.x, point.y), weight="bold", color=COLOUR, **aside)

@@ -1,5 +1,8 @@
-"""What an evaluation says: its scores, for the page and for the terminal, other measures of the same answers, kinds of
-instructions, what was left unanswered or unjudged, what judges took, and samples of answers side by side."""
+"""Builds the tables and samples of an evaluation, for the report and the terminal.
+
+They cover scores, alternative metrics, kinds of instructions, unanswered or unjudged questions, the judges' usage, and
+sample answers side by side.
+"""
 
 from __future__ import annotations
 
@@ -38,10 +41,10 @@ UNSCORED = {
     "domain.judged.unjudged": "Domain answers that no judge could score, and count as wrong",
     "open.unjudged": "Open questions that no judge could score, and count as 0",
 }
-"""By key of a number in a block, what it counts."""
+"""The description of each count of unscored questions, by its path in a model's block."""
 _JUDGES = ("domain.judged.judges", "open.judges")
 TRUNCATED = {"domain": "Domain", "ifeval": "IFEval", "general": "General", "open": "Open"}
-"""By kind of question, what its answers are called."""
+"""The label of each kind of question in the warning about truncated answers."""
 KINDS_NOTE = (
     "IFEval's instructions that were followed strictly, and the points lost or won on the base. A kind has few of "
     "them, so a small difference may be chance; the test against the base is of whole prompts."
@@ -121,7 +124,7 @@ def _cell(measure: Measure, name: str, methods: Blocks) -> list[str]:
 
 
 def chosen_weights(methods: Blocks) -> list[str]:
-    """A sentence for each model whose weights an evaluation chose while it was trained."""
+    """Returns a sentence for each model whose weights were selected by validation during training."""
     return [
         f"{method_label(name)} has the weights of step {m['weights_of']}: {m['why']}."
         for name, m in methods.items()
@@ -130,8 +133,7 @@ def chosen_weights(methods: Blocks) -> list[str]:
 
 
 def unscored(methods: Blocks) -> list[str]:
-    """A sentence for each model that could not be evaluated, and for each kind of question that a score holds against a
-    model although nobody answered or judged it, or takes from answers without their end."""
+    """Returns warnings about failed evaluations, mixed scorer versions, and unanswered, unjudged or truncated items."""
     told = [
         f"{method_label(name)} could not be evaluated: {m['failed']}." for name, m in methods.items() if "failed" in m
     ]
@@ -160,7 +162,7 @@ def unscored(methods: Blocks) -> list[str]:
 
 
 def details(methods: Blocks) -> list[Part]:
-    """`unscored`, and tables of other measures, of categories, and of the judges' work, where there are any."""
+    """Returns the warnings of `unscored`, and any tables of alternative metrics, categories and the judges' usage."""
     parts: list[Part] = [("quiet", text) for text in unscored(methods)]
     measures = {
         name: {measure: found["accuracy"] for measure, found in (at(block, "domain.metrics") or {}).items()}
@@ -191,8 +193,7 @@ def details(methods: Blocks) -> list[Part]:
 
 
 def kinds_table(methods: Mapping[str, Kinds | None]) -> list[Part]:
-    """What was lost of following instructions: a line per kind of IFEval's, a column per method that has any, beside
-    the base's. Nothing where none were counted."""
+    """Returns IFEval's table with a row per kind of instruction and a column per method, or no parts without counts."""
     counted = {name: kinds for name, kinds in methods.items() if kinds}
     found = {kind for kinds in counted.values() for kind in kinds}
     lines = []
@@ -208,9 +209,11 @@ def kinds_table(methods: Mapping[str, Kinds | None]) -> list[Part]:
 
 
 def answers(main: str, methods: dict[str, Record], part: str, limit: int = SHOWN) -> list[Part]:
-    """The main method's first questions (or the first method's that has any), each with every method's sample; nothing
-    where no method has samples. `methods`: block by method, as eval.json has it. `part`: of a block: `answers`,
-    `general_answers` or `open_answers`."""
+    """Returns the first `limit` sample questions with every method's answer, or no parts without samples.
+
+    The questions are the main method's, or else come from the first method with samples. `methods` holds the blocks of
+    `eval.json`, and `part` is `answers`, `general_answers` or `open_answers`.
+    """
     samples = {name: found for name in in_order(methods) if (found := _by_question(methods[name].get(part) or []))}
     if not samples:
         return []
@@ -223,12 +226,12 @@ def answers(main: str, methods: dict[str, Record], part: str, limit: int = SHOWN
 
 
 def _turns(sample: Record) -> list[Record]:
-    """Of an open question's sample; another is a turn itself."""
+    """Returns the turns of an open question's sample. Any other sample is a single turn."""
     return sample.get("turns", [sample])
 
 
 def _by_question(samples: list[Record]) -> dict[tuple[str, int], Record]:
-    """By question and how many samples had the same before: of two chats the last messages may be alike."""
+    """Indexes samples by question and occurrence, since two chats may end with the same message."""
     seen: Counter[str] = Counter()
     found = {}
     for sample in samples:
@@ -239,7 +242,7 @@ def _by_question(samples: list[Record]) -> dict[tuple[str, int], Record]:
 
 
 def _column(name: str, sample: Record | None) -> Column:
-    """What a method answered, and what was thought of it."""
+    """Returns a column with one method's answer and its grade, judges' comments or length."""
     texts: list[tuple[str | None, list[str]]] = []
     if sample is None:
         return Column(*labelled(name), texts)

@@ -1,5 +1,7 @@
-"""Which figures a run has: training curves, the trade-off, weight distance. Each has a title, a line that says how to
-read it and a legend; one whose values were not recorded is left out."""
+"""Builds a run's figures: training curves, trade-offs and weight distance.
+
+Each has a title, a note on how to read it, and a legend. A figure without recorded values is omitted.
+"""
 
 from __future__ import annotations
 
@@ -17,7 +19,7 @@ from raft_ray.report.words import exact_percent, format_number, labelled, method
 
 
 def training_figures(run: Run) -> list[Figure | None]:
-    """What sets methods apart: losses, balance and response length over the steps, a line per method."""
+    """Plots the losses, their balance and the response length over the steps, with a line per method."""
     curve = partial(_curve, run.metrics, smooth=True)
     rehearsed = partial(_curve, _steps(run, lambda row: row.get("rehearsal_rows") != 0), smooth=True)
     sft = "Cross-entropy on the answers trained on, nats per token; weighted by token with distill.loss=dft or eaft."
@@ -41,7 +43,7 @@ def training_figures(run: Run) -> list[Figure | None]:
 
 
 def diagnostic_figures(run: Run) -> list[Figure | None]:
-    """Whether limits are well set: truncation, the teacher's mass, gradients and staleness over the steps."""
+    """Plots truncation, top-K mass, gradient norm and staleness, which show whether the limits are set well."""
     curve = partial(_curve, run.metrics, smooth=True)
     cut = "Share cut at rollout.max_new_tokens."
     figures = [
@@ -58,7 +60,7 @@ def diagnostic_figures(run: Run) -> list[Figure | None]:
 
 
 def evaluation_figures(run: Run) -> list[Figure | None]:
-    """What was gained and lost over the steps, by the evaluations made meanwhile, a line per method."""
+    """Plots the evaluations made during training, with a line per method."""
     curve, share = partial(_curve, run.evaluations), partial(_curve, run.evaluations, form=whole_percent)
     accuracy = "Share of the validation questions, greedy answers; step 0 is the original model."
     words = "Mean, of the original model's; level with it (dashed) is better."
@@ -72,12 +74,12 @@ def evaluation_figures(run: Run) -> list[Figure | None]:
 
 
 def _steps(run: Run, wanted: Callable[[Record], bool]) -> dict[str, list[Record]]:
-    """Each method's metrics of some steps alone: a line goes on over the others, where a null would leave a gap."""
+    """Filters each method's metrics by `wanted`, so that a line joins the remaining steps instead of showing gaps."""
     return {name: list(filter(wanted, rows)) for name, rows in run.metrics.items()}
 
 
 def _curve(methods: dict[str, list[Record]], title: str, key: str, note: str, **options: Any) -> Figure | None:
-    """A number over the steps, a line per method. `options`: of `line_chart`."""
+    """Plots one metric over the steps, with a line per method. `options` are passed to `line_chart`."""
     lines = [
         Series(*labelled(name), [row["step"] for row in rows], [at(row, key) for row in rows])
         for name, rows in methods.items()
@@ -97,8 +99,10 @@ def _mass(run: Run) -> Figure | None:
 
 
 def tradeoff_figures(results: Sequence[tuple[str, str, Record, str]]) -> list[Figure]:
-    """Domain accuracy against drift, each general score and answer length. `results`: method, its point of a grid, what
-    was `measured`, and a label; those without one are small dots."""
+    """Plots domain accuracy against each of the verdict's other measures.
+
+    Each result is (method, grid point, the output of `measured`, label). Results without a label are small dots.
+    """
     better = "Up and to the {} is better. Dashed: the front, which no other point beats in both."
     better += "" if all(label for *_, label in results) else " Small dots: the other points of the grid."
     level = "Level with the base is better: short answers to everything are a sign of forgetting."
@@ -135,7 +139,7 @@ def tradeoff_figures(results: Sequence[tuple[str, str, Record, str]]) -> list[Fi
 
 
 def distance_figure(methods: dict[str, Record]) -> Figure | None:
-    """Relative l2 distance to the base by layer, a line per method with its total; the note has what is no layer."""
+    """Plots each method's relative l2 distance to the base by layer. The note lists the weights outside the layers."""
     lines, rest = [], []
     for name, m in methods.items():
         found, label = at(m, "weight_distance.layers"), method_label(name)

@@ -1,8 +1,7 @@
-"""What a report reads: the files of a run folder, checked, as plain Python values.
+"""Reads and validates the files of a run folder for the report.
 
-Knows the schemas of docs/files.md and nothing about how they are shown. A file that is not there is `None` or
-empty (a run without refinement or evaluation is a run); a file that is there and cannot be understood is a
-`RaftError` that names the file, and the line, row or key in it.
+The schemas are in docs/files.md. A missing file gives None or an empty value, since a run need not refine or evaluate.
+A malformed file raises a `RaftError` that names the file and the line, row or key.
 """
 
 from __future__ import annotations
@@ -40,21 +39,21 @@ ASIDE = {
     "gold_rows.jsonl": "kept their gold answers, since the others did not fit",
     "quarantined.jsonl": "were quarantined, since engines died on them",
 }
-"""Files that list rows with which something else happened than with the others, and what."""
+"""The files that list skipped or specially treated rows, each with a phrase that says what happened to them."""
 Blocks = dict[str, Record]
 """By model, its part of `eval.json`."""
 
 
 @dataclass(frozen=True)
 class Trace:
-    """What a training's `trace.jsonl` says of the training set's rows, each time one was trained on a sample."""
+    """A summary of `trace.jsonl`. A sample is one use of a training row in a step."""
 
     samples: int
     rows: int
     repeats: int
     """Samples whose row had been trained on in the same epoch."""
     oldest: int | None
-    """Versions between a sample's weights and the step, at most; none where nobody sampled."""
+    """The maximum staleness of a sample in weight versions, or None if there were no rollouts."""
 
 
 @dataclass(frozen=True)
@@ -66,14 +65,14 @@ class Run:
     config: dict[str, Any] | None
     metrics: dict[str, list[Record]] = field(default_factory=dict)
     trace: Trace | None = None
-    """Of the main method; none without samples."""
+    """The main method's trace, or None if it has no samples."""
     evaluations: dict[str, list[Record]] = field(default_factory=dict)
-    """Made while a method trained, by method; those without any are left out."""
+    """The evaluations made during training, for each method that has any."""
     aside: dict[str, dict[str, int]] = field(default_factory=dict)
     """By method, how many rows each file of `ASIDE` lists; those without any are left out."""
     refined: Facts | None = None
     summary: Record = field(default_factory=dict)
-    """What stage 1 left when it finished."""
+    """The summary that stage 1 wrote when it finished."""
     gap: Record | None = None
     """The compatibility gap of the refined rows, if it was measured."""
     evaluation: dict[str, Record] = field(default_factory=dict)
@@ -98,14 +97,14 @@ class Run:
 
 
 def at(value: Any, key: str) -> Any:
-    """What stands at a dotted key of nested objects, or None where it is not there."""
+    """Returns the value at a dotted key of nested dicts, or None if it is missing."""
     for part in key.split("."):
         value = value.get(part) if isinstance(value, dict) else None
     return value
 
 
 def read_run(folder: Path) -> Run:
-    """All that the report shows of `folder`. Raises `RaftError` for a folder without a run and for a malformed file."""
+    """Reads everything that the report shows. Raises `RaftError` for a folder without a run or a malformed file."""
     if not folder.is_dir():
         raise RaftError(f"{folder}: no such run folder")
     parts, left = part_files(folder / "refined"), folder / "refined" / SUMMARY
@@ -145,12 +144,12 @@ def read_run(folder: Path) -> Run:
 
 
 def read_metrics(path: Path) -> list[Record]:
-    """A row per step, in order; none without a file."""
+    """Returns the lines of `metrics.jsonl` in order, or an empty list if the file is missing."""
     return _read(path, _Step)
 
 
 def read_trace(path: Path) -> Trace | None:
-    """None without a file. Holds 16 bytes of each sample."""
+    """Summarises `trace.jsonl`, holding 16 bytes per sample. Returns None if the file is missing or has no samples."""
     epochs, rows = array("q"), array("q")
     oldest: int | None = None
     for where, line in read_lines(path, ["step", "epoch", "row"]):
@@ -171,7 +170,7 @@ def _aside(folder: Path) -> dict[str, int]:
 
 
 def read_evaluation(path: Path) -> dict[str, Any]:
-    """What an evaluation has written to `eval.json`, its methods `in_order`. Raises `RaftError`."""
+    """Reads and validates `eval.json`, and sorts its methods for display. Raises `RaftError`."""
     anew = "remove it to measure all models anew"
     value = read_json(path, anew)
     with suppress(KeyError, TypeError, ValueError, AttributeError):  # The check names what a damaged file lacks.
@@ -185,7 +184,7 @@ def _read(path: Path, shape: type[BaseModel]) -> list[Record]:
 
 
 def _checked(shape: type[BaseModel], value: Record, where: str, fix: str = "repair or delete it") -> Record:
-    """The value. Raises `RaftError`, which names the key, unless it has the shape."""
+    """Returns `value` if it matches the schema, and otherwise raises a `RaftError` that names the key."""
     try:
         shape.model_validate(value)
     except ValidationError as error:
@@ -203,7 +202,7 @@ _WANTED = {
     "string_type": "a text",
     "too_short": "an object with an entry per method",
 }
-"""What must stand in a key, by pydantic's kinds of errors."""
+"""The description of the expected value for each of pydantic's error types."""
 
 
 class _Step(BaseModel, extra="allow"):
@@ -215,7 +214,7 @@ class _Step(BaseModel, extra="allow"):
 
 
 def _shape(*numbers: str, **others: Any) -> Any:
-    """Objects with these numbers, and others keys of any type; with a default where a key may be missing."""
+    """Builds a schema with the numeric keys `numbers`. `others` give further keys a type, or a (type, default) pair."""
     fields: dict[str, Any] = {**dict.fromkeys(numbers, StrictFloat), **others}
     return create_model("Shape", **fields)
 
@@ -235,7 +234,7 @@ _SUMMARY = _shape(
     judge_failures=_Dict[str, StrictInt],
     prompts=_Dict[str, StrictStr],
 )
-"""Of `_summary.json`, which stage 1 writes when it finishes."""
+"""The schema of `_summary.json`, which stage 1 writes when it finishes."""
 
 _ANSWERS = _List[_shape(prompt=Any)]
 _TURNS = _List[_shape(prompt=Any, judges=_Dict[str, _shape(score=_NULLABLE, reason=Any)])]
@@ -282,7 +281,7 @@ _PARTS = {
     "general_answers": _ANSWERS,
     "open_answers": _List[_shape("score", turns=_TURNS)],
 }
-"""Of `M` in docs/files.md; any of them may be null."""
+"""The schemas of the parts of a model's block (`M` in docs/files.md). Any part may be null."""
 _EVALUATION = _shape(
     main=StrictStr,
     methods=Annotated[_Dict[str, _shape(**{key: (part | None, None) for key, part in _PARTS.items()})], MinLen(1)],

@@ -1,5 +1,8 @@
-"""The sections of the run's report. One whose files are not there is a line that says so, but for open questions, kinds
-of instructions and evaluations made meanwhile, which few runs have."""
+"""Builds the sections of the run's report.
+
+A section whose files are missing says so in one line. The sections on changed facts, open questions, kinds of
+instructions and evaluations during training are omitted instead, since not every run has them.
+"""
 
 from __future__ import annotations
 
@@ -29,7 +32,7 @@ NOT_EVALUATED = "this run has no eval.json. `raft-ray eval RUN` measures its mod
 
 
 def title(run: Run) -> str:
-    """`RAFT: model on data`, or the folder's name."""
+    """Returns the page's title, such as `RAFT: model on data`. It falls back to the folder's name."""
     model, data = _given(run) or run.setting("model.path"), run.setting("data.train")
     if model is None or data is None:
         return f"{method_label(run.main)}: {run.folder.resolve().name}"
@@ -42,7 +45,7 @@ def _given(run: Run) -> str | None:
 
 
 def sections(run: Run) -> list[Section]:
-    """All that there is to show, in order; without parts where a section is left out."""
+    """Returns the report's sections in order. An omitted section has no parts."""
     evaluation = run.evaluation
 
     def absent(missing: str) -> list[Part]:
@@ -81,7 +84,7 @@ def sections(run: Run) -> list[Section]:
 
 
 def facts(run: Run) -> dict[str, Any]:
-    """What was trained on what."""
+    """Returns the entries of the page's header: the model, the data and the main settings."""
     rows, set_to = run.metrics.get(run.main, []), run.setting
     trained = run.refined.rows if run.refined is not None else run.trace.rows if run.trace else None
     given = _given(run)
@@ -123,7 +126,7 @@ def facts(run: Run) -> dict[str, Any]:
 
 
 def _verdict(run: Run) -> list[Part]:
-    """What was won and lost, and the figures at a glance: a bar per method."""
+    """Returns the verdict, the advice, and a bar chart for each of the verdict's measures."""
     if not (methods := run.evaluation):
         return [("absent", f"No verdict: {NOT_EVALUATED}")]
     figures = [_bars(measure, methods) for measure in measures_in(Shown.VERDICT, methods.values())]
@@ -165,7 +168,7 @@ def _results(run: Run) -> list[Part]:
 
 
 def _trained(run: Run, name: str) -> str:
-    """`60 steps, peak lr 0.0002` of a method that has metrics."""
+    """Returns the note below a method's name, such as `60 steps, peak lr 0.0002`."""
     rows = run.metrics.get(name)
     if not rows:
         return "untouched" if name == "base" else ""
@@ -176,7 +179,7 @@ def _trained(run: Run, name: str) -> str:
 
 
 def _training(run: Run) -> list[Part]:
-    """Curves, which rows were left out, and what trace.jsonl of the main method proves of those it trained on."""
+    """Returns the training curves, the counts of skipped rows, and a summary of the main method's `trace.jsonl`."""
     if not run.metrics:
         return empty_section("this run has no metrics.jsonl, so nothing was trained yet.")
     notes = []
@@ -200,6 +203,6 @@ def _training(run: Run) -> list[Part]:
 
 
 def _validation(run: Run) -> list[Part]:
-    """Curves of the evaluations made meanwhile, and which weights became the models."""
+    """Returns the curves of the evaluations during training, and says which step's weights were exported."""
     notes: list[Part] = [("quiet", text) for text in chosen_weights(run.trained | run.evaluation)]
     return drawn(*evaluation_figures(run)) + notes if run.evaluations else []

@@ -1,4 +1,4 @@
-"""What pages are made of: values without markup, which `report.html.j2` draws."""
+"""The building blocks of a page: plain values that `report.html.j2` renders."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ from typing import Any
 from markupsafe import Markup
 
 Part = tuple[str, Any]
-"""Its kind, and what it shows: `figures`, `table`, `samples`, `verdict` or `heading`; or the class of a paragraph and
-its text, in which backticks mark code."""
+"""A (kind, content) pair. The kind is `figures`, `table`, `samples`, `folded` (samples that open with a click),
+`verdict` or `heading`. Any other kind is the CSS class of a paragraph, in whose text backticks mark code."""
 Section = tuple[str, list[Part]]
 """Heading and parts."""
 
@@ -23,7 +23,7 @@ class Bar:
     css: str
     value: str
     share: float
-    """Of the full width."""
+    """The bar's length as a fraction of the full width."""
     note: str = ""
 
 
@@ -35,10 +35,10 @@ class Figure:
     note: str
     chart: Markup | None = None
     legend: Sequence[tuple[str, str]] = ()
-    """(name, class)"""
+    """The (name, CSS class) of each entry."""
     bars: Sequence[Bar] = ()
     css: str = ""
-    """`whole`: as wide as the page, and scrolls where that is narrow."""
+    """The CSS class. A `whole` figure spans the page, and scrolls on narrow screens."""
 
 
 @dataclass(frozen=True)
@@ -57,10 +57,10 @@ class Table:
     """A table of a report, whose first column names its rows."""
 
     columns: Sequence[str]
-    """The names' included."""
+    """The column headings, including the heading of the first column."""
     lines: Sequence[TableRow]
     groups: Sequence[tuple[str, int]] = ()
-    """Headings over so many columns each, from the second on."""
+    """The (heading, number of columns) of each column group, starting at the second column."""
 
 
 @dataclass(frozen=True)
@@ -70,7 +70,7 @@ class Column:
     name: str
     css: str
     texts: Sequence[tuple[str | None, Sequence[str]]]
-    """Each with notes below it; none at all says that there is no such sample."""
+    """The (text, notes below it) pairs. An empty sequence means that the model has no such sample."""
     mark: str = ""
     tone: str = "quiet"
 
@@ -82,17 +82,17 @@ class Example:
     prompt: str
     columns: Sequence[Column]
     gold: Sequence[tuple[str, str]] = ()
-    """(name, text)"""
+    """The (label, text) of each reference answer."""
     tags: Sequence[tuple[str, str]] = ()
-    """(text, class)"""
+    """The (text, CSS class) of each tag below the question."""
 
 
 def drawn(*figures: Figure | None) -> list[Part]:
-    """A part of the figures that are there; nothing without any."""
+    """Returns one part with the figures that are not None, or no parts if all are None."""
     found = [figure for figure in figures if figure]
     return [("figures", found)] if found else []
 
 
 def empty_section(reason: str) -> list[Part]:
-    """What a section says in which there is nothing to show."""
+    """Returns the placeholder that says why a section is empty."""
     return [("absent", f"Left out: {reason}")]

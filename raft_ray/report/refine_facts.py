@@ -1,5 +1,7 @@
-"""What the reports keep of refined rows: counts, histograms, the style of some texts and a few rows to read, from one
-pass over the files. Memory does not grow with the rows. `docs/files.md` ("A refined row") has their columns."""
+"""Collects counts, histograms, style statistics and samples of the refined rows in one pass over their files.
+
+Memory does not grow with the number of rows. `docs/files.md` ("A refined row") lists the columns.
+"""
 
 from __future__ import annotations
 
@@ -24,15 +26,15 @@ COLUMNS = ["row", "prompt", "answer", "rewrite", "similarity", "accepted", "refu
 """The columns that the reports read."""
 
 STYLED = 2_000
-"""Texts of each kind, drawn at random, whose style is measured: each takes a millisecond or more."""
+"""The number of random texts per kind whose style is measured. Each takes a millisecond or more."""
 NEAREST = 4
 """Rows kept on each side of τ."""
 SAMPLES = 4
 """Rows kept of each kind: accepted, and refused, by reason."""
 LEAST_LIKELIHOOD = -20.0
-"""Nats per token; what is less likely counts as this."""
+"""The histograms clip log-likelihoods below this value, in nats per token."""
 SEGMENT = 100
-"""Words over which variety is taken, so that texts of other lengths can be compared."""
+"""The window, in words, for the type-token ratio. A fixed window makes texts of different lengths comparable."""
 
 _SENTENCE_END = re.compile(r"(?<![.!?…])[.!?…]+[\"'”’»)\]*_`]*(?=\s|$)|[。！？।॥۔؟][”」』）]*")
 _FINISHED = re.compile(r"(?:[.!?…:;。！？।॥۔؟]|(?<!`)```)[\"'”’»」』）)\]*_`]*$")
@@ -47,7 +49,7 @@ class Histogram:
         self.bins = [0] * bins
 
     def add(self, value: float | None) -> None:
-        """Count a value; none is no value."""
+        """Counts a value, unless it is None or not finite."""
         if value is not None and math.isfinite(value):
             # Rounded, so that 0.8 falls into the bin that begins at 0.8.
             place = math.floor(round((value - self.low) / self.width, 9))
@@ -64,20 +66,23 @@ class Histogram:
 
 
 def used_range(many: Sequence[Histogram], every: int = 1) -> slice:
-    """The bins between the first and the last that any of `many` (alike in their bins) uses, in steps of `every`."""
+    """Returns the range of bins that any of the histograms uses, widened to multiples of `every`.
+
+    The histograms must have the same bins.
+    """
     used = [place for place, counts in enumerate(zip(*(one.bins for one in many), strict=True)) if any(counts)]
     return slice(used[0] // every * every, math.ceil((used[-1] + 1) / every) * every) if used else slice(0, 0)
 
 
 class Reservoir(Generic[T]):
-    """A uniform sample of at most `size` of the items offered, in their order; the same of the same items and seed."""
+    """A uniform sample of at most `size` items, in their original order. It is deterministic for a given seed."""
 
     def __init__(self, size: int, seed: int = 0) -> None:
         self._size, self._random, self._offered = size, random.Random(seed), 0
         self.items: list[T] = []
 
     def offer(self, item: T) -> None:
-        """Take the item into the sample, in place of any other once it is full, or not."""
+        """Offers an item to the sample. Once the sample is full, the item may replace a random earlier one."""
         self._offered += 1
         if len(self.items) == self._size:
             place = self._random.randrange(self._offered)
@@ -116,7 +121,8 @@ def _per(part: float, whole: float) -> float | None:
 
 
 class Facts:
-    """Counts over refined rows. `tau`: threshold of Eq. 3, around which rows are kept to read; none if unknown."""
+    """Statistics of the refined rows. Rows near `tau`, the threshold of Eq. 3, are kept as samples unless it is
+    None."""
 
     def __init__(self, tau: float | None) -> None:
         self.tau = tau
@@ -124,18 +130,18 @@ class Facts:
         self.rewritten = 0
         self.accepted = 0
         self.unwritten: Counter[str] = Counter()
-        """Rows for which no rewrite came, by reason, such as an endpoint that failed; those never asked for apart."""
+        """The number of rows whose requested rewrite never arrived, by reason, such as a failed endpoint."""
         self.refused: Counter[str] = Counter()
         """Rewritten rows that were not accepted, by reason."""
         self.sources: Counter[str] = Counter()
-        """All rows by who wrote the text that training uses."""
+        """The number of rows by the source of the answer that training uses."""
         self.rounds: Counter[int] = Counter()
         """Accepted rows by rounds of fusion."""
         self.candidates: Counter[str] = Counter()
         """`judged` and `refused` (by a guard, or by every judge) candidates."""
         self.similarity = {name: Histogram(-1, 1, bins=100) for name in ("accepted", "refused")}
         self.scores: dict[str, Histogram] = {}
-        """By judge."""
+        """The histogram of each judge's scores."""
         self._texts: dict[str, Reservoir[str]] = {kind: Reservoir(STYLED) for kind in KINDS}
         self.likelihood = {kind: Histogram(LEAST_LIKELIHOOD, 0, bins=100) for kind in KINDS}
         self._judged: Reservoir[dict[str, float | None]] = Reservoir(SAMPLE)
@@ -178,8 +184,10 @@ class Facts:
                 self._judged.offer(found)
 
     def samples(self, accepted: int, refused: int, reasons: int | None = None) -> list[Record]:
-        """Rows drawn at random: `accepted` of the accepted ones, from high to low cosine; then `refused` of each of
-        the commonest `reasons`; none means all."""
+        """Returns `accepted` random accepted rows by falling cosine, then `refused` random rows per refusal reason.
+
+        Only the `reasons` most common reasons are included, or all if it is None.
+        """
         rows = sorted(self._samples[None].items[:accepted], key=lambda row: -(row["similarity"] or 0.0))
         for reason, _ in self.refused.most_common(reasons):
             rows += self._samples[reason].items[:refused]
@@ -187,7 +195,7 @@ class Facts:
 
     @property
     def styles(self) -> dict[str, dict[str, float | None]]:
-        """By kind of text, over `STYLED` texts at most."""
+        """The style statistics of each kind of text, over at most `STYLED` texts."""
         return {kind: style(texts.items) for kind, texts in self._texts.items()}
 
     def unscored(self, judge: str) -> int:
@@ -201,7 +209,7 @@ class Facts:
 
 
 def read_facts(folder: Path, tau: float | None) -> Facts | None:
-    """The facts of `RUN/refined`, none where there are no part files. Raises `DataError` naming a broken file."""
+    """Returns the statistics of `RUN/refined`, or None without part files. Raises `DataError` for a broken file."""
     parts = part_files(folder)
     if not parts:
         return None

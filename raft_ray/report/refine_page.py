@@ -1,4 +1,4 @@
-"""The sections on stage 1, of its own report and of the run's. One whose files are not there is a line that says so."""
+"""Builds the sections on stage 1 for both reports. A section whose files are missing says so in one line."""
 
 from __future__ import annotations
 
@@ -16,7 +16,7 @@ from raft_ray.report.words import ABSENT, exact_percent, format_duration, format
 
 ACCEPTED_SAMPLES = 4
 REFUSED_SAMPLES = 8
-"""Over all reasons; each reason has one at least."""
+"""The number of refused rows to show over all reasons. Each reason gets at least one."""
 
 UNMEASURED = (
     "Not measured: refine.gap=false, or stage 1 has not finished "
@@ -37,12 +37,12 @@ LIKELIHOODS = {
 
 
 def title(run: Run) -> str:
-    """`Stage 1: data`."""
+    """Returns the page's title, such as `Stage 1: train.csv`."""
     return f"Stage 1: {last_part(run.setting('data.train') or run.folder.resolve())}"
 
 
 def facts(run: Run, refined: Facts) -> dict[str, Any]:
-    """What was refined with what."""
+    """Returns the entries of the page's header: the data, the models and the settings of stage 1."""
     return {
         "Model": run.setting("model.path"),
         "Data": run.setting("data.train"),
@@ -58,7 +58,7 @@ def facts(run: Run, refined: Facts) -> dict[str, Any]:
 
 
 def sections(run: Run, refined: Facts) -> list[Section]:
-    """Stage 1's own report."""
+    """Returns the sections of `refine_report.html`."""
     if reason := _nothing_refined(refined):
         absent, verdict = empty_section(reason), Verdict(f"{reason[0].upper()}{reason[1:]}")
     else:
@@ -80,7 +80,7 @@ def sections(run: Run, refined: Facts) -> list[Section]:
 
 
 def refinement(refined: Facts | None) -> list[Part]:
-    """The section in the run's report."""
+    """Returns the section on stage 1 in `report.html`."""
     if refined is None:
         return empty_section("this run has no refined/*.parquet (refine.enabled=false, or stage 1 has not run).")
     if reason := _nothing_refined(refined):
@@ -94,7 +94,7 @@ def refinement(refined: Facts | None) -> list[Part]:
 
 
 def _nothing_refined(facts: Facts) -> str | None:
-    """Why there is nothing to show of stage 1, none where there is."""
+    """Returns the reason why no row was rewritten, or None if any row was."""
     if facts.rewritten:
         return None
     if facts.unwritten:
@@ -123,7 +123,7 @@ def _spelled(reason: str) -> str:
 
 
 def _bar(text: str, count: int, rows: int, css: str = "s-first") -> Bar:
-    """A bar for so many of all rows."""
+    """Returns a bar that shows `count` as a share of `rows`."""
     return Bar(text, css, f"{count:,}", count / rows, whole_percent(count / rows))
 
 
@@ -159,13 +159,13 @@ def _rounds(facts: Facts) -> Figure | None:
 
 
 def _histogram(groups: Sequence[tuple[str, str, Histogram]], **others: Any) -> Figure:
-    """Counts by bin of groups (label, css, counts, alike in their bins), stacked. `others`: of `stacked_bars`."""
+    """Draws stacked histograms of (label, CSS class, counts) with equal bins. `others` are passed to `stacked_bars`."""
     used = used_range([counts for _, _, counts in groups], every=5)
     return stacked_bars([Series(name, css, one.middles[used], one.bins[used]) for name, css, one in groups], **others)
 
 
 def _similarity(facts: Facts) -> Figure | None:
-    """Histogram of cos(gold, rewrite): accepted, and refused though some of them pass τ."""
+    """Draws the histogram of cos(gold, rewrite) for accepted and refused rows. A refused row may lie above τ."""
     groups = [(name, css, facts.similarity[name]) for name, css in (("accepted", "s-good"), ("refused", "s-bad"))]
     if not any(counts.total for _, _, counts in groups):
         return None
@@ -258,7 +258,7 @@ STYLE: dict[str, tuple[str, Callable[[float | None], str]]] = {
     "variety": ("Variety", exact_percent),
     "unfinished": ("End mid-sentence", exact_percent),
 }
-"""By key of `style`: heading, and how it reads."""
+"""The column heading and format of each statistic that `style` returns."""
 
 
 def _style(facts: Facts) -> list[Part]:
@@ -297,7 +297,7 @@ def _cost(run: Run) -> list[Part]:
 
 
 def _samples(rows: list[Record]) -> list[Part]:
-    """Rows to read, before and after."""
+    """Shows each row's gold answer, rewrite and refined answer side by side."""
     found = []
     for row in rows:
         tags = [(f"row {row['row']}", "")]

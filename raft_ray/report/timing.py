@@ -1,5 +1,4 @@
-"""Where the time of training went: seconds per step by phase, as a figure and as totals; and who worked when, in lanes
-of a few steps, with how busy each role was and which one limits the run.
+"""Builds the sections on time: seconds per step by phase, a timeline of the actors, and the run's bottleneck.
 
 A learner's step is `wait`, `forward_backward`, `optimizer`, `sync`, `checkpoint`. Rollout, teacher and the loading of
 new weights (`BESIDE`) happen on other actors: while the learner waits, or hidden behind its work. With
@@ -24,26 +23,26 @@ from raft_ray.runs.spans import Span, loads, read_spans, step_starts, training_w
 
 BESIDE = ("rollout", "teacher", "load")
 PHASES = (*BESIDE, "wait", "forward_backward", "optimizer", "sync", "checkpoint")
-"""Of a step. `dispatch` is none: the pipeline actor's own milliseconds within the work of others."""
+"""The phases of a step. `dispatch` is omitted, since the pipeline actor's milliseconds overlap other phases."""
 OTHER = "other"
-"""What a step's total holds beyond its phases, but for rounding."""
+"""The name for a step's time that belongs to no phase, apart from rounding errors."""
 
 LABELS = {"load": "load weights", "forward_backward": "forward + backward"}
 COLOURS = {"generate": "rollout", "score": "teacher", "learner": "forward_backward"}
-"""The phase that has the colour of a span's `what`, or of a role, where they differ."""
+"""Maps a span's `what`, or a role, to the phase whose colour it takes, if their names differ."""
 
 SHOWN = 8
-"""Steps in the picture of who worked when."""
+"""The number of steps in the timeline."""
 LANES = 8
-"""Lanes per role in it; more actors than that are named in its note."""
+"""The maximum number of lanes per role in the timeline. Its note counts the remaining actors."""
 WIDTH, LANE = 1080, 30
-"""Its width, and a lane's height."""
+"""The width of the timeline, and the height of one lane."""
 CHARACTER = 6.5
-"""About the width of a character of its text."""
+"""The approximate width of one character in the timeline."""
 
 
 def phase(name: str) -> tuple[str, str]:
-    """What a phase, a span or a role is called, and the class that colours it."""
+    """Returns the label and CSS class of a phase, span or role."""
     same = COLOURS.get(name, name)
     return LABELS.get(name, name.replace("_", " ")), f"p-{same if same in PHASES else OTHER}"
 
@@ -55,9 +54,11 @@ def beside(run: Run, method: str) -> list[str]:
 
 
 def times(run: Run, method: str) -> tuple[pd.DataFrame, pd.DataFrame]:
-    """Seconds of each step by phase: as the method's metrics have them, and split so that they add up to the step's
-    wall time. If the phases together are longer than that, work beside the learner and the learner's waiting for it
-    are the same seconds: each phase `beside` gets its share of the wait, the rest of the wait stays `wait`."""
+    """Returns two tables of seconds by step and phase: as recorded, and adjusted to add up to the wall time.
+
+    If the recorded phases exceed the wall time, the learner's wait overlaps the work of other actors. The wait is then
+    divided among their phases in proportion, and any remainder stays `wait`.
+    """
     rows, others = run.metrics[method], beside(run, method)
     steps, seconds = [row["step"] for row in rows], [row.get("seconds") or {} for row in rows]
     recorded = pd.DataFrame(seconds, steps, [*PHASES, "total"], float).fillna(0)
@@ -74,7 +75,7 @@ def times(run: Run, method: str) -> tuple[pd.DataFrame, pd.DataFrame]:
 
 
 def time_parts(run: Run) -> list[Part]:
-    """The section: the wall time by phase, stacked, and all the time that each phase took, beside the learner too."""
+    """Returns the section "Time": the wall time by phase, and each phase's total including overlapped work."""
     found = {name: both for name in run.metrics if (both := times(run, name))[1].to_numpy().any()}
     if not found:
         return empty_section("no metrics.jsonl with `seconds` in this run.")
@@ -117,7 +118,7 @@ def time_parts(run: Run) -> list[Part]:
 
 
 def timeline(run: Run) -> list[Part]:
-    """The section. Keeps of the spans, of which a long run has millions, those in the picture and numbers."""
+    """Returns the section "Who worked when". It streams the spans, since a long run has millions of them."""
     path = run.folder / "spans.jsonl"
     if not path.exists():
         return empty_section("this run has no spans.jsonl.")
@@ -143,7 +144,7 @@ def timeline(run: Run) -> list[Part]:
 
 
 def _picture(spans: Sequence[Span], begun: Mapping[int, float], until: float) -> Figure:
-    """What everyone did during some steps. `begun`: when each one's training began; `until`: the next one's, or inf."""
+    """Draws the timeline of some steps. `begun` has their start times, and `until` the next step's start or inf."""
     last = max(begun)
     until = min(until, max(span.end for span in spans if span.role == "learner" and span.step == last))
     actors = sorted({(span.order, span.role, span.who) for span in spans if span.start < until})

@@ -25,10 +25,11 @@ SIGNIFICANT = 0.05
 SAME_DRIFT = 1.25
 """Drifts within this factor of each other are called about the same."""
 FAR_BEHIND, LITTLE_KEPT = 0.05, 0.8
-"""A domain accuracy that far below the rival's, or no more of a general score than this share of the base's, does not
-pass for equal where the questions are too few to tell it from chance."""
+"""The thresholds at which a loss is mentioned even if it is not significant: the gap in domain accuracy to the rival,
+and the share kept of the facts or of a general score."""
 FAR_AHEAD = 0.2
-"""Nor does one that far above it. This is more, since chance must not flatter the main method."""
+"""The lead in domain accuracy that is mentioned even if it is not significant. It exceeds `FAR_BEHIND`, because chance
+must not flatter the main method."""
 FACTS_UNMEASURED = "Facts kept were not measured (eval.facts_rows); a model can lose many facts at little drift."
 FACTS_UNCOUNTED = "No question could be counted for facts kept; a model can lose many facts at little drift."
 
@@ -43,7 +44,7 @@ class Claim:
 
 @dataclass(frozen=True)
 class Verdict:
-    """What a report begins with: a headline, and the sentences that bear it out."""
+    """The opening of a report: a headline and the sentences that support it."""
 
     headline: str
     claims: Sequence[Claim] = ()
@@ -109,12 +110,12 @@ def sign(test: Record) -> int:
 
 
 def sign_of_models(test: Record) -> int:
-    """`sign` for the models that were trained, whatever further seeds might give."""
+    """Returns `sign` for these particular models, ignoring the variance between seeds."""
     return sign(test if test.get("p_models") is None else {**test, "p": test["p_models"]})
 
 
 def chance(test: Record) -> str:
-    """`p = 0.02`, and of a difference that does not count, why: `within chance, p = 0.64`."""
+    """Formats a test's p value, with the reason if it is not significant: `within chance, p = 0.64`."""
     why = "clear for these models, but too few seeds, " if sign_of_models(test) else "within chance, "
     return ("" if sign(test) else why) + format_p(test["p"])
 
@@ -128,7 +129,8 @@ def drift_sign(first: float | None, second: float | None) -> int | None:
 
 
 def describe_drift(drift: float, other: float | None, name: str) -> str:
-    """`drift 0.061 nats per token, 7.3 times less than SFT`: beside the drift of another method, where there is one."""
+    """Describes a drift and compares it with `other`, if given: `drift 0.061 nats per token, 7.3 times less
+    than SFT`."""
     text, moved = f"drift {format_number(drift, 2)} nats per token", drift_sign(drift, other)
     if other is None or moved is None:
         return text
@@ -140,7 +142,7 @@ def describe_drift(drift: float, other: float | None, name: str) -> str:
 
 
 def describe_budget(name: str, drift: float, budget: float) -> str:
-    """Whether a method's drift is within its budget, both in nats per token, with the digits that show it."""
+    """Says whether a drift is within its budget, both in nats per token, with enough digits to show the difference."""
     above = drift > budget
     digits = next(count for count in range(2, 18) if (float(f"{drift:.{count}g}") > budget) == above)
     side = "above" if above else "within"
@@ -148,14 +150,16 @@ def describe_budget(name: str, drift: float, budget: float) -> str:
 
 
 def is_behind(test: Record | None) -> bool:
-    """Whether a domain accuracy is `FAR_BEHIND` another, which the `Paired` test cannot tell from chance."""
+    """Returns whether a paired test shows a deficit of at least `FAR_BEHIND` that is not significant."""
     return bool(test and round(test["difference"]["mean"], 9) <= -FAR_BEHIND and not sign_of_models(test))
 
 
 def headline(comparison: Record, *, promise: bool = False) -> str:
-    """How the main method stands beside the reference and the base, then what it lost and what is in doubt.
-    `comparison`: as `compare.json`. `promise`: also say whether it learned at least as much as the reference while
-    staying closer to the base, and without a clear loss of a general score."""
+    """Returns the headline: how the main method compares with the reference and the base, its losses, and caveats.
+
+    `comparison` is the content of `compare.json`. With `promise`, the headline also says whether the method learned at
+    least as much as the reference, with less drift and no clear loss of facts or of a general score.
+    """
     methods, main, reference = comparison["methods"], comparison["main"], comparison["reference"]
     own, rival = methods[main], methods.get(reference) if reference != main else None
     name, other = method_label(main), method_label(reference) if rival else ""
@@ -202,9 +206,12 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
 
 
 def _standing(rival: str, gained: int | None, learned: int | None, moved: int | None, test: Record | None) -> str:
-    """`learned less than SFT but stayed closer to the base model`; empty where nothing was measured. `rival`: empty
-    without one. `gained`, `learned`: the `sign` of the domain accuracy's difference to the base and to the rival;
-    `moved`: the `drift_sign` beside the rival; `test`: of the domain accuracy against the rival's."""
+    """Returns a phrase such as `learned less than SFT but stayed closer to the base model`, or "" without measures.
+
+    `rival` is the rival's label, or empty. `gained` and `learned` are the `sign` of the domain accuracy against the
+    base and the rival. `moved` is the `drift_sign` against the rival, and `test` the paired test of accuracy against
+    it.
+    """
     said = []
     if gained is not None and (gained <= 0 or not rival):
         said.append({1: "learned", 0: "did not clearly learn", -1: "got worse on"}[gained] + " the domain")
@@ -225,8 +232,11 @@ def _standing(rival: str, gained: int | None, learned: int | None, moved: int | 
 
 
 def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) -> list[str]:
-    """Sentences on what tests and means hide: a large loss on few questions, a model that fell silent or does not end,
-    a rival (called `other`) that broke down, a seed unlike the others, and judges that failed."""
+    """Returns caveats that tests and means would hide.
+
+    They cover a large loss on few questions, very short or long answers, a rival (labelled `other`) that got worse, an
+    outlying seed, and failed judges.
+    """
     said = []
     lost = _losses(own["scores"], lambda score: _share_kept(score) <= LITTLE_KEPT and not is_clear_loss(score))
     if lost:
@@ -249,7 +259,7 @@ def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) 
 
 
 def _losses(scores: Mapping[str, Record | None], counts: Callable[[Record], bool]) -> str:
-    """`24% of the base's IFEval (prompt-strict) and ..`, of the general scores that the base had and that count."""
+    """Lists the losses in the non-domain scores that `counts` selects, such as `24% of the base's MMLU 5-shot`."""
     return " and ".join(
         f"{format_percent(1 - _share_kept(score))} of the base's {score_label(key).removesuffix(' kept')}"
         for key, score in scores.items()
@@ -262,8 +272,11 @@ def _share_kept(score: Record) -> float:
 
 
 def verdict(main: str, methods: dict[str, Record], budget: float | None = None) -> Verdict:
-    """What `methods` (eval.json, in report order) says about `main`: beside SFT, or else any other trained method.
-    `budget`: the drift that its training was steered toward, nats per token."""
+    """Returns the verdict on `main`, compared with SFT or else with the first other trained method.
+
+    `methods` holds the blocks of `eval.json` in report order. `budget` is the training's drift budget in nats per
+    token.
+    """
     own, name = methods[main], method_label(main)
     if "failed" in own:
         return Verdict(f"{name} could not be evaluated: {own['failed']}.")
@@ -398,7 +411,7 @@ def _ifeval(ifeval: Record, others: dict[str, Record]) -> Claim:
 
 
 def _kept(score: str, values: Record) -> Claim:
-    """What is left of the base's MMLU or open questions."""
+    """Says how much of the base's score the model retains, for example on MMLU."""
     label, test = score_label(score), values["on_base"]
     if values["retention"] is None:
         return Claim(f"The base scored nothing on {label}.")
@@ -410,7 +423,7 @@ def _tone(won: float) -> str:
 
 
 def _listed(methods: dict[str, Record], key: str, text: Callable[[float], str]) -> str:
-    """` (base 16%, SFT 39%)` for the methods that have the value, or nothing."""
+    """Lists the methods' values at `key`, as in ` (base 16%, SFT 39%)`. It is empty if no method has a value."""
     values = [(method_label(name) if name != BASE else name, at(method, key)) for name, method in methods.items()]
     inside = ", ".join(f"{name} {text(value)}" for name, value in values if value is not None)
     return f" ({inside})" if inside else ""

@@ -1,4 +1,4 @@
-"""How numbers read in the report: percentages, losses, durations."""
+"""Formats numbers for the report, and gives methods their labels, colours and order."""
 
 from __future__ import annotations
 
@@ -24,7 +24,7 @@ def usable(value: Number) -> TypeGuard[float]:
 
 
 def format_percent(value: Number, digits: int | None = None) -> str:
-    """A share in [0, 1] as a percentage; without `digits` whole from 10% on, one decimal below."""
+    """Formats a share as a percentage. By default it has one decimal below 10%, and no decimals otherwise."""
     if not usable(value):
         return _odd(value)
     if digits is None:
@@ -37,7 +37,7 @@ exact_percent = partial(format_percent, digits=1)
 
 
 def format_number(value: Number, digits: int = 3) -> str:
-    """Three significant digits without an exponent where it can be read so: `0.0613`, `12.4`, `1,240`, `2e-05`."""
+    """Formats a number to `digits` significant digits, with an exponent only if tiny: `0.0613`, `1,240`, `2e-05`."""
     if not usable(value):
         return _odd(value)
     if value == 0:
@@ -57,7 +57,7 @@ def format_measure(measure: Measure, value: Number, *, brief: bool = False) -> s
 
 
 def format_duration(seconds: Number) -> str:
-    """`0.24 s`, `38 s`, `4 min 05 s`, `2 h 10 min`."""
+    """Formats seconds as `0.24 s`, `38 s`, `4 min 05 s` or `2 h 10 min`."""
     if not usable(seconds):
         return _odd(seconds)
     if seconds < 10:
@@ -71,7 +71,7 @@ def format_duration(seconds: Number) -> str:
 
 
 def format_p(p: float) -> str:
-    """`p < 0.001`, `p = 0.62`."""
+    """Formats a p value as `p < 0.001` or `p = 0.62`."""
     return "p < 0.001" if p < 0.001 else f"p = {p:.2g}"
 
 
@@ -82,28 +82,30 @@ METHODS = {
     "wise": "WiSE-FT",
     **{method.value: method.spec.label for method in Method},
 }
-"""What the usual methods are called, from plain to involved."""
+"""The labels of the built-in methods, from the simplest to the most complex."""
 
 
 def method_label(name: str) -> str:
-    """How a method is called in the report; one that is not usual by its own name."""
+    """Returns a built-in method's label, or any other name unchanged."""
     return METHODS.get(name, name)
 
 
 def labelled(name: str) -> tuple[str, str]:
-    """`method_label` and the class that colours the method, with which a line of a table, a bar or a curve begins.
-    A model such as `sft/seed1` has its method's; the colours of names that are not usual are chosen by `coloured`."""
+    """Returns a method's label and CSS class, which are the first two fields of a table row, bar or curve.
+
+    A model such as `sft/seed1` takes its method's class. Custom names get a placeholder that `coloured` replaces.
+    """
     method = name.partition("/")[0]
     has_colour = method in METHODS and method in ("base", *COLOURS)
     return method_label(name), f"m-{method}" if has_colour else f"m-own{ascii(method).encode().hex()}"
 
 
 COLOURS = ("other1", "other2", "other3", "wise", "opd", "sdft", "fapm", "raft", "sft")
-"""Those of `report.css` that a method may have."""
+"""The colours that `report.css` defines for methods."""
 
 
 def coloured(page: str) -> str:
-    """The page with a colour for each method that is not usual: one that no other has, as long as there are any."""
+    """Assigns each custom method in the page an unused colour. Colours repeat only when none is left."""
     classes = re.compile(r'(class="[^"]*\bm-)(\w+)')
     used = dict.fromkeys(name for _, name in classes.findall(page))
     free = [colour for colour in COLOURS if colour not in used]
@@ -112,14 +114,16 @@ def coloured(page: str) -> str:
 
 
 def in_order(methods: Iterable[str]) -> list[str]:
-    """Method names as every table and figure lists them: the usual ones in order, others by name before `raft`."""
+    """Sorts method names for display: built-in methods as in `METHODS`, and others alphabetically before `raft`."""
     places = {name: place for place, name in enumerate(METHODS)}
     return sorted(methods, key=lambda name: (places.get(name, places["raft"] - 0.5), name))
 
 
 def last_part(value: Any) -> str:
-    """The last part of a path, or of each of several; names such as `domain:chemistry` or `owner/model` as they are,
-    without their commit."""
+    """Shortens a path, or each path in a list, to its last component.
+
+    Names such as `domain:chemistry` or `owner/model` lose only their commit.
+    """
     if isinstance(value, list):
         return ", ".join(map(last_part, value))
     text = COMMIT.sub("", str(value))
