@@ -1,13 +1,13 @@
-"""All intervals and tests: of numbers per row, and of methods with one or several seeds on the same questions.
+"""Confidence intervals and significance tests, for per-row numbers and for methods trained with one or more seeds.
 
-A method's answers are a list of grades (0 or 1, or any score in [0, 1]) for each seed, on the same questions in the
-same order. Where a question was answered several times, its score is the mean over these samples: the question is what
-is drawn. Questions differ in difficulty and training runs in luck, so both add to a mean's error, and Student's t takes
-into account how little two or three seeds tell of theirs. (One seed tells nothing of it: its intervals are of questions
-alone.) In simulations tests call equal methods different in about 6% of cases at most, also against one model without
-seeds, such as the base. Where the seeds of one method scatter far more than those of the other it is up to 12% with two
-seeds, and 8% with three. Against the base two seeds miss three in ten differences of 25 points where training moves
-accuracy by 2; three seeds miss none.
+A method has one list of grades (0 or 1, or any score in [0, 1]) per seed, on the same questions in the same order. The
+question is the sampling unit, so a question that was answered several times gets the mean of its samples. Both
+questions and seeds add to a mean's standard error, and Student's t accounts for how poorly two or three seeds estimate
+their variance. With one seed, intervals cover only the variance between questions.
+
+In simulations the false positive rate is at most about 6%, also against a model without seeds, such as the base. If one
+method's seeds vary far more than the other's, it is up to 12% with two seeds and 8% with three. If accuracy varies by 2
+points between seeds, two seeds miss three in ten differences of 25 points to the base, and three seeds miss none.
 
 Shapes: S seeds, Q questions.
 """
@@ -35,7 +35,7 @@ class Estimate:
     mean: float
     low: float | None
     high: float | None
-    """Ends of the interval; none where there is nothing to tell its width from."""
+    """The ends of the interval, or None if its width cannot be estimated."""
 
 
 @dataclass(frozen=True)
@@ -50,13 +50,15 @@ class Paired:
     """Questions that a alone got right in more than half of its seeds or samples; `only_b` likewise."""
     only_b: int
     p_models: float | None
-    """Of several seeds: whether these very models differ, with the questions as the only source of chance. `p` asks it
-    of the methods, which two seeds seldom settle."""
+    """The p value for these particular models, with the questions as the only source of chance; None for one seed each.
+    In contrast, `p` compares the methods, which two seeds seldom settle."""
 
 
 def estimate(grades: Grades) -> Estimate:
-    """The mean over seeds and questions with Wilson's interval, for as many independent answers as would have the same
-    error: it holds near 0 and 1, too. Raises `ValueError` for seeds with other numbers of questions, or none.
+    """Returns the mean over seeds and questions with Wilson's interval, which also holds near 0 and 1.
+
+    The interval uses the effective sample size: the number of independent answers with the same standard error. Raises
+    `ValueError` if the seeds have different numbers of questions, or no questions.
 
     Example:
         >>> found = estimate([[1] * 8 + [0] * 2])
@@ -66,7 +68,7 @@ def estimate(grades: Grades) -> Estimate:
     table_SQ = _table(grades)
     mean = float(table_SQ.mean())
     error, free = _error(table_SQ.mean(0), table_SQ.mean(1))
-    # Scores that are all alike, as those of a few questions may be, prove no more than as many right and wrong answers.
+    # A few questions may have identical scores by chance. Treat them as that many binary grades, not as zero variance.
     alike = error < 1e-9 or (np.isin(table_SQ, (0.0, 1.0)).all() and (table_SQ == table_SQ[0]).all())
     if alike:
         return Estimate(mean, *wilson(mean, table_SQ.shape[1]))
@@ -74,13 +76,14 @@ def estimate(grades: Grades) -> Estimate:
 
 
 def estimate_of(values: Sequence[float]) -> Estimate:
-    """The mean of one number per seed, such as a drift, between the least and the most of them; of one seed alone."""
+    """Returns the mean and range of one number per seed, such as the drift. A single seed has no range."""
     return Estimate(fmean(values), *((min(values), max(values)) if len(values) > 1 else (None, None)))
 
 
 def mean_of(values: Sequence[float]) -> Estimate:
-    """The mean of one or more independent numbers, such as one per row, with Student's interval; there is none of a
-    single number, nor where one is infinite.
+    """Returns the mean of independent numbers, such as one per row, with Student's interval.
+
+    There is no interval for a single number, or if a number is infinite.
 
     Example:
         >>> found = mean_of([1.0, 2.0, 3.0])
@@ -96,8 +99,10 @@ def mean_of(values: Sequence[float]) -> Estimate:
 
 
 def paired(a: Grades, b: Grades, *, both_trained: bool = False) -> Paired:
-    """Whether a is better than b on the same questions. `both_trained`: a single seed has had luck, too, as much as
-    each of the other's; the base has had none. Raises `ValueError` where the questions differ in number.
+    """Tests whether a and b differ on the same questions.
+
+    With `both_trained`, a method with one seed borrows the other's seed variance. Leave it off for the base, which has
+    no seed variance. Raises `ValueError` if the numbers of questions differ.
 
     Example:
         >>> found = paired([[1, 1, 1, 1, 1, 1, 1, 0]], [[1, 0, 0, 0, 0, 0, 0, 0]])  # one seed each, eight questions
@@ -107,7 +112,7 @@ def paired(a: Grades, b: Grades, *, both_trained: bool = False) -> Paired:
     first_SQ, second_SQ = _tables(a, b)
     wins = first_SQ.mean(0) > 0.5, second_SQ.mean(0) > 0.5
     only_a, only_b = int((wins[0] & ~wins[1]).sum()), int((wins[1] & ~wins[0]).sum())
-    # Of equal scores, one and three seeds may have means that differ in their last bit.
+    # Means of equal scores over different numbers of seeds may differ in their last bit.
     difference_Q = (first_SQ.mean(0) - second_SQ.mean(0)).round(12)
     mean = float(difference_Q.mean())
     seeds = [first_SQ.mean(1), second_SQ.mean(1)]
@@ -123,15 +128,18 @@ def paired(a: Grades, b: Grades, *, both_trained: bool = False) -> Paired:
 
 
 def ratio(a: Grades, b: Grades) -> Estimate:
-    """The mean of a over the mean of b, with the interval of its logarithm; none for a ratio of 0, nor for one that may
-    be ten times as high. Raises `ValueError` where b's mean is 0, or the questions differ in number."""
+    """Returns the mean of a divided by the mean of b, with an interval computed on the log scale.
+
+    There is no interval if the ratio is 0 or could be over ten times as high. Raises `ValueError` if b's mean is 0 or
+    the numbers of questions differ.
+    """
     first_SQ, second_SQ = _tables(a, b)
     if not second_SQ.any():
         raise ValueError("a ratio to a mean of 0")
     share = float(first_SQ.mean() / second_SQ.mean())
     if not share:
         return Estimate(share, None, None)
-    second_SQ = share * second_SQ  # Whose mean is a's: what chance adds to the difference, it adds to the ratio.
+    second_SQ = share * second_SQ  # With equal means, the difference's relative error is the ratio's.
     error, free = _error(first_SQ.mean(0) - second_SQ.mean(0), first_SQ.mean(1), second_SQ.mean(1))
     reach = _quantile(free) * error / float(first_SQ.mean())
     if reach > math.log(10):
@@ -140,10 +148,12 @@ def ratio(a: Grades, b: Grades) -> Estimate:
 
 
 def on_base(own: Grades, base: Grades) -> dict[str, Any]:
-    """What is left of the base's score, as `eval.json` and `compare.json` have it (`docs/files.md`). `base`: nothing
-    where it was not measured, or `own` are the base's. Returns `retention`, `retention_low` and `retention_high`, the
-    ratio to the base's mean with its interval, and `on_base`, the paired difference; each is none where it cannot be
-    told."""
+    """Compares a model's grades with the base's, in the format of `eval.json` and `compare.json` (`docs/files.md`).
+
+    Pass an empty `base` if the base was not measured or `own` is the base. Returns the ratio of the means with its
+    interval (`retention`, `retention_low`, `retention_high`) and the paired test (`on_base`). A value that cannot be
+    computed is None.
+    """
     kept = ratio(own, base) if base and np.any(base) else None
     return {
         "retention": kept and kept.mean,
@@ -154,7 +164,7 @@ def on_base(own: Grades, base: Grades) -> dict[str, Any]:
 
 
 def describe_retention(score: Mapping[str, Any]) -> str:
-    """`97% [90% to 104%]` of what `on_base` returns; without an interval that is not there or has no width."""
+    """Formats the result of `on_base` as `97% [90% to 104%]`. A missing or zero-width interval is omitted."""
     mean, *ends = (score[f"retention{end}"] for end in ("", "_low", "_high"))
     low, high = ("" if end is None else f"{end:.0%}" for end in ends)
     return f"{mean:.0%}" + (f" [{low} to {high}]" if low != high else "")
@@ -186,8 +196,10 @@ def shortfall_p(share: float, n: int, aim: float) -> float:
 
 
 def wilson(share: float, n: float, free: float = math.inf) -> tuple[float, float]:
-    """Wilson's 95% interval of a share that was found among `n`; of no width where that is nothing. `free`: degrees of
-    freedom that its error is known with."""
+    """Returns Wilson's 95% interval for a share of `n` trials. It has zero width if `n` is 0.
+
+    `free` is the degrees of freedom of the standard error.
+    """
     if n <= 0:
         return share, share
     t = _quantile(free)
@@ -198,17 +210,17 @@ def wilson(share: float, n: float, free: float = math.inf) -> tuple[float, float
 
 
 def _t_test(difference_Q: np.ndarray, error: float, free: float) -> float:
-    """The two-sided p of the mean difference, whose `_error` this is."""
+    """Returns the two-sided p value of the mean difference, given its standard error and degrees of freedom."""
     from scipy.special import stdtr  # Every process of a run imports this module, and would load scipy.
 
     mean = float(difference_Q.mean())
     p = float(2 * stdtr(free, -abs(mean) / error)) if error else float(mean == 0)
-    # Differences that are all alike, as those of a few questions may be, prove no more than as many coins.
+    # A few differences may be identical by chance, so p is never below the smallest p of a sign test.
     return max(p, mcnemar(len(difference_Q), 0))
 
 
 def _table(grades: Grades) -> np.ndarray:
-    """[S, Q] float64."""
+    """Returns the grades as a float64 array [S, Q]."""
     lengths = {len(one) for one in grades}
     if len(lengths) != 1 or 0 in lengths:
         raise ValueError(f"seeds over {sorted(lengths)} questions: each must have the same ones, and at least one")
@@ -216,7 +228,7 @@ def _table(grades: Grades) -> np.ndarray:
 
 
 def _tables(a: Grades, b: Grades) -> tuple[np.ndarray, np.ndarray]:
-    """[S, Q] float64 each, over the same questions."""
+    """Returns both methods' grades as float64 arrays [S, Q], and checks that Q is the same."""
     first_SQ, second_SQ = _table(a), _table(b)
     if first_SQ.shape[1] != second_SQ.shape[1]:
         raise ValueError(f"{first_SQ.shape[1]} and {second_SQ.shape[1]} questions: a paired test needs the same ones")
@@ -224,21 +236,24 @@ def _tables(a: Grades, b: Grades) -> tuple[np.ndarray, np.ndarray]:
 
 
 def _error(*sources: np.ndarray) -> tuple[float, float]:
-    """The standard error of a mean, and its degrees of freedom. `sources`: of each source of chance (questions, a
-    method's seeds) what was drawn, whose own mean adds to it; one draw tells nothing of chance."""
+    """Returns the standard error of a mean and its degrees of freedom.
+
+    Each source holds the samples of one source of variance, such as the questions or a method's seeds. A source with a
+    single sample is ignored, since its variance is unknown.
+    """
     from scipy.special import stdtridf
 
     parts = [(float(drawn.var(ddof=1)) / len(drawn), len(drawn) - 1) for drawn in sources if len(drawn) > 1]
     total = sum(part for part, _ in parts)
     if total and len(parts) == 2:
-        # Cochran and Cox: those by Welch and Satterthwaite are too many where one of two sources is a few seeds.
+        # Use Cochran-Cox, since Welch-Satterthwaite gives too many degrees of freedom if one source is a few seeds.
         reach = sum(part * _quantile(free) for part, free in parts) / total
         return math.sqrt(total), float(stdtridf((1 + CONFIDENCE) / 2, reach))
     return math.sqrt(total), total**2 / sum(part**2 / free for part, free in parts) if total else math.inf
 
 
 def _quantile(free: float) -> float:
-    """Of Student's t: how many standard errors a 95% interval reaches to either side."""
+    """Returns the half-width of a 95% interval in standard errors, by Student's t with `free` degrees of freedom."""
     from scipy.special import stdtrit
 
     return float(stdtrit(min(free, 1e9), (1 + CONFIDENCE) / 2))

@@ -1,4 +1,4 @@
-"""Models made of a fine-tuned one and its base, a tensor at a time, without training and without data.
+"""Derives models from a fine-tuned model and its base, one tensor at a time, without training or data.
 
 - FAPM, forgetting-aware pruning (arXiv 2509.08255), undoes most of a fine-tuning, and keeps the changes that matter
   most for what they cost in forgetting. Each parameter tensor is scored by itself, entry by entry, by the task vector
@@ -66,7 +66,7 @@ def fapm(
 
 
 def prune(base: Tensor, tuned: Tensor, name: str = "tensor", *, sparsity: float = SPARSITY) -> Tensor:
-    """One tensor of `fapm`, in the shape, dtype and device of `tuned`; `name` is for messages."""
+    """Applies `fapm` to one tensor, keeping the shape, dtype and device of `tuned`. `name` is used in errors."""
     import torch
 
     _check("FAPM", base, tuned, name, sparsity=sparsity)
@@ -83,7 +83,7 @@ def prune(base: Tensor, tuned: Tensor, name: str = "tensor", *, sparsity: float 
     kept = round((1 - sparsity) * scores.numel())
     if kept == 0:
         return base.clone()
-    # The kept-th highest score: what is above it is kept, and of its equals as many as there is room for.
+    # Keep the scores above the kept-th highest, and fill the remaining places with ties.
     # (kthvalue takes twenty times as long.)
     threshold = scores.topk(kept, sorted=False).values.min()
     keep = scores > threshold
@@ -93,9 +93,11 @@ def prune(base: Tensor, tuned: Tensor, name: str = "tensor", *, sparsity: float 
 
 
 def interpolate(base: Tensor, tuned: Tensor, name: str = "tensor", *, alpha: float) -> Tensor:
-    """One tensor of WiSE-FT, in the shape and dtype of `tuned`: computed in float32 (float64 where the weights are),
-    then rounded without bias. α of 0 and 1 give base and tuned model bit for bit. Buffers are kept, and errors raised,
-    as by `fapm`."""
+    """Applies WiSE-FT to one tensor, keeping the shape and dtype of `tuned`.
+
+    It computes in float32 (float64 for such weights) and rounds without bias. An α of 0 or 1 gives the base or the
+    tuned tensor bit for bit. Buffers and errors are handled as in `fapm`.
+    """
     import torch
 
     _check("WiSE-FT", base, tuned, name, alpha=alpha)
@@ -111,10 +113,12 @@ def interpolate(base: Tensor, tuned: Tensor, name: str = "tensor", *, alpha: flo
 def derive_folder(
     base: str | Path, tuned: str | Path, out: str | Path, derive: Callable[[Tensor, Tensor, str], Tensor]
 ) -> None:
-    """Write to `out` what `derive(base tensor, tuned tensor, name)` makes; files and shards as `tuned` has them. Holds
-    one shard of the result, and beside it one tensor of each model. `out` must not exist, and appears only when it is
-    whole. A tied head that `tuned` stores beside its embeddings is left out. Raises as `derive` does, and `ModelError`
-    for a folder without weights, other parameters, or an `out` that exists."""
+    """Writes a model to `out` whose tensors are `derive(base tensor, tuned tensor, name)`, sharded like `tuned`.
+
+    Memory holds one output shard and one tensor of each model. `out` appears only when it is complete. A tied head that
+    `tuned` stores beside its embeddings is omitted. Raises the errors of `derive`, and `ModelError` if a folder has no
+    weights, the parameters differ, or `out` exists.
+    """
     from safetensors import safe_open
     from safetensors.torch import save_file
 
@@ -127,7 +131,7 @@ def derive_folder(
         shards[file].append(name)
     part = out.with_name(f"{out.name}.part")
     shutil.rmtree(part, ignore_errors=True)
-    # What the tuned model says of its training and its validation is not true of this one.
+    # The tuned model's record of training and validation does not apply to the derived model.
     left_out = (".safetensors", INDEX, ".bin", ".pt", trained.FILE)
     copy_files((path for path in tuned.iterdir() if not path.name.endswith(left_out)), part)
     size = 0
@@ -149,8 +153,7 @@ def derive_folder(
 
 
 def _check(method: str, base: Tensor, tuned: Tensor, name: str, **shares: float) -> None:
-    """Refuse a share outside 0 to 1, and a parameter whose shapes differ, of which one is a weight and the other is
-    not, or that has a weight which is not finite."""
+    """Raises for a share outside [0, 1], different shapes, incompatible dtypes, or weights that are not finite."""
     for key, share in shares.items():
         if not 0 <= share <= 1:
             raise ConfigError(f"{method}: {key}={share}: must be between 0 and 1")

@@ -1,5 +1,7 @@
-"""What a comparison says beneath its headline (`raft_ray.report.verdict`): each method's figures, what the points of
-the grid show, and what is left open or failed."""
+"""Writes a comparison's findings: each method's scores, the grid's results, caveats and failures.
+
+The headline comes from `raft_ray.report.verdict`.
+"""
 
 from __future__ import annotations
 
@@ -30,8 +32,10 @@ _NUMBER = re.compile(r"([\w.]+)=(\d+(?:\.\d+)?(?:e[-+]\d+)?)(?:,|$)")
 
 
 def findings(comparison: dict[str, Any], failed: dict[str, str] | None = None) -> list[str]:
-    """Sentences: the headline, where the main method was evaluated, the grid's points, a line per method, what is left
-    open, what failed (`{training: reason}`)."""
+    """Returns the sentences of the verdict: the headline, the grid, one line per method, caveats and failures.
+
+    The headline needs an evaluation of the main method. `failed` maps trainings to the reasons why they failed.
+    """
     methods, main, failed = comparison["methods"], comparison["main"], failed or {}
     compared = dict.fromkeys((main, comparison["reference"]))
     lines = [headline(comparison, promise=True)] if main in methods else []
@@ -59,7 +63,10 @@ def findings(comparison: dict[str, Any], failed: dict[str, str] | None = None) -
 
 
 def _at_edges(comparison: dict[str, Any]) -> list[str]:
-    """`SFT at lr=0.0002` for each chosen number that is the least or greatest of three or more; of two either is."""
+    """Lists the chosen values that lie at an end of the grid, such as `SFT at lr=0.0002`.
+
+    Keys with fewer than three values are skipped, since each of their values is an end.
+    """
     found = []
     for name, chosen in comparison["chosen"].items():
         pairs = [
@@ -67,15 +74,18 @@ def _at_edges(comparison: dict[str, Any]) -> list[str]:
         ]
         for key, value in _NUMBER.findall(chosen):
             tried = {float(number) for other, number in pairs if other == key}
-            is_limit = float(value) in (0, 1)  # where shares and counts end
+            is_limit = float(value) in (0, 1)  # Shares and counts cannot go beyond these values.
             if len(tried) > 2 and float(value) in (min(tried), max(tried)) and not is_limit:
                 found.append(f"{method_label(name)} at {key}={value}")
     return found
 
 
 def frontier(comparison: dict[str, Any]) -> list[str]:
-    """What all points of the grid say: the main method at half of the drift of the reference's best point, who beats
-    its chosen point, and how it stands at OPD's drifts. Empty without a grid, or where it was not evaluated."""
+    """Returns sentences that compare the methods over all grid points.
+
+    They give the main method's accuracy at half the drift of the reference's best point, the points that dominate its
+    chosen point, and its accuracy at OPD's drifts. The list is empty without a grid or an evaluation of that method.
+    """
     points, main = points_by_method(comparison["points"]), comparison["main"]
     ours, name = points.get(main), method_label(main)
     if not ours:
@@ -109,8 +119,10 @@ def frontier(comparison: dict[str, Any]) -> list[str]:
 
 
 def _at_equal_drift(name: str, ours: dict[str, ParetoPoint], other: str, rivals: dict[str, ParetoPoint]) -> str:
-    """At how many of the rival's points a method is more accurate with no more drift; where it drifts further
-    everywhere, nothing can be said."""
+    """Says at how many of the rival's points a method is more accurate with no more drift.
+
+    Rival points that drift less than all of the method's points cannot be compared.
+    """
     reached_at = [(gain_at_loss(ours, point.loss), point.gain) for point in rivals.values()]
     compared = [(reached, gain) for reached, gain in reached_at if reached is not None]
     if not compared:
@@ -126,13 +138,13 @@ def _at(point: ParetoPoint) -> str:
 
 
 def _reached(name: str, points: dict[str, ParetoPoint], loss: float) -> str:
-    """What a method reaches with no more drift than `loss`, at its best point there."""
+    """Describes a method's best accuracy at a drift of at most `loss`."""
     gain = gain_at_loss(points, loss)
     return f"{name} drifts further everywhere" if gain is None else f"{name} reaches {format_percent(gain)}"
 
 
 def _line(name: str, comparison: dict[str, Any]) -> str:
-    """`RAFT: domain accuracy 41% (+25 points on the base; ...), keeps 97% of IFEval, ...`."""
+    """Summarises one method, as in `RAFT: domain accuracy 41% ...; keeps 97% of IFEval ...`."""
     result, reference = comparison["methods"][name], comparison["reference"]
     parts = [_domain(result["scores"].get("domain"), method_label(reference))]
     for score, values in result["scores"].items():

@@ -46,9 +46,12 @@ def write_comparison(
     facts: dict[str, str],
     evaluated: Blocks,
 ) -> Path:
-    """Write all four files into the run folder; returns the path of the page. `run`: of each method the metrics and the
-    evaluation of one training, for curves and samples. `failed`: reason by training that failed. `facts`: what was
-    compared (model, data, steps), in the order shown. `evaluated`: by model, all evaluations."""
+    """Writes the four files into the run folder, and returns the path of the page.
+
+    `run` holds the metrics and evaluation of one training per method, for curves and samples. `failed` maps failed
+    trainings to reasons. `facts` are the header's entries (model, data, steps), in order. `evaluated` holds every
+    model's block of `eval.json`.
+    """
     lines, chosen = findings(comparison, failed), chosen_weights(evaluated)
     content = {"facts": facts, "verdict": lines, "failed": failed, **comparison}
     texts = {
@@ -78,14 +81,14 @@ def write_comparison(
 
 
 def _all_points(comparison: dict[str, Any]) -> list[tuple[str, str, dict[str, Any], str]]:
-    """(method, point, result, label) of each method at its chosen point, then of the other points, without a label."""
+    """Returns (method, point, result, label) for the chosen points, and then for the others with an empty label."""
     chosen, methods, points = (comparison[key] for key in ("chosen", "methods", "points"))
     found = [(name, chosen.get(name, ""), result, method_label(name)) for name, result in methods.items()]
     return found + [(one["method"], one["point"], one, "") for one in points if not one["chosen"]]
 
 
 def table(comparison: dict[str, Any]) -> Table:
-    """The methods, each at its chosen point."""
+    """Returns the table of scores, with each method at its chosen point."""
     lines = []
     for name, result in comparison["methods"].items():
         scores = [_score_cell(score, found, name) for score, found in result["scores"].items()]
@@ -96,7 +99,7 @@ def table(comparison: dict[str, Any]) -> Table:
 
 
 def points_table(comparison: dict[str, Any]) -> Table:
-    """Every point of the grid; no lines without a grid."""
+    """Returns the table of all grid points. It has no rows without a grid."""
     lines = []
     for point in comparison["points"]:
         cells = [point["point"] or "-", str(point["seeds"])]
@@ -111,7 +114,7 @@ def _kinds(comparison: dict[str, Any]) -> list[Part]:
 
 
 def _measured(results: Any) -> list[str]:
-    """The columns of scores, which all results have in the same order, and numbers."""
+    """Returns the column headings of the measures. All results have the same scores in the same order."""
     scores: dict[str, Any] = next((result["scores"] for result in results), {})
     labels = map(score_label, scores)
     return [*(label[0].upper() + label[1:] for label in labels), *(measure.title for measure in ungraded_measures())]
@@ -122,7 +125,7 @@ def _ungraded_cells(result: dict[str, Any]) -> list[str]:
 
 
 def _score_cell(score: str, found: dict[str, Any] | None, name: str) -> list[str]:
-    """The mean; below it what was gained or kept."""
+    """Returns a score's mean, and a second line with its gain, retention or aim."""
     text = _number_cell(found, format_percent)
     if found and found.get("aim"):
         if name == BASE:  # The base keeps all of its own facts by definition, so that value has no interval.
@@ -163,7 +166,7 @@ def _csv(comparison: dict[str, Any]) -> str:
 
 
 def _cell(text: str) -> str:
-    """A text that no spreadsheet takes for a formula."""
+    """Escapes a text so that spreadsheets do not read it as a formula."""
     text = printable(text)
     return f"'{text}" if text.startswith(("=", "+", "-", "@", "\t")) else text
 

@@ -1,4 +1,4 @@
-"""Which trainings a comparison consists of, the config of each, and whether models from elsewhere fit beside them.
+"""Plans a comparison's trainings and their configs, and checks the models that were trained elsewhere.
 
 Reads configs, tokenizers and headers of weight files, never a tensor.
 """
@@ -28,7 +28,7 @@ from raft_ray.report.inputs import at
 
 FAPM, WISE = "fapm", "wise"
 DERIVED = {FAPM: "prunes", WISE: "interpolates"}
-"""Rows that are made of another row's model, without training, and what they do with it."""
+"""The rows that are derived from another row's model without training, each with its verb for messages."""
 
 _NAME = re.compile(r"[A-Za-z0-9][A-Za-z0-9._-]*")
 _POINT = re.compile(r"[\w .,+=()\[\]-]*")
@@ -36,7 +36,7 @@ _POINT = re.compile(r"[\w .,+=()\[\]-]*")
 _METHODS = [method.value for method in Method]
 
 _VARIANTS = ("distill.target", "distill.loss", "distill.off_policy", "distill.rehearsal.rows")
-"""Keys that make another method of one."""
+"""Config keys that turn a method into a different method."""
 
 _SHARED = tuple(section for section in SHARED if section != "refine")
 """Sections in which rows cannot differ. Stage 1 may: a row that changes it gets refined rows of its own."""
@@ -50,18 +50,18 @@ class Training:
     """The run folder of the comparison."""
     row: str
     point: str
-    """`lr=0.0001,max_steps=64`: the values of `compare.grid`, and `wise`'s `alpha=0.5`; blank without any."""
+    """The name of the grid point, such as `lr=0.0001,max_steps=64` or `alpha=0.5`. It is empty without a grid."""
     seed: int
     config: Config | None = None
     """None for a derived or given row, which trains nothing."""
     refines: bool = False
-    """Stage 1 is not the comparison's own."""
+    """Whether this row runs its own stage 1 instead of sharing the comparison's."""
     source: Training | None = None
-    """Of a derived row: the training whose model it takes."""
+    """The training whose model a derived row starts from."""
     alpha: float | None = None
-    """Of `wise`: the tuned model's share."""
+    """The weight of the tuned model in `wise`."""
     given: str | None = None
-    """Of a row that was trained elsewhere (`compare.models`): the name of its model (`raft_ray.models.locations`)."""
+    """The model's name (see `raft_ray.models.locations`) if the row was trained elsewhere (`compare.models`)."""
 
     @property
     def folder(self) -> Path:
@@ -70,25 +70,30 @@ class Training:
 
     @property
     def model(self) -> Path:
-        """Where its model lies, or will."""
+        """The path of its model, which may not exist yet."""
         return Path(self.given) if self.given else self.folder / "model"
 
     @property
     def name(self) -> str:
-        """For messages, for `eval.json`, and of its folder."""
+        """The name that identifies it in messages, in `eval.json` and under `methods/`."""
         return "/".join(filter(None, [self.row, self.point, f"seed{self.seed}"]))
 
     def derived(self, row: str, alpha: float | None = None) -> Training:
-        """What a row of `DERIVED` makes of this one's model: `wise/lr=0.0001,of=raft,alpha=0.5/seed0`. Both methods are
-        published for plain fine-tuning, so any other source is named."""
+        """Returns the entry that `row` derives from this model, such as `wise/lr=0.0001,of=raft,alpha=0.5/seed0`.
+
+        FAPM and WiSE-FT were published for plain fine-tuning, so any other source appears in the name.
+        """
         of = "" if self.row == Method.sft.value else f"of={self.row}"
         point = ",".join(filter(None, [self.point, of, "" if alpha is None else f"alpha={_shown(alpha)}"]))
         return Training(self.root, row, point, self.seed, source=self, alpha=alpha)
 
 
 def plan(config: Config, run_dir: Path) -> list[Training]:
-    """Every training, seed by seed, so that an interrupted comparison has whole seeds; after them those made of their
-    models. Rows of `compare.models` come first. Raises `ConfigError` naming the key for what cannot be trained."""
+    """Returns all trainings, ordered by seed so that an interrupted comparison has complete seeds.
+
+    Rows of `compare.models` come first, and derived models follow each seed's trainings. Raises `ConfigError`, naming
+    the key, if a row cannot be trained.
+    """
     wanted = config.compare
     rows, seeds = wanted.methods, wanted.seeds
     for key, values, needed, instead in (
@@ -141,8 +146,10 @@ def plan(config: Config, run_dir: Path) -> list[Training]:
 
 
 def check_given(config: Config, base: str) -> None:
-    """Refuse a model of `compare.models` that does not fit the model in `base`, whose tokens all rows are measured on.
-    Raises `ModelError` naming row, folder and what to do."""
+    """Checks that the models of `compare.models` match `base`, whose tokens are used to measure all rows.
+
+    Raises `ModelError` with the row, the folder and the fix.
+    """
     for row, folders in config.compare.models.items():
         for name in folders:
             try:
@@ -161,8 +168,11 @@ def check_given(config: Config, base: str) -> None:
 
 
 def main_row(config: Config) -> str:
-    """The row that the comparison is about: the config's method, or else the first variant of it. Where neither is
-    compared, the first row other than the one that all are tested against, if there is any."""
+    """Returns the row that the verdict is about.
+
+    This is the config's method, else its first variant, else the first row other than the reference, else the
+    reference.
+    """
     method, wanted = config.distill.method.value, config.compare
     variants = [row for row in wanted.methods if at(wanted.overrides.get(row), "distill.method") == method]
     rows = [*variants, *wanted.methods, *wanted.models]
@@ -170,15 +180,17 @@ def main_row(config: Config) -> str:
 
 
 def by_seeds(trainings: list[Training], compare: CompareConfig) -> tuple[list[Training], list[Training]]:
-    """Those of the seeds that train the whole grid (`compare.grid_seeds`), with what is given, and those of the
-    other seeds."""
+    """Splits the trainings into the seeds that train the whole grid (`compare.grid_seeds`) and the other seeds.
+
+    Models that were trained elsewhere belong to the first list.
+    """
     whole = compare.seeds[: compare.grid_seeds]
     first = [one for one in trainings if one.given or one.seed in whole]
     return first, [one for one in trainings if one not in first]
 
 
 def at_points(trainings: list[Training], chosen: Mapping[str, str]) -> list[Training]:
-    """Those at their row's chosen point, with the models that derived rows take at their own."""
+    """Returns the trainings at their row's chosen point, and the source trainings that chosen derived rows need."""
     wanted = [one for one in trainings if chosen.get(one.row) == one.point]
     return [one for one in trainings if one in wanted or any(one == each.source for each in wanted)]
 
@@ -189,7 +201,7 @@ def left_out(config: Config) -> list[str]:
 
 
 def not_inherited(config: Config, rows: Sequence[Config]) -> str | None:
-    """A note where the config's own method is none of the `rows`, so that what belongs to it alone is in none."""
+    """Returns a notice if settings specific to the config's method are unused because no row trains that method."""
     method, own = config.distill.method, settings.flatten(config)
     if not rows or any(row.distill.method is method for row in rows):
         return None
@@ -200,8 +212,10 @@ def not_inherited(config: Config, rows: Sequence[Config]) -> str | None:
 
 
 def inherited(config: Config, trainings: Sequence[Training]) -> dict[str, str]:
-    """`{"rows with distill.rehearsal.rows=4": "sft, dft"}`: what makes another method of the config's own goes to all
-    rows of that method, though their names do not say so."""
+    """Lists the rows that inherit a setting which changes their method, since their names do not show it.
+
+    An example is `{"rows with distill.rehearsal.rows=4": "sft, dft"}`.
+    """
     own, named = (settings.flatten(one) for one in (config, replace(config, distill=settings.as_named(config.distill))))
     rows = [(one.row, settings.flatten(one.config)) for one in trainings if one.config]
     return {
@@ -212,7 +226,7 @@ def inherited(config: Config, trainings: Sequence[Training]) -> dict[str, str]:
 
 
 def same_trainings(trainings: Sequence[Training]) -> list[str]:
-    """A note on each group of rows that differ in nothing that they use."""
+    """Returns a notice for each group of rows whose effective settings are identical."""
     groups: dict[str, list[str]] = {}
     for one in trainings:
         if one.config:
@@ -267,14 +281,15 @@ def _shown(value: Any) -> str:
 
 
 def _row_configs(config: Config) -> dict[tuple[str, str], Config | None]:
-    """By row and point. A row's points have the keys of the grid that it uses: the others would train it again."""
+    """Returns the configs by row and point. A row skips grid keys that it does not use, to avoid duplicate
+    trainings."""
     configs: dict[tuple[str, str], Config | None] = {}
     idle = set(config.compare.grid)
     for values, row in product(grid_points(config.compare.grid).values(), config.compare.methods):
-        if row in _METHODS and row != main_row(config):  # It stays what its name says, as in `settings.as_named`.
+        if row in _METHODS and row != main_row(config):  # It remains the named method; see `settings.as_named`.
             values = {key: value for key, value in values.items() if key not in _VARIANTS}
             if values.get(key := "distill.balance") == Balance.budget:
-                if len(config.compare.grid[key]) > 1:  # It has its points at the other values.
+                if len(config.compare.grid[key]) > 1:  # The key's other values give this row its points.
                     continue
                 del values[key]
         made = _row_config(config, row, values)

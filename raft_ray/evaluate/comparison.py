@@ -1,7 +1,7 @@
 """Joins the evaluations of methods and seeds into one comparison: means, intervals, retention, tests, the front.
 
 Reads blocks as `eval.json` has them (`docs/files.md`) and returns plain data: the content of `compare.json`. Every
-score is a measurement of its own; what a method lacks is none, never 0.
+score is summarised separately. A score that a method lacks is None, never 0.
 """
 
 from __future__ import annotations
@@ -25,10 +25,12 @@ REFERENCE = "sft"
 def summarise_methods(
     grid: Grid, chosen: Mapping[str, str], *, main: str = "raft", reference: str = REFERENCE, validation: int = 0
 ) -> dict[str, Any]:
-    """The comparison of methods, each with its evaluation of every seed: `compare.json` of `docs/files.md`. `grid`:
-    its `base` (one evaluation) is what retention is measured against. `chosen`: the point that stands for each method.
-    `main`: what the comparison is about. `reference`: what the others are tested against. `validation`: how many other
-    questions the points were chosen on."""
+    """Compares methods over their seeds, and returns the content of `compare.json` (`docs/files.md`).
+
+    Retention is measured against the single evaluation of `base` in `grid`. `chosen` names the grid point that
+    represents each method. `main` is the subject of the verdict, and the other methods are tested against `reference`.
+    `validation` is the number of held-out questions on which the points were chosen.
+    """
     methods = {name: points[chosen[name]] for name, points in grid.items()}
     if not methods or not all(methods.values()):
         raise ValueError("a comparison needs methods, and each at least one evaluation")
@@ -47,7 +49,7 @@ def summarise_methods(
     where = {name: point for name, result in results.items() if (point := pareto_point(result))}
     for name, result in results.items():
         result["dominated_by"] = dominated_by(name, where) if name in where else None
-    # Also a point that is left of several, where the others failed.
+    # This includes a method that has only one point left because its other points failed.
     several = {name: point for name, point in chosen.items() if len(grid[name]) > 1 or (point and validation)}
     return {
         "main": main,
@@ -61,7 +63,7 @@ def summarise_methods(
 
 
 def grades_of(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Grades]:
-    """By score that was taken of all seeds: right or wrong, or in [0, 1], on each question of each seed."""
+    """Returns the grades per seed and question, by score. Scores that any seed lacks are omitted."""
     found: dict[str, Grades] = {}
     for measure in measures_in(Shown.COMPARE, blocks):
         seeds = [measure.grades_in(block) for block in blocks]
@@ -87,8 +89,10 @@ def against_aim(measure: Measure | None, grades: Grades) -> dict[str, Any] | Non
 
 
 def measured(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """What the evaluations of a method's seeds say, each with its interval: `scores` (`grades_of`), and `NUMBERS`,
-    none where one was not measured."""
+    """Returns the mean and interval of each measure over a method's seeds.
+
+    Graded measures are under `scores`. The others are at the top level, and are None if they were not taken.
+    """
     found: dict[str, Any] = {"scores": {score: asdict(estimate(one)) for score, one in grades_of(blocks).items()}}
     for measure in ungraded_measures():
         values = [value for block in blocks if (value := measure.value(block)) is not None]
@@ -97,7 +101,7 @@ def measured(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
 
 
 def _points(grid: Grid, chosen: Mapping[str, str], scores: list[str]) -> list[dict[str, Any]]:
-    """Every point of every method, the base's included, and which of them no other beats."""
+    """Returns the results of every grid point, including the base, and marks the points on the Pareto front."""
     found = []
     for name, points in grid.items():
         for point, blocks in points.items():
@@ -123,7 +127,7 @@ def _score(score: str, name: str, reference: str, grades: Mapping[str, Mapping[s
 
 
 def _kinds(blocks: Sequence[Block]) -> dict[str, Any] | None:
-    """What was followed by kind of instruction, of all seeds together; none where one was not counted."""
+    """Sums IFEval's counts by kind of instruction over the seeds. Returns None if a seed lacks them."""
     found = [kinds for block in blocks if (kinds := (block.get("ifeval") or {}).get("kinds"))]
     return joined(found) if len(found) == len(blocks) else None
 

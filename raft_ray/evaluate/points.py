@@ -1,9 +1,8 @@
-"""The points of a comparison (`compare.grid`): which one stands for each method, and which ones no other beats in both
-domain accuracy and drift.
+"""Chooses each method's best point of `compare.grid`, and finds the Pareto front of domain accuracy and drift.
 
 Every method is tuned in the same way, so that none is handicapped by another's learning rate. The test questions are
-split once, by a seed: on one part each method's point is chosen, on the other it is reported. What is measured on
-other questions (drift, general scores) is reported as it is.
+split once, by a seed: points are chosen on one part and reported on the other. Measures that use other questions, such
+as drift and general scores, are reported in full.
 """
 
 from __future__ import annotations
@@ -21,12 +20,12 @@ Grid = Mapping[str, Mapping[str, Sequence[Block]]]
 """By method and point, the evaluation of every seed."""
 
 ONLY = ""
-"""The point of a method that has no other."""
+"""The name of the single point of a method without a grid."""
 
 
 @dataclass(frozen=True)
 class ParetoPoint:
-    """Where a method stands."""
+    """A method's position in the trade-off between a gain and a loss."""
 
     gain: float
     """The more the better, such as domain accuracy."""
@@ -45,8 +44,10 @@ def pareto_front(points: Mapping[Name, ParetoPoint]) -> list[Name]:
 
 
 def split_questions(questions: int, share: float, seed: int) -> tuple[list[int], list[int]]:
-    """Places of the questions for validation, and of those reported, in order. `share`: part of the test questions on
-    which points are chosen. Raises `ConfigError` where either has none."""
+    """Returns the sorted indices of the validation questions and of the reported questions.
+
+    `share` is the fraction used for validation. Raises `ConfigError` if either part would be empty.
+    """
     if not questions:
         raise ConfigError("data.test is missing: on it compare.grid's and compare.alphas' values are chosen; name one")
     count = round(questions * share)
@@ -60,13 +61,15 @@ def split_questions(questions: int, share: float, seed: int) -> tuple[list[int],
 
 
 def choose_points(grid: Grid, validation: Sequence[int]) -> dict[str, str]:
-    """Each method's point: the one with the highest mean accuracy over seeds and `validation` questions, of equals the
-    one that drifted least. A point that misses a seed that another has is not taken."""
+    """Returns each method's point with the highest mean accuracy on the `validation` questions.
+
+    The lower drift breaks ties. A point with fewer seeds than another is never chosen.
+    """
     return {name: _best(points, validation) for name, points in grid.items()}
 
 
 def reported(grid: Grid, questions: Sequence[int]) -> Grid:
-    """Every evaluation with the domain's grades on these questions alone, which `choose_points` did not see."""
+    """Returns the grid with the domain grades restricted to `questions`, which `choose_points` did not see."""
 
     def cut(block: Block) -> Block:
         correct = [block["domain"]["correct"][place] for place in questions]
@@ -90,14 +93,14 @@ def _best(points: Mapping[str, Sequence[Block]], validation: Sequence[int]) -> s
 
 
 def pareto_point(result: Mapping[str, Any]) -> ParetoPoint | None:
-    """Where a method or point of `compare.json` stands; none without both domain accuracy and drift."""
+    """Returns the domain accuracy and drift of a method or point of `compare.json`, or None if either is missing."""
     if not (result["scores"].get("domain") and result["drift"]):
         return None
     return ParetoPoint(result["scores"]["domain"]["mean"], result["drift"]["mean"])
 
 
 def points_by_method(points: Iterable[Mapping[str, Any]]) -> dict[str, dict[str, ParetoPoint]]:
-    """Where the points of a grid stand, by method and point; `points` as in `compare.json`."""
+    """Returns the accuracy and drift of the `points` of `compare.json`, by method and point."""
     found: dict[str, dict[str, ParetoPoint]] = {}
     for point in points:
         if place := pareto_point(point):
@@ -111,6 +114,8 @@ def dominated_by(name: str, points: Mapping[str, ParetoPoint]) -> list[str]:
 
 
 def gain_at_loss(points: Mapping[str, ParetoPoint], loss: float) -> float | None:
-    """The best gain of the methods that lose no more than `loss`; none where all lose more. Compares two methods at
-    equal drift, each tried at several learning rates: with the front of each."""
+    """Returns the best gain among the points that lose at most `loss`, or None if all lose more.
+
+    This compares methods at equal drift when each was tried at several learning rates.
+    """
     return max((point.gain for point in points.values() if point.loss <= loss), default=None)
