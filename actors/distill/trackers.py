@@ -1,4 +1,4 @@
-"""Tracker work that is none of the pipeline actor's: the check of its node beforehand, and evaluations afterwards.
+"""Checks the trackers before training, and sends them the evaluations afterwards, outside the pipeline actor.
 
 Both run as a task on the driver's node, whose processes have the environment that the pipeline actor has.
 """
@@ -19,7 +19,7 @@ from raft_ray.runs.trackers import check_trackers
 from raft_ray.runs.trackers.followed import PER_STEP
 
 LIMIT = 120.0
-"""Seconds for a task's start, and for each training whose evaluation is tracked."""
+"""The timeout in seconds for starting a task, and the extra time for each training whose evaluation is sent."""
 
 
 def check_node(configs: Iterable[Config]) -> None:
@@ -34,9 +34,11 @@ def check_node(configs: Iterable[Config]) -> None:
 def track_evaluations(
     trainings: Mapping[str, tuple[Config, Path]], methods: Mapping[str, Any], run_dir: Path
 ) -> list[str]:
-    """Put each training's evaluation into its runs in the trackers. A tracker that fails stops nothing. `trainings`:
-    config and run folder by name in `methods`. `methods`: that part of `eval.json`. Returns a line for each failure,
-    which is in the training's `events.jsonl` as well."""
+    """Sends each training's evaluation to its trackers. A failing tracker does not stop the run.
+
+    `methods` is that key of `eval.json`, and `trainings` maps its names to configs and run folders. Returns a message
+    for each failure. A tracker's failure is also written to the training's `events.jsonl`.
+    """
     tracked = [
         (config, folder, methods[name], methods.get("base"))
         for name, (config, folder) in trainings.items()
@@ -48,7 +50,7 @@ def track_evaluations(
     try:
         limit = LIMIT + sum(LIMIT + PER_STEP * steps_done(folder) for _, folder, _, _ in tracked)
         return get_task(ref, limit, "the task that tracks evaluations")
-    # The models are trained and evaluated, and stay so.
+    # A tracking error must not fail a run whose models are already trained and evaluated.
     except Exception as error:
         return [f"evaluations are not in the trackers: {last_line(root_cause(error))}"]
 
@@ -65,5 +67,5 @@ def _track(run_dir: Path, tracked: list[tuple[Config, Path, Any, Any]]) -> list[
 
 def _task(work: Any) -> Any:
     options = actor_options(num_cpus=0, num_gpus=0, threads=1)
-    # Its process ends with it, and so does a client that hangs.
+    # With max_calls=1 the worker exits after the task, which also ends a hung client.
     return ray.remote(max_calls=1)(work).options(**options, **on_node(), max_retries=0)

@@ -1,10 +1,10 @@
-"""Experiment trackers: TensorBoard, W&B, MLflow, Trackio and SwanLab show what `metrics.jsonl` has, and nothing else.
+"""Sends a run's metrics and scores to TensorBoard, W&B, MLflow, Trackio and SwanLab.
 
 ```
 RunRecords ── a step's line ──> Trackers ──> Follower (a thread of its own for each tracker) ──> Tracker ──> its client
 ```
 
-Nobody waits for a tracker while a run trains. One that fails or hangs is off from then on, with one line for the user.
+Training never waits for a tracker. A tracker that fails or hangs is turned off, and the user gets a one-line notice.
 `scalars_of` says what the metrics are called there.
 """
 

@@ -1,4 +1,4 @@
-"""Each tracker's client, which run it shows, and what metrics are called in it.
+"""Wraps each tracker's client in a common interface, and names the runs and metrics.
 
 A tracker's package is imported when its client is opened, and heeds variables of its own (`WANDB_MODE`, `TRACKIO_DIR`).
 """
@@ -20,7 +20,7 @@ import yaml
 from raft_ray.config import Config, Tracker, settings
 
 PROJECT = "raft-ray"
-"""Where runs are kept whose environment names no other project."""
+"""The project name that is used unless the environment sets another."""
 
 Outcome = Literal["finished", "interrupted", "failed"]
 """How a training has ended."""
@@ -32,16 +32,16 @@ class TrackedRun:
 
     folder: Path
     id: str
-    """The same for as long as the folder is there, so that a resumed run goes on in the tracker's run."""
+    """An id that is stable for the life of the folder, so that a resumed run continues in the tracker's run."""
     name: str
     group: str
     """The name of the run folder that a comparison's trainings, or a run's methods, have in common."""
     config: Mapping[str, Any]
-    """Dotted key -> value; references in place of what came from the environment."""
+    """The config by dotted key. Values from the environment appear as unresolved references."""
 
     @classmethod
     def of(cls, config: Config, folder: Path, run_id: str) -> TrackedRun:
-        """The training with this config in a run folder, or in `methods/` of one."""
+        """Describes the training in `folder`, which is a run folder or lies in a run folder's `methods/`."""
         parts = folder.absolute().parts
         below = (at for at, part in enumerate(parts) if part == "methods" and Path(*parts[:at], "config.yaml").exists())
         at = max(below, default=len(parts))
@@ -50,7 +50,7 @@ class TrackedRun:
         return cls(folder, run_id, "-".join([parts[at - 1], *place, seed]), parts[at - 1], settings.flatten(config))
 
     def opening(self, project: str, **more: Any) -> dict[str, Any]:
-        """How W&B's client, and those that are used as it is, are asked for the run; `project` names a variable."""
+        """Returns the arguments for a W&B-style `init`. `project` is the environment variable with the project name."""
         where = environ.get(project, PROJECT)
         own = {"name": self.name, "group": self.group, "config": dict(self.config)}
         return {"project": where, "resume": "allow", **own, **more}
@@ -62,41 +62,46 @@ class TrackedRun:
 
 
 class TrackerClient:
-    """One tracker's client. Every method may raise whatever the package raises. `run`: opened anew, or gone on with
-    where the tracker has its id. `first`: the first step that will be logged."""
+    """The interface of a tracker's client. Every method may raise any error of the tracker's package.
+
+    The constructor creates `run`, or resumes it if the tracker knows its id. `first` is the first step to be logged.
+    """
 
     DESTINATION: tuple[str, ...] = ()
     """The environment variables that say where its runs go."""
 
     @classmethod
     def destination(cls) -> dict[str, str]:
-        """Their values, without the credentials of URLs: a new password leads to the same place."""
+        """Returns the values of `DESTINATION` without URL credentials, so that a new password is no new destination."""
         same = r"(?<=//).*@|\?.*|^(online|cloud)$"  # These modes are the default.
         return {name: re.sub(same, "", environ.get(name, "")) for name in cls.DESTINATION}
 
     @classmethod
     def keeps(cls, step: int, last: int) -> int:
-        """Of the steps up to `last`, the last that stays when a run goes on at `step`: opened with the one after it as
-        `first`, it forgets all that follow. Those that cannot forget keep what they have: it is the same again. Stores
-        on this disk are made anew (-1): after a kill nobody knows how much of what was logged is in them."""
+        """Returns the last step that the tracker keeps if it has steps up to `last` and the run resumes at `step`.
+
+        Opening the client with the next step as `first` discards all later steps. Trackers that cannot discard steps
+        keep them, since the run repeats them. Local stores return -1 and are rebuilt, because it is unknown how much
+        they had written before a kill.
+        """
         return last
 
     _run: Any
-    """The run of a client that is used as W&B's is."""
+    """The run object of a client with a W&B-style API."""
 
     def __init__(self, run: TrackedRun, first: int) -> None:
         raise NotImplementedError
 
     def log(self, step: int, values: Mapping[str, float]) -> None:
-        """The metrics of a step; steps come in order."""
+        """Logs the metrics of a step. Steps arrive in order."""
         self._run.log(dict(values), step=step)
 
     def evaluated(self, step: int, values: Mapping[str, float]) -> None:
-        """The evaluation of the model after step `step`."""
+        """Logs the evaluation of the model after step `step`."""
         self.log(step, values)
 
     def finish(self, outcome: Outcome) -> None:
-        """Send or write what is on the way, and the outcome where runs have a state."""
+        """Flushes pending data, and records the outcome if the tracker's runs have a status."""
         raise NotImplementedError
 
 
@@ -126,8 +131,11 @@ class TensorBoard(TrackerClient):
 
 
 class WandB(TrackerClient):
-    """Weights & Biases. Offline it leaves one folder in `RUN/wandb`, which `wandb sync` uploads. Steps are a metric,
-    the axis of the others: for a step of its own it takes nothing more once a run goes on, without a word."""
+    """Logs to Weights & Biases. Offline it leaves one folder in `RUN/wandb`, which `wandb sync` uploads.
+
+    The step is logged as a metric and used as the x axis, because after a resume W&B silently drops further values for
+    a built-in step that it already has.
+    """
 
     DESTINATION = ("WANDB_MODE", "WANDB_BASE_URL", "WANDB_ENTITY", "WANDB_PROJECT")
 
@@ -169,7 +177,7 @@ class WandB(TrackerClient):
 
 
 class SwanLab(TrackerClient):
-    """Offline it leaves one folder in `RUN/swanlab`, which `swanlab sync` uploads."""
+    """Logs to SwanLab. Offline it leaves one folder in `RUN/swanlab`, which `swanlab sync` uploads."""
 
     DESTINATION = ("SWANLAB_MODE", "SWANLAB_API_HOST", "SWANLAB_WORKSPACE", "SWANLAB_PROJ_NAME")
 
@@ -197,8 +205,10 @@ class SwanLab(TrackerClient):
 
 
 class Trackio(TrackerClient):
-    """SQLite files in `TRACKIO_DIR`, or a Space or server that its environment variables name. Finds a run again by its
-    name, so that bears the id."""
+    """Logs to SQLite files in `TRACKIO_DIR`, or to the Space or server that the environment names.
+
+    Trackio resumes a run by its name, so the name includes the id.
+    """
 
     DESTINATION = ("TRACKIO_SPACE_ID", "TRACKIO_SERVER_URL", "TRACKIO_PROJECT")
 
@@ -246,13 +256,15 @@ class Trackio(TrackerClient):
 
 
 class MLflow(TrackerClient):
-    """A run in the experiment `MLFLOW_EXPERIMENT_NAME` of the server or file that `MLFLOW_TRACKING_URI` names. Found
-    again by a tag; parameters cannot be changed, so a run has those that it began with."""
+    """Logs to the experiment `MLFLOW_EXPERIMENT_NAME` at `MLFLOW_TRACKING_URI`.
+
+    A resumed run is found by a tag. MLflow's parameters are immutable, so a run keeps the values that it began with.
+    """
 
     DESTINATION = ("MLFLOW_TRACKING_URI", "MLFLOW_EXPERIMENT_NAME")
 
     def __init__(self, run: TrackedRun, first: int) -> None:
-        # A folder was asked for by name; MLflow would rather have a database.
+        # MLflow discourages file stores, but a user whose URI names a folder has asked for one.
         environ.setdefault("MLFLOW_ALLOW_FILE_STORE", "true")
         from mlflow.entities import Param
         from mlflow.tracking import MlflowClient
@@ -297,7 +309,7 @@ CLIENTS: dict[Tracker, type[TrackerClient]] = {
 
 
 def scalars_of(line: Mapping[str, Any], prefix: str = "") -> dict[str, float]:
-    """The numbers in a line of `metrics.jsonl`, those of an object in it under `OBJECT/KEY`; `step` and nulls left out.
+    """Flattens the numbers in a line of `metrics.jsonl` to keys such as `OBJECT/KEY`, without `step` and nulls.
 
     >>> scalars_of({"step": 7, "loss": 0.5, "kl_loss": None, "seconds": {"wait": 1.5}})
     {'loss': 0.5, 'seconds/wait': 1.5}

@@ -1,10 +1,12 @@
-"""Hands a run's metrics to its trackers, each in a thread of its own, and remembers in the run folder what they have.
+"""Sends a run's metrics to each tracker from a separate thread, and records what each tracker has received.
 
-`RUN/trackers/NAME.json`: `run` folder, `id` of the run in the tracker, `last` step that it has, `names` of what it has
-of that step (null for all), `evaluation` and `outcome` that it has. A tracker that was away, or is new to a run, gets
-the steps that it lacks from `metrics.jsonl`; nothing is logged twice. So one that cannot forget keeps the first values
-of steps that a resumed run repeats, which differ by chance where a run is not reproducible (`sync.max_staleness`,
-GPUs). Online W&B, SwanLab and Trackio upload in the background: what a killed process had queued is not sent again.
+`RUN/trackers/NAME.json` holds the `run` folder, the run's `id` in the tracker, the `last` step sent, the `names` of
+that step's metrics that were sent (null for all), and the `evaluation` and `outcome` sent. A tracker that was off, or
+is new to a run, gets its missing steps from `metrics.jsonl`.
+
+Nothing is logged twice. A tracker that cannot discard steps therefore keeps the first values of the steps that a
+resumed run repeats; they differ if the run is not reproducible (`sync.max_staleness`, GPUs). Online W&B, SwanLab and
+Trackio upload in the background, and data that a killed process had queued is not sent again.
 """
 
 from __future__ import annotations
@@ -31,15 +33,15 @@ from raft_ray.runs.trackers.prerequisites import SECRETS
 from raft_ray.runs.trained import hashed
 
 HANGS = 120.0
-"""Seconds in one call after which a tracker hangs; W&B gives up a server after 90."""
+"""A tracker counts as hung after this many seconds in one call. W&B's own timeout is 90 seconds."""
 PATIENCE = 30.0
 """Seconds that the end of a training waits for all trackers together."""
 PER_STEP = 0.1
-"""Seconds more for each step of a whole run that is sent again, as offline trackers need it."""
+"""The extra wait in seconds per step when a whole run is sent again, as offline trackers require."""
 
 
 class Trackers:
-    """The trackers of one training. No method raises for what a tracker does, nor waits for it, but `close`.
+    """The trackers of one training. Their errors are never raised, and only `close` waits for them.
 
     Example:
         trackers = Trackers(config, run_dir)
@@ -53,29 +55,29 @@ class Trackers:
         self._followers = [Follower(each, config, run_dir) for each in dict.fromkeys(config.run.trackers)]
 
     def __bool__(self) -> bool:
-        """Whether there are any that work."""
+        """Returns whether any tracker is still on."""
         return bool(self._followers)
 
     def rewind(self, step: int, lines: Iterable[Mapping[str, Any]]) -> None:
-        """The run goes on at `step`; `lines` are those of `metrics.jsonl` before it."""
+        """Resumes tracking at `step`. `lines` are the earlier lines of `metrics.jsonl`."""
         for follower in self._followers:
             follower.ask("rewind", step)
         for line in lines:
             self.log(line)
 
     def log(self, line: Mapping[str, Any]) -> None:
-        """A line of `metrics.jsonl`."""
+        """Queues a line of `metrics.jsonl` for every tracker."""
         values = scalars_of(line)
         for follower in self._followers:
             follower.ask("log", line["step"], values)
 
     def evaluated(self, scores: Mapping[str, float]) -> None:
-        """The evaluation of the trained model."""
+        """Queues the trained model's scores for every tracker."""
         for follower in self._followers:
             follower.ask("evaluated", dict(scores))
 
     def failures(self) -> list[str]:
-        """A line for each tracker that has failed since this was asked last."""
+        """Returns a message for each tracker that has failed since the last call."""
         for follower in self._followers:
             follower.check()
         failed = [follower for follower in self._followers if follower.failure]
@@ -83,7 +85,7 @@ class Trackers:
         return [str(follower.failure) for follower in failed]
 
     def close(self, steps: int = 0, outcome: Outcome = "finished") -> None:
-        """Let the trackers write what is on the way, for `PATIENCE` seconds and `PER_STEP` for each of `steps`."""
+        """Flushes the trackers, waiting at most `PATIENCE + steps * PER_STEP` seconds."""
         begun = time.monotonic()
         for follower in self._followers:
             follower.ask("finish", outcome)
@@ -92,19 +94,19 @@ class Trackers:
 
 
 class Follower:
-    """One tracker, with a thread that alone calls its client. Opens the client when there is something to log."""
+    """Runs one tracker's client in a dedicated thread. The client is opened when there is something to log."""
 
     def __init__(self, tracker: Tracker, config: Config, run_dir: Path) -> None:
         self.name = tracker.value
         self.failure: str | None = None
-        """Why it is off, as a line."""
+        """The message that says why the tracker was turned off."""
         self._kind, self._config, self._run_dir = CLIENTS[tracker], config, run_dir
         self._path = run_dir / "trackers" / f"{self.name}.json"
         self._queue: SimpleQueue[tuple[str, tuple[Any, ...]]] = SimpleQueue()
         self._since: float | None = None
-        """When the call began that its client is in."""
+        """The start time of the client's current call, or None between calls."""
         self._client: TrackerClient | None = None
-        # A client that hangs must not keep the process.
+        # A client that hangs must not keep the process alive.
         self._thread = threading.Thread(target=self._work, name=f"tracker-{self.name}", daemon=True)
         self._thread.start()
 
@@ -113,13 +115,13 @@ class Follower:
             self._queue.put((what, arguments))
 
     def check(self) -> None:
-        """Give up a client that hangs."""
+        """Turns the tracker off if its client hangs."""
         since = self._since
         if since is not None and (silent := time.monotonic() - since) > HANGS:
             self._fail(f"it has not answered for {silent:.0f} s")
 
     def join(self, begun: float, seconds: float) -> None:
-        """Wait for its end; one that does not come in time is given up."""
+        """Waits for the thread to end, and turns the tracker off if it still runs `seconds` after `begun`."""
         while self.failure is None and self._thread.is_alive():
             if time.monotonic() > begun + seconds:
                 self._fail(f"it has not finished within {seconds:.0f} s")
@@ -136,7 +138,7 @@ class Follower:
                     self._since = time.monotonic()
                     getattr(self, f"_{what}")(*arguments)
                     self._since = None
-        # Whatever a client raises, even to end the process, is no matter of the training's.
+        # No error of a client, not even SystemExit, may affect the training.
         except BaseException as error:
             self._fail(f"{type(error).__name__}: {first_line(error)}")
         finally:
@@ -160,7 +162,10 @@ class Follower:
             self._state |= {"last": kept, "names": None, "evaluation": None, "outcome": None}
 
     def _log(self, step: int, values: Mapping[str, float]) -> None:
-        """Of the step after a training's end there is an evaluation; its metrics come if the training goes on."""
+        """Logs the values that the tracker does not have yet.
+
+        The step after a training's last has only an evaluation. Its other metrics arrive if the training is extended.
+        """
         last, names = self._state["last"], self._state["names"]
         new = {name: value for name, value in values.items() if step > last or (names and name not in names)}
         if step >= last and new:
@@ -173,7 +178,7 @@ class Follower:
             self._keep(evaluation=scores)
 
     def _finish(self, outcome: Outcome) -> None:
-        # A start that adds no step may still end otherwise than the one before.
+        # A resumed run that adds no step may still have a different outcome.
         is_there = self._state.get("destination") == hashed(self._kind.destination())
         if self._client is not None or (is_there and self._state["outcome"] not in (None, outcome)):
             self._opened().finish(outcome)
@@ -193,7 +198,7 @@ class Follower:
         if not self._path.exists():
             return new
         state: dict[str, Any] = read_json(self._path)
-        if not str(state.get("id")).isalnum():  # Part of the names of folders that are removed.
+        if not str(state.get("id")).isalnum():  # The id selects folders to delete, so it must be safe.
             raise RaftError(f"{self._path}: not written by raft-ray; remove it")
         file = str(self._path.relative_to(self._run_dir))
         copied = copied_from(self._run_dir, state.get("run", self._run_dir), file, state["id"])

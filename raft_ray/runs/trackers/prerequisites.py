@@ -1,6 +1,6 @@
-"""Refuses trackers of which it is certain beforehand that they cannot work: no package, or no key.
+"""Checks before a run that each tracker's package and API key are available.
 
-Looks at no network. What it finds holds for the process that asks, and those with the same environment.
+The check uses no network. Its result holds for the calling process and for processes with the same environment.
 """
 
 from __future__ import annotations
@@ -19,13 +19,15 @@ SECRETS = (
     *("WANDB_API_KEY", "SWANLAB_API_KEY", "HF_TOKEN", "TRACKIO_WRITE_TOKEN", "TRACKIO_SERVER_URL"),
     *("MLFLOW_TRACKING_PASSWORD", "MLFLOW_TRACKING_TOKEN", "MLFLOW_TRACKING_URI"),
 )
-"""Environment variables whose values no line shows; the URIs may hold a password."""
+"""Environment variables whose values are hidden in messages. The URIs may contain a password."""
 _SQL = ("sqlite", "mysql", "postgresql", "mssql")
 
 
 def check_trackers(trackers: Iterable[Tracker], where: str = "") -> None:
-    """Refuse trackers whose package is not installed here or whose key is not in the environment. `where`: closes the
-    message: of which process that is true. Raises `ConfigError`, which shows no key."""
+    """Raises `ConfigError` if a tracker's package or API key is missing. The message never shows a key.
+
+    `where` is appended to the message, and names the process that was checked.
+    """
     for tracker in trackers:
         for wrong in _wrong(tracker):
             raise ConfigError(f"run.trackers={tracker.value}: {wrong}{where}")
@@ -57,7 +59,7 @@ def _wrong(tracker: Tracker) -> Iterator[str]:
 
 
 def _logins() -> dict[str, tuple[str, str]]:
-    """Where `wandb login`, `swanlab login` and `hf auth login` keep a key, and what stands there beside it."""
+    """Returns, by key variable, the file that the tool's login command writes and a text that the file must contain."""
     hub = environ.get("HF_HOME", f"{environ.get('XDG_CACHE_HOME', '~/.cache')}/huggingface")
     wandb = re.sub(r".*//|[:/].*", "", environ.get("WANDB_BASE_URL", "wandb"))
     return {
