@@ -26,7 +26,7 @@ def check_node(configs: Iterable[Config]) -> None:
     """Refuse trackers that cannot work in Ray's processes on this node. Raises `ConfigError`."""
     trackers = {tracker for config in configs for tracker in config.run.trackers} - {Tracker.tensorboard}
     if trackers:
-        where = f" (of Ray's processes on {here()}: start Ray there with it)"
+        where = f" (checked in Ray's processes on {here()}: start Ray there with it)"
         ref = _task(check_trackers).remote(sorted(trackers), where)
         get_task(ref, LIMIT, f"the check of run.trackers on {here()}")
 

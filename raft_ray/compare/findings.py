@@ -26,7 +26,7 @@ from raft_ray.stats import describe_retention
 
 OPD = "opd"
 DRIFT_ALONE = "No general score was taken (eval.ifeval_rows, eval.mmlu); a model can lose one at little drift."
-ONE_SEED = "With one seed, intervals and p are of these very models; another training may differ (compare.seeds)."
+ONE_SEED = "With one seed, intervals and p values hold only for these models; another seed may differ (compare.seeds)."
 _NUMBER = re.compile(r"([\w.]+)=(\d+(?:\.\d+)?(?:e[-+]\d+)?)(?:,|$)")
 """A key and its number in the name of a point."""
 

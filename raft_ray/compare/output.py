@@ -29,8 +29,8 @@ from raft_ray.report.words import format_measure, format_number, format_percent,
 from raft_ray.stats import describe_retention
 
 SCORES = (
-    "In brackets: 95% intervals over questions and seeds, of the ratio to the base too; from drift on the range of the "
-    "seeds. Front: no other method is at least as accurate with no more drift."
+    "Brackets give 95% intervals over questions and seeds, also for the ratio to the base. For drift and the columns "
+    "after it they give the range of the seeds. Front: no other method is at least as accurate with no more drift."
 )
 FIRST_SEED = "These answers come from each method's first seed."
 POINTS = (

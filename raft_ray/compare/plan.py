@@ -97,7 +97,7 @@ def plan(config: Config, run_dir: Path) -> list[Training]:
     wanted = config.compare
     rows, seeds = wanted.methods, wanted.seeds
     for key, values, needed, instead in (
-        ("compare.methods", rows, not wanted.models, ", or models that are there"),
+        ("compare.methods", rows, not wanted.models, ", or trained models in compare.models"),
         ("compare.seeds", seeds, True, ""),
         ("compare.alphas", wanted.alphas, WISE in rows, ", or leave wise out of compare.methods"),
     ):
@@ -158,7 +158,7 @@ def check_given(config: Config, base: str) -> None:
                 folder = models.settled(model)
                 models.load_chat(folder, config.model)
                 if differs := models.vocabulary_difference(folder, base, config.model):
-                    raise ModelError(f"{name}: {differs}; only models that came of it are compared")
+                    raise ModelError(f"{name}: {differs}; only models trained from the base can be compared")
                 original = models.base_folder(base)
                 if os.path.isdir(folder) and os.path.isdir(original):
                     matched_files(original, folder)
@@ -208,7 +208,9 @@ def not_inherited(config: Config, rows: Sequence[Config]) -> str | None:
     other = settings.flatten(settings.for_method(config, rows[0].distill.method, {}))
     keys = [key for key in own if key.startswith("distill.") and key != "distill.method" and own[key] != other[key]]
     lost = ", ".join(assigned(key, own[key]) for key in keys)
-    return f"{lost}: of distill.method={method} alone, which no row is; others take compare.overrides" if lost else None
+    if not lost:
+        return None
+    return f"{lost}: only for distill.method={method}, which no row trains; use compare.overrides for other methods"
 
 
 def inherited(config: Config, trainings: Sequence[Training]) -> dict[str, str]:
@@ -234,7 +236,7 @@ def same_trainings(trainings: Sequence[Training]) -> list[str]:
             used = {key: value for key, value in settings.flatten(one.config).items() if key not in idle}
             groups.setdefault(repr(used), []).append(one.row)
     alike = dict.fromkeys(", ".join(rows) for rows in groups.values() if len(rows) > 1)
-    return [f"{rows}: these rows are the same training; set what one alone has in compare.overrides" for rows in alike]
+    return [f"{rows}: these rows are the same training; make them differ with compare.overrides" for rows in alike]
 
 
 def grid_points(grid: dict[str, Any]) -> dict[str, dict[str, Any]]:
@@ -263,7 +265,7 @@ def _check_source(wanted: CompareConfig) -> None:
     if not derived and source != CompareConfig.source:
         raise ConfigError(f"compare.source={source}: is for {FAPM} and {WISE}; name one of them in compare.methods")
     if derived and source in (*DERIVED, *wanted.models):
-        raise ConfigError(f"compare.source={source}: is no row that trains; name one of compare.methods that does")
+        raise ConfigError(f"compare.source={source}: is not a row that trains; name one of compare.methods that does")
     if derived and source not in rows:
         raise ConfigError(
             f"compare.methods={rows}: {derived[0]} {DERIVED[derived[0]]} the model of {source}; name {source} as well, "
@@ -273,7 +275,7 @@ def _check_source(wanted: CompareConfig) -> None:
 
 def _check_once(key: str, values: Sequence[Any]) -> None:
     if len(set(map(_shown, values))) < len(values):
-        raise ConfigError(f"{key}={values}: names one twice")
+        raise ConfigError(f"{key}={values}: lists a value twice")
 
 
 def _shown(value: Any) -> str:
@@ -344,7 +346,7 @@ def _method(row: str, overrides: dict[str, Any], where: str) -> str:
         return row
     if said not in _METHODS:
         raise ConfigError(
-            f"compare.methods: {row} is no method ({', '.join([*_METHODS, *DERIVED])}); "
+            f"compare.methods: {row} is not a method ({', '.join([*_METHODS, *DERIVED])}); "
             f"say what it trains with {where}.distill.method"
         )
     return str(said)

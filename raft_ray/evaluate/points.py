@@ -49,7 +49,7 @@ def split_questions(questions: int, share: float, seed: int) -> tuple[list[int],
     `share` is the fraction used for validation. Raises `ConfigError` if either part would be empty.
     """
     if not questions:
-        raise ConfigError("data.test is missing: on it compare.grid's and compare.alphas' values are chosen; name one")
+        raise ConfigError("data.test is missing: it is needed to choose among compare.grid or compare.alphas; set it")
     count = round(questions * share)
     if not 0 < count < questions:
         raise ConfigError(

@@ -63,8 +63,8 @@ def evaluation_figures(run: Run) -> list[Figure | None]:
     """Plots the evaluations made during training, with a line per method."""
     curve, share = partial(_curve, run.evaluations), partial(_curve, run.evaluations, form=whole_percent)
     accuracy = "Share of the validation questions, greedy answers; step 0 is the original model."
-    words = "Mean, of the original model's; level with it (dashed) is better."
-    followed = "IFEval prompts followed strictly, of the original model's."
+    words = "Mean length as a share of the original model's; level with it (dashed) is better."
+    followed = "IFEval prompts followed strictly, as a share of the original model's."
     return [
         share("Validation accuracy", "accuracy", accuracy, zero=True),
         curve("Drift", "drift", "From the original model on its own answers, nats per token.", zero=True),

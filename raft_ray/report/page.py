@@ -161,7 +161,7 @@ def _results(run: Run) -> list[Part]:
         for block in methods.values()
         if measure.sample and (part := measure.part(block))
     )
-    note = "Below a score: its 95% interval, and its share of the base's, for IFEval with the ratio's own. "
+    note = "Below a score are its 95% interval and its share of the base's. IFEval's share has an interval too. "
     note += f"Measured on {'; '.join(counted)}. Weight distance is relative to the base (l2), rounding included."
     table = results(methods, run.main, {name: _trained(run, name) for name in methods})
     return [("table", table), ("quiet", note.replace(", 1 answers each", "")), *details(methods)]

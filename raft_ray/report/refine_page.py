@@ -268,8 +268,8 @@ def _style(facts: Facts) -> list[Part]:
     ]
     note = (
         f"Variety: different words among {SEGMENT} in a row, over all texts (type-token ratio). End mid-sentence: "
-        "without any closing mark, as cut-off texts do; bare facts such as a name count here, too. Of more than "
-        f"{STYLED:,} texts of a kind, so many drawn at random are measured."
+        "without any closing mark, as cut-off texts do; bare facts such as a name count here, too. At most "
+        f"{STYLED:,} random texts of each kind are measured."
     )
     return [("table", Table(["Kind", *(heading for heading, _ in STYLE.values())], lines)), ("quiet", note)]
 

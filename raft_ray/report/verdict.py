@@ -254,7 +254,7 @@ def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) 
         said.append(f"One of its seeds drifted at least as far as {other} ({format_number(furthest, 2)}).")
     whose = {"its own": own, f"{other}'s": rival, "the base's": base}
     if unjudged := [f"{count:,} of {name}" for name, one in whose.items() if (count := at(one, "unjudged"))]:
-        said.append(f"Of all answers, those that no judge could score count as wrong: {', '.join(unjudged)}.")
+        said.append(f"Answers that no judge could score count as wrong: {', '.join(unjudged)}.")
     return said
 
 

@@ -123,7 +123,7 @@ def test_what_belongs_to_a_method_that_is_no_row_is_told() -> None:
     assert note("compare.methods=[sft,opd]") is None
     assert note("compare.methods=[sft,raft]", "distill.rehearsal.rows=4") is None
     told = note("compare.methods=[sft,opd]", "distill.rehearsal.rows=4")
-    assert told.startswith("distill.rehearsal.rows=4: of distill.method=raft alone")
+    assert told.startswith("distill.rehearsal.rows=4: only for distill.method=raft")
 
 
 def test_rows_that_are_not_what_their_names_say_are_told() -> None:
@@ -235,7 +235,7 @@ def test_the_seeds_beyond_the_grids_train_chosen_points_and_what_is_derived_ther
 REFUSED = """
 compare.methods=[] | compare.methods is empty
 compare.seeds=[] | compare.seeds is empty
-compare.seeds=[1,1] | compare.seeds=[1, 1]: names one twice
+compare.seeds=[1,1] | compare.seeds=[1, 1]: lists a value twice
 compare.seeds=[-1] | compare.seeds=[-1]: must be at least 0
 compare.alphas=[2] | compare.alphas=[2]: must be between 0 and 1
 compare.methods=[fapm,raft] | fapm prunes the model of sft; name sft as well
@@ -247,7 +247,7 @@ compare.methods=[sft,'=1+1'] | compare.methods: '=1+1' cannot be the name of a r
 compare.methods=[sft,base] | compare.methods: 'base' cannot be the name of a row (the base is a row
 compare.overrides={../out: {distill: {method: sft}}} | compare.overrides: '../out' cannot be the name
 compare.grid={teacher.template: [../../a.txt, b.txt]} | compare.grid.teacher.template: '../../a.txt' cannot
-compare.methods=[sft,raftt] | raftt is no method (sft, sdft, opd, raft, fapm, wise); say what it trains
+compare.methods=[sft,raftt] | raftt is not a method (sft, sdft, opd, raft, fapm, wise); say what it trains
 compare.models={sft: [a]} | compare.models.sft: is the name of a row that trains; choose another
 compare.models={theirs: []} | compare.models.theirs: is empty; name a folder per seed
 compare.models={'a/b': [c]} | compare.models: 'a/b' cannot be the name of a row
@@ -258,10 +258,10 @@ compare.overrides={fapm: {learner: {lr: 1}}} | fapm trains nothing; set compare.
 compare.methods=[sft,wise] compare.overrides={wise: {learner: {lr: 1}}} | wise trains nothing; set compare.alphas
 compare.methods=[wise,raft] | wise interpolates the model of sft; name sft as well
 compare.methods=[sft,wise] compare.source=raft | wise interpolates the model of raft; name raft as well
-compare.methods=[sft,fapm,wise] compare.source=fapm | compare.source=fapm: is no row that trains
+compare.methods=[sft,fapm,wise] compare.source=fapm | compare.source=fapm: is not a row that trains
 compare.methods=[sft,raft] compare.source=raft | compare.source=raft: is for fapm and wise; name one
 compare.methods=[sft,wise] compare.alphas=[] | compare.alphas is empty; name at least one
-compare.alphas=[0.5,0.5] | compare.alphas=[0.5, 0.5]: names one twice
+compare.alphas=[0.5,0.5] | compare.alphas=[0.5, 0.5]: lists a value twice
 compare.overrides={sft: 3} | compare.overrides.sft: must hold sections
 compare.overrides={sft: {data: {limit: 3}}} | compare.overrides.sft.data: cannot differ
 refine.enabled=false compare.overrides={raft: {refine: {tau: 0.9}}} | raft.refine: refine.enabled=false
@@ -274,7 +274,7 @@ compare.grid={lr: [1]} | compare.grid.lr: name a key that methods are trained wi
 compare.grid={run.seed: [1]} | compare.grid.run.seed: name a key
 compare.grid={learner.lr: 1e-4} | compare.grid.learner.lr=0.0001: must be a list of values
 compare.grid={learner.lr: []} | must be a list of values
-compare.grid={learner.lr: [1, 1.0]} | compare.grid.learner.lr=[1, 1.0]: names one twice
+compare.grid={learner.lr: [1, 1.0]} | compare.grid.learner.lr=[1, 1.0]: lists a value twice
 compare.grid={learner.lr.x: [1]} | unknown key learner.lr.x
 compare.grid={learner.lrr: [1]} | unknown key learner.lrr
 compare.grid={learner.lr: [-1]} | learner.lr=-1.0: must be greater than 0
