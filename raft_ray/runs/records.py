@@ -13,6 +13,7 @@ from typing import Any
 from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder, SampleId
 from raft_ray.distill.trajectory import SampleInfo
+from raft_ray.evaluate.measures import tracked_scores
 from raft_ray.files import writing
 from raft_ray.json_files import append_lines, drop_steps, read_lines
 from raft_ray.runs.spans import Span, read_span
@@ -24,15 +25,6 @@ PHASES = (
     *("wait", "forward_backward", "optimizer", "sync", "checkpoint", "total"),
 )
 """What `seconds` of a step are taken by."""
-TRACKED = {
-    "domain": ("accuracy",),
-    "ifeval": ("prompt_strict", "prompt_loose"),
-    "open": ("score",),
-    "drift": ("kl",),
-    "length": ("words_mean",),
-    "weight_distance": ("total",),
-}
-"""What trackers get of a model's part of `eval.json`, beside the accuracies in MMLU."""
 
 
 class RunRecords:
@@ -204,15 +196,9 @@ def track_evaluation(
         lines.append(last)
     trackers = Trackers(config, folder)
     trackers.rewind(len(lines), lines)
-    trackers.evaluated(scalars_of({"eval": {**_scores(block), "base": _scores(base or {})}}))
+    trackers.evaluated(scalars_of({"eval": {**tracked_scores(block), "base": tracked_scores(base or {})}}))
     trackers.close(len(lines))
     return trackers.failures()
-
-
-def _scores(block: Mapping[str, Any]) -> dict[str, Any]:
-    found = {part: {key: block[part].get(key) for key in keys} for part, keys in TRACKED.items() if block.get(part)}
-    mmlu = {shots: {"accuracy": value.get("accuracy")} for shots, value in (block.get("mmlu") or {}).items()}
-    return found | {"mmlu": mmlu}
 
 
 def has_begun(folder: Path) -> bool:

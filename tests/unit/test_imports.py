@@ -30,7 +30,7 @@ BELOW: dict[str, str] = {
     "report": "evaluate refine distill runs models data matching config base",
     "evaluate": "refine models data matching config base",
     "refine": "models data matching config base",
-    "runs": "distill models config base",
+    "runs": "evaluate distill models config base",
     "planning": "distill models config base",
     "distill": "models data matching config base",
     "models": "data matching config base",

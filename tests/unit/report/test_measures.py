@@ -2,6 +2,7 @@
 
 import json
 from pathlib import Path
+from unittest.mock import patch
 
 import pytest
 from page import Page
@@ -11,12 +12,14 @@ from rich.console import Console
 
 from raft_ray.api import RunResult
 from raft_ray.compare.output import write_comparison
-from raft_ray.config import settings
+from raft_ray.config import Config, settings
 from raft_ray.evaluate import measures
 from raft_ray.evaluate.measures import Direction, Measure, Notation, wilson_interval
 from raft_ray.report.details import summary_table
 from raft_ray.report.inputs import Run
 from raft_ray.report.model_card import add_card_scores, write_card
+from raft_ray.runs.records import track_evaluation
+from raft_ray.runs.trackers import Trackers
 
 
 def outputs(run: Path) -> dict[str, str]:
@@ -47,7 +50,9 @@ def outputs(run: Path) -> dict[str, str]:
 
 def tracked(run: Path) -> dict[str, float]:
     """Returns the main model's scores under their names in trackers."""
-    return measures.tracked_scores(RunResult(run).evaluation["methods"]["raft"])
+    with patch.object(Trackers, "evaluated") as evaluated:
+        track_evaluation(Config(), run, RunResult(run).evaluation["methods"]["raft"], None)
+    return {key.removeprefix("eval/"): value for key, value in evaluated.call_args.args[0].items()}
 
 
 @pytest.mark.parametrize(
