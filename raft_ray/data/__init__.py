@@ -1,6 +1,6 @@
-"""Rows from any source, read once and refused by line or row.
+"""Reads and validates rows from any data source. Errors name the line or row.
 
-`sources` finds what a source names, `readers` reads it, `record` makes rows, `table` keeps them on disk.
+`sources` locates the files, `readers` parses them, `record` converts records to rows, `table` stores rows on disk.
 """
 
 from typing import TYPE_CHECKING

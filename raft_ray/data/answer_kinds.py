@@ -16,7 +16,7 @@ SENTENCE_WORDS = 4
 PHRASE_WORDS = 8
 """Any answer with more words than this is prose."""
 KIND_SAMPLE = 2000
-"""The number of rows from which a table's kind is told."""
+"""The number of rows sampled to determine a table's answer kind."""
 
 
 class AnswerKind(StrEnum):

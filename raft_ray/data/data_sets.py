@@ -1,7 +1,7 @@
-"""Data sets that `datasets` finds, fetches and slices: of the hub, or a folder with a card.
+"""Loads data sets from the Hugging Face Hub, or from a folder with a data set card, through `datasets`.
 
-Their CSV and JSON files are parsed by `raft_ray.data.readers`. `datasets` would guess types: `007` is 7 to it, `NA`
-nothing, and `1969-07-20` a time.
+Their CSV and JSON files are parsed by `raft_ray.data.readers`, because `datasets` would infer types: it reads `007` as
+7, `NA` as null, and `1969-07-20` as a timestamp.
 """
 
 from __future__ import annotations
@@ -24,9 +24,9 @@ from raft_ray.hub import COMMIT, ask_hub
 from raft_ray.json_files import Unusable
 
 _RECORD = "raft_ray_record"
-"""The one column of a parsed text file, in JSON: the record, or a text that says why there is none."""
+"""Name of the only column of a parsed text file. It holds JSON: the record, or an error message."""
 _PLAIN = {"name", "version", "description", "data_dir", "data_files", "features", "sep"}
-"""Options of a card that our readers need not know; of separators, that is commas and tabs."""
+"""Data set card options that are compatible with our readers. `sep` must be a comma or a tab."""
 _TEXT = ("csv", "json")
 
 _log = logging.getLogger(__name__)
@@ -35,21 +35,22 @@ _log = logging.getLogger(__name__)
 def read_split(
     name: str, configuration: str | None, split: str, *, streaming: bool, revision: str | None
 ) -> Iterator[Any]:
-    """The records of a split; one that could not be read is an `Unusable`. Raises whatever `datasets` does."""
+    """Yields the records of a split, with an `Unusable` for each unreadable one. Errors of `datasets` propagate."""
     import datasets
 
     with TemporaryDirectory(prefix="raft-ray-", ignore_cleanup_errors=True) as temporary:
-        # The cache goes by a folder's name and card alone, and would give old rows.
+        # The cache is keyed only by a folder's name and card, so it would return stale rows.
         if not (local := {"cache_dir": temporary} if Path(name).is_dir() else {}):
             ask_hub()
         elif split.isidentifier() and split != "all":  # Only slices need a copy.
             streaming = True
         data, cache = None, f"{temporary if local else datasets.config.HF_DATASETS_CACHE}/raft-ray"
-        with suppress(Exception):  # `datasets` reads more layouts and has a cache of its own; else it says why not.
+        # On failure, `load_dataset` below tries more layouts and its own cache, or reports the error.
+        with suppress(Exception):
             builder = datasets.load_dataset_builder(name, configuration, revision=revision, cache_dir=cache)
             if (parsed := _parsed(builder, split, streaming)) is not None:
                 _check_commit(parsed, revision)
-                next(iter(parsed))  # A stream fails no sooner.
+                next(iter(parsed))  # A stream only fails once it is read.
                 data = parsed
         if data is None:
             data = datasets.load_dataset(
@@ -74,16 +75,19 @@ def _labels(features: Any) -> dict[str, list[str]]:
 
 
 def _parsed(builder: Any, split: str, streaming: bool) -> Any:
-    """The split with the column `_RECORD`; none of other files than text, and where a card says how to parse them."""
+    """Loads the split with our own text readers, as a data set with the single column `_RECORD`.
+
+    Returns None if the files are not CSV or JSON, or if the card sets custom parsing options.
+    """
     from datasets import Features, Value
 
-    if builder.name != "cache":  # which stands in without the hub
+    if builder.name != "cache":  # `datasets` uses the cache builder when the Hub is unreachable.
         usual = vars(type(builder.config)()) if builder.name in _TEXT else None
         if usual is None or any(getattr(builder.config, key) != usual[key] for key in usual.keys() - _PLAIN):
             return None
         if not (kind := {None: ".json", ",": ".csv", "\t": ".tsv"}.get(getattr(builder.config, "sep", None))):
             return None
-        builder._generate_tables = partial(_tables, kind, builder.info.features or {})  # Each builder has its own.
+        builder._generate_tables = partial(_tables, kind, builder.info.features or {})  # Patches this instance only.
         builder.info.features = Features({_RECORD: Value("string")})
     if streaming:
         return builder.as_streaming_dataset(split=split)
@@ -107,7 +111,10 @@ def _tables(
 
 
 def _declared(record: dict[str, Any] | Unusable, features: Any) -> Any:
-    """What `_RECORD` holds: with the integers and labels that a card declares, which may count choices."""
+    """Returns the value to store in `_RECORD`: the record, or the error message of an unusable one.
+
+    The integer and label types that the card declares are applied, since such values may index the choices.
+    """
     if isinstance(record, Unusable):
         return str(record)
     for key, kind in features.items():
@@ -117,7 +124,10 @@ def _declared(record: dict[str, Any] | Unusable, features: Any) -> Any:
 
 
 def _check_commit(data: Any, revision: str | None) -> None:
-    """Without the hub `datasets` takes the newest commit in its cache, whichever it was asked for."""
+    """Raises `ValueError` if `data` comes from a different commit than `revision`.
+
+    Offline, `datasets` loads the newest cached commit regardless of the one requested.
+    """
     for file in getattr(data, "cache_files", [])[:1]:
         found = Path(file["filename"]).parent.name
         if found != revision and all(COMMIT.match(f"@{each}") for each in (found, revision)):

@@ -24,7 +24,7 @@ _FILE_NAME = re.compile(r"\S+\.(txt|md|prompt)|[\w.~/-]+/[\w.-]+")
 _INSTRUCTING = ("system", "developer")
 
 RowFields = dict[str, Any]
-"""The fields of a `Row` that its record decides."""
+"""The fields of a `Row` that come from the record's content rather than its position."""
 
 
 def system_prompt(config: DataConfig) -> str | None:
@@ -116,7 +116,10 @@ class ExampleReader:
         return trained
 
     def _with_reasoning(self, fields: RowFields, replies: dict[int, Turn]) -> RowFields:
-        """Puts reasoning before the answer, and before the calls since the last question, where templates keep it."""
+        """Prepends reasoning as a `<think>` block to the answer, if thinking is enabled.
+
+        Tool calls since the last question get their reasoning too, because chat templates keep it there.
+        """
         chat = list(fields["messages"])
         own = replies[len(chat)]
         if own.reasoning:

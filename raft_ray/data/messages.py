@@ -1,7 +1,7 @@
-"""The chat of a record: messages with role and content, every other field of them refused rather than dropped.
+"""Parses a record's chat into messages with a role and content. Unknown fields are errors, never silently dropped.
 
-ShareGPT's `from` and `value` are read as well. Content is text, or a list of text parts, which are joined. Whether a
-chat template takes a role is for whoever has the tokenizer to find out (`raft_ray.checks.preflight`).
+ShareGPT's `from` and `value` are read as well. Content is text, or a list of text parts, which are joined. Whether the
+chat template accepts a role is checked later, with the tokenizer (`raft_ray.checks.preflight`).
 
 `raft_ray.data.turns` adds tools, reasoning and joined replies on top of these functions. `read_chat` must not gain
 them: stored runs with `data.reader=1` resume only on the rows that it accepted.
@@ -26,19 +26,26 @@ _ROLE_OF = {"human": "user", "gpt": "assistant", "chatgpt": "assistant"}
 METADATA = frozenset(
     {"annotations", "created", "created_at", "date", "id", "lang", "language", "message_id", "model", "timestamp"}
 )
-"""Fields of a message that may hold a text or a number: they say nothing of what is trained on."""
+"""Message fields that are ignored if they hold a string or a number, since they do not affect training."""
 
 WEIGHT_FIELDS = ("weight", "train", "training", "loss")
-"""How formats name whether a message is trained on."""
+"""The names that data formats use for the flag that marks a message as trained on."""
 TRAINED_VALUES = {"1": True, "1.0": True, "true": True, "0": False, "0.0": False, "false": False}
 _FIXES = dict.fromkeys(("tool_calls", "function_call"), "tool calls are not trained on; leave the row out")
 
 
 def read_chat(value: Any, field: str) -> Messages:
-    """The messages in `value`, the field `field` of a record: `role` and `content` each. Raises `Unusable`, naming
-    message and field, for what cannot be honoured: other roles than `ROLES`, parts that are no text, and fields beside
-    role and content that hold anything but `METADATA`. `weight` may be 0 (`train` or `loss` false) where nothing is
-    trained, before the last message, and 1 (true) anywhere."""
+    """Validates a chat and returns the `role` and `content` of each message.
+
+    `weight` may be 1 (`train` or `loss` true) on any message, and 0 (false) on all but the last, the only trained one.
+
+    Args:
+        field: the name of the record field that holds `value`, for error messages.
+
+    Raises:
+        Unusable: for a role outside `ROLES`, a non-text part, or a non-empty extra field outside `METADATA`. The error
+            names the message and the field.
+    """
     return [read_message(message, number, number == len(value)) for number, message in numbered_messages(value, field)]
 
 
@@ -62,7 +69,9 @@ def read_weight(value: Any) -> bool | None:
 
 
 def checked(value: Any, what: str) -> str:
-    """`value` if it is a text with anything to see in it. Raises `Unusable`, beginning with `what`."""
+    """Returns `value` if it is valid text with visible characters. Otherwise raises `Unusable`, prefixed with
+    `what`.
+    """
     if not isinstance(value, str):
         raise Unusable(f"{what} is not text ({type(value).__name__}){_how_to_convert(value)}")
     if not writable(value, what).strip():
@@ -75,7 +84,11 @@ def checked(value: Any, what: str) -> str:
 
 
 def writable(text: str, what: str) -> str:
-    """`text` if UTF-8 can write it, as tokenizers and files do. Raises `Unusable`, beginning with `what`."""
+    """Returns `text` if it can be encoded as UTF-8, as tokenizers and files require.
+
+    Raises:
+        Unusable: if it cannot. The message begins with `what`.
+    """
     try:
         text.encode("utf-8")
     except UnicodeEncodeError:

@@ -1,4 +1,4 @@
-"""The records of a file, one at a time, each with its place: what can be told of a bad one is its line or row.
+"""Streams the records of a file, each with its line or row number for error messages.
 
 | ending | read as |
 |---|---|
@@ -49,14 +49,14 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class SourceOffset:
-    """Where a record stands."""
+    """The position of a record in its source."""
 
     line: int
     """1-based line, or row where the file has no lines."""
     unit: str = "row"
     """What `line` counts: `line` or `row`."""
     file: str = ""
-    """Where the source has several."""
+    """The file's name if the source has several files, otherwise empty."""
 
     def __str__(self) -> str:
         return f"{self.unit} {self.line}" + (f" of {self.file}" if self.file else "")
@@ -66,20 +66,28 @@ Records = Iterator[tuple[SourceOffset, "dict[str, Any] | Unusable"]]
 
 
 def ending(path: Path) -> str:
-    """What says how a file is read, in lower case, such as `.jsonl.gz`."""
+    """Returns the file extension in lower case, including a compression suffix, such as `.jsonl.gz`."""
     suffixes = [suffix.lower() for suffix in path.suffixes]
     return "".join(suffixes[-2:] if suffixes[-1:] and suffixes[-1] in _COMPRESSION else suffixes[-1:])
 
 
 def has_known_ending(path: Path) -> bool:
-    """Whether the ending says how the file is read."""
+    """Returns whether the file extension is one that `read_file` has a reader for."""
     return ending(path) in (*_COLUMNAR, *_TEXTS)
 
 
 def read_file(path: Path, where: str, encoding: str | None = None) -> Records:
-    """The records of a file, JSON unless its ending says otherwise; one that could not be read is an `Unusable`. Raises
-    `DataError`, beginning with `where`, for a file that cannot be read as its ending says. `encoding`: of a text file
-    that is not in UTF-8."""
+    """Yields the position and record of each entry in a file, with an `Unusable` for each unreadable record.
+
+    The extension selects the format. The default is JSON.
+
+    Args:
+        where: the prefix of error messages.
+        encoding: the encoding of a text file that is not UTF-8.
+
+    Raises:
+        DataError: if the file cannot be read in that format.
+    """
     kind, compression = ending(path), _COMPRESSION.get(path.suffix.lower())
     try:
         if batches := _COLUMNAR.get(kind):
@@ -103,7 +111,7 @@ def read_file(path: Path, where: str, encoding: str | None = None) -> Records:
 
 
 def _encoding_of(path: Path, compression: str | None, given: str | None) -> str | None:
-    """Returns what `file_encoding` does. JSON is in UTF-8 unless the user says otherwise."""
+    """Returns the file's encoding, or None for UTF-8 and UTF-16. JSON is UTF-8 unless an encoding is `given`."""
     if given and codecs.lookup(given).name == "utf-8":
         return None
     if not path.is_file() or not (given or ending(path).startswith((".csv", ".tsv"))):  # A pipe is read only once.
@@ -118,13 +126,18 @@ def _encoding_of(path: Path, compression: str | None, given: str | None) -> str 
 def read_text(
     file: io.BufferedReader, kind: str, compression: str | None = None, encoding: str | None = None
 ) -> Records:
-    """The records of an open file with the `ending` `kind`. Raises `Unusable` where the whole file is."""
+    """Yields the records of an open text file with the extension `kind`. Raises `Unusable` if the file is broken."""
     return _TEXTS.get(kind, _json)(_in_utf8(file, compression, encoding))
 
 
 def with_labels(record: dict[str, Any], labels: dict[str, list[str]]) -> dict[str, Any]:
-    """`record` with the name of each `ClassLabel` that is one of its choices: the number counts names, not choices.
-    `labels`: the names by column; single letters, as MMLU has them, stand for places."""
+    """Replaces each `ClassLabel` index in `record` by its class name, if that name is one of the record's choices.
+
+    The index refers to the class names, whose order may differ from that of the choices.
+
+    Args:
+        labels: the class names by column. Single letters, as in MMLU, denote positions and are not substituted.
+    """
     for key, names in labels.items():
         if (number := record.get(key, -1)) in range(len(names)) and any(len(name) > 1 for name in names):
             lists = (each for each in record.values() if isinstance(each, list))
@@ -133,8 +146,12 @@ def with_labels(record: dict[str, Any], labels: dict[str, list[str]]) -> dict[st
 
 
 def read_all(path: Path, where: str, make: Callable[[dict[str, Any]], T], needs: str) -> Iterator[T]:
-    """What `make` has of each record. The first that it cannot use (`Unusable`) is a `DataError`, which names `where`,
-    the line and what a record `needs`."""
+    """Yields `make(record)` for each record of a file.
+
+    Raises:
+        DataError: at the first `Unusable` record. The message has `where`, the line, and `needs`, which describes a
+            valid record.
+    """
     for place, record in read_file(path, where):
         try:
             if isinstance(record, Unusable):
@@ -145,7 +162,7 @@ def read_all(path: Path, where: str, make: Callable[[dict[str, Any]], T], needs:
 
 
 def _in_utf8(file: io.BufferedReader, compression: str | None, encoding: str | None) -> io.BufferedReader:
-    """The text of a file, also of one in UTF-16, which Excel and PowerShell write and mark."""
+    """Decompresses a file and transcodes it to UTF-8. UTF-16, from Excel or PowerShell, is detected by its BOM."""
     text = io.BufferedReader(pa.CompressedInputStream(file, compression)) if compression else file
     if text.peek(2)[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
         encoding = "utf-16"
@@ -176,9 +193,9 @@ def _lines(stream: Any) -> Records:
 
 
 def _array(stream: io.BufferedReader) -> Records:
-    """The elements of a JSON array, which need not lie on lines. Raises `Unusable` where the array is broken."""
+    """Streams the elements of a JSON array, whatever its line breaks. Raises `Unusable` if the array is malformed."""
     text = io.TextIOWrapper(stream, encoding="utf-8-sig", errors="surrogateescape", newline="")
-    # Finds where an element ends; `parse_object` says what it is.
+    # Only finds the end of an element; `parse_object` parses it.
     decode = json.JSONDecoder(parse_int=str, parse_float=str).raw_decode
     rest, line, number = "", 1, 0
 
@@ -189,7 +206,7 @@ def _array(stream: io.BufferedReader) -> Records:
         return bool(chunk)
 
     def after(count: int) -> str:
-        """Go `count` characters on, and to the next one that is no space: this one, or nothing at the end."""
+        """Skips `count` characters and any whitespace. Returns the next character, or an empty string at the end."""
         nonlocal rest, line
         while True:
             count = len(rest) - len(rest[count:].lstrip(" \t\r\n"))
@@ -271,9 +288,15 @@ def _table(delimiter: str, stream: io.BufferedReader) -> Records:
 
 
 def _check_bounds(lines: list[str], broken: str, tabbed: int, place: SourceOffset) -> None:
-    """Refuse a table where it is not certain that these `lines` are one record: skipping it would lose other rows, or
-    take its rest for rows. `broken`: the parser's error. `tabbed`: columns, if tabs separate them; such files are often
-    written without quoting. Raises `Unusable`."""
+    """Raises `Unusable` if quoting makes it unclear whether `lines` form a single CSV record.
+
+    Skipping such a record could lose other rows, or misread its remainder as rows.
+
+    Args:
+        broken: the parser's error message, or an empty string.
+        tabbed: the number of columns of a tab-separated file, otherwise 0. Such files are often written without
+            quoting.
+    """
     if "unexpected end" in broken or "field larger" in broken:
         raise Unusable(f"{place}: a quotation mark opens there and is not closed")
     cells = (line.split("\t") for line in lines if line.strip())
@@ -284,14 +307,13 @@ def _check_bounds(lines: list[str], broken: str, tabbed: int, place: SourceOffse
 
 
 def check_distinct_columns(names: list[str]) -> None:
-    """Refuse a table of whose rows Python would keep the last of two fields with the same name; those without one are
-    nobody's. Raises `Unusable`."""
+    """Raises `Unusable` for duplicate column names, since a dict would keep only the last. Empty names are ignored."""
     if twice := next((name for name in names if names.count(name) > 1 and name), None):
         raise Unusable(f"there are two columns '{twice}'; remove or rename one")
 
 
 def _parquet(path: Path) -> Iterator[Any]:
-    # Without the buffering of all columns of a row group, batches are all that is in memory.
+    # Disable pre-buffering of whole row groups, so that only the current batch is in memory.
     with pq.ParquetFile(path, pre_buffer=False, buffer_size=1 << 16) as file:
         yield from file.iter_batches(batch_size=BATCH, use_threads=False)
 
@@ -308,7 +330,7 @@ def _arrow(path: Path) -> Iterator[Any]:
 
 
 def _rows(batch: Any, count: int = BATCH) -> Iterator[dict[str, Any] | Unusable]:
-    """The rows of a columnar batch, of which `count` are in memory at a time."""
+    """Yields the rows of an Arrow batch as dicts, converting `count` at a time."""
     check_distinct_columns(batch.schema.names)
     kinds = {column.name: column.type for column in batch.schema if "arrow.json" in str(column.type)}
     info = json.loads((batch.schema.metadata or {}).get(b"huggingface", "{}")).get("info", {})
@@ -320,7 +342,7 @@ def _rows(batch: Any, count: int = BATCH) -> Iterator[dict[str, Any] | Unusable]
         try:
             rows = [row | {key: _decoded(row[key], kinds[key]) for key in kinds} for row in part.to_pylist()]
             yield from (with_labels(row, labels) for row in rows)
-        # Not UTF-8, a day beyond Python's, two fields of a struct with the same name, ..
+        # For example invalid UTF-8, a date outside Python's range, or duplicate field names in a struct.
         except (ValueError, OverflowError) as error:
             if count > 1:
                 yield from _rows(part, 1)
@@ -330,7 +352,7 @@ def _rows(batch: Any, count: int = BATCH) -> Iterator[dict[str, Any] | Unusable]
 
 
 def _decoded(value: Any, kind: Any) -> Any:
-    """Of its type JSON, which `datasets` takes for mixed values, Arrow gives the text."""
+    """Recursively parses values of Arrow's JSON type, which arrive as strings. `datasets` uses it for mixed values."""
     if isinstance(value, dict) and pa.types.is_struct(kind):
         return {each.name: _decoded(value[each.name], each.type) for each in kind}
     if isinstance(value, list) and hasattr(kind, "value_type"):

@@ -1,4 +1,4 @@
-"""From a record to a row: which of its fields hold the chat before the answer, and the answers.
+"""Converts a record to a row by finding the fields that hold the prompt and the answers.
 
 | fields (more below; others: `data.columns`) | the question | the answer |
 |---|---|---|
@@ -38,25 +38,32 @@ _USUAL = {
     "choices": ("choices", "options"),
     "": ("context", "system", "history", "tools", "functions"),
 }
-"""What fields are called, in any case, that `data.columns` does not name. The first that a record has counts."""
+"""Default field names (case-insensitive) for each key that `data.columns` leaves unset. The first one present wins."""
 USUAL_FIELDS = frozenset(name for names in _USUAL.values() for name in names)
 _CHOICE = re.compile(r"[A-J]|(?i:(option|choice)[ _]?[a-j\d])")
-"""What a field is called that has one of the choices."""
+"""Matches the name of a field that holds a single choice, such as `A` or `option_1`."""
 _PYTHON_CHAT = re.compile(r"\[\{(?=.*'(role|from)': '(user|assistant|human|gpt)')(?=.*'(content|value)': )", re.DOTALL)
-"""What pandas writes of a chat into a CSV file."""
+"""Matches the Python repr of a chat, which pandas writes to CSV files."""
 MISCOUNTED = "is the number of no choice"
-"""In the reason why a row is refused whose data set may count from 1 on, so that its other rows are wrong."""
+"""Part of the error for an out-of-range choice index. The data may be 1-based, which makes its other rows wrong too."""
 _NO_PASSAGES = ("chosen", "rejected", "tools", "functions", "reasoning_content", "extra_info", *_USUAL["messages"])
-"""Fields that are no part of a question, whatever texts they hold."""
+"""Fields that are never reported as unread context of a question."""
 _PASSAGE = 20
-"""Words of a text that a question may be about, or more."""
+"""An unread field with at least this many words may be a passage that the question refers to."""
 
 
 def row_fields(
     record: dict[str, Any], columns: ColumnsConfig, *, with_choices: bool, reader: TurnReader | None = None
 ) -> dict[str, Any]:
-    """`messages`, `answer`, `answers`, `choices`, `rewrite` and `fused` of a `Row`. Raises `Unusable`. `with_choices`:
-    of a test question; training has no use for them. `reader`: reads a chat with tools, weights and reasoning."""
+    """Extracts the `Row` fields `messages`, `answer`, `answers`, `choices`, `rewrite` and `fused` from a record.
+
+    Args:
+        with_choices: whether to keep the choices. Only test questions need them.
+        reader: parses chats with tools, weights and reasoning.
+
+    Raises:
+        Unusable: if the record is invalid.
+    """
     record = _as_usual(record, columns)
     refined = all(record.get(name) is not None for name in ("fused", "messages", "answer"))
     if refined:
@@ -100,8 +107,12 @@ def row_fields(
 
 
 def is_numbered(record: dict[str, Any], columns: ColumnsConfig, answer: str) -> bool | None:
-    """Whether a record's answer, a digit in a text as CSV has it, became `answer` as the number of a choice. False
-    where it was taken as the text of one, and is the number of another; none for all other records."""
+    """Returns how a record's single-digit string answer (as in CSV) was resolved to `answer`.
+
+    Returns:
+        True if it was read as the index of a choice. False if it was read as the text of one choice but is also the
+            index of another. None for all other records.
+    """
     if not any(isinstance(value, str) and len(value) == 1 and value.isdecimal() for value in record.values()):
         return None
     record = with_usual_names(record, columns)
@@ -112,13 +123,16 @@ def is_numbered(record: dict[str, Any], columns: ColumnsConfig, answer: str) -> 
 
 
 def prompt_of(record: dict[str, Any], columns: ColumnsConfig) -> Messages:
-    """The chat before the answer, of a record that need not have one. Raises `Unusable`."""
+    """Returns a record's prompt messages. The record need not have an answer. Raises `Unusable`."""
     return _chat(_as_usual(record, columns), columns)[0]
 
 
 def unread_fields(record: dict[str, Any], fields: dict[str, Any]) -> list[str]:
-    """Names of a record's fields with texts that its row, made of `fields`, lacks: longer ones, which a question may be
-    about, and those that are called like a question. Those that repeat it, such as a whole prompt, are none."""
+    """Returns the names of record fields whose text may belong to the question but is missing from the row's `fields`.
+
+    These are long passages, and fields named like a question or an input. Fields that contain the question, such as a
+    fully formatted prompt, are excluded.
+    """
     question = fields["messages"][-1]["content"]
     said = "\n".join([*(message["content"] for message in fields["messages"]), *fields["answers"]])
     found = []
@@ -136,28 +150,31 @@ def unread_fields(record: dict[str, Any], fields: dict[str, Any]) -> list[str]:
 
 
 def unread_beside_prompt(record: dict[str, Any], messages: Messages) -> list[str]:
-    """`unread_fields` of a record of which the prompt alone is taken, without its answers."""
+    """Returns the names of unused text fields, like `unread_fields`, for a record whose answers are not needed."""
     answers = (*_USUAL["answer"], "answers", "chosen", "rejected")
     others = {name: value for name, value in record.items() if name.lower() not in answers}
     return unread_fields(others, {"messages": messages, "answers": []})
 
 
 def with_usual_names(record: dict[str, Any], columns: ColumnsConfig) -> dict[str, Any]:
-    """The record with the usual names as they are looked for, where spreadsheets have `Question`. What the config names
-    stays."""
+    """Normalises standard field names, such as `Question` to `question`. Fields named in the config are unchanged."""
     missing, named = USUAL_FIELDS - record.keys(), named_fields(columns)
     usual = {name: name.lower().replace("system_prompt", "system") for name in record if name not in named}
     return {usual[name] if usual.get(name) in missing else name: value for name, value in record.items()}
 
 
 def _as_usual(record: dict[str, Any], columns: ColumnsConfig) -> dict[str, Any]:
-    """Returns `with_usual_names`. Raises `Unusable` for images, and for what `ExampleReader` has not taken care of."""
+    """Normalises the record's field names and rejects unsupported content.
+
+    Raises:
+        Unusable: for images, and for tools or a negative label that `ExampleReader` has not already handled.
+    """
     record, named = with_usual_names(record, columns), named_fields(columns)
     for offered in ("tools", "functions"):
         if offered not in named and not is_nothing(record.get(offered)):
             raise Unusable(f"field '{offered}' offers tools, which are not trained on; leave the row out")
     images = record.get("images") or record.get("image")
-    if images and (not isinstance(images, str) or "<image>" in str(record)):  # else an address that says nothing
+    if images and (not isinstance(images, str) or "<image>" in str(record)):  # An unreferenced URL is harmless.
         raise Unusable("has images, which are not trained on; leave the row out")
     if record.get("completion") and _is_false(record.get("label")):  # TRL's unpaired preferences
         raise Unusable("field 'label' marks the completion as bad; leave the row out")
@@ -177,7 +194,7 @@ def _chat(
         field = field_for(record, columns, "prompt") or columns.prompt or _blank(record, "prompt")
         answer = record[name] if (name := field_for(record, columns, "answer")) else None
         if (field, name) == ("prompt", "output") and record.get("instruction"):
-            whole = str(record.get(field))  # of some is the text for plain training, the answer included
+            whole = str(record.get(field))  # In some data sets, `prompt` is the full training text with the answer.
             field = "instruction" if str(record["instruction"]) in whole and whole.endswith(str(answer)) else field
         given = field_for(record, columns, "input" if columns.input or field.lower() == "instruction" else "context")
         if "history" not in named_fields(columns) and not is_nothing(record.get("history")):
@@ -209,10 +226,10 @@ def _chat(
 def _check_beside(
     record: dict[str, Any], columns: ColumnsConfig, chat: str, before: Messages, said: str | None
 ) -> None:
-    """Refuse a chat that ends with another answer than the one noted beside it, or that lacks the question there."""
+    """Raises `Unusable` if a chat contradicts the record's separate answer or prompt field."""
     for key, roles, wrong, texts in (
         ("answer", ["assistant"], "end with another answer than the one", [said] if said else []),
-        # Of a longer chat, people note the first question or the last, or the whole chat (TRL).
+        # For a multi-turn chat, the field may hold the first question, the last one, or the whole chat (TRL).
         ("prompt", ["system", "user"], "do not hold the question", [each["content"] for each in before]),
     ):
         noted = record.get(name := getattr(columns, key) or key)
@@ -225,9 +242,10 @@ def _check_beside(
 
 
 def _agrees(value: Any, texts: list[str]) -> bool:
-    """Whether a field beside a chat holds nothing, contains one of `texts` or is a part of one, such as its result.
-    Contained is what `raft_ray.matching.normalise` finds: whole words, numbers by value.
-    A number counts as its text."""
+    """Returns whether a field is empty, contains one of `texts`, or is part of one (such as its final result).
+
+    Matching follows `raft_ray.matching.normalise`: whole words, and numbers by value. A number is compared as text.
+    """
     if value in (None, [], {}):
         return True
     if isinstance(value, bool) or not isinstance(value, str | int | float):
@@ -247,19 +265,21 @@ def is_nothing(value: Any) -> bool:
 
 
 def _is_false(value: Any) -> bool:
-    """As itself, or as a CSV file has it."""
+    """Returns whether `value` is False or, as in a CSV file, the string `false` in any case."""
     return str(value).lower() == "false"
 
 
 def _messages(value: Any) -> list[Any]:
-    """The messages in `value`, perhaps written in JSON; none in anything else."""
+    """Returns `value` as a list of chat messages, parsing JSON if needed. The list is empty if it is not a chat."""
     value = parsed_list(value)
     return value if isinstance(value, list) and any(isinstance(each, dict) and "role" in each for each in value) else []
 
 
 def parsed_list(value: Any) -> Any:
-    """A list that is written in JSON, as CSV files and some Parquet files have it, or is the `text` of an object, as in
-    SQuAD and ARC; anything else as it is."""
+    """Unwraps a list from a JSON string (CSV, some Parquet files) or from an object's `text` field (SQuAD, ARC).
+
+    Any other value is returned unchanged.
+    """
     if isinstance(value, str) and value.lstrip().startswith("["):
         try:
             value = json.loads(value, object_pairs_hook=fields_once)
@@ -269,8 +289,11 @@ def parsed_list(value: Any) -> Any:
 
 
 def _offered(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str], Any]:
-    """The choices' own labels, and the choices: of one field, or of several that have one each and end with its label.
-    One that is missing before the last keeps its place, as None."""
+    """Returns the labels and the texts of a record's choices.
+
+    They come from one field, or from one field per choice whose name ends with the label. A missing choice before the
+    last one keeps its position as None.
+    """
     if isinstance(columns.choices, str) and (field := field_for(record, columns, "choices")):
         value, choices = record[field], parsed_list(record[field])
         labels = value.get("label") if isinstance(value, dict) else None
@@ -289,8 +312,12 @@ def _offered(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str],
 
 
 def _unambiguous(record: dict[str, Any], field: str, labels: list[str], choices: Any) -> Any:
-    """The answer in `field`. One that is the label of a choice and the text of another, as `A` may be of vitamins, is
-    refused, but in ARC, which has labels, and in MedQA, which has them in a field of their own."""
+    """Returns the answer in `field`, after checking that it does not refer to two different choices.
+
+    Raises:
+        Unusable: if it is the label of one choice and the text of another, like `A` in a question on vitamins. ARC,
+            whose answers are always labels, and MedQA, which has a separate label field, are exempt.
+    """
     answer = record.get(field)
     both = answer in labels and isinstance(choices, list) and answer in choices
     if not both or dict(zip(labels, choices, strict=False)).get(str(answer)) == answer or record.get("answer_idx"):
@@ -304,14 +331,16 @@ def _unambiguous(record: dict[str, Any], field: str, labels: list[str], choices:
 
 
 def _lists(question: str, label: str, text: Any) -> bool:
-    """Whether a question has a choice's label and its text, which may begin with the label, too."""
+    """Returns whether `question` contains a choice's label and text. The text may itself begin with the label."""
     bare = re.sub(rf"^\W*{re.escape(label)}[.):]\s*|\W+$", "", str(text))
     return text is None or bool(re.search(rf"\b{re.escape(label)}\b", question) and bare in question)
 
 
 def _chosen(answer: Any, labels: list[str], choices: Any, question: str) -> Any:
-    """The text of the choice that `answer` names by its label, or by number from 0 on. Any other answer stays as it is,
-    and a label where the question lists the choices after theirs."""
+    """Resolves an answer given as a choice label or a 0-based index to the text of that choice.
+
+    Other answers are returned unchanged. So is a label if the question itself lists the labelled choices.
+    """
     lists = isinstance(choices, str) and re.search(r"[,;|\n)]", choices)
     if lists and isinstance(answer, str) and len(answer) == 1 and choices not in question:
         raise Unusable(f"'{answer}' may name a choice, but 'choices' is not a list of two or more texts in JSON")
@@ -327,7 +356,7 @@ def _chosen(answer: Any, labels: list[str], choices: Any, question: str) -> Any:
         if said not in labels:
             raise Unusable(f"'{said}' {MISCOUNTED}; they count from 0 on, or as their fields are named")
     if said.islower() and said not in labels and any(len(str(text)) == 1 for text in choices):
-        return answer  # a letter, as the choices are
+        return answer  # The choices are single letters too, so this is not a label.
     texts = dict(zip(ascii_uppercase, choices, strict=False)) | dict(zip(map(str.upper, labels), choices, strict=False))
     label = said.strip(" ().").upper()
     if texts.get(label) is None and (label in texts or re.fullmatch("[A-J]", said)):
@@ -345,7 +374,7 @@ def _choices(answer: str, labels: list[str], choices: Any, question: str) -> lis
         raise Unusable("field 'choices' names a choice twice")
     if answer not in texts and (answer not in labels or _chosen(answer, labels, choices, question) != answer):
         raise Unusable("the answer is none of the texts in 'choices'")
-    return texts if answer in texts else labels  # after which the question lists the choices
+    return texts if answer in texts else labels  # The question lists the choices under these labels.
 
 
 def _texts(value: Any, field: str) -> list[str]:
@@ -355,14 +384,17 @@ def _texts(value: Any, field: str) -> list[str]:
 
 
 def named_fields(columns: ColumnsConfig) -> list[str]:
-    """The fields that the config names, which are nothing else."""
-    # Asked for several times per row, so without `leaves`.
+    """Returns the field names set in `data.columns`. These fields lose any default meaning."""
+    # Called several times per row, so it avoids the slower `leaves`.
     given = [value for key, value in vars(columns).items() if value and value != key]
     return [name for value in given for name in ([value] if isinstance(value, str) else value)]
 
 
 def field_for(record: dict[str, Any], columns: ColumnsConfig, key: str) -> str | None:
-    """The field that `data.columns` names for a key, or else the first usual one, if the record has it."""
+    """Returns the name of the record's field for a `data.columns` key, or None if the record has no such field.
+
+    This is the configured name if one is set, otherwise the first default name that is present.
+    """
     column = getattr(columns, key, None) or key
     if column != key:
         return None if record.get(column) is None else column
@@ -371,14 +403,16 @@ def field_for(record: dict[str, Any], columns: ColumnsConfig, key: str) -> str |
 
 
 def _blank(record: dict[str, Any], key: str) -> str:
-    """What an error calls the field that a record lacks: as its file does, where that has an empty cell."""
+    """Returns the name of a missing field for an error message: the column with the empty cell, or else `key`."""
     return next((name for name in _USUAL[key] if name in record and record[name] is None), key)
 
 
 def _check_gap(record: dict[str, Any], columns: ColumnsConfig, answer: str) -> None:
-    """Refuse a field that stands in for an empty cell: beside `answer`, a `response` is often what some model said, and
-    beside `instruction` an `input` is no question. Where both sides have a stand-in, a table has rows of several
-    shapes."""
+    """Raises `Unusable` if a fallback field would be used only because the preferred field's cell is empty.
+
+    Next to `answer`, `response` is often some model's output, and next to `instruction`, `input` is not a question. If
+    both prompt and answer fall back, the table mixes row formats, which is allowed.
+    """
     there = record.keys() - {*named_fields(columns), "answer.value", "answers"}
     asked = None if field_for(record, columns, "messages") else field_for(record, columns, "prompt")
     gaps = []

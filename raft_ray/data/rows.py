@@ -1,4 +1,4 @@
-"""Rows to train and test on: what a source holds as `Row`s, and of each bad row what is wrong with it.
+"""Reads a source as `Row`s for training and testing, and records why each bad row was rejected.
 
     source ── sources, files ──> records ── record, check ──> good rows ──> a list, or a `RowTable` on disk
                                                  └──────────> bad rows
@@ -33,15 +33,15 @@ from raft_ray.printable import one_line
 CountTokens = Callable[[Messages, str], tuple[int, int]]
 
 _SHOWN = 5
-"""Reasons that a message names."""
+"""The maximum number of distinct reasons in an error message about bad rows."""
 _REASON = 500
-"""Characters of a reason at most: names of fields, which it may quote, can be of any length."""
+"""The maximum length of a bad row's reason in characters. It may quote field names of any length."""
 LONG = 20
-"""Words of an answer beyond which hardly any response has it word for word."""
+"""Answers with more words than this rarely appear verbatim in a response."""
 LOOKED_AT = 64
-"""Rows at the beginning of each file whose unread fields are counted."""
+"""The number of leading rows of each file that are checked for unread fields."""
 _CHARACTERS = 64
-"""Of a longer text, so many characters for each token allowed are counted first."""
+"""The length check first tokenizes only this many characters per allowed token, to reject huge texts quickly."""
 
 
 @dataclass(frozen=True)
@@ -63,9 +63,9 @@ class Row:
     rewrite: str | None = None
     """The accepted rewrite ỹ of a refined file (Eqs. 1-3); none elsewhere, and where the gold answer stays."""
     fused: str | None = None
-    """ŷ of a refined file, or of a file made elsewhere with a `fused` field (Eq. 4); none elsewhere."""
+    """The fused answer ŷ (Eq. 4) from a refined file or any file with a `fused` field, otherwise None."""
     file: str = ""
-    """Where it stands, if the source has several files."""
+    """The row's file if the source has several files, otherwise empty."""
     unit: str = field(default="row", compare=False)
     """What `line` counts: `line` or `row`."""
 
@@ -76,7 +76,7 @@ class Row:
 
     @property
     def where(self) -> str:
-        """Such as `row 3`, in words that follow the source."""
+        """The row's position in its source for use in messages, such as `row 3`."""
         return str(SourceOffset(self.line, self.unit, self.file))
 
 
@@ -93,11 +93,11 @@ class BadRow(SourceOffset):
 
 
 Check = Callable[[Row], None]
-"""Raises `DataError` for a row that cannot be used although it is one, such as for its length."""
+"""An extra validator that raises `DataError` for a well-formed but unusable row, such as one that is too long."""
 
 
 def too_long_to_match(rows: Iterable[Row]) -> int:
-    """How many of the rows have no right answer of up to `LONG` words."""
+    """Counts the rows whose correct answers all have more than `LONG` words."""
     return sum(min(map(count_words, row.answers)) > LONG for row in rows)
 
 
@@ -111,11 +111,11 @@ def iterate(
     tally: Counter[Tally] | None = None,
     thinking: bool = False,
 ) -> Iterator[Row | BadRow]:
-    """Yields the examples of `source`, good and bad. It ends after `data.limit` good ones of the training set.
+    """Yields the examples of `source`, good and bad. A training set ends after `data.limit` good ones.
 
     Args:
-        unread: counts the fields with passages that no row has.
-        check: what a good row must pass besides.
+        unread: updated with counts of the fields whose passages were not used.
+        check: an extra validator for each row.
         tally, thinking: as for `ExampleReader`.
 
     Raises:
@@ -124,11 +124,11 @@ def iterate(
     limit = config.limit if split == "train" else None
     index, numbered = 0, dict[str, bool]()
     reader = ExampleReader(config, Counter() if tally is None else tally, is_test=split == "test", thinking=thinking)
-    # Validation questions, which are read as test questions, may lack what these have.
+    # Validation data is read as the test split, but need not have the test data's configured columns.
     absent = _named(config.columns, split) if source == getattr(config, split) else {}
     for place, record in records(source, config, split):
-        # A preset's test questions have names of their own, whatever those of a user's rows. Without a file the source
-        # is a single one.
+        # Built-in domains use the default column names, whatever the user's data uses. `place.file` is empty if there
+        # is only one source.
         columns = ColumnsConfig() if (place.file or "".join(source)).startswith(DOMAIN) else config.columns
         try:
             if isinstance(record, Unusable):
@@ -140,7 +140,7 @@ def iterate(
             continue
         if not examples:
             continue
-        if columns is config.columns and examples[-1]["fused"] is None:  # others have names of their own
+        if columns is config.columns and examples[-1]["fused"] is None:  # Domains and refined rows have fixed names.
             absent = {name: key for name, key in absent.items() if name not in record}
             if place.line <= LOOKED_AT:
                 unread.update(name for name in unread_fields(record, examples[-1]) if name != columns.reasoning)
@@ -183,14 +183,18 @@ def _with_parts(record: dict[str, Any]) -> dict[str, Any]:
 
 
 def _named(columns: ColumnsConfig, split: Split) -> dict[str, str]:
-    """Fields that rows may lack, but not all of them: those that the user has named, each with its key."""
+    """Maps each optional field that the user configured to its `data.columns` key. At least one row must have it."""
     keys = ("input", "reasoning") if split == "train" else ("answers", "choices")
     return {name: key for key in keys for _, name in leaves(getattr(columns, key)) if name not in (None, key)}
 
 
 def check_rows(rows: Sized, bad: list[BadRow], config: DataConfig, source: Source, split: Split) -> None:
-    """Raise `DataError`, in one line, for a source without a good row, and for any bad one unless `data.on_bad_row` is
-    `skip` and it casts no doubt on the others."""
+    """Checks that the rows read from a source are usable as a whole.
+
+    Raises:
+        DataError: with a one-line message, if there is no good row or any bad row. `data.on_bad_row=skip` allows bad
+            rows, unless they suggest that the other rows were misread too.
+    """
     where = f"data.{split}={source}"
     if not rows and not bad:
         raise DataError(f"{where}: the data set is empty; each row needs a prompt and an answer")
@@ -215,12 +219,12 @@ def check_rows(rows: Sized, bad: list[BadRow], config: DataConfig, source: Sourc
 
 
 def with_source(bad: Iterable[BadRow], source: Source) -> list[BadRow]:
-    """Bad rows that each say of which source they are, for a list of several sources' rows."""
+    """Sets `source` as the `file` of bad rows that have none, so that several sources can be listed together."""
     return [replace(row, file=row.file or str(source)) for row in bad]
 
 
 def write_bad_rows(bad: Iterable[BadRow], path: str | Path) -> None:
-    """Write a JSON object per bad row (`line`, `reason`, perhaps `file`) anew to `path`; makes its folder."""
+    """Overwrites `path` with one JSON line per bad row (`line`, `reason`, optionally `file`), creating its folder."""
     path = Path(path)
     path.parent.mkdir(parents=True, exist_ok=True)
     lines = ({**({"file": row.file} if row.file else {}), "line": row.line, "reason": row.reason} for row in bad)
@@ -239,17 +243,19 @@ def _some(bad: list[BadRow]) -> str:
 
 
 def length_check(config: DataConfig, count_tokens: CountTokens) -> Check:
-    """What refuses rows beyond `data.max_prompt` or `data.max_answer`, which bounds each of the answers and choices.
+    """Returns a validator that rejects rows longer than `data.max_prompt` or `data.max_answer` tokens.
 
-    `count_tokens(messages, answer)` gives the tokens of the prompt (chat template included) and of the answer. Of a
-    text of megabytes, which would take minutes and gigabytes, the beginning is counted first: where that alone has more
-    than twice the tokens allowed, so has the whole.
+    `data.max_answer` applies to every answer and choice. Tokenizing megabytes of text would take minutes and gigabytes,
+    so a prefix is counted first: if it has more than twice the allowed tokens, the row is rejected.
+
+    Args:
+        count_tokens: maps `(messages, answer)` to the token counts of the prompt (with chat template) and the answer.
     """
     most_prompt, most_answer = _CHARACTERS * config.max_prompt, _CHARACTERS * config.max_answer
 
     def check(row: Row) -> None:
         names: dict[str | None, str] = dict.fromkeys(row.choices or [], "one of the choices")
-        # A row may name hundreds, most of which are short: a token is a byte or more.
+        # A row may have hundreds of answers. Short ones need no tokenizing, since a token is at least a byte.
         long = [text for text in row.answers if 2 * len(text.encode()) > config.max_answer]
         names |= dict.fromkeys(long, "one of the answers")
         names |= {row.rewrite: "rewrite", row.fused: "fused answer", row.answer: "answer"}

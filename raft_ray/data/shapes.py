@@ -16,7 +16,7 @@ DOCUMENT = "is a plain document, and training needs questions with answers"
 
 
 def why_left_out(record: dict[str, Any], columns: ColumnsConfig) -> Tally | None:
-    """Returns why a record is not to be learned, if it says so itself."""
+    """Returns the reason to skip a record that is marked as bad or unanswerable, otherwise None."""
     named = named_fields(columns)
     marks = {name.lower(): value for name, value in record.items() if name not in named}
     label, tag = (str(marks.get(name)).strip().lower() for name in ("label", "kto_tag"))
@@ -30,7 +30,7 @@ def check_trainable_text(record: dict[str, Any], columns: ColumnsConfig) -> None
     """Raises `Unusable` for a record with audio or video, and for a plain document."""
     for kind in ("audio", "video"):
         media = parsed_list(record.get(f"{kind}s") or record.get(kind))
-        # An address beside a text that does not refer to it says nothing.
+        # A URL that the text does not refer to is harmless.
         if media and (not isinstance(media, str) or f"<{kind}>" in str(record)):
             raise Unusable(f"has {kind}, which is not trained on; leave the row out")
     is_question = any(field_for(record, columns, key) for key in ("prompt", "messages", "answer"))

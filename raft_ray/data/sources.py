@@ -1,4 +1,4 @@
-"""What a source names, and its records: files, globs, folders, Hugging Face data sets, domains, or a list of them.
+"""Resolves a data source and reads its records: files, globs, folders, Hugging Face data sets, domains, or a list.
 
     source ──> files, data sets, domains ──> records, each with its place     (`readers` reads a file)
 
@@ -29,17 +29,17 @@ from raft_ray.hub import split_revision
 Source = str | list[str]
 
 DOMAIN = "domain:"
-"""Begins the name of a domain."""
+"""The prefix of a source that names a built-in domain."""
 KINDS = ".jsonl, .json, .csv, .tsv, .xlsx, .parquet or .arrow"
 SUMMARY = "_summary.json"
-"""In a refined folder, once all rows are there. The underscore hides it from what reads the folder as Parquet."""
+"""The file written to a refined folder once it is complete. The underscore hides it from Parquet readers."""
 _SPLIT = re.compile(r"(train|test|val(id(ation)?)?)(?![a-z])|(training|testing|eval|dev)\.")
 _HUB_NAME = re.compile(r"(?P<name>[\w.-]+(/[\w.-]+)?)(:(?P<configuration>[\w.-]+))?")
 _SHEET = re.compile(r"(?P<file>.+?\.xls[xm])#(?P<sheet>.+)", re.IGNORECASE)
 _UNREAD = re.compile(r"\.(xls[xmb]?|ods|zip|7z|tar(\.\w+)?|tgz|bz2|xz|lz4)\Z", re.IGNORECASE)
-"""Endings of files that hold rows, in a form that is not read."""
+"""Matches extensions of files that may hold rows in an unsupported format."""
 _PART = re.compile(r"part[-.]([mr]-)?[\da-f]+\b(?!.*(train|test|val|dev))", re.IGNORECASE)
-"""Spark, Arrow and Dask write one table as such files."""
+"""Matches the names of the part files into which Spark, Arrow and Dask split a table."""
 _NOT_ITS_FILES = {
     "_delta_log": "a Delta table, whose files hold deleted rows too",
     ".hoodie": "a Hudi table, whose files hold deleted rows too",
@@ -50,12 +50,15 @@ _log = logging.getLogger(__name__)
 
 
 def records(source: Source, config: DataConfig, split: Split) -> Records:
-    """The records of `source`, one source after the other; one that could not be read is an `Unusable`. Raises
-    `DataError`, naming the key, the source and the fix, when one is missing, of an unknown kind or broken."""
+    """Yields the records of one or more sources in order, with an `Unusable` for each unreadable record.
+
+    Raises:
+        DataError: if a source is missing, of an unknown kind or broken. It names the key, the source and the fix.
+    """
     sources = [source] if isinstance(source, str) else source
     try:
         parts = [part for each in sources for part in _parts(each, config, split)]
-    except OSError as error:  # of a path that leads through another user's folder
+    except OSError as error:  # For example, the path leads through another user's folder.
         raise DataError(f"data.{split}={error.filename}: {error.strerror}; make it readable") from error
     for name, found in parts:
         for place, record in found:
@@ -63,7 +66,7 @@ def records(source: Source, config: DataConfig, split: Split) -> Records:
 
 
 def _parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Records]]:
-    """What a source consists of, each with its name."""
+    """Returns the name and the records of each file, data set or domain that `source` refers to."""
     where = f"data.{split}={source}"
     if source.startswith(DOMAIN):
         return [(source, _numbered(domain_records(source.removeprefix(DOMAIN), split)))]
@@ -102,7 +105,9 @@ def _parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Rec
 
 
 def _check_links(paths: Iterable[Path], where: str) -> None:
-    """`datasets` passes over a link whose file is on a disk that is not mounted, or was never fetched."""
+    """Raises `DataError` for a broken symlink (unmounted disk, unfetched file), which `datasets` would
+    silently skip.
+    """
     if lost := next((path for path in paths if has_known_ending(path) and not path.exists()), None):
         raise DataError(f"{where}: {lost} is a link to nothing; put its file there, or remove it")
 
@@ -128,8 +133,11 @@ def _files(paths: list[Path], config: DataConfig, where: str, sheet: str | None 
 
 
 def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tuple[str, Records]]:
-    """A refined folder, whose rows are numbered through, the parts of one table, a data set saved to disk, or files
-    named by their split."""
+    """Returns the name and the records of each part of a data folder.
+
+    The folder may hold refined rows (numbered consecutively across files), the part files of one table, a data set
+    saved to disk, or files named after their split.
+    """
     for name, what in _NOT_ITS_FILES.items():
         if (path / name).is_dir():
             raise DataError(f"{where}: {name} shows {what}; write its rows to a new folder, or name the files")
@@ -175,24 +183,27 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
 
 
 def _is_saved(folder: Path) -> bool:
-    """By `save_to_disk`."""
+    """Returns whether the folder was written by `save_to_disk` of `datasets`."""
     return any((folder / name).exists() for name in ("dataset_dict.json", "state.json"))
 
 
 def _stem(file: Path) -> Path:
-    """Without its endings, and without the mark of Excel's lock file."""
+    """Returns the path with a lower-case file name, without extensions or Excel's lock-file prefix `~$`."""
     return file.parent / file.name.removeprefix("~$").lower().removesuffix(ending(file))
 
 
 def _is_held_out(path: Path) -> bool:
-    """Whether a file, by its path in a data folder, is called after another split than `train`."""
+    """Returns whether a path, relative to its data folder, is named after a split other than `train`."""
     parts = [part.lower() for part in path.parts]
     return parts[0] != "train" and any(_SPLIT.match(part) and not part.startswith("train") for part in parts)
 
 
 def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[Path], where: str) -> None:
-    """`datasets` takes `staff_training.csv` for the split `train`, `sales.csv` beside it for none, and `Test.csv` for
-    a part of `train`. Beside a file or folder that is called after its split alone, others are left out on purpose."""
+    """Raises `DataError` if `datasets` has probably assigned a folder's files to the wrong splits.
+
+    It assigns `staff_training.csv` to `train`, `sales.csv` next to it to no split, and `Test.csv` to `train`. If a file
+    or folder is explicitly named after its split, leaving out the other files is taken to be intended.
+    """
     from datasets.data_files import DEFAULT_PATTERNS_ALL, resolve_pattern
 
     names, paths = {each.name.lower() for each in files}, [Path(os.path.relpath(each, folder)) for each in files]
@@ -210,8 +221,7 @@ def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[
 
 
 def check_refined(folder: Path, where: str) -> None:
-    """Refuse the refined rows in a run's folder as long as stage 1 has not written all of them. Raises `DataError`,
-    beginning with `where`."""
+    """Raises `DataError`, prefixed with `where`, if stage 1 has not finished writing a run's refined folder."""
     runs = (folder / "..", folder.parent)  # They differ for a link.
     if any((run / "refine_cache.sqlite").is_file() for run in runs) and not (folder / SUMMARY).is_file():
         raise DataError(
@@ -226,7 +236,7 @@ def _numbered(found: Iterable[Any]) -> Records:
 def _data_set(
     name: str, configuration: str | None, config: DataConfig, split: Split, where: str, revision: str | None = None
 ) -> Records:
-    """Of the hub or a folder, through `datasets`: from its cache on disk, or streamed (`data.streaming`)."""
+    """Yields the records of a Hub data set or a folder through `datasets`, cached or streamed (`data.streaming`)."""
     from datasets import load_from_disk
 
     wanted, saved = getattr(config, f"{split}_split"), _is_saved(Path(name))

@@ -1,8 +1,7 @@
-"""The rows of a source on disk, by index: checked once, read by whoever needs some of them, on this node.
+"""Stores a source's validated rows on disk, for random access by any process on this node.
 
-Good rows go into an Arrow file as they are checked, so memory does not grow with them, and what is trained on later is
-what was checked, whatever happens to the source. A slice of them says by its digest whether they are the same as
-another time.
+Good rows go into an Arrow file as they are checked. Memory use therefore stays flat, and training sees exactly the
+checked rows even if the source changes. The digest of a slice shows whether its rows have changed between runs.
 """
 
 from __future__ import annotations
@@ -33,7 +32,7 @@ from raft_ray.hashing import text_hash
 from raft_ray.sequences import common_prefix_length
 
 MOST = 1024
-"""Slices of a source."""
+"""The maximum number of slices that a table is split into."""
 _BATCH = 64
 """Rows that are read from disk together."""
 _DIGESTS = 2**256
@@ -57,34 +56,36 @@ _SCHEMA = pa.schema(
 
 @dataclass(frozen=True)
 class Slice:
-    """Good rows that stand one after the other."""
+    """A contiguous range of rows in a `RowTable`."""
 
     first: int
     """Index of its first row."""
     count: int
     digest: int = 0
-    """Of its rows: the sum of their own digests."""
+    """The sum of the rows' hashes, used to detect changed data."""
 
 
 class RowTable:
-    """Good rows by index, and the bad ones that stood among them. Pickled, it is the path of its file: another process
-    of this node reads the same rows, as long as the first one keeps the table."""
+    """A disk-backed, indexable table of valid rows, with a list of the rejected rows in `bad`.
+
+    It pickles as its file path. Other processes on this node can read it while the original table is alive.
+    """
 
     def __init__(self, path: str = "", count: int = 0) -> None:
         if not path:
-            # Without a name in any folder, so that nothing is left of it when its process ends, however that ends.
+            # An anonymous file leaves nothing behind, even if the process is killed.
             self._kept = tempfile.TemporaryFile()  # noqa: SIM115
             path = f"/proc/{os.getpid()}/fd/{self._kept.fileno()}"
         self._path, self._count = path, count
         self.bad: list[BadRow] = []
         self.fused = 0
-        """Rows that bring a fused answer along."""
+        """The number of rows with a fused answer."""
         self.rewrites = 0
-        """Rows that bring an accepted rewrite along."""
+        """The number of rows with an accepted rewrite."""
         self.unread: Counter[str] = Counter()
-        """Of the first rows of each file, those with a longer text in a field that nothing reads, by field."""
+        """For each unused field, the number of rows with a long text in it. Only each file's first rows count."""
         self.tally: Counter[Tally] = Counter()
-        """What the reading has changed or left out."""
+        """Counts of the messages and rows that were changed or dropped during reading."""
         self._later_turns = array("q")
         """The indices of the rows that continue the chat of the row before them."""
 
@@ -128,7 +129,7 @@ class RowTable:
             yield from _chats(self._file.get_batch(first // _BATCH), 0, _BATCH)
 
     def slices(self, batch: int, most: int = MOST) -> list[Slice]:
-        """All rows in slices of `batch`, or twice as many, or four times, .., so that there are `most` at most."""
+        """Splits the table into slices of `batch` rows, doubling that size until there are at most `most` slices."""
         size = batch
         while self._count > size * most:
             size *= 2
@@ -136,7 +137,7 @@ class RowTable:
         return [Slice(first, count, sum(map(digest, self.rows(first, count))) % _DIGESTS) for first, count in parts]
 
     def _taking(self, found: Iterable[Row | BadRow]) -> Iterator[Row]:
-        """The good ones of `found`, counted; the bad ones stay here."""
+        """Yields the good rows of `found` and updates the table's counts. Bad rows are appended to `self.bad`."""
         before: Messages = []
         for row in found:
             if isinstance(row, BadRow):
@@ -151,14 +152,14 @@ class RowTable:
             yield row
 
     def without(self, indices: Collection[int]) -> RowTable:
-        """A table of the other rows, numbered anew without a gap."""
+        """Returns a new table without the rows at `indices`, renumbered consecutively."""
         rest = RowTable()
         rest.bad = self.bad
         rest.write(row for row in self if row.index not in indices)
         return rest
 
     def write(self, found: Iterable[Row | BadRow]) -> None:
-        """Fill the table's file."""
+        """Writes the good rows to the table's file, and collects the bad ones in `self.bad`."""
         taken = self._taking(found)
         with writing(tempfile.gettempdir()), pa.ipc.new_file(self._path, _SCHEMA) as file:
             while batch := list(islice(taken, _BATCH)):
@@ -199,11 +200,15 @@ def _chats(batch: pa.RecordBatch, first: int, count: int) -> Iterator[Messages]:
 def read_table(
     source: Source, config: DataConfig, *, split: Split, check: Check | None = None, thinking: bool = False
 ) -> RowTable:
-    """The rows of `source`, read and checked in one pass. `check`: what a good row must pass besides. Raises
-    `DataError` when the source is missing, of an unknown kind or broken, and as `check_rows` does. `thinking`: the
-    reasoning of answers is trained on.
+    """Reads and validates the rows of `source` in one pass, and returns them as a table.
 
-    Example:
+    Args:
+        check: an extra validator for each row.
+        thinking: whether the reasoning of answers is trained on.
+
+    Raises:
+        DataError: if the source is missing, of an unknown kind or broken, or if `check_rows` rejects its rows.
+
         >>> rows = read_table("domain:chemistry", DataConfig(limit=3), split="train")
         >>> len(rows), rows[2].where, rows.bad
         (3, 'row 3', [])
@@ -219,6 +224,6 @@ def read_table(
 
 
 def digest(row: Row) -> int:
-    """A hash of all that a row says, and of its index."""
+    """Returns a hash of a row's index, messages and answers."""
     text = json.dumps([row.index, row.messages, row.answer, row.answers, row.rewrite, row.fused], ensure_ascii=False)
     return int(text_hash(text), 16)

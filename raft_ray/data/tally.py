@@ -1,4 +1,4 @@
-"""What the reading of a source counts, and how a run tells the user of it."""
+"""Counts the changes made while reading a source, and formats them as notices for the user."""
 
 from __future__ import annotations
 
@@ -7,7 +7,7 @@ from enum import StrEnum
 
 
 class Tally(StrEnum):
-    """Each value is the text of a notice, to which the count is added."""
+    """An event counted while reading data. Each value is the text of a notice, to which the count is added."""
 
     chats = "chats"
     examples = "examples"

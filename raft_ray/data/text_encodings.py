@@ -10,10 +10,10 @@ from raft_ray.json_files import Unusable
 
 WINDOWS = "cp1252"
 _EVIDENCE = 1000
-"""The number of characters beyond ASCII from which the encoding is told."""
+"""The number of non-ASCII characters sampled to detect the encoding."""
 _NOT_ASCII = re.compile("[^\0-\x7f]+")
 UNDECODED = re.compile("[\udc80-\udcff]")
-"""What `surrogateescape` makes of bytes that are not UTF-8."""
+"""Matches the surrogates that `surrogateescape` substitutes for invalid UTF-8 bytes."""
 
 
 def file_encoding(stream: BinaryIO, given: str | None) -> str | None:

@@ -26,7 +26,7 @@ CALL_OPENS, CALL_CLOSES = "<tool_call>", "</tool_call>"
 _CALL = re.compile(rf"^{CALL_OPENS}\n(\{{.*\}})\n{CALL_CLOSES}$", re.MULTILINE)
 
 ToolCall = dict[str, Any]
-"""`name`, `arguments` as an object, and the `id` if the source has one."""
+"""A tool call: `name`, `arguments` as an object, and the `id` if the source has one."""
 
 
 def read_tools(value: Any) -> dict[str, str]:

@@ -34,7 +34,7 @@ class Turn:
     calls: list[ToolCall] = field(default_factory=list)
     reasoning: str = ""
     trained: bool | None = None
-    """What the message's weight says; None if it has none."""
+    """Whether the message's weight marks it as trained on; None if it has no weight."""
     call_id: Any = None
     """The id of the call whose result this is."""
 
@@ -44,7 +44,7 @@ class Turn:
 
 @dataclass
 class TurnReader:
-    """Reads the chat of one record, and keeps what plain messages cannot hold."""
+    """Parses the chat of one record, and keeps its tools, reasoning and weights, which plain messages cannot hold."""
 
     replies: list[Turn] = field(default_factory=list)
     """The turn of each assistant message that `read` has returned."""
@@ -115,7 +115,7 @@ def _turn(message: dict[str, Any], number: int) -> Turn:
 
 
 def _trained(message: dict[str, Any], what: str) -> bool | None:
-    """Removes the message's weights, and returns what they say."""
+    """Pops the message's weight fields and returns whether it is trained on, or None if it has no weight."""
     said = []
     for name in (*WEIGHT_FIELDS, "loss_weight"):
         if (value := message.pop(name, "")) != "":
@@ -134,7 +134,7 @@ def _values(parts: list[Any], kind: str) -> list[Any]:
 
 
 def _with_text(part: Any) -> Any:
-    """LLaMA-Factory calls a part's text `value`."""
+    """Moves a text part's `value` field, as LLaMA-Factory calls it, to `text`."""
     is_renamed = _kind(part) == "text" and part.get("text") is None and "value" in part
     return {**part, "text": part["value"], "value": None} if is_renamed else part
 

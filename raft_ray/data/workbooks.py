@@ -19,7 +19,7 @@ from raft_ray.json_files import Unusable
 MAX_BYTES = 200 * 10**6
 """The size limit of a workbook once it is unpacked. Its texts are all in memory at once."""
 MAX_ROWS = 2**20
-"""Excel's own limit."""
+"""The maximum number of rows in a sheet, which is Excel's own limit."""
 MAX_COLUMNS = 256
 """Columns further right are not read."""
 _TITLE_ROWS = 20
@@ -90,7 +90,7 @@ def _filled_rows(sheet: Any) -> Iterator[SheetRow]:
 
 
 def _known_columns(row: SheetRow, known: Collection[str]) -> int:
-    """Counts up to two, which make a question and an answer."""
+    """Counts the cells that hold a known column name, up to two (enough for a question and an answer)."""
     return min(2, sum(str(cell.value).strip().lower() in known for cell in row[1].values()))
 
 

@@ -29,23 +29,23 @@ from raft_ray.errors import DataError
 
 Split = Literal["train", "test"]
 QUESTIONS: dict[Split, int] = {"train": 1, "test": 2}
-"""How often a split asks for a fact."""
+"""The number of questions per fact in each split."""
 
 
 class Wording(NamedTuple):
-    """How a kind of fact is asked about and answered; the subject and the answer go where the fields are."""
+    """Question and answer templates for one kind of fact, with format fields for the subject and the answer."""
 
     train: list[str]
-    """Questions of training, which take turns."""
+    """Training question templates, used in rotation."""
     test: list[str]
-    """Questions of testing, both asked for each fact."""
+    """Test question templates. Both are used for each fact."""
     answer: str
     """The answer as a person would write it; the fact goes to `{answer}`."""
 
 
 @dataclass(frozen=True)
 class Fact:
-    """A fact of a built-in domain, for which training and test questions ask in other words."""
+    """A fact of a built-in domain. Its training and test questions are worded differently."""
 
     kind: str
     subject: str
@@ -54,13 +54,19 @@ class Fact:
     others: Sequence[str] = ()
     """Further answers that count as right."""
     words: dict[str, str] = field(default_factory=dict)
-    """What the wording takes besides the subject."""
+    """Values for the templates' format fields other than the subject."""
 
 
 def domain_records(name: str, split: Split) -> list[dict[str, Any]]:
-    """The domain's rows, as `fact_records` has them, always in the same order. `name`: a key of `DOMAINS`, or
-    `NAME:COUNT` for so many of its facts. Raises `DataError` for an unknown name (the nearest one is given), a count
-    that the domain does not have, or a missing package."""
+    """Returns the records of a built-in domain in a fixed order. See `fact_records` for their fields.
+
+    Args:
+        name: a key of `DOMAINS`, or `NAME:COUNT` to take only COUNT facts.
+
+    Raises:
+        DataError: if the name is unknown (the closest one is suggested), the count is out of range, or a required
+            package is missing.
+    """
     name, _, count = name.partition(":")
     if name not in DOMAINS:
         near = difflib.get_close_matches(name, DOMAINS, n=1, cutoff=0)
@@ -79,7 +85,7 @@ def domain_records(name: str, split: Split) -> list[dict[str, Any]]:
 
 @cache
 def _tables(name: str) -> dict[str, Any]:
-    """All that a domain's YAML file holds; `wordings` are `Wording`s by kind of fact."""
+    """Loads a domain's YAML file. Its `wordings` entry maps each kind of fact to a `Wording`."""
     found = yaml.safe_load(Path(__file__).with_name(f"{name}.yaml").read_text(encoding="utf-8"))
     return {**found, "wordings": {kind: Wording(**wording) for kind, wording in found["wordings"].items()}}
 
@@ -87,9 +93,17 @@ def _tables(name: str) -> dict[str, Any]:
 def fact_records(
     facts: Iterable[Fact], wordings: Mapping[str, Wording], split: Split, *, about: str
 ) -> list[dict[str, Any]]:
-    """`QUESTIONS[split]` rows per fact, in order: `prompt`, `answer`, `answers`, `kind`, and the subject as `about`.
-    `answer` is a sentence or two, `answers` the short texts of which one must be in a right answer. The wordings name
-    the subject `{about}` too. Training asks for fact i in row i, testing in rows 2i and 2i+1."""
+    """Builds `QUESTIONS[split]` question records per fact.
+
+    Fact i is in row i of the training split, and in rows 2i and 2i+1 of the test split.
+
+    Args:
+        about: the name of the subject's field, both in the templates and in the records.
+
+    Returns:
+        Records with `prompt`, `answer` (a sentence or two), `answers` (short texts, one of which a correct response
+            must contain), `kind`, and the subject.
+    """
     asked: Counter[str] = Counter()
     rows = []
     for fact in facts:
@@ -134,7 +148,7 @@ def _chemistry(tables: dict[str, Any]) -> Iterator[Fact]:
             "language": tables["languages"].get(symbol, "Greek"),
             "clause": tables["uses"].get(symbol, ""),
         }
-        # Of elements found in nature, those that cannot be guessed from the first letters and are no English words.
+        # Only natural elements whose symbol is neither the start of the name nor an English word.
         if number <= 94 and not name.startswith(symbol.lower()) and symbol not in tables["english_words"]:
             yield Fact("symbol", name, symbol, words=words)
         if number <= 103 and series in tables["families"] and symbol not in tables["no_family"]:
@@ -164,7 +178,7 @@ def _geography(tables: dict[str, Any]) -> Iterator[Fact]:
         name = tables["names"].get(code, entry["name"].removeprefix("The "))
         country = f"the {name}" if name.startswith(tuple(tables["with_article"])) else name
         capital = tables["capitals"].get(code, entry["capital"])
-        # A capital that the country's name gives away (Kuwait City) is no question.
+        # Skip capitals that the country's name gives away (Kuwait City).
         if code not in tables["no_capital"] and name.split()[0] not in capital and capital not in name:
             yield Fact("capital", country, capital, tables["capital_variants"].get(code, ()))
         for kind, several in (("currency", "currencies"), ("language", "languages")):
