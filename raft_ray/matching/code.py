@@ -1,5 +1,7 @@
-"""Answers that a program reads: JSON, SQL, markup, commands and source code. Their punctuation counts, unlike that of
-prose (`raft_ray.matching.normalise`). Code without backticks is known by common beginnings and ends of its lines.
+"""Matches answers that are code: JSON, SQL, markup, commands and source code.
+
+Punctuation matters here, unlike in prose (`raft_ray.matching.normalise`). Code without backticks is recognised by
+typical line beginnings and endings.
 """
 
 from __future__ import annotations
@@ -18,7 +20,7 @@ BACKTICKED = re.compile(r"```(?:[\w+#-]*\r?\n)?(.+?)```|`([^`\n]+)`", re.DOTALL)
 # Five braces deep: without a limit, a model that opens box after box would take quadratic time.
 IN_BRACES = r"(?:[^{}]|\{" * 5 + r"[^{}]*+" + r"\})*+" * 5
 _RESULT = re.compile(rf"\n#### *(\S.*)\Z|\\boxed(?: (\w+)|\{{({IN_BRACES})\}})")
-# A sentence begins with one capital: `Select a card from the list`.
+# A capitalised first word indicates prose rather than SQL: `Select a card from the list`.
 _SQL = re.compile(
     r"""(?![A-Z][a-z])(?i:select\s(?s:.{0,500}?)\bfrom\s(?!the\ ) | insert\ into\ \S+\s*(?:\(|values|select)
       | update\ \S+\s+set\s | delete\ from\ \S+(?:;|\s+where) | create\ table\ [^(\n]+\()""",
@@ -44,7 +46,7 @@ _CLAUSE = (
     r"\s+(?:\w+\s+)?(?:where|join|group by|order by|having|limit|union|intersect|except)\b|\s+(?:and|or|as|desc)\b"
 )
 _OPENING = re.compile(r"[\[{]")
-# In a tuple, since Python has `1 == True`.
+# Numbers are wrapped in tuples to tell them from booleans, since `1 == True` in Python.
 _JSON = json.JSONDecoder(parse_int=lambda text: (Decimal(text),), parse_float=lambda text: (Decimal(text),))
 
 
@@ -54,22 +56,28 @@ def has_bare_code(text: str) -> bool:
 
 
 def marked_results(text: str) -> list[str]:
-    r"""What `text` marks as its result: in a last line as GSM8K does (`#### 7`), or as MATH does (`\boxed{7}`)."""
+    r"""Returns the final results marked in `text`, in the style of GSM8K (last line `#### 7`) or MATH (`\boxed{7}`)."""
     return list(dict.fromkeys(filter(visible, map("".join, _RESULT.findall("\n" + text.rstrip())))))
 
 
 def with_marked_result(answers: list[str]) -> list[str]:
-    """Returns the distinct `answers`, and the result that the first one marks. One of several is no whole answer."""
+    """Returns the distinct `answers`, plus the final result marked in the first one (such as `#### 7`).
+
+    If several results are marked, none is added, since each is only part of the answer.
+    """
     results = marked_results(answers[0])
     return list(dict.fromkeys([*answers, *(results if len(results) == 1 else ())]))
 
 
 def has_code(response: str, answer: str, *, alone: bool) -> bool | None:
-    """Whether `response` has `answer` whole, and if `alone` nothing but backticks around it; none for prose.
+    """Returns whether `response` contains the code in `answer`, or None if `answer` is prose.
 
-    JSON counts by value. Other code counts sign by sign, and must not go on: `SELECT a FROM t` is not in `SELECT a FROM
-    t WHERE b`. Ignored are the kind of quotation marks, the case of SQL outside of them, and, except in commands, white
-    space (indents too). Nothing is run, so other code that does the same is wrong.
+    JSON is compared by value. Other code is compared token by token and must not continue: `SELECT a FROM t` does not
+    match `SELECT a FROM t WHERE b`. Quote style, the case of unquoted SQL and, except in commands, whitespace
+    (including indentation) are ignored. Nothing is executed, so equivalent but different code does not match.
+
+    Args:
+        alone: require that the response has nothing but the code and optional backticks.
     """
     answer, response = _unfenced(answer), _unfenced(response).strip()
     if (value := _value(answer)) is not None:
@@ -95,13 +103,13 @@ def _unfenced(text: str) -> str:
 
 
 def _value(text: str) -> Any:
-    """Of a text that is one JSON object or array; else none."""
+    """Parses `text` if it is exactly one JSON object or array, otherwise returns None."""
     value, written = next(_values(text), (None, ""))
     return value if written == text.strip() else None
 
 
 def _values(text: str) -> Iterator[tuple[Any, str]]:
-    """The outermost JSON objects and arrays of `text`, and how each is written."""
+    """Yields each outermost JSON object or array in `text`, with its source text."""
     end = 0
     while opening := _OPENING.search(text, end):
         try:
@@ -109,5 +117,5 @@ def _values(text: str) -> Iterator[tuple[Any, str]]:
             yield value, text[opening.start() : end]
         except json.JSONDecodeError as error:
             end = max(error.pos, opening.end())
-        except (ArithmeticError, RecursionError):  # of a model that loops
+        except (ArithmeticError, RecursionError):  # Caused by degenerate, repetitive model output.
             return

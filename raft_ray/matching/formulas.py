@@ -1,4 +1,4 @@
-r"""Formulas in answers, in LaTeX or plain text. Their signs, order and case count, unlike those of prose.
+r"""Matches formulas in answers, in LaTeX or plain text. Symbols, order and case matter, unlike in prose.
 
     "So $y = \dfrac{\pi}{2} x^{2}$."  ─spell─►  y=π/2x^2  ─split─►  {"y", "π/2x^2"}
 
@@ -62,7 +62,7 @@ _CANDIDATE = regex.compile(
                                      | (?!\+\ (?!{_FUNCTION})[a-z]{{2}})\ ?[+/^=<>≤≥≠≈±×∈∪∩]\ ?)[-±]?{_OPERAND})*+)""",
     regex.VERBOSE,
 )
-# What prose does not have. It does have `5-10`, `24/7`, `A/B`, `and/or`, `(a)` and `day(s)`.
+# Patterns that occur only in formulas. `5-10`, `24/7`, `A/B`, `and/or`, `(a)` and `day(s)` also occur in prose.
 _IS_FORMULA = regex.compile(
     rf"""[=√∪∩] | \\(?:[dt]?frac|[a-z]+\{{) | .π | π. | {_FUNCTION}[(^_\ ] | [\d)]\ ?[+*](?!\ ?[a-z]{{3}}|[)}}])
       | (?:(?<![a-zA-Z])\p{{L}}|\))\^(?!\{{\d?[-+]\}}) | \^[{{(]?[a-z]
@@ -83,8 +83,10 @@ _ATOM = rf"-?(?:{_NUMBER}|\p{{L}})"
 
 
 def missing_formulas(answer: str, text: str) -> list[str]:
-    """The formulas of `answer` that `text` does not have whole, by themselves or as sides of an equation: `x^2` is in
-    `y = x²`, but not in `x^2 + 1`."""
+    """Returns the formulas of `answer` that are missing from `text`.
+
+    A formula must appear whole, alone or as a side of an equation: `x^2` is in `y = x²`, but not in `x^2 + 1`.
+    """
     wanted = [sides for found in _candidates(answer) if _is_formula(found) for sides in _equations(_content(found))]
     said = [sides for formula in (_asserted(text) if wanted else ()) for sides in _equations(formula)]
     missing = ["=".join(sorted(sides)) for sides in wanted if not any(sides <= each for each in said)]
@@ -94,7 +96,7 @@ def missing_formulas(answer: str, text: str) -> list[str]:
 
 
 def has_latex(text: str, answer: str) -> bool:
-    """Whether `text` has all of `answer`, read as LaTeX without its dollars, as a formula or a side of one."""
+    """Returns whether `answer`, read as LaTeX without `$` delimiters, is a formula or equation side in `text`."""
     wanted = _by_value(_spelled(_signs(answer)))
     said = (_spelled(_content(found)) for found in _candidates(text) if not found["bare"] and not _is_denied(found))
     return bool(wanted) and any(wanted in (each, *map(_by_value, _split(each, "=≈"))) for each in said)
@@ -109,7 +111,7 @@ def only_formulas(text: str) -> bool:
 
 
 def without_operands(text: str) -> str:
-    """`text` without the terms of its formulas: of `3 + 4 = 7` the 7 is left, of `2π` nothing."""
+    """Removes the operands of formulas from `text` and keeps the results: `3 + 4 = 7` leaves 7, `2π` leaves nothing."""
 
     def results(found: regex.Match[str]) -> str:
         if not _is_formula(found):
@@ -125,7 +127,7 @@ def without_operands(text: str) -> str:
 
 @lru_cache(maxsize=16)
 def _signs(text: str) -> str:
-    """`text` with one character for each sign. Kept, since one grade reads a text several times."""
+    """Normalises each mathematical symbol to one character. Cached, since grading reads a text several times."""
     text = regex.sub("[⁺⁻⁰¹²³⁴-⁹ⁿˣ]+", r"^{\g<0>}", regex.sub(r"(?<=\d)(?=[¼-¾⅐-⅞])", " ", text))
     for written, plain in _SPELLINGS:
         text = regex.sub(written, plain, text)
@@ -141,7 +143,10 @@ def _is_denied(found: regex.Match[str]) -> bool:
 
 
 def _asserted(text: str) -> Iterator[str]:
-    """What may be a formula of `text`, also without brackets or an exclamation mark that may be the sentence's."""
+    """Yields the candidate formulas of `text` that are not negated.
+
+    A bare formula is also yielded without enclosing brackets or a final `!`, which may be sentence punctuation.
+    """
     for found in _candidates(text):
         if not _is_denied(found):
             yield _content(found)
@@ -169,7 +174,7 @@ def _equations(formula: str) -> list[set[str]]:
 
 
 def _split(spelled: str, signs: str) -> list[str]:
-    """At `signs` outside of brackets."""
+    """Splits a formula at each character of `signs` that is outside brackets."""
     return regex.findall(rf"(?:{_BRACKETS}|[^{signs}])+", spelled)
 
 
@@ -178,7 +183,7 @@ def _by_value(side: str) -> str:
 
 
 def _spelled(formula: str) -> str:
-    """In plain text, without spaces, idle brackets and signs of multiplication."""
+    """Converts a formula to canonical plain text, without spaces, redundant brackets or multiplication signs."""
     for _ in range(5):  # from the outside in
         if "{" not in formula and "frac" not in formula:
             break

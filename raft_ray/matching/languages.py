@@ -1,4 +1,4 @@
-"""Which language a text is in, and what follows from it for reading numbers."""
+"""Detects the language of a text, and with it the thousands separator of its numbers."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from raft_ray.matching.normalise import words
 
 _THOUSANDS = re.compile(r"(?<![\d.,])([1-9]\d{0,2})\.(?=\d{3}(?![.,]?\d))")
 _DECIMAL_COMMA = ("da", "de", "el", "es", "id", "it", "nl", "pt", "ro", "tr", "vi")
-"""Languages in which `1.000 mg` is a gram."""
+"""Languages with a decimal comma, in which `1.000` means one thousand."""
 
 
 def reader_of(*texts: str) -> Callable[[str], str]:
@@ -34,7 +34,10 @@ def may_be_english(text: str) -> bool:
 
 @lru_cache(maxsize=64)
 def likelihoods(text: str) -> dict[str, float]:
-    """Languages (ISO 639) and how likely `text` is in them, together 1. None of a few words, which may all be names."""
+    """Returns the probability of each language (ISO 639 code) for `text`. The probabilities sum to 1.
+
+    The result is empty for fewer than five words, which may all be names.
+    """
     return {language: float(share) for language, share in _identifier().rank(text)} if len(words(text)) >= 5 else {}
 
 

@@ -1,4 +1,4 @@
-"""What two texts have in common where spelling does not matter: texts as tokens with a key that is compared.
+"""Splits text into tokens with normalised keys, so that texts can be compared regardless of spelling.
 
 Evaluation (`raft_ray.evaluate.domain`) and stage 1 (`raft_ray.refine.key_facts`) read texts through it, so that a fact
 which stage 1 keeps is one that evaluation finds.
@@ -50,7 +50,7 @@ OPPOSITES = (
     *({"yes", "no"}, {"true", "false"}, {"да", "нет"}, {"oui", "non"}, {"sim", "nao"}, {"是", "否"}),
     {"ja", "nein", "nee", "nej", "nei"},
 )
-"""Answers that exclude each other, as keys, which have no accents."""
+"""Sets of mutually exclusive answers, as normalised token keys (without accents)."""
 
 _UNSEEN = r"\p{Cf}\p{Default_Ignorable_Code_Point}"
 _SEEN = regex.compile(rf"[^\s\p{{Z}}\p{{Cc}}\p{{Cs}}{_UNSEEN}\u2800]")
@@ -70,17 +70,17 @@ _LATEX = (
     (r"\\times\b", "×"),
     (r"\^\{(-?\d+)\}", r"^\1"),
 )
-# As pandoc reads it: no space inside the dollars, no digit after them.
+# Inline math by pandoc's rule: no space just inside the dollar signs, and no digit after them.
 _FORMULA = regex.compile(r"\$(?=\S)([^$\n]{1,200}?)(?<=\S)\$(?!\d)")
 _DATE = regex.compile(r"(?<![\d./])(?:(\d{1,2})([./])(\d{1,2})\2(\d{4})|(\d{4})([./])(\d{1,2})\6(\d{1,2}))(?![./]?\d)")
 _HYPHENS = "\u2010\u2011\u2012\u2013\u2014\u2015\u2212\ufe58\ufe63\uff0d"
 # Persian keyboards have a yeh and a kaf of their own; the strokes of ł and ø are no marks to Unicode.
 _SPELLINGS = str.maketrans(f"{_HYPHENS}‘’ʼ′\u2044٫٬٪♯\u06cc\u06a9łŁøØ", "-" * 10 + "''''/.,%#\u064a\u0643lLoO")
 
-# A letter of a script without spaces; Korean has them, and particles that they do not set apart.
+# A letter of a script without spaces. Korean is included because its particles attach to words without a space.
 UNSPACED = r"(?:[\p{Han}\p{Hira}\p{Katakana}ー\p{Thai}\p{Lao}\p{Khmer}\p{Myanmar}\uac00-\ud7af](?:(?!\p{Nd})\p{M})*)"
 DENIAL = r"[不没沒未无無]|(?<![南北])非|\b불|ไม่"
-"""Denies the letter behind it; `南非` is South Africa."""
+"""Pattern for a Chinese, Korean or Thai prefix that negates the next character. Excludes `南非` (South Africa)."""
 _DENIED = regex.compile(f"(?<={DENIAL})")
 _SHORT = regex.compile(rf"(?!{UNSPACED}|(?i:ja)$|\P{{Latin}}[^\P{{Ll}}\p{{Latin}}]$)\p{{L}}{{1,2}}")
 _IN_WORD = rf"(?:(?!{UNSPACED})[\p{{L}}\p{{M}}\p{{N}}])"
@@ -130,7 +130,7 @@ _TOKEN = regex.compile(
 
 _SIGNS = {"->": "→", "=>": "⇒", "<=": "≤", ">=": "≥", "!=": "≠", "==": "=", " - ": "-", "&": "and"}
 _EXACT = Context(prec=99, traps=[Inexact])
-"""For quotients of numbers with nine digits: fractions without a last place are refused."""
+"""Decimal context for dividing numbers of up to nine digits. It raises `Inexact` for non-terminating decimals."""
 _ALL_DIGITS = Context(prec=10**6)
 _NO_NUMBER = regex.compile(
     r"(?i)(?<=\b(?:no|any|every|some|each|the|this|that|another|which|only) )one\b|\bone(?= of\b|-|'s\b)"
@@ -139,7 +139,8 @@ _NO_NUMBER = regex.compile(
 _MONTHS = regex.findall(r"\w+", "january february march april may june july august september october november december")
 _MONTH = "|".join(month[:3] for month in _MONTHS)
 _OTHERWISE = {month: month[:3] for month in _MONTHS} | NTH
-# Of keys side by side: `3rd`; `2024-03-05`; `March 5th` and `5th of March`; `2:30 p.m.` and `2 in the afternoon`.
+# Patterns over NUL-joined keys: `3rd`; `2024-03-05`; `March 5th` and `5th of March`; `2:30 p.m.` and `2 in the
+# afternoon`.
 _NTH_KEY = regex.compile(r"\0(\d+)\0(?:st|nd|rd|th)(?=\0)")
 _ISO_DATE = regex.compile(r"\0(\d{4})\0-\0([1-9]|1[0-2])\0-\0(\d\d?)(?=\0)")
 _DAY = regex.compile(rf"\0(?:({_MONTH})\0(\d\d?)(?:th)?|(\d\d?)th(?:\0of)?\0({_MONTH}))(?=\0)")
@@ -161,11 +162,11 @@ class Token:
     """A word, number or symbol."""
 
     text: str
-    """In its own case."""
+    """The token's text, with its case preserved."""
     key: str
-    """What is compared."""
+    """The normalised form by which tokens are compared."""
     start: int
-    """Of its first character in the folded text."""
+    """The offset of the token's first character in the text returned by `fold`."""
     end: int
     is_number: bool = False
     is_symbol: bool = False
@@ -173,7 +174,7 @@ class Token:
 
 
 class _Joined(str):
-    """The value of two groups of digits with a plain space between, which may be two numbers as well."""
+    """The key of an ambiguous number such as `404 500`: its value as one number, with the two numbers in `parts`."""
 
     parts: tuple[str, ...]
 
@@ -184,11 +185,11 @@ def visible(text: str) -> bool:
 
 
 def fold(text: str) -> str:
-    """`text` with one spelling for each character; letters keep their case."""
+    """Normalises the Unicode forms, accents, LaTeX, numbers and dates of `text`. Letters keep their case."""
     for written, plain in _LATEX if "{" in text or "\\" in text else ():
         text = regex.sub(written, plain, text)
     text = _SUPERSCRIPT.sub(r"^\1", text)
-    # What parts thousands and nothing else; NFKC would make plain spaces of some.
+    # Mark unambiguous thousands separators first, since NFKC would turn some into plain spaces.
     text = _THOUSANDS.sub("_", _DROPPED.sub("", _MIXED.sub(" ", text)))
     text = regex.sub(r"(?<=\d)，(?!\d{3}(?!\d))(?=\d)", ", ", text)  # A wide comma is never a decimal one.
     text = unicodedata.normalize("NFKC", text).translate(_SPELLINGS)
@@ -234,25 +235,25 @@ def tokens(text: str) -> tuple[Token, ...]:
 
 
 def words(text: str) -> list[str]:
-    """Words and numbers of `text`, in their own case, without signs and marks; `count_words` counts those too."""
+    """Returns the words and numbers of `text` with their case preserved. Unlike `count_words`, it skips symbols."""
     return [token.text for token in tokens(text) if not token.is_symbol]
 
 
 def count_words(text: str) -> int:
-    """How long a text is: what white space parts, and every two letters of a script without spaces.
+    """Counts whitespace-separated words. In scripts without spaces, every two characters count as a word.
 
-    Example:
-        >>> count_words("two words"), count_words("你好世界")
-        (2, 2)
+    >>> count_words("two words"), count_words("你好世界")
+    (2, 2)
     """
     return len(regex.sub(f"{UNSPACED}{{1,2}}", " x ", text).split())
 
 
 def token_keys(text: str, *, answer: bool = False) -> list[str]:
-    """What of `text` is compared: the tokens' keys without articles; a text of nothing but articles keeps them. An
-    `answer` may open with a capital article, which elsewhere is a name (vitamin A).
+    """Returns the normalised keys of the tokens of `text`, without articles unless it has nothing else.
 
-    Example:
+    Args:
+        answer: treat a leading capital `A` as an article. Elsewhere it is a name (vitamin A).
+
         >>> token_keys("The Eiffel Tower!") == token_keys("eiffel tower")
         True
     """
@@ -266,14 +267,14 @@ def token_keys(text: str, *, answer: bool = False) -> list[str]:
 
 
 class Passage:
-    """The words of a text, joined once, so that looking for many others costs a search in a string for each."""
+    """A sequence of token keys, joined once so that each phrase lookup is a single substring search."""
 
     def __init__(self, words: Sequence[str]) -> None:
         self._words = words
         self._text = _side_by_side(words)
 
     def has(self, wanted: Sequence[str]) -> bool:
-        """Whether `wanted` stand in it side by side, in their order, as both are written or as both are `reworded`."""
+        """Returns whether the keys `wanted` occur consecutively, as written or after `reworded` is applied to both."""
         return _side_by_side(wanted) in self._text or reworded(wanted) in self._reworded
 
     @cached_property
@@ -282,8 +283,11 @@ class Passage:
 
 
 def reworded(keys: Iterable[str]) -> str:
-    """`keys` side by side in their other reading: numbers apart that a plain space may join (`404 500`), `third` as
-    `3th`, each date as `5 mar 2024`, each time by 24 hours, `m per s` as `m s`, a unit behind both of two numbers."""
+    """Joins token keys into an alternative canonical form, used when a literal match fails.
+
+    Ambiguous numbers (`404 500`) are split, `third` becomes `3th`, dates become `5 mar 2024`, times use 24 hours, `m
+    per s` becomes `m s`, and a unit shared by two numbers is repeated after each.
+    """
     apart = (part for key in keys for part in (key.parts if isinstance(key, _Joined) else (key,)))
     text = _NTH_KEY.sub(r"\0\1th", _side_by_side([_OTHERWISE.get(key, key) for key in apart]))
     text = _ISO_DATE.sub(lambda date: f"\0{date[3]}\0{_MONTHS[int(date[2]) - 1][:3]}\0{date[1]}", text)
@@ -294,23 +298,26 @@ def reworded(keys: Iterable[str]) -> str:
 
 
 def is_short(found: Sequence[Token]) -> bool:
-    """Whether tokens are a symbol that is compared with its case: one or two letters, but no word as `Ja`, `Юг` are."""
+    """Returns whether `found` is one case-sensitive symbol of one or two letters, and not a word like `Ja` or `Юг`."""
     return len(found) == 1 and _SHORT.fullmatch(found[0].text) is not None
 
 
 def has_symbol(text: str, symbol: str) -> bool:
-    """Whether `symbol` is a word of `text` (with a capital: in its case), other than an English one (`He wrote`)."""
+    """Returns whether `symbol` occurs as a word in `text`, other than as ordinary English (`He wrote`).
+
+    The match is case-sensitive if `symbol` has a capital letter.
+    """
     folded = fold(text)
     return any(spells_symbol(folded, token, symbol) for token in tokens(text))
 
 
 def spells_symbol(folded: str, token: Token, symbol: str) -> bool:
-    """Whether a `token` of the `folded` text is `symbol`, by the rule of `has_symbol`."""
+    """Returns whether `token` is used as `symbol` in the normalised text `folded`. See `has_symbol`."""
     return symbol in (token.text, token.text.lower()) and not is_prose(folded, token)
 
 
 def _side_by_side(words: Sequence[str]) -> str:
-    """As text, since `in` takes linear time there; no key holds a NUL."""
+    """Joins keys with NUL, which no key contains, so that `in` finds a phrase in linear time."""
     return "\0".join(["", *words, ""])
 
 
@@ -334,7 +341,7 @@ def is_prose(folded: str, token: Token) -> bool:
 
 
 def _value(match: regex.Match[str]) -> str:
-    """A number by its value: equal numbers get equal texts."""
+    """Returns the canonical string of a matched number, so that equal values give equal strings."""
     if power := match.group("power"):
         base = _value(_TOKEN.match(match.group().partition("^")[0]))
         return _plain("", Decimal(1), int(power)) if base == "10" else f"{base}^{int(power)}"
@@ -365,6 +372,6 @@ def _fraction(mixed: str | None, over: str, under: str, scale: int) -> str:
 
 
 def _plain(sign: str, number: Decimal, scale: int) -> str:
-    """`number` times ten to the `scale`, without idle zeros."""
+    """Formats `number * 10**scale` without redundant zeros."""
     number = number.scaleb(scale, _ALL_DIGITS).normalize(_ALL_DIGITS)
     return f"{sign}{number}" if abs(number.adjusted()) > 30 else f"{sign * bool(number)}{number:f}"

@@ -23,10 +23,10 @@ MEASURES |= {"mcg": "μg", "ounce": "oz", "teaspoon": "tsp", "tablespoon": "tbsp
 for _long, _short in {"": "", "kilo": "k", "centi": "c", "milli": "m", "micro": "μ", "nano": "n"}.items():
     MEASURES |= {_long + name: _short + name[0] for name in ("gram", "meter", "metre", "liter", "litre", "second")}
 UNITS = frozenset(MEASURES.values())
-"""Keys of what belongs to the number before it."""
+"""The token keys of units of measurement and currencies."""
 SAME = _VALUES | MEASURES | {f"{word}s": sign for word, sign in MEASURES.items()}
-SAME |= {"half": "0.5", "second": "second"}  # which is an ordinal where it stands alone
-"""Words, with the number or sign that says the same."""
+SAME |= {"half": "0.5", "second": "second"}  # On its own, `second` is an ordinal.
+"""Maps number words and unit names to their digits or symbols."""
 _WORDS = "|".join(_VALUES)
 _COUNTED = _VALUES | NTH
 _DIGITS = "|".join(word for word, value in _COUNTED.items() if len(value.removesuffix("th")) == 1)
@@ -35,7 +35,7 @@ _PARTS = {"quarter": "4"} | {name: nth[:-2] for name, nth in NTH.items() if 2 < 
 _PART = "|".join(_PARTS)
 _HUNDREDS = rf"(?<!-)(?:{_TENS}|{_WORDS}|a)\ hundred\b(?:\ (?:and\ )?(?>(?:{_TENS}|{_WORDS})\b)(?!\ hundred\b))?"
 SCALES = {"": 0, "thousand": 3, "million": 6, "billion": 9, "trillion": 12}
-"""Powers of ten."""
+"""Maps each scale word to its power of ten."""
 _SCALE = "|".join(filter(None, SCALES))
 _GROUP = rf"(?>(?<group>{_HUNDREDS}|{_TENS}|{_WORDS}|a(?=\ (?:{_SCALE})\b))\b)"
 # `two thousand five hundred`; `one million, two hundred thousand and six`; not `two thousand, six of them new`.
@@ -73,7 +73,7 @@ _MYRIADS = regex.compile(
 
 
 def in_digits(text: str) -> str:
-    """`text` with digits for numbers of several words: `two thousand and six` is `2006`, `two thirds` is `2/3`."""
+    """Rewrites multi-word numbers as digits: `two thousand and six` becomes `2006`, `two thirds` becomes `2/3`."""
     return "".join(map(_part_in_digits, _RANGE.split(_MYRIADS.sub(_myriads_in_digits, text))))
 
 

@@ -1,4 +1,4 @@
-"""The options of a question, and which of them a response chooses: one that names them all has not answered.
+"""Finds the options of a question, and the one that a response chooses. Listing them all is not an answer.
 
 | options are | example |
 |---|---|
@@ -23,7 +23,7 @@ from raft_ray.matching.normalise import ARTICLES, OPPOSITES, Token, fold, is_pro
 if TYPE_CHECKING:
     from raft_ray.data.rows import Row
 
-# Of a chat.
+# Patterns that find options in a prompt.
 _LETTERED = re.compile(r"""(?<!\S)[(\[{*"]{0,3}([A-Z]|[a-z](?=[.)] ))[*"]{0,2}(?:[.):\]、]| - )""")
 _OFFERS = (
     r"\b(?:options|choices|answers|labels|categories|classes|one of(?= the following| these|\W*[:(\[]))\b"
@@ -35,12 +35,12 @@ _SENTENCE = re.compile(r"(?<=[.?!])\s+(?=[A-Z])|(?<!:)\n")
 _OFFERING = re.compile(rf"(?i){_OFFERS}|\bor\b[^?]{{0,100}}\?")
 _LEAD = re.compile(r"(?i)(:(?!\d)|[(\[{}\])]|\b(?:as|either|(?:answer|reply|respond) with)\b)")
 _SEPARATOR = re.compile(r"(?i),? or |, and |[,/](?!\d)|[;|]")
-_ITEM_WORDS = 6  # at most; more between two commas are a clause
+_ITEM_WORDS = 6  # The maximum words in a list item. A longer text between commas is a clause.
 _SCALE = re.compile(
     r"(?i)\b(?:scale|rate(?! of)|rating|score)\b[^.\n]{0,60}?\b([01])(?: to | ?- ?| and )([2-9]|10)\b(?!\.\d)"
 )
 
-# Of a response: the text between two options, before one, and behind one.
+# Patterns for the text between, before and after the options that a response mentions.
 _MARKS = r"""[ *"'`“”()]*+"""
 _BETWEEN = re.compile(rf"(?i)-|{_MARKS}(?:,? ?(?:n?or|and|to)|\n[-*•]?|[,/|、]){_MARKS}(?:(?:an?|the) )?")
 _DENIES = re.compile(
@@ -59,13 +59,13 @@ _CONFIRMED = re.compile(rf"{_IS}(?:the )?(?:correct|right|best|answer)\b")
 _REJECTED = re.compile(rf"{_IS}(?:incorrect|wrong|not (?:the )?(?:correct|right))\b| does not fit")
 _WINDOW = 200  # characters before an option in which these are looked for
 _CLAUSE_ENDS = ("\n", ". ", ", ", "; ", " because ", " since ")
-_STATED_WORDS = 3  # of a stated number with its unit
+_STATED_WORDS = 3  # The maximum words in a stated number with its unit.
 
 Keys = tuple[str, ...]
 
 
 class _Mention(NamedTuple):
-    """An option in a text, with the text back to the previous one and on to the next."""
+    """An occurrence of an option in a response, with the surrounding text up to the neighbouring occurrences."""
 
     option: Keys
     before: str
@@ -73,11 +73,14 @@ class _Mention(NamedTuple):
 
 
 class Options:
-    """What a question may be answered with: `Options(["spam", "ham"]).grade("Spam or ham.", ["spam"])` is false.
+    """The possible answers to a question, used to grade which one a response chooses.
+
+    For example, `Options(["spam", "ham"]).grade("Spam or ham.", ["spam"])` is False.
 
     Args:
-        exclusive: a response chooses one. Otherwise it may name several, and only those inside a longer one are lost.
-        lettered: `texts` by their letters, of which a response may call one its answer instead.
+        exclusive: a response must choose one option. Otherwise it may name several, and an option is only discounted if
+            it appears inside a longer one.
+        lettered: maps letters to option texts, so that a response may answer with the letter.
     """
 
     def __init__(self, texts: Iterable[str], *, exclusive: bool = True, lettered: Mapping[str, str] = {}) -> None:
@@ -91,8 +94,12 @@ class Options:
         return bool(self._texts)
 
     def grade(self, response: str, answers: Sequence[str]) -> bool | None:
-        """False where `response` names another option and does not choose one of the right `answers` over it, true
-        where it gives the letter of their text. Otherwise the options say nothing of it."""
+        """Grades `response` by the option that it chooses.
+
+        Returns:
+            False if it names a wrong option and does not choose one of the correct `answers` over it. True if it gives
+                the letter of a correct answer. None if the options do not decide the grade.
+        """
         if not self:
             return None
         mentions, right = self._mentions(response), {*map(_keys, answers)}
@@ -109,7 +116,7 @@ class Options:
         return False if wrong else None
 
     def _mentions(self, text: str) -> list[_Mention]:
-        """In order; of options that begin at the same word, the longest."""
+        """Returns the options mentioned in `text`, in order. If several start at the same word, the longest wins."""
         folded = fold(text)
         found = _tokens(text, folded)
         keys, spans, place = tuple(token.key for token in found), [], 0
@@ -125,8 +132,11 @@ class Options:
 
 
 def options_of(rows: Sequence[Row]) -> list[Options]:
-    """The options of each row, by the table above. Of n rows, at most n / 2 different answers recur, and at most √n
-    are `exclusive`, as choices are that the chat shows. Numbers are no labels: a working has others."""
+    """Returns each row's options: a list in its prompt, else its `choices`, else the labels shared by all rows.
+
+    The answers of n rows count as labels if at most n / 2 are distinct, and are `exclusive` if at most √n are. Choices
+    are exclusive if the prompt shows them. Numbers are never labels, since a worked solution mentions other numbers.
+    """
     count = len({row.answer for row in rows})
     answers = dict.fromkeys(answer for row in rows for answer in row.answers) if 2 * count <= len(rows) else {}
     labels, found = Options((one for one in answers if not _is_number(one)), exclusive=count**2 <= len(rows)), []
@@ -138,7 +148,7 @@ def options_of(rows: Sequence[Row]) -> list[Options]:
 
 
 def offered(chat: str, answers: Sequence[str]) -> Options:
-    """The options of the lists in the text of a `chat` that have one of `answers`; none where there is no such list."""
+    """Returns the options from the lists in the prompt text `chat` that contain one of `answers`. May be empty."""
     chat, right = fold(chat), {*map(_keys, answers)}
     lettered = _lettered(chat)
     lists = [[*lettered], [*lettered.values()], [f"({letter}) {text}" for letter, text in lettered.items()]]
@@ -148,7 +158,7 @@ def offered(chat: str, answers: Sequence[str]) -> Options:
 
 
 def stated_answer(response: str, *, number: bool) -> str | None:
-    """Returns what a response calls its answer after its working, or `None` if it calls nothing so.
+    """Returns the final answer that a response explicitly states after its reasoning, or None if it states none.
 
     Args:
         number: whether a number is asked for. Only the clause of the stated number is returned then. Otherwise the
@@ -181,7 +191,7 @@ def stated_answer(response: str, *, number: bool) -> str | None:
 
 
 def _lettered(chat: str) -> dict[str, str]:
-    """The last list of a chat whose items have letters, by these."""
+    """Returns the last lettered list in `chat`, as a mapping from letter to item text."""
     lists: list[list[re.Match[str]]] = [[]]
     for mark in _LETTERED.finditer(chat):
         if lists[-1] and mark.start() == lists[-1][-1].end() + 1:
@@ -196,7 +206,11 @@ def _lettered(chat: str) -> dict[str, str]:
 
 
 def _lists(chat: str, words: int) -> Iterator[list[str]]:
-    """What may be other lists of options. `words`: of an item that nothing sets apart from its sentence."""
+    """Yields candidate option lists without letters: bullet lists, rating scales and enumerations in a sentence.
+
+    Args:
+        words: the number of words to take as the first item if no delimiter marks its start.
+    """
     yield from map(_BULLET.findall, _BULLETS.findall(chat))
     yield from ([*map(str, range(int(low), int(high) + 1))] for low, high in _SCALE.findall(chat))
     for sentence in filter(_OFFERING.search, _SENTENCE.split(chat)):
@@ -211,7 +225,10 @@ def _lists(chat: str, words: int) -> Iterator[list[str]]:
 
 
 def _chosen(mentions: list[_Mention], right: set[Keys]) -> Keys | None:
-    """None where all are passed over. Two spellings that are `right` make no enumeration."""
+    """Returns the option that a response chooses, or None if all mentions are negated or merely enumerated.
+
+    Two adjacent spellings of the correct answer (both in `right`) do not count as an enumeration.
+    """
     denied = {place for place, one in enumerate(mentions) if _DENIES.search(one.before)}
     listed = set[int]()
     for place, (one, other) in enumerate(pairwise(mentions)):
@@ -223,7 +240,7 @@ def _chosen(mentions: list[_Mention], right: set[Keys]) -> Keys | None:
             listed |= {place + 1} if "\n" in one.behind and _answers([one]) else {place, place + 1}
     left = [one for place, one in enumerate(mentions) if place not in denied and place not in listed]
     answers = _answers(left)
-    # One that goes through the options line by line begins with the first of them.
+    # A response that discusses the options line by line opens with the first one without choosing it.
     by_line = any(re.search(r"\n\W*\Z", one.before) for one in mentions[1:])
     opening = [one for one in left[:1] if one is mentions[0] and not by_line and _opens(one)]
     left = [one for one in left if not _REJECTED.match(one.behind)]
@@ -250,7 +267,7 @@ def _ends(mention: _Mention) -> bool:
 
 
 def _names(folded: str, token: Token, option: str) -> bool:
-    """Whether a word with the key of an `option` stands for it: `no doubt` and the `I` of `I think` do not."""
+    """Returns whether a token that matches `option` really refers to it: `no doubt` and the `I` of `I think` do not."""
     if token.key == "no":
         return not re.match(r" [a-z]", folded[token.end : token.end + 2])
     symbol = tokens(option)
@@ -262,7 +279,7 @@ def _is_number(text: str) -> bool:
 
 
 def _tokens(text: str, folded: str) -> list[Token]:
-    """Those of `text` but for articles; `A` and `a)` may be letters."""
+    """Returns the tokens of `text` without articles. `A` and `a)` are kept where they may be option letters."""
 
     def is_article(token: Token) -> bool:
         if token.text == "A":
