@@ -1,7 +1,7 @@
-"""Where a model comes from, and everything of it that student, teacher, engine and evaluation must agree on.
+"""Model loading, tokenization and scoring, shared so that student, teacher, vLLM and evaluation agree.
 
-`locations` names it; `loading` resolves, checks and loads it; `prompts` and `chat` make the token ids of a row;
-`head` and `likelihood` compute what it says of them.
+`locations` parses model names; `loading` resolves, checks and loads models; `prompts` and `chat` tokenize rows; `head`
+and `likelihood` compute logits and log-probabilities.
 """
 
 from raft_ray.models.builtin import TINY

@@ -1,8 +1,7 @@
-"""A peft adapter's folder: what it may hold, and its settings and tensors.
+"""Reads and validates the settings and tensors in a peft adapter folder.
 
-What is not known to be computed right by `raft_ray.models.adapters` is refused by file and field: peft itself only
-warns of tensors that do not fit, and ignores fields that its version does not have. Torch and peft are imported inside
-the functions.
+Features that `raft_ray.models.adapters` is not known to compute correctly are rejected, naming the file and field. peft
+itself only warns about mismatched tensors and ignores unknown fields. Torch and peft are imported lazily.
 """
 
 from __future__ import annotations
@@ -45,9 +44,9 @@ _WITHOUT_EFFECT = {
 _ALLOWED: dict[str, tuple[Any, ...]] = {
     "task_type": (None, "CAUSAL_LM"),
     "bias": ("none",),
-    # Other ways to begin change the base's weights as well, and the adapter is the difference from those.
+    # Other initialisations also modify the base weights, and the adapter is relative to the modified ones.
     "init_lora_weights": (True, False, "gaussian", "orthogonal"),
-    # Or a commit, which `base_name` has; another branch would not be the one that is loaded.
+    # A commit is allowed too (see `base_name`). Any other branch would differ from the one that is loaded.
     "revision": (None, "main"),
 }
 BY_PEFT = "peft's merge_and_unload (in float32 and with model.dtype=float32, or a part of it is lost)"
@@ -55,14 +54,14 @@ _MERGE = f"merge it into its base with {BY_PEFT}, and name the folder of the who
 
 
 def is_adapter(path: str | Path) -> bool:
-    """Whether a folder holds an adapter alone; one beside whole weights is the loader's to refuse."""
+    """Returns whether a folder holds an adapter and no full model weights. The loader rejects folders with both."""
     folder = home(str(path))
     whole = [name for pattern in ("model*.safetensors", "pytorch_model*.bin") for name in folder.glob(pattern)]
     return (folder / SETTINGS).is_file() and not whole
 
 
 def adapter_folder(path: str | Path) -> Path:
-    """The folder, which holds an adapter alone. Raises `ModelError`."""
+    """Returns the expanded path of an adapter folder. Raises `ModelError` unless it holds only an adapter."""
     folder = home(str(path))
     if not is_adapter(folder):
         what = "no adapter_config.json without whole weights there" if folder.is_dir() else "no such folder"
@@ -81,8 +80,12 @@ def base_name(path: str | Path) -> str | None:
 
 
 def read_settings(path: str | Path) -> Any:
-    """The `peft.LoraConfig` of a folder. Raises `ModelError` for a folder that holds no adapter, without peft, and for
-    fields whose value would not be computed as peft does when it trains."""
+    """Returns the `peft.LoraConfig` of an adapter folder.
+
+    Raises:
+        ModelError: if the folder has no adapter, peft is not installed, or a setting would not be applied as peft
+            applies it in training.
+    """
     values = _object(adapter_folder(path))
     if find_spec("peft") is None:
         raise _refusal(path, "the package peft is not installed; pip install 'raft-ray[lora]'")
@@ -114,8 +117,14 @@ def read_settings(path: str | Path) -> Any:
 
 
 def read_tensors(path: str | Path, wanted: dict[str, Tensor], *, allow_pickle: bool) -> dict[str, Tensor]:
-    """The adapter's tensors, by their names without peft's `base_model.model.`. Raises `ModelError`, also where they do
-    not fit those `wanted`, which its settings make of the model."""
+    """Loads the adapter's tensors, keyed by name without peft's `base_model.model.` prefix.
+
+    Args:
+        wanted: the tensors expected from applying the adapter's settings to the model.
+
+    Raises:
+        ModelError: if the tensors cannot be loaded, are not finite, or differ from `wanted` in name or shape.
+    """
     from peft import load_peft_weights
 
     folder = home(str(path))
@@ -132,7 +141,7 @@ def read_tensors(path: str | Path, wanted: dict[str, Tensor], *, allow_pickle: b
         state = load_peft_weights(str(folder), device="cpu")
         named = {_known_as(name.removeprefix("base_model.model."), wanted): tensor for name, tensor in state.items()}
         finite = all(bool(tensor.isfinite().all()) for tensor in named.values())
-    # Of a damaged or foreign file safetensors and torch may raise anything.
+    # safetensors and torch may raise any exception for a damaged or foreign file.
     except Exception as error:
         raise _refusal(path, f"{file}: cannot be read ({first_line(error)}); save the adapter anew") from error
     if not finite:
@@ -151,7 +160,10 @@ def read_tensors(path: str | Path, wanted: dict[str, Tensor], *, allow_pickle: b
 
 
 def _known_as(name: str, wanted: Container[str]) -> str:
-    """A tensor's name here: other versions and classes, and makers' own code, call the text part otherwise."""
+    """Maps a saved tensor name to its name in `wanted`.
+
+    The text model's prefix varies between transformers versions, model classes and remote code.
+    """
     rest = re.sub(r"^(language_model\.model|model\.language_model|model|backbone)\.", "", name)
     return next((each for each in (name, f"model.language_model.{rest}", f"model.{rest}") if each in wanted), name)
 

@@ -1,6 +1,6 @@
-"""What is known of architectures, by the keys of their configs: a new architecture that differs is added here.
+"""Architecture-specific config keys and special cases. Add the peculiarities of a new architecture here.
 
-What is missing here is refused when a model is loaded or its engine has got the first weights, never computed wrongly.
+An unlisted peculiarity causes an error at model loading or after the first weight sync, never a wrong result.
 """
 
 from __future__ import annotations
@@ -8,47 +8,52 @@ from __future__ import annotations
 from typing import Any
 
 LOGIT_FACTORS = {"logit_scale": 1, "lm_head_multiplier": 1, "output_multiplier": 1, "logits_scaling": -1}
-"""What configs call a factor on the logits, and the power of it that multiplies them."""
+"""Maps each config key that scales the logits to its exponent: 1 multiplies, -1 divides."""
 MULTIPLIED = ("hyperclovax",)
-"""Values of `model_type` whose `logits_scaling` multiplies the logits, too."""
+"""Values of `model_type` whose `logits_scaling` multiplies the logits instead of dividing them."""
 SOFT_CAPS = ("final_logit_softcapping", "output_logit_soft_cap", "logits_soft_cap")
-"""What configs call a soft cap of the logits."""
+"""Config keys for logit soft-capping."""
 LENGTHS = ("max_position_embeddings", "seq_length", "max_seq_len", "max_seq_length", "model_max_length")
-"""What configs call the longest sequence that a model reads; of several the least counts, as for vLLM."""
+"""Config keys for the maximum sequence length. If several are set, the smallest applies, as in vLLM."""
 WINDOWS = ("sliding_window", "attention_chunk_size")
-"""What configs call the tokens that some layers attend to at most."""
+"""Config keys for the size of a local attention window."""
 LENGTH_DEPENDENT = ("longrope", "dynamic")
 """Values of `rope_type` whose factors depend on how long a sequence is."""
 READ_ONCE = ("gpt_oss",)
-"""Values of `model_type` of which vLLM takes up no later weights."""
+"""Values of `model_type` whose weights vLLM cannot update after the initial load."""
 TIED_HEADS = r"(?:^|\.)(?:lm_head|embed_out)\.weight$"
 """Names of the parameter that is a copy of the embeddings where a config ties them."""
 TIED_AS_TEXT = ("mistral3",)
-"""Values of `model_type` whose whole config ties them by default, while checkpoints follow the text config."""
+"""Values of `model_type` whose top-level config ties the embeddings by default, while checkpoints follow the text
+config.
+"""
 TRANSPOSED_EXPERTS = ("qwen3_vl_moe_text",)
 """Values of a text config's `model_type` whose experts transformers transposes when it loads, and not when it saves."""
 TAKEN_WHOLE = ("llama4",)
-"""Values of `model_type` whose causal model does not pass over the vision tower of a checkpoint."""
+"""Values of `model_type` that are loaded as multimodal models, since their causal LM class does not skip the vision
+tower in a checkpoint.
+"""
 LAYER = r"(?:^|\.)(?:layers|h|blocks|block)\.(\d+)\."
 """Finds a layer's number in a tensor's name."""
 BESIDE_TEXT = r"(?:^|\.)(?:(?:vision|audio)_(?:tower|model)|visual|multi_modal_projector|embed_(?:vision|audio)|mtp)\."
-"""Names of parameters that no text passes: towers, and layers that guess further tokens."""
+"""Matches parameters unused in a text forward pass: vision and audio towers, and multi-token prediction layers."""
 JITTER_IN_USE = ("phimoe",)
-"""Values of `model_type` whose `router_jitter_noise` is no noise alone: in use, too, it says which experts are near."""
+"""Values of `model_type` whose `router_jitter_noise` is also a threshold for selecting experts at inference."""
 NOT_LINEAR = ("Llama4Router", "PhimoeTopKRouter", "DeepseekV4GroupedLinear")
-"""Classes derived from linear layers that return more than a product, or another one: an adapter cannot be added."""
+"""Subclasses of linear layers whose output is not a plain matrix product, so they cannot take an adapter."""
 EXPRESSED_BY_MASK = ("sliding_window", "position_ids", "cache_position")
-"""Keywords of a layer's attention that PyTorch's may ignore: the mask and the positions that it gets hold what they
-say."""
+"""Attention keyword arguments that PyTorch's attention can ignore, since the mask and positions already encode them."""
 OUTPUT_SWITCHES = ("use_cache", "output_attentions", "output_router_logits")
-"""Keywords that say what else to return."""
+"""Keyword arguments that only request additional outputs."""
 _SAID_ONLY = ("dtype", "_version", "_token_id", "use_cache")
-"""Ends of keys that do not change what a model computes."""
+"""Suffixes of config keys that do not affect a model's output."""
 
 
 def computes_alike(one: Any, other: Any) -> bool:
-    """Whether models of two configs (as dictionaries) would compute the same with the same weights. What one of them
-    leaves out does not count: configs of other versions spell some keys twice."""
+    """Returns whether two model configs (as dicts) give the same outputs for the same weights.
+
+    Keys missing from either config are ignored, since other versions store some settings under two names.
+    """
     if not (isinstance(one, dict) and isinstance(other, dict)):
         return bool(one == other)
     common = [key for key in one.keys() & other.keys() if not str(key).startswith("_")]
@@ -56,12 +61,12 @@ def computes_alike(one: Any, other: Any) -> bool:
 
 
 def longest_sequence(text: Any) -> int | None:
-    """Tokens that a model reads by its text config; none where that does not say it."""
+    """Returns the maximum sequence length in a text config, or None if it states none."""
     return min((int(length) for key in LENGTHS if (length := getattr(text, key, None))), default=None)
 
 
 def attention_window(text: Any) -> int | None:
-    """The fewest tokens that a layer of a text config attends to; none where each attends to all."""
+    """Returns the smallest attention window in a text config, or None if all layers use full attention."""
     if set(getattr(text, "layer_types", None) or ()) == {"full_attention"}:
         return None
     windows = (getattr(text, key, None) for key in WINDOWS)
@@ -69,8 +74,11 @@ def attention_window(text: Any) -> int | None:
 
 
 def stray_window(text: Any) -> int | None:
-    """The `sliding_window` in the text config of an architecture that has none, such as a Mistral made a Llama. vLLM
-    heeds it and transformers' forward pass does not, so they agree only up to that many tokens."""
+    """Returns a `sliding_window` set in the text config of an architecture that does not support it, otherwise None.
+
+    An example is a Mistral converted to a Llama. vLLM applies the window and transformers does not, so they agree only
+    up to that many tokens.
+    """
     window, kind = getattr(text, "sliding_window", None), type(text)
     if not window or getattr(text, "layer_types", None) or not kind.__module__.startswith("transformers."):
         return None
@@ -78,8 +86,10 @@ def stray_window(text: Any) -> int | None:
 
 
 def auto_class(config: Any) -> Any:
-    """By which of transformers' classes the model of a config is made: of some that also see, such as Mistral Small
-    3.1, it knows no causal model."""
+    """Returns the transformers auto class that loads this config's model.
+
+    Some vision-language models, such as Mistral Small 3.1, have no causal LM class.
+    """
     from transformers import AutoModelForCausalLM, AutoModelForImageTextToText
 
     known, seeing = (
@@ -90,8 +100,10 @@ def auto_class(config: Any) -> Any:
 
 
 def trained_part(config: Any) -> Any:
-    """The config of what transformers trains of a model: of some that also see, such as Qwen3.5, the text part alone,
-    as a model by itself; of others the whole."""
+    """Returns the config of the model that transformers instantiates for training.
+
+    For some vision-language models, such as Qwen3.5, this is the text config alone. Otherwise it is `config` itself.
+    """
     text = config.get_text_config()
     trained: Any = auto_class(config)._model_mapping.get(type(config), None)
     if text is config or getattr(trained, "config_class", None) is not type(text):

@@ -21,20 +21,22 @@ from raft_ray.models.weight_files import finish_weights
 
 TINY = "random:tiny"
 BUILT_IN = "random:"
-"""How the names of built-in models begin."""
+"""The name prefix of built-in models."""
 
 _TINY_TEMPLATE = (
     "{% for message in messages %}<|im_start|>{{ message['role'] }}\n{{ message['content'] }}<|im_end|>\n{% endfor %}"
     "{% if add_generation_prompt %}<|im_start|>assistant\n{% endif %}"
 )
 MERGED = "merged-"
-"""How the names of bases with their adapters begin."""
+"""The name prefix of cache folders that hold a base model merged with an adapter."""
 _MONTH = 30 * 24 * 3600
 
 
 def builtin_folder(path: str) -> str | None:
-    """The folder of a built-in model, made if it is missing, safe among processes; none for other models. Raises
-    `ModelError` for an unknown `random:` name."""
+    """Returns the folder of a built-in model, creating it if needed, or None for any other model.
+
+    Safe to call from several processes. Raises `ModelError` for an unknown `random:` name.
+    """
     if path == EMBEDDED:
         return str(embedded_folder())
     if not path.startswith(BUILT_IN):
@@ -45,12 +47,17 @@ def builtin_folder(path: str) -> str | None:
 
 
 def cached(name: str, write: Callable[[Path], None]) -> str:
-    """The folder `name` in the cache (`$RAFT_RAY_CACHE` or `~/.cache/raft-ray`), which `write` makes where it is
-    missing: whole or not at all, safe among processes. Merged models that nobody used for a month go then. Raises
-    `RaftError` where one is missing and nothing can be written."""
+    """Returns the folder `name` in the model cache, calling `write` to create it if it is missing.
+
+    The cache is `$RAFT_RAY_CACHE` or `~/.cache/raft-ray`. Creation is atomic and safe across processes. It also evicts
+    merged models that have not been used for a month.
+
+    Raises:
+        RaftError: if the folder is missing and cannot be written.
+    """
     folder = cached_models() / name
     if folder.exists():
-        with suppress(OSError):  # another user's, in a cache that is shared, or one that can only be read
+        with suppress(OSError):  # The folder may be read-only, or another user's in a shared cache.
             os.utime(folder)
         return str(folder)
     with writing(folder):
@@ -58,7 +65,7 @@ def cached(name: str, write: Callable[[Path], None]) -> str:
         with FileLock(f"{folder}.lock"):
             if not folder.exists():
                 _remove_unused(folder.parent)
-                # transformers saves through accelerate, whose DeepSpeed would remark upon a machine without GPUs.
+                # transformers saves through accelerate, which imports DeepSpeed, which would warn that there is no GPU.
                 os.environ.setdefault("DS_ACCELERATOR", "cpu")
                 partial = folder.with_name(f"{name}.partial")
                 shutil.rmtree(partial, ignore_errors=True)
@@ -69,9 +76,9 @@ def cached(name: str, write: Callable[[Path], None]) -> str:
 
 
 def _remove_unused(models: Path) -> None:
-    """Only what `resolve` has merged: the folder may hold models of the user's own."""
+    """Deletes merged models that were not used for a month. Other folders are kept, since they may be the user's."""
     for folder in models.glob(f"{MERGED}{'[0-9a-f]' * 16}"):
-        with suppress(OSError), FileLock(f"{folder}.lock", timeout=0):  # else somebody uses it
+        with suppress(OSError), FileLock(f"{folder}.lock", timeout=0):  # A locked model is in use.
             if time.time() - folder.stat().st_mtime > _MONTH:
                 shutil.rmtree(folder.rename(f"{folder}.partial"))
 

@@ -1,10 +1,11 @@
-"""A tokenizer's chat template as a run uses it: the one place where a chat becomes token ids, and ids become text.
+"""Applies a tokenizer's chat template. All conversion between chats, token ids and text happens here.
 
     messages ── hide markers in contents ──> template ──> text ──> template's markers as tokens, contents as text
                                                           ids <──┘
 
-What a row says is text, whatever it says: an answer that names `<|im_end|>` neither ends there nor opens a turn. The
-date that a template prints and its mode of thinking are fixed; the time of day is midnight.
+A marker is a control token of the template, such as `<|im_end|>`. Message contents are always encoded as plain text, so
+an answer that mentions a marker neither ends there nor opens a turn. The date that a template prints and its thinking
+mode are fixed; the time of day is midnight.
 """
 
 from __future__ import annotations
@@ -43,23 +44,25 @@ _SWITCHES = {
     "enable_thinking": r"\benable_thinking\b",
     "thinking": r"\bthinking is (?:not )?defined\b|\bif (?:not )?thinking\b",
 }
-"""Variables by which templates switch thinking on and off, and how one tells that a template has one."""
+"""Maps each template variable that toggles thinking to a regex that detects its use in a template."""
 _TAGS = ("<think>", "</think>")
 _THOUGHT = re.compile(r"\s*(<think>)(?:.*?(</think>))?|(?:(?!<think>).)*?((?<=\n)</think>|</think>(?=\n))", re.DOTALL)
-"""The tags of the block that an answer begins with, which its template may have opened. Any others are text."""
+"""Matches the tags of an answer's leading thinking block, which the template may have opened. Later tags are text."""
 _HIDDEN = 0xF0000
-"""Added to the characters of a marker's text in a content, which puts them into a private-use plane: no template and no
-tokenizer knows them there."""
+"""The code point offset that escapes a control token's text inside message content.
+
+It moves the characters to a Unicode private-use plane, where no template or tokenizer recognises them.
+"""
 _SENTINEL = "\U0010fffd\U0010fffc\U0010fffd"
 _QUESTION, _ANSWER = "Question?", "Answer."
 _recent = lru_cache(maxsize=32)
-"""The checks of a row, by `data`'s limits and for each method, ask for the same few texts."""
+"""A small cache, since the length check and each method's checks tokenize the same row repeatedly."""
 
 
 def with_thinking(template: str, thinking: bool) -> str:
-    """A chat template that thinks or not unless its caller says otherwise; unchanged where it knows no such choice."""
+    """Returns `template` with its thinking switch defaulting to `thinking`, or unchanged if it has no such switch."""
     for name, pattern in _SWITCHES.items():
-        # What an earlier export wrote in front; the template's own first line break must survive.
+        # Remove the default that an earlier export prepended, but keep the template's own leading line break.
         written = r"\{%- set NAME = (?:true|false) if NAME is not defined else NAME \+%\}".replace("NAME", name)
         template = re.sub(written, "", template)
         if re.search(pattern, template):
@@ -69,19 +72,20 @@ def with_thinking(template: str, thinking: bool) -> str:
 
 
 class Chat:
-    """Chats to token ids and back.
+    """Converts chats to token ids and back, using a tokenizer's chat template.
 
     Args:
-        tokenizer: with a chat template.
-        size: tokens that the model has rows for; none does not look.
-        stops: ids on which the model's generation config stops.
-        thinking: the model thinks before it answers, where its template knows that choice.
-        date: that templates print, YYYY-MM-DD; none takes today's.
-        where: opens error messages: which model this is.
+        tokenizer: a tokenizer with a chat template.
+        size: the model's vocabulary size, against which ids are checked. None disables the check.
+        stops: the stop token ids of the model's generation config.
+        thinking: whether the model thinks before it answers, if its template has such a switch.
+        date: the date that templates print, as YYYY-MM-DD. Defaults to today.
+        where: the prefix of error messages, which identifies the model.
 
-    Raises `ModelError` for a template that cannot be used: one that does not compile, refuses a question, leaves out
-    what it is given, opens no assistant's turn, opens a block of thinking that nobody asked for, cannot be told to
-    think, or writes a token that the model lacks.
+    Raises:
+        ModelError: if the template does not compile, rejects a question, drops messages, opens no assistant turn, opens
+            a thinking block although `thinking` is off, cannot enable thinking although it is on, or writes a token
+            outside the model's vocabulary.
     """
 
     def __init__(
@@ -109,7 +113,7 @@ class Chat:
             if token.special or self._is_marker(token.content)
         }
         named = {*self._markers.values(), *(tag for tag in _TAGS if tag in self._template)}
-        # The longest first: one may begin as another does.
+        # Longest first, since one marker may be a prefix of another.
         texts = sorted(named, key=len, reverse=True)
         self._marker = re.compile("|".join(map(re.escape, texts)) or r"(?!)")
         self._hidden = re.compile("|".join(_shifted(text, _HIDDEN) for text in texts) or r"(?!)")
@@ -126,7 +130,7 @@ class Chat:
         try:
             self.prompt(question)
             lead, said, _ = self.text(self.turn(question, _ANSWER)).partition(_ANSWER)
-        except DataError as error:  # No row is simpler, so the fault is the model's.
+        except DataError as error:  # This is the simplest possible row, so the model is at fault.
             raise ModelError(f"{where}: {error}") from error
         if said and lead.strip():
             raise ModelError(
@@ -140,8 +144,11 @@ class Chat:
         return f"Chat{files, self._template, self._size, self.stop_ids, self.thinking, self._midnight}"
 
     def prompt(self, messages: Messages) -> list[int]:
-        """Ids up to and including the marker that opens the assistant's turn. Raises `DataError`, also where the
-        template would leave a message out."""
+        """Returns the prompt's token ids, up to and including the marker that opens the assistant's turn.
+
+        Raises:
+            DataError: if the chat cannot be encoded, or the template would drop a message.
+        """
         if has_tools(messages) and not self._reads_tools:
             raise DataError(
                 "the model's chat template has no tools; set model.path to a model with them, such as Qwen3"
@@ -150,10 +157,11 @@ class Chat:
         return self._encode(self._render(messages, generate=True))
 
     def turn(self, messages: Messages, answer: str) -> list[int]:
-        """Ids of the assistant's turn as the template writes it, up to and including the first token on which
-        generation stops. Raises `DataError`. They follow the prompt's ids, which stay as they are: generation, too,
-        starts after them."""
-        # Where a template rewrites earlier turns (Mistral's drops the system message), a bare question shows the turn.
+        """Returns the token ids of `answer` as an assistant turn, up to and including the first stop token.
+
+        They continue `prompt(messages)` without changing its ids, just as generation does. Raises `DataError`.
+        """
+        # If the template rewrites earlier turns (Mistral's drops the system message), render after a dummy question.
         tools = messages[:1] if has_tools(messages) else []
         for before in (messages, [*tools, {"role": "user", "content": _QUESTION}]):
             prompt = self._render(before, generate=True)
@@ -174,7 +182,7 @@ class Chat:
             hidden = hidden.strip().removeprefix(opening).lstrip("\n")
         elif opening:
             hidden = f"\n{closing}\n\n{hidden}"
-        # Where not even that shows it, the turn is answer + end.
+        # If that fails too, the turn is the answer followed by the end token.
         rewrites = bool(opening) or not full.startswith(prompt)
         if tools and split_calls(answer)[1]:  # Only the template knows how the model writes a call.
             if not full.startswith(prompt):
@@ -189,8 +197,11 @@ class Chat:
 
     @cached_property
     def user_turn(self) -> tuple[list[int], int]:
-        """Ids that open a chat's first user turn, for a model to go on with, and the id that ends it in the template.
-        Raises `ModelError` for a template that ends it with none: nobody could tell a whole turn from a cut one."""
+        """The token ids that open the first user turn, and the id that ends it. Used to make the model write prompts.
+
+        Raises:
+            ModelError: if no token ends a user turn, so that complete and truncated turns would look alike.
+        """
         text = self._render([{"role": "user", "content": _QUESTION}], generate=False)
         opening, _, after = text.rpartition(_QUESTION)
         end = self._marker_in(after)
@@ -203,17 +214,21 @@ class Chat:
         return self._encode(opening.rstrip(" ")), end
 
     def user_text(self, ids: Sequence[int]) -> str:
-        """What the model wrote as a user's turn, without special tokens, the one that ends it included."""
+        """Decodes a generated user turn, without its end token or other special tokens."""
         ids = list(ids[:-1] if ids and ids[-1] in (*self.stop_ids, self.user_turn[1]) else ids)
         return str(self.tokenizer.decode(ids, skip_special_tokens=True))
 
     def content(self, text: str) -> list[int]:
-        """Ids of a text outside of any template. Raises `DataError`."""
+        """Tokenizes plain text without applying the chat template. Raises `DataError`."""
         return self._encode(self._hide("user", text))
 
     def text(self, ids: Sequence[int], *, guided: bool = False) -> str:
-        """What the model wrote, without the token on which it stopped, other special tokens and its thinking. `guided`:
-        by a schema from its first token on, so that it could not think, whatever the prompt has opened."""
+        """Decodes a generated answer, without its stop token, other special tokens or leading thinking.
+
+        Args:
+            guided: whether decoding was constrained by a schema. Such output has no thinking, even if the prompt opened
+                a thinking block.
+        """
         ids = list(ids[:-1] if ids and ids[-1] in self.stop_ids else ids)
         # Some models mark their thinking with special tokens.
         written = ("" if guided else self._opening[0]) + str(self.tokenizer.decode(ids))
@@ -226,12 +241,12 @@ class Chat:
         return answer
 
     def writes_as(self, other: Chat) -> bool:
-        """Whether both make the same ids of every chat, and stop on the same."""
+        """Returns whether `other` has the same template, vocabulary and stop tokens, and so tokenizes identically."""
         ours, theirs = ((each._template, each.stop_ids, each.tokenizer.get_vocab()) for each in (self, other))
         return ours == theirs
 
     def summary(self) -> str:
-        """On what generation stops and whether the model thinks, in one line."""
+        """Returns a one-line description of the stop tokens and the thinking mode."""
         stops = ", ".join(map(self._shown, self.stop_ids))
         known = self._has_switch or self._opening[0]
         mode = ("on" if self.thinking else "off") if known else "the template knows no such mode"
@@ -247,11 +262,13 @@ class Chat:
     def _has_switch(self) -> bool:
         return any(re.search(pattern, self._template) for pattern in _SWITCHES.values())
 
-    # Contents as text
+    # The methods below keep markers inside message contents from being encoded as control tokens.
 
     def _is_marker(self, text: str) -> bool:
-        """An added token that is not special is a marker if the template writes it or it looks like one. Others (runs
-        of spaces, tags of HTML) are the tokenizer's way to write that text."""
+        """Returns whether a non-special added token is a control token: the template uses it, or it looks like one.
+
+        Other added tokens, such as runs of spaces and HTML tags, are ordinary vocabulary.
+        """
         return not text.isspace() and (text in self._template or re.fullmatch(r"<[|｜].*[|｜]>", text) is not None)
 
     def _thinks(self, text: str) -> bool:
@@ -259,8 +276,8 @@ class Chat:
         return _TAGS[1] in self._template and re.match(r"\s*<think>.*</think>", text, re.DOTALL) is not None
 
     def _hide(self, role: str, content: str) -> str:
-        """`content` with the characters of all markers' texts in it shifted into a private-use plane."""
-        # Templates leave the thinking of earlier turns out.
+        """Escapes the control tokens in `content` by shifting their characters into a Unicode private-use plane."""
+        # Keep the thinking tags unescaped, so that the template can strip the thinking of earlier turns.
         block = _THOUGHT.match(content) if role == "assistant" and (self.thinking or self._thinks(content)) else None
         kept = {block.start(group) for group in (1, 2, 3)} if block else ()
         return self._marker.sub(lambda m: m.group() if m.start() in kept else _shifted(m.group(), _HIDDEN), content)
@@ -282,7 +299,7 @@ class Chat:
         return {"role": message["role"], "content": content, **hidden}
 
     def _encode(self, hidden: str) -> list[int]:
-        """Ids of a rendered text, in which what is hidden becomes text again. Raises `DataError`."""
+        """Tokenizes rendered text, encoding escaped control tokens as plain text. Raises `DataError`."""
         ids = list(self._ids(hidden))
         if self._size is not None and max(ids, default=0) >= self._size:
             raise DataError(
@@ -292,9 +309,12 @@ class Chat:
         return ids
 
     def _encode_behind(self, prompt: str, hidden: str) -> list[int]:
-        """As `_encode`, of a text that follows a rendered prompt: by itself, SentencePiece would begin it with a space.
-        Where a token would reach over both, it is encoded by itself."""
-        # Nothing before a marker has a part in what follows it.
+        """Tokenizes `hidden` as the continuation of a rendered prompt, and returns only its own ids.
+
+        Encoded alone, it would get a leading space from SentencePiece. It is still encoded alone if a token would span
+        the boundary.
+        """
+        # Text before the last marker cannot affect how the text after it is tokenized.
         near = prompt[max((marker.start() for marker in self._marker.finditer(prompt)), default=0) :]
         before, both = self._encode(near), self._encode(near + hidden)
         return both[len(before) :] if both[: len(before)] == before else self._encode(hidden)
@@ -328,28 +348,28 @@ class Chat:
 
     @cached_property
     def _textual(self) -> Tokenizer:
-        """The tokenizer with a sentinel in the place of its markers, which are text to it."""
+        """A copy of the tokenizer that encodes control tokens as plain text, with a sentinel token for real ones."""
         from tokenizers import AddedToken, Tokenizer
 
         backend: Any = getattr(self.tokenizer, "backend_tokenizer")  # noqa: B009 - of fast tokenizers alone
         textual = Tokenizer.from_str(backend.to_str())
         textual.no_truncation()
         textual.no_padding()
-        # Only special ones can be text.
+        # `encode_special_tokens` only affects special tokens, so make all markers special.
         textual.add_special_tokens(list(self._markers.values()))
         textual.encode_special_tokens = True
         textual.add_tokens([AddedToken(_SENTINEL, normalized=False)])
         return textual
 
-    # The template
+    # The methods below render and validate the template.
 
     def _render(self, messages: Messages, generate: bool) -> str:
-        """The chat as text, markers in contents hidden. Raises `DataError` for a chat that the template refuses."""
+        """Renders the chat, with control tokens in contents escaped. Raises `DataError` if the template rejects it."""
         return self._rendered(tuple((each["role"], each["content"]) for each in messages), generate)
 
     @_recent
     def _rendered(self, messages: tuple[tuple[str, str], ...], generate: bool) -> str:
-        # Their parameters have types of their own, and the others' are the template's.
+        # Typed as `Any`: `apply_chat_template` has typed parameters, and passes other keywords on to the template.
         variables: dict[str, Any] = dict.fromkeys(_SWITCHES, self.thinking)
         chat, tools = structured_chat([{"role": role, "content": content} for role, content in messages])
         hidden = list(map(self._hide_message, chat))
@@ -390,8 +410,10 @@ class Chat:
         return all(part in text for part in ("Definition.", "Argument.", "Result."))
 
     def _check_read(self, roles: tuple[str, ...]) -> None:
-        """Refuse a chat of these roles if the template leaves one of its messages out, whatever it says: not every one
-        knows other roles than three, or a system message that is not the first. Raises `DataError`."""
+        """Raises `DataError` if the template drops a message from a chat with this sequence of roles.
+
+        Some templates ignore roles other than system, user and assistant, or a system message that is not first.
+        """
         if roles in self._read:
             return
         chat = [{"role": role, "content": f"Message {number}."} for number, role in enumerate(roles, start=1)]
@@ -406,8 +428,11 @@ class Chat:
         self._read.add(roles)
 
     def _probed(self, where: str) -> int | None:
-        """The token that the template writes after an assistant's content, if it writes one; everything that is wrong
-        with the template raises `ModelError`."""
+        """Validates the template on a sample chat, and returns the id of its end-of-turn token, if it has one.
+
+        Raises:
+            ModelError: if the template is unusable.
+        """
         question = [{"role": "user", "content": _QUESTION}]
         try:
             plain, prompt = (self._render(question, generate) for generate in (False, True))
@@ -442,7 +467,7 @@ class Chat:
         return self._marker_in(after)
 
     def _marker_in(self, after: str) -> int | None:
-        """The token that the template writes `after` a content, before any text; none if it writes none."""
+        """Returns the id of the control token that `after` starts with (ignoring whitespace), or None."""
         for id in self.tokenizer.encode(after, add_special_tokens=False):
             if id in self._markers:
                 return id

@@ -1,4 +1,4 @@
-"""From token ids to last hidden states, and from these to logits: `softcap(scale · (hidden @ weight.T + bias))`.
+"""Computes last hidden states, and from them logits: `softcap(scale · (hidden @ weight.T + bias))`.
 
 The losses, the teacher and the evaluation make logits a few positions at a time, never a [batch, tokens, vocabulary]
 tensor, so they cannot call the model's own forward. This is the one place that knows how a model makes its logits, and
@@ -27,12 +27,12 @@ Pair = tuple[list[int], list[int]]
 
 @dataclass(frozen=True)
 class Head:
-    """How a model makes logits; its tensors are the model's own."""
+    """A model's output head, which maps hidden states to logits. It shares its tensors with the model."""
 
     weight: Tensor
-    """[V, D]."""
+    """The output embedding matrix, [V, D]."""
     bias: Tensor | None = None
-    """[V]."""
+    """The bias of the logits, [V]."""
     scale: float = 1.0
     softcap: float | None = None
 
@@ -50,17 +50,17 @@ class Head:
         return cls(layer.weight, getattr(layer, "bias", None), scale, float(caps[0]) if caps else None)
 
     def in_float32(self) -> Head:
-        """The same in float32, apart from the model: for measurements in which bfloat16's rounding would show."""
+        """Returns the head detached and in float32, for measurements that bfloat16 rounding would distort."""
         bias = None if self.bias is None else self.bias.detach().float()
         return replace(self, weight=self.weight.detach().float(), bias=bias)
 
     @property
     def rows(self) -> int:
-        """V."""
+        """The vocabulary size V."""
         return self.weight.shape[0]
 
     def logits(self, hidden: Tensor) -> Tensor:
-        """[n, D] to float32 logits [n, V]; the product is in the weight's dtype."""
+        """Maps hidden states [n, D] to float32 logits [n, V]. The matrix product uses the weight's dtype."""
         return self.scaled(nn.functional.linear(hidden.to(self.weight.dtype), self.weight, self.bias))
 
     def scaled(self, products: Tensor) -> Tensor:
@@ -73,19 +73,22 @@ class Head:
 def decoder_of(model: Any) -> Any:
     """The part of a causal model that gives last hidden states."""
     found = model.get_decoder()
-    # Some architectures name themselves, or their causal text model.
+    # In some architectures, `get_decoder` returns the model itself or its causal text model.
     return found.model if found is model or hasattr(found, "lm_head") else found
 
 
 def last_hidden(model: Any, ids_BL: Tensor, **given: Any) -> Tensor:
-    """[B, L, D] of a causal model's last layer. `given`: what else it reads, such as a mask."""
+    """Returns a causal model's last hidden states, [B, L, D]. `given` holds extra model inputs, such as a mask."""
     _choose_kernels(ids_BL.device)
     return decoder_of(model)(input_ids=ids_BL, use_cache=False, **given).last_hidden_state
 
 
 def _choose_kernels(device: torch.device) -> None:
-    """Once `fla`, `mamba_ssm` or `causal_conv1d` is installed, transformers gives its GPU kernels the tensors of any
-    device, unless it believes that it exports. The choice outlasts a pass, since the backward pass may repeat that."""
+    """Stops transformers from calling GPU-only kernels unless `device` is a GPU.
+
+    If `fla`, `mamba_ssm` or `causal_conv1d` is installed, transformers uses its kernels on any device, except during
+    export, so export is faked. The setting persists, since the backward pass may recompute the forward pass.
+    """
     from transformers.integrations import hub_kernels
 
     vars(hub_kernels)["is_torchdynamo_exporting"] = lambda: device.type != "cuda"
@@ -93,14 +96,18 @@ def _choose_kernels(device: torch.device) -> None:
 
 @torch.inference_mode()
 def probe(model: Any, tokens: int = 16) -> Tensor:
-    """[1, L, D]: the last hidden states of a few tokens, for what a forward pass shows of a model."""
+    """Runs a forward pass on dummy tokens to inspect the model, and returns the last hidden states, [1, L, D]."""
     ids = torch.arange(tokens, device=next(model.parameters()).device)
     return last_hidden(model, ids[None] % model.config.get_text_config().vocab_size)
 
 
 def micro_batches(lengths: Sequence[int], tokens: int, *, padding: int = sys.maxsize) -> Iterator[list[int]]:
-    """Indices grouped, longest first, so that a padded group has at most `tokens` tokens (one long row stands alone),
-    and at most `padding` of them are padding."""
+    """Groups sequence indices into micro-batches, longest sequences first.
+
+    Args:
+        tokens: the maximum tokens per batch, including padding. A longer sequence forms a batch of its own.
+        padding: the maximum padding tokens per batch.
+    """
     group: list[int] = []
     unpadded = 0
     for index in sorted(range(len(lengths)), key=lambda i: -lengths[i]):
@@ -114,16 +121,22 @@ def micro_batches(lengths: Sequence[int], tokens: int, *, padding: int = sys.max
 
 
 def pad_right(sequences: Sequence[Sequence[int]]) -> Tensor:
-    """[B, L] int64, with 0. A causal model needs no mask for padding on the right: no real token ever sees it."""
+    """Right-pads sequences with 0 to [B, L] int64. A causal model needs no mask: no real token attends to the
+    padding.
+    """
     return pad_sequence([torch.as_tensor(each, dtype=torch.long) for each in sequences], batch_first=True)
 
 
 @torch.no_grad()
 def response_hidden(model: Any, sequences: Sequence[Pair], *, tokens: int = sys.maxsize) -> Tensor:
-    """The last hidden states that predict each response token: `[n, D]`, in the order of `sequences`. The body works in
-    the model's own dtype; what measures the hidden states takes `Head.of(model).in_float32()`, since a bfloat16 head
-    would add noise of the size of what is measured. `tokens`: of a forward pass, padding included (at least one
-    sequence)."""
+    """Returns the last hidden states that predict each response token, [n, D], in the order of `sequences`.
+
+    The model runs in its own dtype. For measurements, apply `Head.of(model).in_float32()` to the result, since a
+    bfloat16 head would add noise as large as the measured effect.
+
+    Args:
+        tokens: the maximum tokens per forward pass, including padding. A pass has at least one sequence.
+    """
     device = model.get_output_embeddings().weight.device
     parts: dict[int, Tensor] = {}
     for batch in micro_batches([len(prompt) + len(response) for prompt, response in sequences], tokens):
@@ -137,13 +150,13 @@ def response_hidden(model: Any, sequences: Sequence[Pair], *, tokens: int = sys.
 
 @torch.inference_mode()
 def check_head(model: Any) -> None:
-    """Refuse a model whose logits `Head` does not make as the model itself does, to rounding. Raises `ModelError`."""
+    """Raises `ModelError` unless `Head` reproduces the model's own logits up to rounding."""
     head = Head.of(model)
     seeded = torch.Generator().manual_seed(0)
     ids = torch.randint(head.rows, (1, 16), generator=seeded).to(head.weight.device)
     ours = head.logits(last_hidden(model, ids)[0])  # First, since it chooses the kernels of both.
     own = model(input_ids=ids, use_cache=False).logits[0].float()
-    # Two units in the last place of the dtype in which the model works, of the largest logit of a position.
+    # Allow 2 ULPs of the model's dtype, relative to each position's largest logit.
     allowed = 2 * torch.finfo(head.weight.dtype).eps * own.abs().amax(-1, keepdim=True).clamp(min=1e-3)
     if not own.isfinite().all():
         raise ModelError(f"{type(model).__name__}: its logits are not finite numbers; its weights are damaged")

@@ -1,4 +1,4 @@
-"""How likely a model holds given continuations, and which of several choices that makes its answer.
+"""Computes the log-likelihood of continuations, and answers multiple-choice questions with it.
 
 The numbers are those of lm-eval's `loglikelihood`: the sum of the log-probabilities of a continuation's tokens after
 its context, without an end-of-turn token; a context that is too long loses tokens from its left. It is not lm-eval's
@@ -25,7 +25,7 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class Choices:
-    """A question whose answer is one of several texts."""
+    """A tokenized multiple-choice question."""
 
     context: list[int]
     """Token ids before the choice."""
@@ -37,7 +37,7 @@ class Choices:
 
 @dataclass(frozen=True)
 class Chosen:
-    """What a model made of one question; the first of equals counts."""
+    """A model's result on one multiple-choice question. Ties go to the first choice."""
 
     logprobs: list[float]
     """Log-likelihood of each choice, nats."""
@@ -46,12 +46,16 @@ class Chosen:
     by_length: int
     """The most likely choice per character (lm-eval's `acc_norm`)."""
     shortened: bool = False
-    """The context lost tokens from its left."""
+    """Whether the context was truncated from the left."""
 
 
 def choose(model: PreTrainedModel, questions: Sequence[Choices], *, limit: int, tokens: int = 4096) -> list[Chosen]:
-    """The model's choice for each question, in the questions' order. `limit`: tokens that the model reads; longer
-    contexts are cut from the left. `tokens`: tokens per forward pass (padded)."""
+    """Returns the model's most likely choice for each question, in order.
+
+    Args:
+        limit: the model's context length. Longer contexts are truncated from the left.
+        tokens: the maximum tokens per forward pass, including padding.
+    """
     pairs = [(cut(question.context, ids, limit), ids) for question in questions for ids in question.continuations]
     found = iter(log_likelihoods(model, pairs, tokens=tokens))
     chosen = []
@@ -72,9 +76,14 @@ def log_likelihoods(
     chunk_size: int = 256,
     head: Head | None = None,
 ) -> list[float]:
-    """log p(continuation | context) of each pair of token ids, nats; both have at least one token. `tokens`: tokens per
-    forward pass (padded), which alone have hidden states. `chunk_size`: positions whose logits exist at one time.
-    `head`: the model's, where it was made before."""
+    """Returns log p(continuation | context), in nats, for each pair.
+
+    Args:
+        pairs: the token ids of context and continuation. Each has at least one token.
+        tokens: the maximum tokens per forward pass, including padding. Only one pass's hidden states are kept.
+        chunk_size: the number of positions whose logits are computed at once.
+        head: the model's head, if the caller has already built it.
+    """
     # The last token is only predicted, never read: pairs that differ in it alone have the same hidden states.
     groups: defaultdict[tuple[int, ...], list[int]] = defaultdict(list)
     for place, (context, continuation) in enumerate(pairs):
@@ -85,7 +94,7 @@ def log_likelihoods(
     for batch in micro_batches([len(ids) for ids in keys], tokens):
         ids_BL = pad_right([keys[group] for group in batch])
         hidden_nD = last_hidden(model, ids_BL.to(device)).flatten(0, 1)
-        wanted = [  # position, the token that it predicts, and whose that is
+        wanted = [  # (position, target token, index of the pair)
             (row * ids_BL.shape[1] + at, token, place)
             for row, group in enumerate(batch)
             for place in groups[keys[group]]
@@ -102,7 +111,7 @@ def log_likelihoods(
 
 
 def mean_log_likelihoods(model: PreTrainedModel, pairs: Sequence[Pair], **options: Any) -> list[float]:
-    """As `log_likelihoods`, which takes the `options`, per token of the continuation."""
+    """Returns each continuation's mean log-likelihood per token. `options` are passed to `log_likelihoods`."""
     totals = log_likelihoods(model, pairs, **options)
     return [total / len(continuation) for total, (_, continuation) in zip(totals, pairs, strict=True)]
 
@@ -115,8 +124,10 @@ def encode_pair(tokenizer: PreTrainedTokenizerBase, context: str, continuation: 
 
 
 def cut(context: list[int], continuation: list[int], limit: int) -> list[int]:
-    """The context without what a model that reads `limit` tokens cannot read (the last token is only predicted). Raises
-    `ValueError` where not even one token is left."""
+    """Truncates `context` from the left so that it fits into `limit` tokens together with `continuation`.
+
+    The last token is only predicted and does not count. Raises `ValueError` if no context would remain.
+    """
     room = limit + 1 - len(continuation)
     if room < 1:
         raise ValueError(f"a continuation of {len(continuation)} tokens leaves no context within {limit} tokens")

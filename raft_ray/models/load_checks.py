@@ -1,7 +1,8 @@
-"""What is proved of a model when it is loaded, so that what is trained is what the folder says.
+"""Load-time checks that the model being trained is exactly the one stored in its folder.
 
-Every tensor comes from the checkpoint; nothing is random in a training pass; attention leaves nothing out that the
-layers ask of it. How logits are made is `raft_ray.models.head`'s. What learners ask of a model's layers is here, too.
+Every tensor must come from the checkpoint, training passes must be deterministic, and the attention kernel must support
+all options of the layers. `raft_ray.models.head` checks the logits. The learner's layer options (gradient
+checkpointing, Liger kernels) are applied here too.
 """
 
 from __future__ import annotations
@@ -30,8 +31,7 @@ def model_error(folder: str, what: str) -> ModelError:
 
 
 def check_unquantised(folder: str, settings: dict[str, Any]) -> None:
-    """Refuse a config whose weights are quantised: what is left to train would be norms and embeddings alone. Raises
-    `ModelError`."""
+    """Raises `ModelError` for a quantised checkpoint, of which only norms and embeddings could be trained."""
     for part in (settings, settings.get("text_config") or {}):
         if quantised := part.get("quantization_config") or part.get("compression_config"):
             raise model_error(
@@ -42,15 +42,14 @@ def check_unquantised(folder: str, settings: dict[str, Any]) -> None:
 
 
 def check_folder(name: str, folder: str, config: ModelConfig) -> None:
-    """Refuse a model whose files cannot be used: parts are missing, or it is an adapter. `folder`: where they are.
-    Raises `ModelError`."""
+    """Raises `ModelError` if `folder`, the local folder of model `name`, lacks required files or holds an adapter."""
     root = Path(folder)
     names = {path.name for path in root.glob("*")}
     if name != folder:
         from huggingface_hub import get_cached_repo_tree
         from huggingface_hub.errors import CachedRepoTreeNotFoundError
 
-        with suppress(CachedRepoTreeNotFoundError):  # Weights, too, that are not here yet.
+        with suppress(CachedRepoTreeNotFoundError):  # Include weights that are not downloaded yet.
             tree = get_cached_repo_tree(split_revision(name)[0], revision=root.name)
             names |= {file.path for file in tree if "/" not in file.path}
     kinds = {Path(each).suffix for each in names}
@@ -88,8 +87,10 @@ def check_folder(name: str, folder: str, config: ModelConfig) -> None:
 
 
 def check_own_tokenizer(name: str, folder: Path, config: ModelConfig) -> None:
-    """Refuse a tokenizer whose rules are in code that may not run, as Moonlight's are: transformers would cut words by
-    other rules. Raises `ModelError`."""
+    """Raises `ModelError` if the tokenizer needs remote code (as Moonlight's does) and that is not trusted.
+
+    transformers would otherwise split words by different rules.
+    """
     said = folder / "tokenizer_config.json"
     if config.trust_remote_code or (folder / "tokenizer.json").exists() or not said.is_file():
         return
@@ -100,13 +101,13 @@ def check_own_tokenizer(name: str, folder: Path, config: ModelConfig) -> None:
 
 
 def keeps_spaces(tokenizer: Any) -> bool:
-    """Whether a tokenizer reads back what it has written."""
+    """Returns whether the space between two words survives encoding and decoding."""
     text = "one two"
     return text in tokenizer.decode(tokenizer.encode(text, add_special_tokens=False))
 
 
 def tensor_faults(*, missing: Collection[str], unknown: Collection[str], reshaped: Collection[str]) -> list[str]:
-    """How tensors differ from those of a model, in words that name a few of each kind."""
+    """Describes missing, unexpected and wrongly shaped tensors for an error message, naming a few of each."""
     return [
         f"{len(names)} tensors {what} ({', '.join(sorted(names)[:_SHOWN])}{', ...' * (len(names) > _SHOWN)})"
         for names, what in ((missing, "missing"), (unknown, "not of this model"), (reshaped, "of another shape"))
@@ -115,8 +116,13 @@ def tensor_faults(*, missing: Collection[str], unknown: Collection[str], reshape
 
 
 def check_keys(folder: str, found: dict[str, Any]) -> None:
-    """Refuse a checkpoint whose tensors are not the model's: transformers would make missing ones up. `found`:
-    transformers' loading info. Raises `ModelError` naming the tensors."""
+    """Raises `ModelError`, naming the tensors, if the checkpoint does not match the model.
+
+    transformers would initialise missing tensors randomly.
+
+    Args:
+        found: the loading info from `from_pretrained`.
+    """
     if faults := tensor_faults(
         missing=found["missing_keys"],
         unknown=found["unexpected_keys"],
@@ -127,8 +133,10 @@ def check_keys(folder: str, found: dict[str, Any]) -> None:
 
 
 def check_ties(folder: str, model: Any) -> None:
-    """Refuse a checkpoint that holds two different tensors where its config makes them one: transformers unties what
-    differs, and vLLM does not. Raises `ModelError`."""
+    """Raises `ModelError` if two tensors that the config ties differ in the checkpoint.
+
+    transformers would untie them and vLLM would not.
+    """
     for name, source in model.get_expanded_tied_weights_keys(all_submodels=True).items():
         one, other = map(model.get_parameter_or_buffer, (name, source))
         if one is not other and one.is_meta:
@@ -142,8 +150,10 @@ def check_ties(folder: str, model: Any) -> None:
 
 
 def exact_routing_biases() -> AbstractContextManager[object]:
-    """Within it, transformers loads the biases by which routers choose in float32, as vLLM does. For some
-    architectures, such as MiniMax's, it would round them to the model's dtype, and other experts would be chosen."""
+    """Returns a context manager in which transformers loads MoE router biases in float32, as vLLM does.
+
+    For some architectures, such as MiniMax, it would round them to the model's dtype and so select different experts.
+    """
     from unittest.mock import patch
 
     import torch
@@ -155,8 +165,10 @@ def exact_routing_biases() -> AbstractContextManager[object]:
 
 
 def keep_untrained(model: Any) -> None:
-    """Make buffers of the parameters that a loaded model's architecture does not train, such as the biases by which
-    ERNIE's routers choose. Loading thaws them, and as parameters they would decay and be rounded to bfloat16."""
+    """Converts parameters that the architecture declares as frozen, such as ERNIE's router biases, into buffers.
+
+    Loading unfreezes them, and as parameters they would get weight decay and be rounded to bfloat16.
+    """
     import torch
     from transformers.initialization import meta_device_safe_creation_ops
 
@@ -169,7 +181,7 @@ def keep_untrained(model: Any) -> None:
 
 
 def remove_randomness(text: Any) -> None:
-    """Set every probability of dropping or shaking something in training to 0 in a text config."""
+    """Sets all dropout and router jitter values in a text config to 0."""
     kept: set[str] = {"router_jitter_noise"} if text.model_type in JITTER_IN_USE else set()
     for key, value in text.to_dict().items():
         if isinstance(value, float) and value and ("drop" in key or "jitter" in key) and key not in kept:
@@ -177,8 +189,7 @@ def remove_randomness(text: Any) -> None:
 
 
 def check_causal(model: Any) -> None:
-    """Refuse a model whose tokens see those after them, as an encoder's do: it would learn to copy. Raises
-    `ModelError`."""
+    """Raises `ModelError` if tokens attend to later tokens, as in an encoder. Such a model would learn to copy."""
     import torch
 
     from raft_ray.models.head import last_hidden
@@ -195,14 +206,18 @@ def check_causal(model: Any) -> None:
 
 
 def check_repeatable(model: Any, dropout: bool = False) -> None:
-    """Refuse a model that computes something else each time, changes its weights when it reads or, unless it has
-    `dropout`, is another in training. Raises `ModelError`."""
+    """Checks that the model's forward pass is deterministic.
+
+    Raises:
+        ModelError: if two passes differ, a pass modifies the weights, or (unless `dropout` is allowed) train and eval
+            mode give different results.
+    """
     import torch
 
     from raft_ray.models.head import probe
 
     training, versions = model.training, [parameter._version for parameter in model.parameters()]
-    # So long that attention in parts, which may be drawn at random, does not reach every token.
+    # Long enough that sparse attention, whose blocks may be random, does not cover every token.
     in_use, again, in_training = (probe(model.train(mode), 256) for mode in (False, False, True))
     model.train(training)
     changed = versions != [parameter._version for parameter in model.parameters()]
@@ -219,7 +234,7 @@ def check_repeatable(model: Any, dropout: bool = False) -> None:
 
 
 def checkpoint_layers(model: Any) -> None:
-    """Let a model keep its layers' inputs alone for the backward pass. Raises `ModelError` for one that cannot."""
+    """Enables gradient checkpointing. Raises `ModelError` if the model does not support it."""
     if not model.supports_gradient_checkpointing:
         raise ModelError(
             f"learner.gradient_checkpointing=true: {type(model).__name__} does not support it; set "
@@ -229,8 +244,11 @@ def checkpoint_layers(model: Any) -> None:
 
 
 def use_liger(model: Any) -> None:
-    """Let a model on a GPU compute norms, rotary embeddings and MLPs by liger-kernel; its losses stay
-    ours. Raises `ModelError` for an architecture that has none, which liger-kernel would leave as it is."""
+    """Switches a GPU model's norms, rotary embeddings and MLPs to liger-kernel. The losses are not replaced.
+
+    Raises:
+        ModelError: if liger-kernel does not support the architecture, which it would silently leave unchanged.
+    """
     from liger_kernel.transformers import _apply_liger_kernel_to_instance
     from liger_kernel.transformers.monkey_patch import MODEL_TYPE_TO_APPLY_LIGER_FN
 
@@ -240,7 +258,9 @@ def use_liger(model: Any) -> None:
 
 
 def attend_by(model: Any, name: str, forward: Callable[..., Any]) -> None:
-    """Let a model's layers attend by a function that takes what PyTorch's takes, under a `name` for transformers."""
+    """Registers the SDPA-compatible attention function `forward` with transformers as `name`, and makes
+    `model` use it.
+    """
     from transformers import AttentionInterface
     from transformers.masking_utils import AttentionMaskInterface, sdpa_mask
 
@@ -250,9 +270,10 @@ def attend_by(model: Any, name: str, forward: Callable[..., Any]) -> None:
 
 
 def settle_attention(model: Any) -> None:
-    """Let a model attend by its own code where PyTorch's kernel would leave something out, such as a soft cap.
-    transformers hands a layer's wishes to the kernel as keywords; those that the kernel does not know are dropped
-    without a word."""
+    """Switches the model to eager attention if SDPA would ignore one of its options, such as soft-capping.
+
+    transformers passes the options as keyword arguments, and the SDPA function silently drops unknown ones.
+    """
     import inspect
 
     from transformers.integrations.sdpa_attention import sdpa_attention_forward

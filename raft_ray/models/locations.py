@@ -1,8 +1,8 @@
-"""What the name of a model stands for: a folder, a built-in, a hub name, or a base with a peft adapter.
+"""Parses and locates model names: a folder, a built-in model, a Hub name, or a base with a peft adapter.
 
-A base with an adapter is one name, `BASE + ADAPTER`, which goes to every actor as a folder's does; each node merges the
-two by itself, once (`raft_ray.models.loading.resolve`). Its config is the base's, its tokenizer the adapter's own if
-that has one.
+A base with an adapter is the single string `BASE + ADAPTER`, which is passed to actors like a folder name. Each node
+merges the two once (`raft_ray.models.loading.resolve`). The merged model uses the base's config, and the adapter's
+tokenizer if it has one.
 """
 
 from __future__ import annotations
@@ -29,13 +29,16 @@ _MODEL_FILES = {*FILES, ".safetensors", ".bin", ".pt"}
 _WEIGHTS = {".safetensors"}
 _TOKENIZERS = ("tokenizer", "chat_template", "special", "added", "vocab", "merges", "spiece", "tekken", "additional")
 _OF_WEIGHTS = (".index.json", "trainer_state.json", "_results.json", "raft_ray.json")
-"""Ends of the names of files that are true of one set of weights alone: their index, and records of a training."""
+"""Suffixes of files that describe one specific set of weights: the shard index and training records."""
 _HASH = re.compile(r"[0-9a-f]{30}")
 _SAMPLE, _SAMPLES = 1 << 20, 32
 
 
 def adapted(base: str, adapter: str | None) -> str:
-    """The name of a base with the adapter of a folder, or of the base alone. Raises `ModelError`."""
+    """Returns the model name `BASE + ADAPTER`, or `base` if there is no adapter.
+
+    Raises `ModelError` if the adapter's path contains the separator.
+    """
     if adapter is None:
         return base
     if _AND in adapter:
@@ -44,8 +47,10 @@ def adapted(base: str, adapter: str | None) -> str:
 
 
 def split(name: str) -> tuple[str, str | None]:
-    """The base of a name and its adapter's folder, none for a whole model. An adapter's folder by itself goes with the
-    base that it names. Raises `ModelError` where that base is not on this machine."""
+    """Splits a model name into its base and its adapter folder, which is None for a full model.
+
+    A bare adapter folder is paired with the base in its config. Raises `ModelError` if that is not on this machine.
+    """
     if is_adapter(name):
         base = base_name(name) or "BASE"
         if not is_here(base):
@@ -61,13 +66,15 @@ def split(name: str) -> tuple[str, str | None]:
 
 
 def source(config: ModelConfig) -> str:
-    """The name of a section's model, `model.path` with `model.adapter`."""
+    """Returns the configured model's name, combining `model.path` and `model.adapter`."""
     return adapted(config.path, config.adapter)
 
 
 def given(name: str, config: ModelConfig) -> str:
-    """The name of a model to measure: an adapter's folder means it on `model.path`, or in its place where both are
-    adapters of one base."""
+    """Returns the full name of a model to evaluate, adding a base if `name` is an adapter folder.
+
+    The adapter is applied to `model.path`. If that is another adapter of the same base, it is applied to that base.
+    """
     if not is_adapter(name) or name == config.path:
         return name
     siblings = is_adapter(config.path) and base_name(name) == base_name(config.path)
@@ -75,9 +82,12 @@ def given(name: str, config: ModelConfig) -> str:
 
 
 def settled(name: str) -> str:
-    """A name as actors get it: the local folder of a model that has one; a built-in model as it is, since each node
-    makes its own; base and adapter of one with an adapter, by their whole paths, since learners work in folders of
-    their own. Raises as `split` and `base_folder` do."""
+    """Resolves a model name to the form that is passed to actors.
+
+    A local model becomes its folder. A built-in name is kept, since each node builds its own copy. A base with an
+    adapter gets absolute paths, since learners have their own working directories. Raises as `split` and `base_folder`
+    do.
+    """
     base, adapter = split(name)
     if adapter is None:
         return base if builtin_folder(base) else base_folder(base)
@@ -85,7 +95,7 @@ def settled(name: str) -> str:
 
 
 def whole_path(name: str) -> str:
-    """A name that means the same from every working directory: of a folder its absolute path."""
+    """Returns the absolute path if `name` is a folder, otherwise `name` unchanged."""
     return str(home(name).absolute()) if home(name).is_dir() else name
 
 
@@ -110,8 +120,10 @@ def base_folder(name: str) -> str:
 
 
 def tokenizer_folder(name: str) -> str:
-    """The folder, or hub name, of a model's tokenizer and chat template: its adapter's, where peft's users have saved
-    those that they trained it with, or else its base's. Raises as `base_folder` does."""
+    """Returns the folder or Hub name from which to load a model's tokenizer and chat template.
+
+    This is the adapter's folder if a tokenizer was saved with it, otherwise the base's. Raises as `base_folder` does.
+    """
     base, adapter = split(name)
     if adapter is None:
         return base_folder(base)
@@ -125,14 +137,16 @@ def tokenizer_files(folder: str | Path) -> list[Path]:
 
 
 def other_files(folder: str | Path) -> list[Path]:
-    """What a model's folder holds beside weights and tokenizer: configs, processors' as well, and code of its own."""
+    """Returns a model folder's files other than weights and tokenizer: model and processor configs, and remote code."""
     ours = (path for path in Path(folder).iterdir() if path.suffix in FILES and not path.name.startswith(_TOKENIZERS))
     return [path for path in ours if not path.name.endswith(_OF_WEIGHTS)]
 
 
 def check_links(paths: Iterable[Path]) -> None:
-    """Refuse files of a model that link to the user's other files, which would be published with a trained model. Links
-    to another model's folder and to files named by their hash (the hub's cache, DVC) pass. Raises `ModelError`."""
+    """Raises `ModelError` for symlinks to the user's unrelated files, which would be published with a trained model.
+
+    Links into another model's folder and to content-addressed files (the Hub's cache, DVC) are allowed.
+    """
     for path in paths:
         if path.is_symlink() and not _HASH.search((target := path.resolve()).name):
             beside = [each for kind in ("*.safetensors", "tokenizer*.json") for each in target.parent.glob(kind)]
@@ -143,13 +157,15 @@ def check_links(paths: Iterable[Path]) -> None:
 
 
 def check_copied(name: str) -> None:
-    """`check_links` of the files that a model hands on to one that is trained from it."""
+    """Checks for unsafe symlinks (`check_links`) among the files that are copied from model `name` to a
+    trained model.
+    """
     for folder in filter(Path.is_dir, {Path(base_folder(name)), Path(tokenizer_folder(name))}):
         check_links([*other_files(folder), *tokenizer_files(folder)])
 
 
 def copy_files(paths: Iterable[Path], folder: Path) -> None:
-    """Put files, and folders of them, into a folder, which is made; without modes, which SMB refuses."""
+    """Recursively copies `paths` into `folder`, creating it. Permissions are not copied, since SMB rejects that."""
     folder.mkdir(parents=True, exist_ok=True)
     for path in paths:
         check_links([path])
@@ -160,14 +176,15 @@ def copy_files(paths: Iterable[Path], folder: Path) -> None:
 
 
 def copy_own_tokenizer(name: str, folder: Path) -> None:
-    """Put the tokenizer of a model's adapter, if that has one of its own, beside what was made of the model."""
+    """Copies the tokenizer files of a model's adapter, if it has any, into `folder`."""
     if (own := tokenizer_folder(name)) != base_folder(name):
         copy_files(tokenizer_files(own), folder)
 
 
 def model_identity(name: str) -> str:
-    """What tells a model from every other: for a folder a hash of its files, for a hub name the name, with an adapter
-    a hash of both."""
+    """Returns a string that identifies a model: a hash of a folder's files, a Hub name, or a hash of base and
+    adapter.
+    """
     base, adapter = split(name)
     if adapter is not None:
         both = f"{model_identity(base)} {files_identity(adapter_folder(adapter))}"
@@ -177,8 +194,10 @@ def model_identity(name: str) -> str:
 
 
 def files_identity(folder: Path, kinds: Iterable[str] = _MODEL_FILES) -> str:
-    """A hash of a folder's model files. Of large files only a MiB in each of `_SAMPLES` places is read, which training
-    changes all the same."""
+    """Returns a hash of a folder's model files.
+
+    Large files are sampled, 1 MiB at each of `_SAMPLES` offsets, which is enough to detect changes from training.
+    """
     digest = hashlib.sha256()
     for path in sorted(path for path in folder.iterdir() if path.suffix in kinds):
         size = path.stat().st_size
@@ -191,8 +210,11 @@ def files_identity(folder: Path, kinds: Iterable[str] = _MODEL_FILES) -> str:
 
 
 def other_base(name: str) -> str | None:
-    """What is to be known of a model whose adapter says that it was trained on one of another name. Raises `ModelError`
-    where both are in folders here, and their weights differ."""
+    """Returns a warning if a model's adapter was trained on a differently named base, otherwise None.
+
+    Raises:
+        ModelError: if both bases are local folders and their weights differ.
+    """
     base, adapter = split(name)
     said = None if adapter is None or split(base)[1] is not None else base_name(adapter)
     if said is None:
@@ -213,12 +235,12 @@ def other_base(name: str) -> str | None:
 
 
 def is_here(name: str) -> bool:
-    """A model's files are on this machine: a folder, a built-in, or in the hub's cache."""
+    """Returns whether a model is available locally: as a folder, a built-in model, or in the Hub's cache."""
     from huggingface_hub import try_to_load_from_cache
 
     if name.startswith(BUILT_IN) or home(name).is_dir():
         return True
-    with suppress(ValueError):  # of what can be no name there
+    with suppress(ValueError):  # Not a valid Hub name.
         name, revision = split_revision(name)
         return isinstance(try_to_load_from_cache(name, "config.json", revision=revision), str)
     return False

@@ -31,11 +31,11 @@ from raft_ray.models.tree_attention import HeadShapes, TreeBlocks, TreeBranches,
 from raft_ray.sequences import common_prefix_length
 
 _SUFFIX = "_or_tree"
-"""Ends the `attn_implementation` of a model that reads trees."""
+"""The suffix of `attn_implementation` that marks a model with prefix trees enabled."""
 
 
 class PrefixTree(NamedTuple):
-    """The flat sequence of a batch. `input_ids` and `position_ids` are [1, N] int64."""
+    """A batch flattened into one sequence that holds shared prefixes once. Ids and positions are [1, N] int64."""
 
     input_ids: Tensor
     position_ids: Tensor
@@ -122,7 +122,7 @@ def tree_hidden(model: Any, tree: PrefixTree, device: torch.device | None = None
 
 
 def predicting_hidden(model: Any, pairs: Sequence[Pair]) -> Tensor:
-    """Returns what `response_hidden` does for one forward pass, by a tree if the model can read these pairs as one."""
+    """Returns the hidden states that predict each response token, in one pass, using a prefix tree if possible."""
     if max(len(prompt) + len(response) for prompt, response in pairs) > tree_depth(model):
         return response_hidden(model, pairs)
     tree, predicting = build_tree(pairs)
@@ -137,8 +137,13 @@ def tree_depth(model: Any) -> int:
 
 
 def enable_prefix_trees(model: Any, *, on_gpu: bool = False) -> bool:
-    """Lets a model read trees if a trial shows that this is exact, and returns whether it does. Calls without a tree
-    are computed as before. For a model that will compute `on_gpu`, the GPU's attention kernel is tried as well."""
+    """Enables prefix-tree attention if a trial shows that it is exact for this model, and returns whether it did.
+
+    Calls without a tree are unaffected.
+
+    Args:
+        on_gpu: whether the model will run on a GPU, in which case the GPU's attention kernel is tested too.
+    """
     from transformers import AttentionInterface
 
     before = model.config._attn_implementation
@@ -159,8 +164,11 @@ def enable_prefix_trees(model: Any, *, on_gpu: bool = False) -> bool:
 
 @torch.no_grad()
 def _passes_trial(model: Any) -> bool:
-    """Compares a tree of two branches with plain sequences. In half precision, rounding could hide a weak recurrent
-    layer from that, so the second branch must also stay the same when the first one is exchanged."""
+    """Returns whether a two-branch prefix tree gives the same hidden states as plain sequences.
+
+    In half precision, rounding could hide a weak recurrent layer from this comparison, so the second branch must also
+    stay the same when the first one is replaced.
+    """
     vocabulary = model.config.get_text_config().vocab_size
     shape = (4, max(2, min(8, tree_depth(model) // 2)))
     prompt, first, other, second = torch.randint(vocabulary, shape, generator=torch.Generator().manual_seed(0)).tolist()

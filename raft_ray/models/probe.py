@@ -1,4 +1,4 @@
-"""Holds a vLLM engine against transformers: both must give an answer's tokens the same log-probabilities.
+"""Checks that vLLM and transformers give an answer's tokens the same log-probabilities.
 
 Example:
     probe = reference_probe(folder, config.model, chat, context)
@@ -18,8 +18,10 @@ from raft_ray.models.loading import load_model
 
 PROBE_TOKENS = 128
 LOGPROB_ERROR = {Dtype.float32: 0.02, Dtype.bfloat16: 0.3, Dtype.float16: 0.3}
-"""Mean absolute difference of log-probabilities, in nats per token: what rounding does, and no more than a tenth of
-what an error does."""
+"""The tolerated mean absolute difference of log-probabilities per dtype, in nats per token.
+
+It covers rounding, and is at most a tenth of the difference that a real error causes.
+"""
 
 _QUESTION = [{"role": "user", "content": "Why is the sky blue?"}]
 _ANSWER = "Air scatters the short waves of sunlight more than the long ones, so blue light reaches us from all sides."
@@ -27,23 +29,25 @@ _ANSWER = "Air scatters the short waves of sunlight more than the long ones, so 
 
 @dataclass(frozen=True)
 class Probe:
-    """What transformers or vLLM makes of an answer, for the other to be compared with."""
+    """An answer's log-probabilities from transformers or vLLM, as a reference for checking the other."""
 
     prompt: list[int]
     answer: list[int]
     logprobs: list[float]
-    """Of the answer's tokens, nats."""
+    """The log-probability of each answer token, in nats."""
     dtype: Dtype
 
     def difference(self, logprobs: list[float]) -> str | None:
-        """By how much the other's log-probabilities differ, in words; none within rounding, which NaN is not."""
+        """Describes how far `logprobs` are from the reference, or returns None if within tolerance. NaN is a
+        mismatch.
+        """
         error = fmean(abs(one - other) for one, other in zip(logprobs, self.logprobs, strict=True))
         allowed = LOGPROB_ERROR[self.dtype]
         return None if error <= allowed else f"by {error:.3g} nats per token where rounding makes at most {allowed:g}"
 
 
 def shortened(prompt: list[int]) -> list[int]:
-    """A long prompt without its middle: for a probe, vLLM makes [tokens, vocabulary] logits of the prompt, too."""
+    """Drops the middle of a long prompt, since vLLM computes [tokens, vocabulary] logits for a probe's prompt too."""
     return prompt[:PROBE_TOKENS] + prompt[PROBE_TOKENS:][-PROBE_TOKENS:]
 
 
@@ -56,7 +60,7 @@ def model_logprobs(model: Any, prompt: list[int], answer: list[int]) -> list[flo
 
 
 def reference_probe(folder: str, config: ModelConfig, chat: Chat, context: int) -> Probe:
-    """What transformers makes of a fixed chat. Loads the model on the CPU and lets it go. Raises `ModelError`."""
-    half = (context - 1) // 2  # An engine needs room for a token after it.
+    """Scores a fixed chat with transformers, loading the model temporarily on the CPU. Raises `ModelError`."""
+    half = (context - 1) // 2  # vLLM needs room to generate one more token.
     prompt, answer = shortened(chat.prompt(_QUESTION))[:half], chat.turn(_QUESTION, _ANSWER)[:half]
     return Probe(prompt, answer, model_logprobs(load_model(folder, config).eval(), prompt, answer), config.dtype)

@@ -1,6 +1,7 @@
-"""Frozen bases in 4 or 8 bits beneath an adapter (QLoRA, arXiv 2305.14314; `learner.lora.base`), by bitsandbytes.
+"""Quantises an adapter's frozen base to 4 or 8 bits with bitsandbytes (QLoRA, arXiv 2305.14314).
 
-A learner alone has them so. vLLM 0.32 serves no such weights: engines are given what they stand for.
+`learner.lora.base` selects the format. Only the learner holds quantised weights. vLLM 0.32 cannot serve them, so it
+receives the dequantised values.
 """
 
 from __future__ import annotations
@@ -16,12 +17,11 @@ from raft_ray.errors import ModelError, first_line
 from raft_ray.models.head import probe
 
 _BITS = {LoraBase.nf4: 4.127, LoraBase.int8: 8}
-"""Per weight: in 4 bits there is one scale per 64 weights, itself in 8 bits; in 8 bits, one per row."""
+"""Storage bits per weight. NF4 adds one 8-bit scale per 64 weights; int8 has only one scale per row."""
 
 
 def loading_arguments(base: LoraBase, dtype: torch.dtype) -> dict[str, Any]:
-    """Those of transformers' `from_pretrained` for a model that computes in `dtype`. It is quantised on the device on
-    which it stays."""
+    """Returns the `from_pretrained` arguments that quantise a model on its final device, computing in `dtype`."""
     if base is LoraBase.full:
         return {}
     from transformers import BitsAndBytesConfig
@@ -43,21 +43,26 @@ def quantised_layers(model: Any) -> dict[int, Any]:
 
 
 def settle_layers(model: Any, dtype: torch.dtype) -> None:
-    """Have quantised layers compute with what `dense` gives, in training and out of it, and with nothing else. `dtype`:
-    in which the model computes."""
+    """Makes quantised layers compute with exactly the weights that `dense` returns, in both train and eval mode.
+
+    Args:
+        dtype: the model's compute dtype.
+    """
     for layer in quantised_layers(model).values():
         if type(layer.weight).__name__ == "Int8Params":
             layer.compute_dtype = dtype
-            # bitsandbytes would round the inputs to 8 bits, too, and engines would not sample from what is trained.
+            # bitsandbytes would also quantise the inputs, so vLLM would sample from a different model than is trained.
             layer.forward = partial(_Linear.apply, layer)
         else:
-            # Some CPUs would pack the weights anew in the first pass that is not for training, and then train on these.
+            # On some CPUs, the first eval pass would repack the weights, and training would then use the repacked ones.
             layer.support_avx512bf16_for_cpu = False
 
 
 class _Linear(torch.autograd.Function):
-    """A layer in 8 bits, `[..., in] -> [..., out]` in the dtype of its inputs. Makes the weights anew for the backward
-    pass: autograd would keep a whole copy of every layer until then."""
+    """A linear layer with int8 weights, `[..., in] -> [..., out]`, computed in the dtype of its inputs.
+
+    The backward pass dequantises the weights again. Otherwise autograd would keep a full copy of every layer.
+    """
 
     @staticmethod
     def forward(ctx: Any, layer: Any, inputs: torch.Tensor) -> torch.Tensor:
@@ -71,8 +76,10 @@ class _Linear(torch.autograd.Function):
 
 
 def dense(layer: Any) -> torch.Tensor:
-    """[out, in], what a layer's weight stands for, which is the weight itself where it is not quantised. In the dtype
-    in which the layer computes, so that engines are given what it computes with."""
+    """Returns a layer's dequantised weight, [out, in], or the weight itself if it is not quantised.
+
+    The result has the layer's compute dtype, so that vLLM receives the values that the learner computes with.
+    """
     weight: torch.Tensor = layer.weight.detach()
     if not _is_quantised(layer):
         return weight
@@ -85,13 +92,13 @@ def dense(layer: Any) -> torch.Tensor:
 
 
 def saved_bytes(model: Any, base: LoraBase) -> int:
-    """By how much the frozen weights of `model`, which has an adapter, are smaller when they are quantised."""
+    """Returns the bytes saved by quantising the frozen weights of `model`, which has an adapter."""
     frozen = [layer.weight for layer in _quantisable(model) if not layer.weight.requires_grad]
     return round(sum(weight.nbytes - weight.numel() * _BITS[base] / 8 for weight in frozen))
 
 
 def check_quantisable(model: Any, base: LoraBase) -> None:
-    """Refuse a model without an adapter of which nothing would be quantised. Raises `ModelError`."""
+    """Raises `ModelError` if `model`, before an adapter is added, has no layer that can be quantised."""
     if not _quantisable(model):
         raise ModelError(
             f"learner.lora.base={base}: {type(model).__name__} has no layers that bitsandbytes quantises; set "
@@ -100,8 +107,10 @@ def check_quantisable(model: Any, base: LoraBase) -> None:
 
 
 def check_reads(model: Any) -> None:
-    """Refuse a model that takes quantised weights for numbers: in this pass layers alone find their own. Raises
-    `ModelError`."""
+    """Raises `ModelError` if the model's code reads quantised weights directly instead of calling their layers.
+
+    It runs a forward pass in which each weight is hidden except during its own layer's call.
+    """
     if not (weights := {layer: layer.weight for layer in quantised_layers(model).values()}):
         return
 
@@ -119,7 +128,7 @@ def check_reads(model: Any) -> None:
             after.enter_context(layer.register_forward_hook(hide))
             hide(layer)
         try:
-            probe(model.train())  # which may have kernels of its own
+            probe(model.train())  # Train mode may use different kernels.
         except torch.OutOfMemoryError:
             raise
         except (AttributeError, TypeError, RuntimeError) as error:
@@ -130,7 +139,7 @@ def check_reads(model: Any) -> None:
 
 
 def _quantisable(model: Any) -> list[Any]:
-    """The layers that transformers has quantised: it passes over a model's own kinds of linear layers."""
+    """Returns the layers that transformers quantises: plain `nn.Linear` layers (no subclasses), except the head."""
     head = model.get_output_embeddings()
     return [layer for layer in model.modules() if type(layer) is torch.nn.Linear and layer is not head]
 

@@ -16,7 +16,7 @@ from raft_ray.models.architectures import LENGTH_DEPENDENT
 
 
 def original_length(text: Any) -> int | None:
-    """Tokens up to which a text config's short factors hold; none where the factors do not depend on length."""
+    """Returns the length up to which a text config's short RoPE factors apply, or None if length does not matter."""
     lengths = [
         rope.get("original_max_position_embeddings")
         or getattr(text, "original_max_position_embeddings", None)
@@ -27,13 +27,18 @@ def original_length(text: Any) -> int | None:
 
 
 def freeze(config: Any, context: int | None) -> Any:
-    """Write into a model's config which factors hold for every row of up to `context` tokens; returns the config.
-    `context`: `model.context`; none is the longest for which nothing has to be written. Raises `ModelError` for a
-    context that dynamic NTK would stretch."""
+    """Fixes the RoPE scaling factors in `config` for all sequences of up to `context` tokens, and returns `config`.
+
+    Args:
+        context: `model.context`. None means the original length, for which the factors need no change.
+
+    Raises:
+        ModelError: if the context would need dynamic NTK scaling.
+    """
     text = config.get_text_config()
     scaled = getattr(text, "rope_parameters", None) or {}
     if beta := scaled.get("llama_4_scaling_beta"):
-        # As vLLM calls what Ministral 3's queries grow by with their position: it passes over transformers' name.
+        # Ministral 3 scales queries by position. vLLM reads that from this key and ignores the one of transformers.
         lengths = {"original_max_position_embeddings": scaled["original_max_position_embeddings"]}
         text.llama_4_scaling = {"beta": beta, **lengths}
     original = original_length(text)

@@ -20,11 +20,13 @@ if TYPE_CHECKING:
     import torch
 
 PERIOD = 2_097_143
-"""Entries after which the noise repeats, and which are worked on at a time. A prime, so that no two rows share it."""
+"""The period of the rounding noise, and the chunk size, in entries. It is prime so that rows get different noise."""
 
 
 class Noise(IntEnum):
-    """A seed per use. With the same noise a second rounding would favour the weights that the first has changed."""
+    """A stochastic rounding seed per use. With equal noise, a second rounding would favour the weights that the first
+    changed.
+    """
 
     training = 0
     merging = 1
@@ -32,8 +34,10 @@ class Noise(IntEnum):
 
 
 def dither(weight: torch.Tensor, dtype: torch.dtype, noise: Noise, start: int = 0) -> torch.Tensor:
-    """Move each entry by less than half of the gap between numbers of `dtype`, so that `.to(dtype)` rounds it without
-    bias. A number that `dtype` has is still rounded to itself. Does nothing where `dtype` is no half precision.
+    """Adds noise to `weight` so that a following `.to(dtype)` performs unbiased stochastic rounding.
+
+    Each entry moves by less than half the spacing of `dtype`, so representable values still round to themselves. Does
+    nothing unless `dtype` is half precision.
 
     Args:
         weight: float32 of any shape; changed in place if it is contiguous.
@@ -48,7 +52,7 @@ def dither(weight: torch.Tensor, dtype: torch.dtype, noise: Noise, start: int = 
     weight, offsets = weight.contiguous(), _offsets(noise, dtype, weight.device)
     offsets = offsets.roll(-start) if start else offsets
     for part in weight.view(-1).split(PERIOD):
-        # As integers, floats count in units of their own last place. Zero and infinity would turn into NaN.
+        # Adding to the integer view moves a float by that many ULPs. Skip zero and infinity, which would become NaN.
         size = part.abs()
         part.view(torch.int32).add_(offsets[: len(part)] * ((size >= torch.finfo(dtype).tiny) & (size < torch.inf)))
     return weight
@@ -56,7 +60,7 @@ def dither(weight: torch.Tensor, dtype: torch.dtype, noise: Noise, start: int = 
 
 @cache
 def _offsets(noise: Noise, dtype: torch.dtype, device: torch.device) -> torch.Tensor:
-    """[PERIOD] int16, uniform, in units of float32's last place."""
+    """Returns uniform rounding noise, [PERIOD] int16, in float32 ULPs."""
     import torch
 
     half = int(torch.finfo(dtype).eps / torch.finfo(torch.float32).eps) // 2

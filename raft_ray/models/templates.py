@@ -18,9 +18,16 @@ from raft_ray.files import home
 
 
 def load_prompt(name_or_path: str, fields: tuple[str, ...], key: str) -> str:
-    """The text of a prompt file, without the line break at its end: of a name under `configs/prompts/` (without `.txt`)
-    or the path of a file, which the config's `key` names. Raises `ConfigError` for a file that does not exist or cannot
-    be read, and where one of `fields` is missing in it as `{name}`."""
+    """Reads a prompt file and returns its text without trailing line breaks.
+
+    Args:
+        name_or_path: a name under `configs/prompts/` (without `.txt`), or a file path.
+        fields: the names that must appear in the text as `{name}`.
+        key: the config key that names the file, for error messages.
+
+    Raises:
+        ConfigError: if the file is missing or unreadable, or lacks one of `fields`.
+    """
     path, elsewhere = home(name_or_path), ""
     if not ("/" in name_or_path or "\\" in name_or_path or path.suffix):
         folder = configs_dir() / "prompts"
@@ -55,13 +62,13 @@ def fill(template: str, **values: str) -> str:
 
 
 def asking(template: str, messages: Sequence[dict[str, str]], **answers: str) -> Messages:
-    """A chat, its last question with these answers in a prompt file's text."""
+    """Returns a copy of the chat whose last question is replaced by `template`, filled with it and with `answers`."""
     chat, at = list(messages), last_question(messages)
     chat[at] = {"role": chat[at]["role"], "content": fill(template, prompt=chat[at]["content"], **answers)}
     return chat
 
 
 def literals(template: str, fields: tuple[str, ...]) -> list[str]:
-    """The template's own words: its lines cut at the fields, stripped, empty pieces left out."""
+    """Returns the template's fixed text, split at fields and line breaks into stripped, non-empty pieces."""
     pieces = re.split("{(?:" + "|".join(map(re.escape, fields)) + ")}|\n", template)
     return [piece.strip() for piece in pieces if piece.strip()]

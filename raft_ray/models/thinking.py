@@ -1,7 +1,7 @@
-"""What a reasoning model writes before its answer, and how to leave it out.
+"""Detects and removes the thinking that a reasoning model writes before its answer.
 
-Rules on text only. Chat templates often open the block themselves, so that a text has only its end; a token limit
-leaves only its beginning.
+Works on text only. A block may lack its opening tag, which chat templates often write themselves, or its closing tag,
+if generation hit the token limit.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ _BLOCKS = [
         (r"<\|channel\|>(?:analysis|commentary)", r"<\|channel\|>final(?:<\|message\|>)?"),
     )
 ]
-"""Marks of each kind of block; the first group is there for those that begin one."""
+"""One pattern per style of thinking tags. Group 1 matches only for the opening tag."""
 # The same channels where special tokens were dropped in decoding.
 _PLAIN_CHANNELS = re.compile(r"\A\s*analysis.*?assistantfinal", re.DOTALL)
 _WRAPPED = re.compile(
@@ -32,9 +32,11 @@ _WRAPPED = re.compile(
 
 
 def without_thinking(text: str) -> str:
-    """`text` without its blocks of thinking, stripped; empty where it is nothing else. A block that only ends took the
-    text from its beginning, one that only begins takes it to its end. An answer that is wrapped as such after the
-    thinking is unwrapped."""
+    """Removes thinking blocks and surrounding whitespace from `text`. The result may be empty.
+
+    A block without an opening tag starts at the beginning of the text, and one without a closing tag runs to its end.
+    Answer tags after the thinking, such as `<answer>`, are unwrapped.
+    """
     answer = _PLAIN_CHANNELS.sub("", text)
     for marks in _BLOCKS:
         answer = _without(answer, marks)
@@ -50,7 +52,7 @@ def begins_with_thinking(text: str) -> bool:
 
 
 def open_block(text: str) -> tuple[str, str] | None:
-    """The marker of a block of thinking that `text` begins and does not end, and the marker that ends it; or none."""
+    """Returns the opening and closing tags of a thinking block that `text` leaves open, or None."""
     for marks in _BLOCKS:
         found = list(marks.finditer(text))
         if found and (marker := found[-1][1]):

@@ -1,4 +1,4 @@
-"""Keeps the token ids that the checks made of each row, so that trainings do not make them again."""
+"""Caches the token ids computed while validating rows, so that training does not tokenize them again."""
 
 from __future__ import annotations
 
@@ -17,12 +17,13 @@ from raft_ray.hashing import text_hash
 from raft_ray.models.prompts import EncodedRow, PromptEncoder
 
 SHARE = 0.1
-"""The most that it takes of the free temporary space, which the rows and Ray cannot do without."""
+"""The largest fraction of free temporary disk space that the cache may use. Row tables and Ray need the rest."""
 
 
 class TokenCache:
-    """Token ids by what a row says, so they are found again after rows were held out or refined. They lie in a
-    temporary file without a name, which ends with the process.
+    """A cache of token ids keyed by row content, so that it survives holding out or refining rows.
+
+    It is stored in an anonymous temporary file that disappears with the process.
 
     Example:
         encode_row = TokenCache().around(encoder)
@@ -43,7 +44,7 @@ class TokenCache:
         weakref.finalize(self, self._database.close)
 
     def around(self, encoder: PromptEncoder) -> Callable[[int, Messages, str], EncodedRow]:
-        """`encoder.row`, which tokenizes only what no encoder with the same settings has tokenized."""
+        """Returns a cached version of `encoder.row`. Encoders with the same settings share cache entries."""
         settings = text_hash(repr(encoder))
 
         def row(index: int, messages: Messages, target: str) -> EncodedRow:
@@ -53,7 +54,7 @@ class TokenCache:
                 if found := self._database.execute("SELECT ids FROM rows WHERE key = ?", [key]).fetchone():
                     return EncodedRow(index, *json.loads(zlib.decompress(found[0])))
             made = encoder.row(index, messages, target)
-            # The teacher's prompt repeats the other two.
+            # Compresses well, since the teacher's prompt repeats the prompt and the answer.
             ids = zlib.compress(json.dumps([made.prompt, made.answer, made.teacher_prompt]).encode())
             with suppress(sqlite3.DatabaseError):
                 self._database.execute("INSERT INTO rows VALUES (?, ?)", [key, ids])

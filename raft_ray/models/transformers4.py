@@ -1,4 +1,4 @@
-"""What transformers 4 reads of a model folder that transformers 5 has written, beside what 5 reads.
+"""Makes a model folder written by transformers 5 load correctly in transformers 4 as well.
 
 Version 4 looks for `rope_theta`, `rope_scaling`, `torch_dtype` and a tokenizer class that it has. Without them it takes
 defaults in silence: another base of the rotary embeddings, no scaling, float32. Version 5 reads both.
@@ -19,7 +19,7 @@ def add_old_keys(folder: Path) -> None:
         settings = json.loads((folder / name).read_text(encoding="utf-8"))
         change(settings)
         if isinstance(text := settings.get("text_config"), dict) and (own := stores_head(folder)) is not None:
-            # Version 4 looks there, and would make a head up or replace the model's own.
+            # Version 4 reads the flag from the text config, and would otherwise randomise or overwrite the head.
             text["tie_word_embeddings"] = not own
         (folder / name).write_text(json.dumps(settings, indent=2, ensure_ascii=False) + "\n", encoding="utf-8")
 
@@ -38,16 +38,16 @@ def _config(settings: dict[str, Any]) -> None:
     if not rope:
         return
     if str(settings.get("model_type", "")).startswith(("gemma3", "olmo3")) and "full_attention" in rope:
-        # Where attention is local nothing is scaled, and Gemma has a base of its own.
+        # Sliding-window layers use no RoPE scaling, and in Gemma they have their own base frequency.
         settings["rope_local_base_freq"] = rope["sliding_attention"]["rope_theta"]
         rope = rope["full_attention"]
     if not {"rope_theta", "rope_type"} <= rope.keys():
-        # By kinds of layers: version 4 knows no such architecture, and 5 would read the old keys instead.
+        # RoPE parameters per layer type: version 4 has no such architecture, and 5 would prefer the old keys.
         return
     elsewhere = ["rope_theta", "partial_rotary_factor"]
     scaling = dict(rope)
     if rope["rope_type"] == "longrope":
-        # Phi: nothing but the factors, and `type` as the name of the kind.
+        # Phi's `rope_scaling` may only hold the factors, and `type` instead of `rope_type`.
         if settings.get("model_type") != "phimoe":
             elsewhere.append("original_max_position_embeddings")
         scaling = {"type": scaling.pop("rope_type"), **scaling}

@@ -81,7 +81,7 @@ class TreeBranches:
         self.most_queries, self.most_keys = map(max, lengths)
 
     def attend(self, query: Tensor, key: Tensor, value: Tensor, **options: Any) -> Tensor:
-        """Works like `TreeBlocks.attend`."""
+        """Computes tree attention, mapping [1, H, N, D] inputs to [1, N, H, D] like `TreeBlocks.attend`."""
         # Each branch has a copy of its ancestors' keys. The backward pass gathers them again instead of keeping them.
         return checkpoint(self._attend, query, key, value, options.get("scaling"), use_reentrant=False)
 

@@ -1,6 +1,6 @@
-"""Where a model folder keeps its weights: which safetensors file holds which parameter.
+"""Maps a model's parameters to the safetensors files in its folder.
 
-Reads headers only, but for tensors that no model of transformers holds.
+Only file headers are read, except for tensors that the transformers model does not hold.
 """
 
 from __future__ import annotations
@@ -62,8 +62,10 @@ def weight_files(folder: str | Path) -> dict[str, str]:
 
 
 def passed_over(folder: str, model: Any) -> dict[str, Tensor]:
-    """The tensors of a folder that transformers leaves out of its `model`, though others read them: a vision tower
-    beside the text part, layers that guess further tokens."""
+    """Returns the checkpoint tensors that transformers ignores when loading `model`, but that other programs need.
+
+    Examples are a vision tower next to the text model, and multi-token prediction layers.
+    """
     from transformers.modeling_utils import load_state_dict
 
     root, patterns = Path(folder), [*(model._keys_to_ignore_on_load_unexpected or ()), r"rotary_emb\.inv_freq"]
@@ -77,8 +79,11 @@ def passed_over(folder: str, model: Any) -> dict[str, Tensor]:
 
 
 def stored_tensor(folder: str, model: Any, name: str) -> Tensor:
-    """The values of a tensor of a `model` that was loaded from `folder` without them, whatever its file calls it. Of
-    pickled weights, which cannot be read one by one, the model's own tensor."""
+    """Reads a tensor from the checkpoint in `folder`, for a `model` that was loaded without its values.
+
+    `name` is the model's name for it, which may differ from the stored one. Pickled checkpoints cannot be read one
+    tensor at a time, so for them the model's own tensor is returned.
+    """
     from safetensors import safe_open
     from transformers.core_model_loading import revert_weight_conversion
 
@@ -92,14 +97,18 @@ def stored_tensor(folder: str, model: Any, name: str) -> Tensor:
 
 
 def in_checkpoints(config: Any, tensors: Iterable[tuple[str, Tensor]]) -> Iterator[tuple[str, Tensor]]:
-    """A model's named tensors, one after the other, as checkpoints of its architecture name and cut them: Mixtral's
-    `mlp` is `block_sparse_moe` there, and each expert has tensors of its own. `config`: of the text model, whose
-    tensors alone may change."""
+    """Yields a model's tensors renamed and split into the checkpoint layout of its architecture.
+
+    For example, Mixtral's `mlp` is stored as `block_sparse_moe`, with separate tensors per expert.
+
+    Args:
+        config: the config of the text model. Only its tensors may be converted.
+    """
     from transformers.conversion_mapping import get_checkpoint_conversion_mapping
     from transformers.core_model_loading import PrefixChange, revert_weight_conversion
 
     known = map(get_checkpoint_conversion_mapping, (*(config.architectures or ()), config.model_type))
-    # A prefix that only some checkpoints have is none of the model's.
+    # Skip prefix changes, which apply to only some checkpoints.
     changes = [each for each in next(filter(None, known), []) if not isinstance(each, PrefixChange)]
     model: Any = SimpleNamespace(_weight_conversions=changes, config=config)
     for name, tensor in tensors:
@@ -109,8 +118,12 @@ def in_checkpoints(config: Any, tensors: Iterable[tuple[str, Tensor]]) -> Iterat
 
 
 def as_stored(folder: str, config: Any, tensors: dict[str, Tensor]) -> dict[str, Tensor]:
-    """Tensors that transformers would save, with those turned back that it has turned when it read `folder`. `config`:
-    of the text model."""
+    """Undoes the transposition of expert weights that transformers applied when loading `folder`.
+
+    Args:
+        config: the config of the text model.
+        tensors: the tensors to save. The dict is updated and returned.
+    """
     from safetensors import safe_open
 
     turned = [name for name in tensors if _is_turned(config, name)]
@@ -133,31 +146,34 @@ def stored_config(folder: str | Path) -> dict[str, Any]:
 
 
 def stores_head(folder: str | Path) -> bool | None:
-    """Whether a folder's weights have an output head; none where they are not there, or pickled."""
+    """Returns whether a folder's weights include an output head, or None if the weights are missing or pickled."""
     with suppress(ModelError):
         return any(re.search(TIED_HEADS, name) for name in weight_files(folder))
     return None
 
 
 def settle_tie(config: Any, folder: str) -> Any:
-    """The config of a folder, changed to say that the head is not tied where its default says otherwise."""
+    """Unties the head in `config` if only the top-level default ties it (see `TIED_AS_TEXT`), and returns `config`."""
     if config.model_type in TIED_AS_TEXT and stores_head(folder) is not False:
         config.tie_word_embeddings = config.tie_word_embeddings and config.text_config.tie_word_embeddings
     return config
 
 
 def finish_weights(folder: Path) -> None:
-    """Bring a new folder's weights to the disk, and let everybody read them who may read the folder. safetensors writes
-    them for their owner alone, and ignores an error on closing, which is when NFS tells of a quota: the file has its
-    length, and zeros. Raises `OSError`."""
+    """Flushes a new folder's weight files to disk and gives them the folder's read and write permissions.
+
+    safetensors creates owner-only files. It also ignores errors on close, which is when NFS reports an exceeded quota,
+    leaving a full-length file of zeros. Raises `OSError`.
+    """
     for file in folder.glob("*.safetensors"):
         with file.open("rb") as written:
             try:
                 os.fsync(written)
             except OSError as error:
-                if error.errno not in (errno.EINVAL, errno.ENOSYS, errno.ENOTSUP):  # of one that cannot sync
+                # These mean that fsync is unsupported.
+                if error.errno not in (errno.EINVAL, errno.ENOSYS, errno.ENOTSUP):
                     raise
-        with suppress(OSError):  # of a file system without modes
+        with suppress(OSError):  # Some file systems have no permissions.
             file.chmod(folder.stat().st_mode & 0o666)
 
 
@@ -174,15 +190,17 @@ def _ties(settings: dict[str, Any]) -> bool:
 
 
 def ties_head(folder: str | Path) -> bool:
-    """Whether a folder's output head is its embeddings, whether or not it stores a copy."""
+    """Returns whether a folder's output head is tied to its embeddings, even if a copy of it is stored."""
     settings = stored_config(folder)
     as_text = settings.get("model_type") in TIED_AS_TEXT and stores_head(folder)
     return _ties(settings) and (not as_text or _ties(settings.get("text_config", {})))
 
 
 def unused_tensors(folder: str | Path, names: Iterable[str]) -> set[str]:
-    """Those `names` of a folder's tensors that no text passes: a vision tower, stored rotary frequencies, and GLM's and
-    DeepSeek's layer that guesses further tokens."""
+    """Returns the tensor `names` that a text forward pass does not use.
+
+    These are vision towers, stored rotary frequencies, and the multi-token prediction layer of GLM and DeepSeek.
+    """
     depth = stored_config(folder).get("num_hidden_layers")
     return {
         name
@@ -193,9 +211,14 @@ def unused_tensors(folder: str | Path, names: Iterable[str]) -> set[str]:
 
 
 def matched_files(base_folder: str | Path, tuned_folder: str | Path) -> tuple[dict[str, str], dict[str, str]]:
-    """The files of two models with the same parameters. Where the base ties its head, that is left out of both: saving
-    may or may not write it, and it is no parameter of its own. So are `unused_tensors` that one lacks. Raises
-    `ModelError` where other names differ."""
+    """Returns the parameter-to-file maps of a base and a tuned model, with identical keys.
+
+    If the base ties its head, the head is omitted: it is not a separate parameter and may or may not be saved.
+    `unused_tensors` that only one model has are omitted too.
+
+    Raises:
+        ModelError: if any other parameter names differ.
+    """
     base, tuned = weight_files(base_folder), weight_files(tuned_folder)
     if ties_head(base_folder):
         for files in (base, tuned):
