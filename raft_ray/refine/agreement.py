@@ -11,27 +11,30 @@ from dataclasses import dataclass
 import numpy as np
 
 SAMPLE = 2000
-"""Candidates that a caller should pass at most: the package needs memory for each of them times `STEPS` squared."""
+"""The maximum number of candidates to pass to `agreement`. Memory grows as candidates times `STEPS` squared."""
 STEPS = 50
 """Scores are compared in steps of 1 / STEPS, which moves alpha by less than its own sampling error."""
 
 
 @dataclass(frozen=True)
 class Agreement:
-    """Alpha, or why there is none."""
+    """The agreement between judges as Krippendorff's alpha, or the reason why it is undefined."""
 
     alpha: float | None
     """Krippendorff's alpha of scores on an interval scale."""
     reason: str
     """Why `alpha` is none; empty otherwise."""
     candidates: int
-    """Candidates that at least two judges scored: those alpha rests on."""
+    """The number of candidates scored by at least two judges, from which alpha is computed."""
     judges: int
 
 
 def agreement(scores: Sequence[Mapping[str, float | None]]) -> Agreement:
-    """The agreement over candidates: for each, the score in [0, 1] of every judge; missing or None where it gave none.
-    Meant for `SAMPLE` candidates at most."""
+    """Computes the agreement between judges as Krippendorff's alpha.
+
+    Args:
+        scores: for each of at most `SAMPLE` candidates, each judge's score in [0, 1]. Scores may be missing or None.
+    """
     judges = sorted({judge for candidate in scores for judge, value in candidate.items() if value is not None})
     if len(judges) < 2:
         return Agreement(None, "needs two judges", 0, len(judges))

@@ -32,20 +32,27 @@ _DISPENSABLE = ("response_format", "seed", "temperature", "max_tokens")
 _MOST_CHARACTERS = 300
 _HELLO = Request([{"role": "user", "content": "Say hello."}])
 _PATIENCE, _AWAY = 80, 600.0
-"""Tries to reach a server that has answered before, with pauses of up to 8 s, and seconds that it may be away."""
+"""The maximum retries (with pauses of up to 8 s) and seconds to wait for a server that has answered before."""
 _OUTAGES = 3
-"""How often one call waits for it: one of its requests may be what brings it down."""
+"""The number of server outages that one call waits out. Limited, since one of its requests may be the cause."""
 _REFUSALS = 32
-"""So many chats refused in a row, by a server that answers a greeting, have a common cause, which ends the call."""
+"""The call fails after this many consecutive rejections by a healthy server, since they must share a cause."""
 _BROKEN_OFF = ("abort", "error", "insufficient_system_resource")
-"""Finish reasons of a text that the server gave up half-way."""
+"""Values of `finish_reason` that mean that the server aborted generation."""
 _KEY_TO_MEND = {401: ".api_key_env", 403: ".api_key_env", 404: ".model"}
-"""Where to look first after a refusal."""
+"""Maps an HTTP status to the config key that is most likely wrong."""
 
 
 class Endpoint:
-    """A chat endpoint. One call at a time. `name`: its key under `refine.models`, for errors. `config`: as
-    `check_models` lets it pass. Raises `ConfigError` where its key is not in the environment."""
+    """A client for an OpenAI-compatible chat endpoint. It supports one call at a time.
+
+    Args:
+        name: the model's key under `refine.models`, for error messages.
+        config: the model's settings, already validated by `check_models`.
+
+    Raises:
+        ConfigError: if the API key is not in the environment.
+    """
 
     def __init__(self, name: str, config: RefineModelConfig) -> None:
         self._key = f"refine.models.{name}"
@@ -57,13 +64,19 @@ class Endpoint:
         self._has_answered = False
         self._in_a_row = 0  # chats refused since the last answer
         self.received: list[tuple[Request, Completion]] = []
-        """The answers of the last call, which are paid for even if it has raised."""
+        """The completions received in the last call. They are kept even if it raised, since they were paid for."""
 
     def __call__(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
-        """See `Generate`. Sampling is as reproducible as the server makes it: it is told a seed for each request. A
-        request whose retries are used up, or that the server refuses for what it says, comes back `failed`. Raises
-        `ConfigError` where the server refuses what trying again cannot mend (401, 404, 400), and `RaftError` where it
-        answers nobody: after the retries of the first requests if it never did, else ten minutes later."""
+        """Generates a completion for each request. See `Generate`.
+
+        Each request carries a seed, but reproducibility depends on the server. A request that exhausts its retries, or
+        is rejected for its content, is returned as `failed`.
+
+        Raises:
+            ConfigError: for a rejection that retrying cannot fix (401, 404, 400).
+            RaftError: if the server is unreachable: after the first requests' retries if it has never answered,
+                otherwise after ten minutes.
+        """
         self.received = []
         return asyncio.run(self._all(requests, sampling)) if requests else []
 
@@ -113,10 +126,12 @@ class Endpoint:
     async def _one(
         self, client: openai.AsyncOpenAI, slots: asyncio.Semaphore, request: Request, sampling: Sampling
     ) -> Completion:
-        """One request; the client's pauses keep its slot, so that a busy server gets fewer requests."""
+        """Sends one request. It holds its concurrency slot during backoff, so that a busy server gets fewer
+        requests.
+        """
         async with slots:
             if self._spent and not self._has_answered and request is not _HELLO:
-                return Completion("", failed=min(self._spent))  # It is sent once a greeting is answered.
+                return Completion("", failed=min(self._spent))  # Retried once the test request succeeds.
             while True:
                 sent = self._parameters(request, sampling)
                 try:
@@ -132,7 +147,7 @@ class Endpoint:
                         continue
                     if request is _HELLO or not _may_be_the_chat(error):
                         return self._unanswered(error)
-                    # A server that refuses a greeting too ends the call there.
+                    # Raises if the server rejects the harmless test request too.
                     await self._one(client, asyncio.Semaphore(), _HELLO, sampling)
                     self._in_a_row += 1
                     if self._in_a_row >= _REFUSALS:
@@ -141,7 +156,7 @@ class Endpoint:
                     return Completion("", failed=self._why(error))
 
     def _parameters(self, request: Request, sampling: Sampling) -> dict[str, Any]:
-        """What the request says, without what the server refused before."""
+        """Builds the API parameters of a request, omitting those that the server has rejected before."""
         limit = sampling["max_new_tokens"]
         sent: dict[str, Any] = {"temperature": sampling["temperature"], "max_tokens": limit}
         if sampling["temperature"] > 0:
@@ -155,8 +170,7 @@ class Endpoint:
         return {"model": self._config.model, "messages": request.chat, **kept}
 
     def _can_do_without(self, error: openai.APIError, sent: dict[str, Any]) -> bool:
-        """Whether the server says that it does not take a parameter without which a request makes sense. Further
-        requests leave it out."""
+        """Returns whether `error` rejects an optional parameter. If so, later requests omit that parameter."""
         if not isinstance(error, openai.BadRequestError | openai.UnprocessableEntityError) or _is_too_long(error):
             return False
         words, named = _words(error), (error.param or "").partition(".")[0]
@@ -173,7 +187,7 @@ class Endpoint:
         return bool(refused)
 
     def _unanswered(self, error: openai.APIError) -> Completion:
-        """The completion for a request that has got no answer, or the error that ends the whole call."""
+        """Converts an API error to a failed `Completion`, or raises `ConfigError` if it is fatal for the whole call."""
         why = self._why(error)
         status = getattr(error, "status_code", None)
         busy = status is None or status in (408, 409, 429) or status >= 500
@@ -190,7 +204,7 @@ class Endpoint:
         raise ConfigError(f"{self._key}{mend}: {self._address} refuses model {self._config.model!r}: {why}") from None
 
     def _why(self, error: openai.APIError) -> str:
-        """One line about `error`, in the server's own words where it has any, without the key."""
+        """Describes `error` in one line, quoting the server's message if there is one, with the API key masked."""
         if isinstance(error, openai.APIStatusError):
             why = f"HTTP {error.status_code}: {_words(error)}"
         elif isinstance(error, openai.APITimeoutError):
@@ -206,8 +220,12 @@ class Endpoint:
 
 
 class _HttpClient(openai.DefaultAsyncHttpxClient):
-    """Tells openai's client, by what it raises, what else is worth a retry. `limit`: seconds for one answer as a whole;
-    the client's own limit is for each read, and a server that drips would never reach it."""
+    """An HTTP client that raises retryable errors for slow or malformed responses, so that openai retries them.
+
+    Args:
+        limit: the timeout for a whole response, in seconds. openai's own timeout is per read, so a response that
+            trickles in would never reach it.
+    """
 
     def __init__(self, limit: float) -> None:
         super().__init__()
@@ -223,7 +241,7 @@ class _HttpClient(openai.DefaultAsyncHttpxClient):
         if response.is_success:
             _completion(response)
         elif "insufficient_quota" in response.text:
-            response.headers["x-should-retry"] = "false"  # a 429 that only money mends
+            response.headers["x-should-retry"] = "false"  # Retrying cannot fix an exhausted quota.
         return response
 
 
@@ -256,7 +274,9 @@ def _completion(response: httpx2.Response) -> Completion:
 
 
 def _may_be_the_chat(error: openai.APIError) -> bool:
-    """Whether a refusal of no known kind may be of this chat alone: each provider has its own codes for moderation."""
+    """Returns whether an unrecognised rejection may be due to this chat's content. Moderation codes vary by
+    provider.
+    """
     known = _is_too_long(error) or error.code == "content_filter"
     return getattr(error, "status_code", None) in (400, 403, 413, 422) and not known
 
@@ -268,7 +288,7 @@ def _is_too_long(error: openai.APIError) -> bool:
 
 
 def _words(error: openai.APIError) -> str:
-    """What the server said."""
+    """Returns the error message in the server's response."""
     body = error.body
     if isinstance(body, dict):
         body = body.get("message") or body.get("detail") or body.get("error") or body

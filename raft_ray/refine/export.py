@@ -1,4 +1,4 @@
-"""Refined rows as a data set that others train on: a folder for `datasets.load_from_disk`, JSONL, or Parquet.
+"""Exports refined rows for other trainers: as a folder for `datasets.load_from_disk`, JSONL, or Parquet.
 
     messages  the chat with the fused answer as its last turn: what TRL, axolotl and LLaMA-Factory train on
     question, answer, answers, rewrite, fused, accepted   what it was made of
@@ -29,7 +29,7 @@ from raft_ray.refine.schema import REFINED_SCHEMA, part_files, read_refined
 _COLUMNS = {"messages": "messages", "question": "prompt"} | {
     name: name for name in ("answer", "answers", "rewrite", "fused", "accepted")
 }
-"""Of an export, and the refined rows' own for each."""
+"""Maps each exported column to its source column in the refined rows."""
 _FUNCTION = pa.struct(dict.fromkeys(("name", "arguments"), pa.string()))
 _TOOL_MESSAGE = pa.struct(
     dict.fromkeys(("role", "content", "name", "tool_call_id"), pa.string())
@@ -47,11 +47,11 @@ FORMATS: dict[str, Callable[[Any, str], object]] = {
     "jsonl": _write_lines,
     "parquet": lambda data, out: data.to_parquet(out),
 }
-"""How a `datasets.Dataset` writes each."""
+"""Maps each export format to the function that writes a `datasets.Dataset` in it."""
 
 
 def check_export(form: str, out: Path) -> None:
-    """Refuse an export that cannot be written, before the work that it would come after. Raises `ConfigError`."""
+    """Raises `ConfigError` if the export format or path is unusable. Call it before the work that is to be exported."""
     if form not in FORMATS:
         raise ConfigError(f"export format {form}: must be one of {', '.join(FORMATS)}")
     if out.exists():
@@ -63,10 +63,18 @@ def check_export(form: str, out: Path) -> None:
 
 
 def export(refined: Path, form: str, out: Path) -> int:
-    """Write the rows of the folder `refined` to `out`, and return how many there are. `out` appears when it is
-    complete; an export that was cut off leaves `OUT.partial`, which the next one replaces. `refined`: `RUN/refined`.
-    `form`: `hf` (a folder for `datasets.load_from_disk`), `jsonl` or `parquet`. Raises `ConfigError` as `check_export`
-    does, `DataError` where there are no refined rows, or not all of them yet."""
+    """Exports refined rows to `out`, and returns their number.
+
+    `out` appears only when complete. An interrupted export leaves `OUT.partial`, which the next one replaces.
+
+    Args:
+        refined: the folder `RUN/refined`.
+        form: `hf` (a folder for `datasets.load_from_disk`), `jsonl` or `parquet`.
+
+    Raises:
+        ConfigError: if `check_export` rejects the format or path.
+        DataError: if the refined rows are missing or incomplete.
+    """
     from datasets import Dataset, Features, disable_progress_bars
     from datasets.exceptions import DatasetGenerationError
 
@@ -83,7 +91,7 @@ def export(refined: Path, form: str, out: Path) -> int:
         schema = schema.set(0, pa.field("messages", pa.list_(_TOOL_MESSAGE))).append(pa.field("tools", pa.string()))
     disable_progress_bars()
     try:
-        # Its cache, through which rows go to disk one by one, lies beside the export and goes with it.
+        # Rows are streamed to disk through a cache inside the partial folder, which is deleted afterwards.
         data = Dataset.from_generator(
             exported_rows,
             gen_kwargs={"files": files, "with_tools": with_tools},
@@ -95,7 +103,7 @@ def export(refined: Path, form: str, out: Path) -> int:
         raise error.__cause__ or error from None
     os.replace(partial / "data", out)
     rows = len(data)
-    del data  # NFS deletes no file that is mapped.
+    del data  # NFS cannot delete a memory-mapped file.
     shutil.rmtree(partial, ignore_errors=True)
     return rows
 

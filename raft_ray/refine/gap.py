@@ -27,11 +27,11 @@ if TYPE_CHECKING:
     from raft_ray.models.prompts import PromptEncoder
 
 COLUMNS = ["row", "messages", "answer", "rewrite", "accepted", "fused"]
-"""What is read of a refined row."""
+"""The columns of a refined row that are needed to measure the gap."""
 
 KINDS = ("gold", "rewrite", "fused")
 CONDITIONED = "conditioned"
-"""The fused answer for a teacher that has been shown it."""
+"""The column for the fused answer's log-likelihood when the teacher's prompt shows it as the reference."""
 
 VALUES_SCHEMA = pa.schema(
     [("row", pa.int64()), ("accepted", pa.bool_()), *((kind, pa.float64()) for kind in (*KINDS, CONDITIONED))]
@@ -40,16 +40,27 @@ VALUES_SCHEMA = pa.schema(
 
 GAP = "_gap.json"
 VALUES = "_gap.pq"
-"""Both in the refined folder. The underscore keeps the second out of what pyarrow and others read of it as Parquet, the
-ending out of what `datasets` and Ray Data read."""
+"""The file with the per-row log-likelihoods. Like the summary `GAP`, it is in the refined folder.
+
+When the folder is read as Parquet, the underscore hides it from pyarrow, and the extension from `datasets` and Ray
+Data.
+"""
 
 
 def measure_rows(
     rows: Sequence[dict[str, Any]], encoder: PromptEncoder, score: Callable[[list[Pair]], list[float]]
 ) -> list[dict[str, Any]]:
-    """Rows with `COLUMNS` to rows of `VALUES_SCHEMA`, in order. A text that a row repeats is read once. `encoder`: the
-    model's chat template and context; with a teacher template, fused answers are read in the teacher's place too.
-    `score`: the mean log-likelihood per token of answers after their prompts, both as ids."""
+    """Scores each row's gold, rewritten and fused answers. Identical texts within a row are scored once.
+
+    Args:
+        rows: refined rows with `COLUMNS`.
+        encoder: provides the chat template and context length. If it has a teacher template, fused answers are also
+            scored after the teacher's prompt.
+        score: maps pairs of prompt and answer ids to the answers' mean log-likelihoods per token.
+
+    Returns:
+        One row of `VALUES_SCHEMA` per input row, in order.
+    """
     wanted: dict[tuple[int, str | None], Pair] = {}
     for number, row in enumerate(rows):
         prompt = encoder.chat.prompt(row["messages"])
@@ -85,8 +96,12 @@ def _conditioned(row: dict[str, Any], encoder: PromptEncoder) -> Pair | None:
 
 
 def summarise_gap(values: pa.Table) -> dict[str, Any]:
-    """What rows of `VALUES_SCHEMA` come to: `rows`; and for `all` and for the `accepted` ones the mean of each kind,
-    and of its rise: of rewrites and fused answers over gold, of what the teacher is shown over the same unseen."""
+    """Summarises per-row log-likelihoods (`VALUES_SCHEMA`) as means with confidence intervals.
+
+    Returns:
+        The count `rows`, and statistics over `all` rows and over the `accepted` ones. They cover each kind of answer
+            and three paired differences: rewrite minus gold, fused minus gold, and conditioned minus fused.
+    """
     frame: Any = values.to_pandas().drop(columns="row")
     accepted = frame.pop("accepted")
     frame["rewrite_minus_gold"] = frame["rewrite"] - frame["gold"]
@@ -96,8 +111,9 @@ def summarise_gap(values: pa.Table) -> dict[str, Any]:
 
 
 def _intervals(frame: Any) -> dict[str, dict[str, float | None]]:
-    """Of each column the mean over the `n` rows that have a value, with its 95% interval (Student's t); null where
-    there are too few rows."""
+    """Returns each column's mean and 95% interval (Student's t) over its `n` non-null rows; None if there are
+    too few.
+    """
     result: dict[str, dict[str, float | None]] = {}
     for name, column in frame.items():
         values = column.dropna().to_numpy()

@@ -1,6 +1,6 @@
-"""Guards: what makes a rewrite or a fused answer unusable, whatever its cosine to the gold answer.
+"""Text-based guards that reject a rewrite or fused answer, regardless of its cosine similarity to the gold answer.
 
-Rules on text only. A guard is one function in `GUARDS`: of the text beside its gold answer, and of section `refine`.
+Each guard is a function in `GUARDS`. It takes a `Case` and the `refine` config, and returns True to reject.
 """
 
 from __future__ import annotations
@@ -47,22 +47,24 @@ _PLAUSIBLE = 0.1
 
 
 def empty(case: Case, _: RefineConfig) -> bool:
-    """Says nothing: no letter or digit."""
+    """Rejects a candidate without any letter or digit."""
     return not any(map(str.isalnum, case.candidate))
 
 
 def tags(case: Case, _: RefineConfig) -> bool:
-    """Has lost a part with its thinking, since the gold answer itself has such tags (`<reasoning>`)."""
+    """Rejects a candidate if the gold answer has thinking tags (`<reasoning>`), since stripping them loses content."""
     return without_thinking(case.gold) != case.gold.strip()
 
 
 def leak(case: Case, config: RefineConfig) -> bool:
-    """Shows the prompt that asked for it: a label (`Reference answer:`), an announcement (`Here is the rewritten
-    answer:`), one of the phrases that `refine.guards.leaks` names, or words of the template.
+    """Rejects a candidate that leaks parts of the prompt that generated it.
 
-    Short pieces of a template are ordinary language: one counts from three words on where the text begins with it
-    (`Say it again`), from four on anywhere. What stands in the row itself (question or gold answer) is no leak, nor is
-    the sentence in which the template says the gold answer (`The right answer is: {answer}.`): it offers that sentence.
+    Leaks are a label (`Reference answer:`), a preamble (`Here is the rewritten answer:`), a phrase in
+    `refine.guards.leaks`, or text from the template.
+
+    Short pieces of a template are ordinary language, so a piece needs three words to count at the start of the text
+    (`Say it again`) and four elsewhere. Text from the question or gold answer is not a leak. Neither is the template's
+    sentence around the gold answer (`The right answer is: {answer}.`), which the model is invited to use.
     """
     own = _spaced(f"{case.question}\n{case.gold}")
     for pattern in (_LABEL, _PREAMBLE):
@@ -82,28 +84,30 @@ def leak(case: Case, config: RefineConfig) -> bool:
 
 
 def echo(case: Case, _: RefineConfig) -> bool:
-    """Asks the question again, word for word, which the gold answer does not."""
+    """Rejects a candidate that repeats the question verbatim, unless the gold answer does too."""
     if not _QUESTION_MARK.match(case.question.rstrip()[-1:]):
         return False
     question = _spaced(case.question)
     asked = question in _spaced(case.candidate)
-    # The words of `Why?` stand in many a text that does not ask it; in Spanish an answer has those of its question.
+    # Require a question mark here: a short question (`Why?`) can occur by chance, and a Spanish answer can have the
+    # same words as its question.
     if asked and (len(question.split()) < _LEAK_ANYWHERE or not is_english(case.candidate)):
         asked = any(_spaced(said).endswith(question) for said in _QUESTION_MARK.split(case.candidate)[:-1])
     return asked and question not in _spaced(case.gold)
 
 
 def unchanged(case: Case, _: RefineConfig) -> bool:
-    """A terse gold answer said again, without a sentence around it."""
+    """Rejects a candidate that merely repeats a terse gold answer without forming a sentence."""
     gold = canonical(case.gold)
     count = len(gold.split()) - len(LETTER.findall(gold)) / 2
     return not case.right and count <= TERSE_WORDS and canonical(case.candidate) == gold
 
 
 def repetition(case: Case, config: RefineConfig) -> bool:
-    """Goes round in circles, more than the gold answer does: says passages again; makes a third of itself or more of
-    one pair of words, three times at least; or stutters (`hahaha`). Of scripts without spaces two letters count as a
-    word.
+    """Rejects a candidate that is more repetitive than the gold answer.
+
+    It detects repeated passages, a word pair that occurs three or more times and makes up at least a third of the text,
+    and stuttering (`hahaha`). In scripts without spaces, two characters count as a word.
     """
     said, gold = canonical(case.candidate).split(), canonical(case.gold).split()
     size = 2 if 2 * sum(LETTER.match(word) is not None for word in said) > len(said) else 1
@@ -116,7 +120,7 @@ def repetition(case: Case, config: RefineConfig) -> bool:
 
 
 def language(case: Case, config: RefineConfig) -> bool:
-    """Is in a language, or in letters of a script, that neither question nor gold answer is in."""
+    """Rejects a candidate in a language or script that neither the question nor the gold answer uses."""
     known = (case.question, case.gold)
     return foreign_letters(case.candidate, case.context, *known) > config.guards.script or in_another_language(
         case.candidate, *known, least=config.guards.language
@@ -124,43 +128,46 @@ def language(case: Case, config: RefineConfig) -> bool:
 
 
 def length(case: Case, config: RefineConfig) -> bool:
-    """Is much shorter than a gold answer of some length, or much longer than any gold answer."""
+    """Rejects a candidate that is much longer than the gold answer, or much shorter than a long gold answer."""
     text, gold = len(words(case.candidate)), len(words(case.gold))
     too_short = gold >= _LENGTH_WORDS and text < config.guards.shortest * gold
     return too_short or text > config.guards.longest * max(gold, _LENGTH_WORDS)
 
 
 def key_facts(case: Case, config: RefineConfig) -> bool:
-    """Lost a key fact of the gold answer."""
+    """Rejects a candidate that omits a key fact of the gold answer."""
     return config.require_key_facts and bool(missing_facts(case.gold, case.candidate, case.right))
 
 
 def opposite(case: Case, config: RefineConfig) -> bool:
-    """Denies what the gold answer says, or says what it denies: to an embedder they are nearly the same."""
+    """Rejects a candidate that adds or removes a negation of the gold answer, which embeddings barely notice."""
     return config.require_key_facts and contradicts(case.gold, case.candidate)
 
 
 def invented(case: Case, config: RefineConfig) -> bool:
-    """Has numbers or names that stand neither in the chat nor in a right answer."""
+    """Rejects a candidate with numbers or names that appear neither in the chat nor in a correct answer."""
     known = "\n".join((case.context, case.question, case.gold, *case.right))
     return config.refuse_invented and bool(invented_facts(known, case.candidate))
 
 
 def marks(case: Case, config: RefineConfig) -> bool:
-    """Has lost or changed what a program finds the result by: `#### 7`, a box of LaTeX, a fence of code, a tag."""
+    """Rejects a candidate that drops or changes a result marker: `#### 7`, a LaTeX box, a code fence or a tag."""
     gold, said = ({*marked_results(text), *_FENCE_OR_TAG.findall(text)} for text in (case.gold, case.candidate))
     return config.require_key_facts and not gold <= said
 
 
 def formulas(case: Case, config: RefineConfig) -> bool:
-    """Has lost or changed a formula of the gold answer; where short answers count as right, one of theirs."""
+    """Rejects a candidate that drops or changes a formula of the gold answer.
+
+    If the row lists short correct answers, keeping the formulas of any one of them is enough.
+    """
     return config.require_key_facts and all(
         missing_formulas(each, case.candidate) for each in case.right or [case.gold]
     )
 
 
 def choice(case: Case, config: RefineConfig) -> bool:
-    """Chooses another of the options that the chat lists, or names several and chooses none."""
+    """Rejects a candidate that picks a wrong option from those in the chat, or names several without choosing."""
     chat, right = f"{case.context}\n{case.question}", case.right or [case.gold]
     return config.require_key_facts and offered(chat, right).grade(case.candidate, right) is False
 
@@ -168,11 +175,11 @@ def choice(case: Case, config: RefineConfig) -> bool:
 _OF_FORM = (tags, empty, leak, echo, unchanged, repetition, language, length)
 _IN_ORDER = (*_OF_FORM, key_facts, opposite, invented, marks, formulas, choice)
 GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard for guard in _IN_ORDER}
-"""The first that fires gives the reason."""
+"""The guards by name, in the order in which they run. The first that fires is the rejection reason."""
 
 
 def fired_guard(case: Case, config: RefineConfig) -> str | None:
-    """Why a text, without its thinking, cannot be used: the name of the first guard that fires; none if it can."""
+    """Returns the name of the first guard that rejects the candidate, or None. Thinking must already be removed."""
     read = reader_of(case.gold, case.candidate, *case.right)
     texts = {name: read(getattr(case, name)) for name in ("question", "gold", "candidate", "context")}
     case = replace(case, right=tuple(map(read, case.right)), **texts)
@@ -180,12 +187,12 @@ def fired_guard(case: Case, config: RefineConfig) -> str | None:
 
 
 def _runs(words: list[str], length: int) -> Iterator[tuple[str, ...]]:
-    """All `length` words that stand side by side."""
+    """Yields all word n-grams of the given length."""
     return (tuple(words[i : i + length]) for i in range(len(words) - length + 1))
 
 
 def _repeated(words: list[str], length: int) -> float:
-    """The share of `words` that stand in a passage of `length` which was there before."""
+    """Returns the fraction of `words` covered by n-grams of the given length that already occurred earlier."""
     seen: set[tuple[str, ...]] = set()
     again = [False] * len(words)
     for i, passage in enumerate(_runs(words, length)):
@@ -201,8 +208,13 @@ def _spaced(text: str) -> str:
 
 
 def in_another_language(text: str, *known: str, least: float) -> bool:
-    """Whether `text` makes every language that one of `known` may be in less likely than `least`. False where either
-    cannot be told: `text` or all of `known` are a few words, or no language of `known` is likely."""
+    """Returns whether `text` is in a different language from all the `known` texts.
+
+    Returns False if that cannot be determined: `text` or all of `known` are too short, or no language is likely.
+
+    Args:
+        least: the minimum probability that `text` must have of being in one of the plausible languages of `known`.
+    """
     said, *likely = map(likelihoods, (text, *known, "\n".join(known)))
     spoken = {language for shares in likely for language, share in shares.items() if share >= _PLAUSIBLE}
     sure = any(max(shares.values(), default=0.0) >= _SURE for shares in likely)
@@ -211,7 +223,7 @@ def in_another_language(text: str, *known: str, least: float) -> bool:
 
 
 def foreign_letters(text: str, *known: str) -> float:
-    """The share of the letters of `text` whose script none of `known` has a letter of; 0 without letters."""
+    """Returns the fraction of letters in `text` from scripts that no `known` text uses; 0 if it has no letters."""
     scripts = _scripts(text)
     own = set().union(*(_scripts(sample) for sample in known))
     return sum(count for script, count in scripts.items() if script not in own) / max(1, scripts.total())
@@ -222,5 +234,5 @@ def _scripts(text: str) -> Counter[str]:
     # Compatibility forms folded: mathematical italics and full-width letters are Latin.
     letters = filter(str.isalpha, unicodedata.normalize("NFKC", text))
     names = (unicodedata.name(letter, "UNKNOWN").split(maxsplit=1)[0] for letter in letters)
-    # Japanese writes in both, and its long vowels are `KATAKANA-HIRAGANA`.
+    # Count katakana as hiragana: Japanese uses both, and its long vowel mark is named `KATAKANA-HIRAGANA`.
     return Counter("HIRAGANA" if name.startswith("KATAKANA") else name for name in names)

@@ -27,7 +27,7 @@ from raft_ray.refine.imported_judges import import_judge, is_import_path
 from raft_ray.refine.key_facts import canonical, key_facts, missing_facts
 
 JUDGE_FIELDS = ("prompt", "answer", "candidate")
-"""Fields of the prompt file of judges that are models."""
+"""The fields that an LLM judge's prompt file must contain."""
 SCORES = tuple(tenth / 10 for tenth in range(11))
 GRADE_SCHEMA: dict[str, Any] = {
     "type": "object",
@@ -36,26 +36,26 @@ GRADE_SCHEMA: dict[str, Any] = {
     "required": ["reason", "score"],
     "additionalProperties": False,
 }
-"""What a model that can be held to a schema is held to. Tenths, so that a number ends."""
+"""The JSON schema for a judge's constrained decoding. Scores are tenths, so that their digits cannot run on."""
 
 _FENCE = re.compile(r"```(?:json)?(.*)```", re.DOTALL | re.IGNORECASE)
 
 
 @dataclass(frozen=True)
 class Case:
-    """A text in place of a gold answer, as guards, semantic filter and judges look at it."""
+    """A candidate answer with its question and gold answer: the input of the guards, semantic filter and judges."""
 
     question: str
     gold: str
     candidate: str
     right: tuple[str, ...] = ()
-    """Short answers of which a text must state one, where the row names them."""
+    """The row's short correct answers, if it lists any. The candidate must state one of them."""
     context: str = ""
     """What was said in the chat before the question."""
     template: str = ""
-    """The prompt file that asked for the text, fields unfilled."""
+    """The unfilled prompt template that was used to generate the candidate."""
     chat: str = ""
-    """What judges that are models read as the question: the whole `conversation`; without it, `question`."""
+    """The whole conversation as text, which LLM judges see as the question. If it is empty, they see `question`."""
 
 
 Judge = Callable[[Sequence[Case]], list[float | None]]
@@ -63,7 +63,7 @@ Judge = Callable[[Sequence[Case]], list[float | None]]
 
 
 def conversation(messages: Sequence[Message]) -> str:
-    """A chat as text: one message as it is, several with who says what."""
+    """Formats a chat as text. If there are several messages, each is prefixed with its role."""
     if len(messages) == 1:
         return messages[0]["content"]
     return "\n\n".join(f"{message['role'].capitalize()}: {message['content']}" for message in messages)
@@ -72,8 +72,13 @@ def conversation(messages: Sequence[Message]) -> str:
 def filter_cases(
     cases: Sequence[Case], embed: Embed, on: SimilarityOn, tau: float, by_kind: bool = False
 ) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.bool_]]:
-    """`semantic_filter` of candidates and gold answers: at least one, with their questions where `on` says so. With
-    `by_kind`, terse facts are always embedded with their questions, since a name alone is similar to no sentence."""
+    """Returns each candidate's cosine similarity to its gold answer, and whether it passes the threshold `tau`.
+
+    Args:
+        cases: at least one case.
+        on: whether answers are embedded alone or together with their question.
+        by_kind: always embed terse facts with their question, since a bare name is not similar to any sentence.
+    """
 
     def text_of(case: Case, answer: str) -> str:
         is_terse = by_kind and answer_kind(case.gold) is AnswerKind.facts
@@ -98,12 +103,12 @@ def judge_key_facts(cases: Sequence[Case]) -> list[float | None]:
 
 
 def judge_identity(cases: Sequence[Case]) -> list[float | None]:
-    """1 for the gold answer itself, whatever its case, punctuation and articles; else 0."""
+    """Scores 1 if a candidate equals the gold answer, ignoring case, punctuation and articles, and 0 otherwise."""
     return [float(canonical(case.candidate) == canonical(case.gold)) for case in cases]
 
 
 class JudgeScore(BaseModel):
-    """What a language model says of one candidate."""
+    """An LLM judge's score for one candidate, with its reason."""
 
     model_config = ConfigDict(strict=True, extra="ignore", allow_inf_nan=False)
 
@@ -113,15 +118,18 @@ class JudgeScore(BaseModel):
 
 @dataclass
 class LlmJudge:
-    """Asks a model, greedily; `score` is a `Judge`. A grade that cannot be read is no score, never a guessed one."""
+    """Grades candidates with a language model, decoding greedily. The method `score` is a `Judge`.
+
+    An unparsable grade gives no score rather than a guessed one.
+    """
 
     generate: Generate
     template: str
     """Text of its prompt file, with `JUDGE_FIELDS`."""
     max_new_tokens: int
-    """Limit of a grade, its reason (and any thinking) included."""
+    """The token limit of a grade, including its reason and any thinking."""
     seed: int = 0
-    """For models that sample although told not to."""
+    """The seed for models that sample even at temperature 0."""
     failures: Counter[str] = field(default_factory=Counter)
     """How many candidates got no score, by reason: `failed` (no answer), `too_long`, `truncated`, `not_json`,
     `no_score`, `out_of_range`."""
@@ -148,11 +156,14 @@ class LlmJudge:
 
 
 def read_grade(completion: Completion) -> JudgeScore | str:
-    """The grade that a model wrote: one JSON object, alone or in a code fence, thinking before it left out; or the
-    reason why there is none, one of `LlmJudge.failures`."""
+    """Parses a judge's completion: one JSON object, optionally in a code fence or after thinking.
+
+    Returns:
+        The grade, or the reason why there is none (see `LlmJudge.failures`).
+    """
     if completion.trouble in ("failed", "too_long"):
         return completion.trouble
-    # First as it is: what its reason says may look like thinking.
+    # Try the unmodified text first, since the reason may contain something that looks like thinking tags.
     for text in (completion.text, without_thinking(completion.text)):
         fenced = _FENCE.fullmatch(text)
         try:
@@ -164,18 +175,22 @@ def read_grade(completion: Completion) -> JudgeScore | str:
 
 _REASONS = dict.fromkeys(("greater_than_equal", "less_than_equal", "finite_number"), "out_of_range")
 _REASONS["json_invalid"] = "not_json"
-"""By pydantic's type of error; the others mean that there is no number where the score should be."""
+"""Maps pydantic error types to failure reasons. Any other error means that there is no numeric score."""
 
 JUDGES = ("embedding", "key_facts", "exact")
-"""Those that are no models."""
+"""The names of the built-in judges that need no language model."""
 
 
 @also_names_first
 def make_judges(
     refine: RefineConfig, embed: Embed, template: str, generate: Callable[[str], Generate]
 ) -> dict[str, Judge]:
-    """The judges that `refine.judges` names, in order. `template`: text of the prompt file of judges that are models.
-    `generate`: the model of a name."""
+    """Builds the judges listed in `refine.judges`, keyed by name and in order.
+
+    Args:
+        template: the prompt template for LLM judges.
+        generate: returns the generation function for a model's name.
+    """
     meaning = partial(judge_meaning, embed=embed, on=refine.similarity_on, by_kind=refine.by_kind)
     rules: dict[str, Judge] = dict(zip(JUDGES, (meaning, judge_key_facts, judge_identity), strict=True))
     rules |= {name: import_judge(name) for name in refine.judges if is_import_path(name)}

@@ -43,17 +43,19 @@ class Refiner:
 
     config: RefineConfig
     seed: int
-    """`run.seed`."""
+    """The sampling seed, `run.seed`."""
     embed: Embed
-    """φ."""
+    """The sentence embedder φ of the semantic filter."""
     prompts: Mapping[str, str]
-    """As `load_templates` has them."""
+    """The prompt templates by name, as returned by `load_templates`."""
     model: Callable[[str, str], Generate]
-    """For a role (`rewriter`, `fuser`, `judge`) the model of a name."""
+    """Returns the generation function for a role (`rewriter`, `fuser`, `judge`) and a model name."""
 
     def rewrite(self, rows: list[RefinedRow]) -> None:
-        """Eqs. 1-3 in place, `refine.attempts` times at most, for rows as `unrefined` makes them; what is accepted is
-        `fused` until `fuse`."""
+        """Rewrites and filters the gold answers in place (Eqs. 1-3), with up to `refine.attempts` attempts per row.
+
+        `rows` come from `unrefined`. An accepted rewrite is also stored as `fused` until `fuse` replaces it.
+        """
         for row in rows:
             row["refused"] = kept_verbatim(row["answer"], self.config) or row["refused"]
         for attempt in range(self.config.attempts):
@@ -61,8 +63,10 @@ class Refiner:
                 self._rewrite_once(pending, attempt)
 
     def fuse(self, rows: list[RefinedRow]) -> None:
-        """Eq. 4 in place, for the accepted ones of rewritten rows: rounds of fused candidates, judged, which a row
-        leaves once its best reaches `stop_score`."""
+        """Fuses each accepted rewrite with its gold answer, in place (Eq. 4).
+
+        Each round generates and judges candidates. A row stops early once its best score reaches `stop_score`.
+        """
         active = rows = [row for row in rows if row["accepted"]]
         for row in rows:
             if self.config.candidate_rewrite:
@@ -75,12 +79,12 @@ class Refiner:
                 self._fusion_round(active, number)
                 active = [row for row in active if not _best(row, at_least=self.config.stop_score)]
         for row in rows:
-            # Where all were refused or no judge answered, the rewrite stays, which passed the guards.
+            # If all candidates were rejected or unscored, keep the rewrite, which has passed the guards.
             if best := _best(row):
                 row["fused"] = best["text"]
 
     def _rewrite_once(self, rows: list[RefinedRow], attempt: int) -> None:
-        """One rewrite of each of `rows`, generated together, with its similarity and whether it is accepted."""
+        """Generates one rewrite per row in a single batch, and records its similarity and whether it is accepted."""
         chats, templates = zip(
             *(rewrite_chat(self.prompts, row["messages"], row["answer"]) for row in rows), strict=True
         )
@@ -96,7 +100,7 @@ class Refiner:
             row["fused"] = case.candidate if row["accepted"] else row["answer"]
 
     def _fusion_round(self, rows: list[RefinedRow], number: int) -> None:
-        """One round for all of `rows`, generated together."""
+        """Generates one round of fused candidates for all rows in a single batch, and judges the usable ones."""
         count, template = self.config.candidates, self.prompts["fuse"]
         wanted = [(row, number * count + one) for row in rows for one in range(count)]
         requests = [
@@ -127,8 +131,10 @@ class Refiner:
         return make_judges(self.config, self.embed, self.prompts.get("judge", ""), partial(self.model, "judge"))
 
     def _judge(self, judged: list[tuple[RefinedRow, Candidate]]) -> None:
-        """Fill in the candidates' scores in place; each judge sees all of them at once. Their mean leaves out judges
-        that failed on a candidate, whose score in the trail is null."""
+        """Scores the candidates in place, with one batch per judge.
+
+        If a judge fails on a candidate, its score is recorded as None and excluded from the mean.
+        """
         cases = [_case(row, candidate["text"]) for row, candidate in judged]
         for name, judge in self._judges.items() if cases else ():
             for (_, candidate), value in zip(judged, judge(cases), strict=True):
@@ -153,7 +159,7 @@ def kept_verbatim(answer: str, config: RefineConfig) -> str | None:
 
 
 def unrefined(row: Row, reason: str = OFF) -> RefinedRow:
-    """The row as it is when nothing refines it: its gold answer is what training uses. `reason` says why."""
+    """Returns a `RefinedRow` that keeps the gold answer for training. `reason` records why it is not refined."""
     return {
         "row": row.index,
         "messages": [{"role": message["role"], "content": message["content"]} for message in row.messages],
@@ -171,12 +177,12 @@ def unrefined(row: Row, reason: str = OFF) -> RefinedRow:
 
 
 def _text(completion: Completion) -> str:
-    """What a model says, without thinking and what no row may have: NUL characters and halves of surrogate pairs."""
+    """Returns a completion's text without thinking, NUL characters or lone surrogates, which rows may not contain."""
     return without_thinking(completion.text).replace("\0", "").encode("utf-8", "ignore").decode()
 
 
 def _best(row: RefinedRow, at_least: float = 0.0) -> Candidate | None:
-    """Its best candidate, of those that at least one judge gave a score and whose mean is `at_least` so much."""
+    """Returns the row's best candidate among those that a judge scored, or None if none reaches `at_least`."""
     judged = [one for one in row["candidates"] if any(score["score"] is not None for score in one["scores"])]
     best = max(judged, key=lambda candidate: candidate["score"], default=None)
     return best if best and best["score"] >= at_least else None
@@ -187,9 +193,9 @@ def _candidate(text: str, source: str, number: int) -> Candidate:
 
 
 def _case(row: RefinedRow, text: str, template: str = "") -> Case:
-    """A text, without its thinking, beside the gold answer of its row."""
+    """Builds the `Case` that compares the candidate `text`, with thinking already removed, to the row's gold answer."""
     context = "\n".join(message["content"] for message in row["messages"][:-1])
-    # The answer itself is no short one, nor are other long ones, which no rewrite has word for word.
+    # Only short alternatives to the gold answer count, since no rewrite contains a long one verbatim.
     short = any(answer != row["answer"] and count_words(answer) <= TERSE_WORDS for answer in row["answers"])
     right = tuple(row["answers"]) if short else ()
     return Case(row["prompt"], row["answer"], text, right, context, template, conversation(row["messages"]))

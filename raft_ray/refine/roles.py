@@ -1,5 +1,7 @@
-"""Who plays which role in stage 1 (`refine.rewriter`, `refine.fuser` and `refine.judges`, each a name), and what each
-is asked: the prompt files, which a run records with their hashes.
+"""Resolves and validates the models and prompt files of stage 1's roles.
+
+A run records the prompt files with their hashes. `refine.rewriter`, `refine.fuser` and `refine.judges` take these
+names:
 
 | name | who |
 |---|---|
@@ -30,7 +32,7 @@ NONE = "none"
 
 
 def check_refine(config: Config) -> None:
-    """Refuse roles that name nothing, models that are unclear and prompt files that are amiss. Raises `ConfigError`."""
+    """Validates stage 1's role names, model entries and prompt files. Raises `ConfigError`."""
     refine = config.refine
     check_models(refine, models_used(refine))
     models = [SELF, *refine.models]
@@ -46,8 +48,12 @@ def check_refine(config: Config) -> None:
 
 
 def check_models(refine: RefineConfig, used: Sequence[str]) -> None:
-    """Raises `ConfigError` for a model of `refine.models` that is unclear, and for an endpoint among `used` whose API
-    key is not in the environment."""
+    """Validates the entries of `refine.models`.
+
+    Raises:
+        ConfigError: if an entry is incomplete or contradictory, or an endpoint in `used` has no API key in the
+            environment.
+    """
     for name, model in refine.models.items():
         key = f"refine.models.{name}"
         here, remote = model.path is not None, model.base_url is not None
@@ -80,13 +86,15 @@ def check_models(refine: RefineConfig, used: Sequence[str]) -> None:
 
 
 def check_model_judges(key: str, judges: Sequence[str], refine: RefineConfig) -> None:
-    """The same, for judges that must be models: `self`, or names in `refine.models`. `key` is the config's."""
+    """Raises `ConfigError`, naming the config `key`, unless each judge is `self` or a valid entry of
+    `refine.models`.
+    """
     check_models(refine, judges)
     _check_names(key, judges, [SELF, *refine.models])
 
 
 def models_used(refine: RefineConfig) -> list[str]:
-    """Names of the models that have a role, each once; without stage 1 there is none."""
+    """Returns the distinct names of the language models that stage 1 uses. The list is empty if it is disabled."""
     return [name for name in refine.roles if name not in JUDGES and not is_import_path(name)]
 
 
@@ -96,12 +104,15 @@ def local_models(refine: RefineConfig) -> list[str]:
 
 
 def is_local_model(refine: RefineConfig, name: str) -> bool:
-    """The model of this name is on engines of this run, not behind an endpoint."""
+    """Returns whether the named model runs on this run's own vLLM engines rather than behind an endpoint."""
     return refine.is_local(name)
 
 
 def model_config(config: Config, name: str) -> ModelConfig:
-    """How a local model is loaded. What the original model is trusted with, another one is not."""
+    """Returns the loading config of a local stage 1 model.
+
+    Other models do not inherit the original model's `trust_remote_code` or `allow_pickle`.
+    """
     if name == SELF:
         return config.model
     model = config.refine.models[name]
@@ -116,7 +127,9 @@ def model_config(config: Config, name: str) -> ModelConfig:
 
 
 def api_key(key: str, config: RefineModelConfig) -> str:
-    """An endpoint's key, from the environment. Raises `ConfigError`, which does not show it."""
+    """Reads an endpoint's API key from the environment. Raises `ConfigError`, without the key, if unset or
+    malformed.
+    """
     if config.api_key_env is None:
         return "none"  # openai's client insists on a key; servers that want none ignore it
     value = os.environ.get(config.api_key_env, "").strip()
@@ -131,10 +144,15 @@ def api_key(key: str, config: RefineModelConfig) -> str:
 
 
 def load_templates(refine: RefineConfig) -> dict[str, str]:
-    """The texts of the prompt files that the roles of `refine` need, fields unfilled: `rewrite`, with a fuser `fuse`,
-    `judge` where a judge is a model, and `examples` with `refine.by_kind`.
+    """Loads the unfilled prompt templates that stage 1 needs.
 
-    Raises `ConfigError` naming the key of one that is amiss."""
+    Returns:
+        The texts by name: `rewrite`, plus `fuse` if there is a fuser, `judge` if a judge is a language model, and
+            `examples` with `refine.by_kind`.
+
+    Raises:
+        ConfigError: if a prompt file is missing or invalid. It names the config key.
+    """
     fields: dict[str, tuple[str, ...]] = {"rewrite": ("prompt", "answer")}
     if refine.fuser != NONE:
         fields["fuse"] = ("prompt", "answer", "rewrite")

@@ -30,19 +30,19 @@ from raft_ray.models.locations import model_identity
 from raft_ray.refine.generation import Message
 
 OFF = "off"
-"""`refused` of rows that were never refined (`refine.enabled=false`)."""
+"""The `refused` reason of rows that were never refined (`refine.enabled=false`)."""
 LABEL = "label"
-"""`refused` of rows that are not rewritten because the table's answers are labels (`refine.by_kind`)."""
+"""The `refused` reason of rows that are skipped because the table's answers are labels (`refine.by_kind`)."""
 TRIAL = "trial"
-"""`refused` of rows that are not rewritten because next to no rewrite of a sample passed (`refine.by_kind`)."""
+"""The `refused` reason of rows that are skipped because almost no trial rewrite passed (`refine.by_kind`)."""
 CODE = "code"
-"""`refused` of rows that are not rewritten: the gold answer has code outside of backticks, which no guard can check."""
+"""The `refused` reason of rows that are skipped for code outside backticks, which no guard can check."""
 TOOL_CALL, THINKING = "tool_call", "thinking"
-"""`refused` of rows that are not rewritten because the gold answer calls a tool, or begins with thinking."""
+"""The `refused` reasons of rows that are skipped because the gold answer calls a tool or begins with thinking."""
 BELOW_TAU = "similarity"
-"""`refused` of rows that passed the guards and failed Eq. 3."""
+"""The `refused` reason of rewrites that passed the guards but not the similarity threshold (Eq. 3)."""
 FAILED = "failed"
-"""`refused` of rows whose rewriter gave no text although all retries were used up."""
+"""The `refused` reason of rows for which the rewriter returned no text after all retries."""
 
 _SCORES = pa.list_(pa.struct({"judge": pa.string(), "score": pa.float64()}))
 _CANDIDATE = {"text": pa.string(), "source": pa.string(), "round": pa.int32(), "scores": _SCORES, "score": pa.float64()}
@@ -66,7 +66,7 @@ REFINED_SCHEMA = pa.schema(
 _SETTINGS, _DIGEST, _CONTENT = b"raft_ray.config.settings", b"raft_ray.digest", b"raft_ray.content"
 _PROMPTS = ("rewrite_prompt", "fuse_prompt", "judge_prompt")
 _NOT_IN_THE_ROWS = ("actors", "workers", "max_workers", "gap", "models", *_PROMPTS)
-"""Keys of `refine` that change no row, or that the fingerprint has in another form."""
+"""Keys of `refine` left out of the fingerprint, since they affect no row or are hashed in another form."""
 
 
 class Score(TypedDict):
@@ -78,14 +78,16 @@ class Score(TypedDict):
 
 
 class Candidate(TypedDict):
-    """A candidate of the fusion. One that a guard refused has no `scores`; it, and one that no judge could score, has
-    `score` 0 and is never chosen."""
+    """A candidate for the fused answer.
+
+    If a guard rejected it, `scores` is empty. Rejected and unscored candidates have `score` 0 and are never chosen.
+    """
 
     text: str
     source: str
     """`fuse`, `rewrite` or `gold`."""
     round: int
-    """0 for those there from the start, 1 and up for fusion's."""
+    """The fusion round that generated it, from 1; 0 for the gold answer and the rewrite."""
     scores: list[Score]
     score: float
     """Mean of `scores`, those that are None left out."""
@@ -119,8 +121,12 @@ def part_files(folder: Path) -> list[Path]:
 
 
 def fingerprint(config: Config, prompts: Mapping[str, str], identities: Mapping[str, str]) -> str:
-    """A hash of all but the rows that decides what is in a part file. `prompts`: hashes of the prompt files.
-    `identities`: by name, of the models that have a role."""
+    """Returns a hash of everything, apart from the input rows, that determines the refined rows.
+
+    Args:
+        prompts: the hashes of the prompt files.
+        identities: the identity of each model that stage 1 uses, by name.
+    """
     refine = {name: value for name, value in asdict(config.refine).items() if name not in _NOT_IN_THE_ROWS}
     # Rows that were refined before a key existed keep their fingerprint.
     refine = {name: value for name, value in refine.items() if (f"refine.{name}", value) not in ADDED_KEYS.items()}
@@ -130,30 +136,39 @@ def fingerprint(config: Config, prompts: Mapping[str, str], identities: Mapping[
 
 
 def part_name(part: Slice) -> str:
-    """File name, which sorts as the rows do."""
+    """Returns the name of a slice's Parquet file. The names sort in row order."""
     return f"part-{part.first:08d}.parquet"
 
 
 def write_part(table: pa.Table, part: Slice, settings: str, folder: Path) -> None:
-    """Write a slice's refined rows; the file is whole or not there. Raises `ValueError` for other rows."""
+    """Atomically writes a slice's refined rows. Raises `ValueError` if `table` does not hold exactly that slice."""
     rows = table["row"].to_pylist()
     if rows != list(range(part.first, part.first + part.count)):
         raise ValueError(f"rows {rows[:1]} to {rows[-1:]} came for the slice of {part.count} rows from {part.first} on")
     table = table.select(REFINED_SCHEMA.names).cast(REFINED_SCHEMA)
     metadata = {_SETTINGS: settings, _DIGEST: f"{part.digest:x}", _CONTENT: _content(table)}
     path = folder / part_name(part)
-    with writing(path), replacing(path, prefix="_") as new:  # Readers of the folder pass over such names.
+    with writing(path), replacing(path, prefix="_") as new:  # Parquet readers skip names with this prefix.
         pq.write_table(table.replace_schema_metadata(metadata), new)
 
 
 def sort_out(folder: Path, slices: Iterable[Slice], settings: str, *, used: bool = False) -> list[Slice]:
-    """Which slices are still to be refined; removes the part files of others or of other settings. Texts of the same
-    model and context stay in the cache. Raises `DataError` for a part file of unknown origin or with rows changed since
-    they were written, and `ResumeError` for one that would be removed although a training has `used` it."""
+    """Returns the slices that still need refining, and deletes part files made from other rows or settings.
+
+    Texts generated with the same model and context stay in the cache.
+
+    Args:
+        settings: the current `fingerprint`.
+        used: whether training has already started on these files.
+
+    Raises:
+        DataError: if a part file is of unknown origin or was modified after it was written.
+        ResumeError: if a file is stale and `used` is set.
+    """
     pending = {part_name(part): part for part in slices}
     for file in part_files(folder):
         try:
-            # Not `read_table`, which takes a folder named KEY=VALUE on the way for a column.
+            # `pq.read_table` would treat a parent folder named KEY=VALUE as a partition column.
             table = pq.ParquetFile(file).read()
             content = _content(table)
         except (pa.ArrowException, OSError, ValueError) as error:
@@ -207,7 +222,7 @@ def answer_source(row: RefinedRow | dict[str, Any]) -> str:
 
 
 def summarise(rows: Iterable[RefinedRow]) -> dict[str, Any]:
-    """`rows` and `accepted`, and by frequency reasons (`refused`), `sources` and failures by judge."""
+    """Counts all rows, accepted rows, rejection reasons, answer sources and failures per judge, most frequent first."""
     number = accepted = 0
     counts: dict[str, Counter[str]] = {name: Counter() for name in ("refused", "sources", "judge_failures")}
     for row in rows:
@@ -221,15 +236,23 @@ def summarise(rows: Iterable[RefinedRow]) -> dict[str, Any]:
 
 
 def describe_copies(rows: int, accepted: int, sources: dict[str, int]) -> str:
-    """`, 27 of them a copy of the gold answer`, which passes every filter and changes nothing; empty without any.
-    `sources`: rows by `answer_source`."""
+    """Returns a clause such as `, 27 of them a copy of the gold answer`, or an empty string if there are no copies.
+
+    A copy passes every filter but changes nothing.
+
+    Args:
+        sources: row counts by `answer_source`.
+    """
     copies = sources.get("gold", 0) - (rows - accepted)
     return f", {copies:,} of them a copy of the gold answer" if copies > 0 else ""
 
 
 def describe_summary(summary: dict[str, Any], folder: Path) -> str:
-    """How many rows have a refined answer, what the others were refused for, which roles did not work, and how to
-    have models asked again that gave no text. `folder`: of the refined rows."""
+    """Formats stage 1's summary: the refined rows, rejection reasons, failing roles, and how to retry failed requests.
+
+    Args:
+        folder: the folder of the refined rows.
+    """
     said = f"{summary['accepted']:,} of {summary['rows']:,} rows have a refined answer"
     said += describe_copies(summary["rows"], summary["accepted"], summary.get("sources", {}))
     if refused := ", ".join(f"{reason} {count:,}" for reason, count in summary["refused"].items()):
@@ -263,7 +286,7 @@ def describe_summary(summary: dict[str, Any], folder: Path) -> str:
 
 
 def _content(table: pa.Table) -> str:
-    """Of a table's rows, whatever their layout in memory or file."""
+    """Returns a hash of a table's rows that is independent of their layout in memory or on disk."""
     digest = hashlib.sha256()
     for row in table.to_pylist():
         digest.update(json.dumps(row, sort_keys=True).encode() + b"\n")
