@@ -1,4 +1,4 @@
-"""The program that commands are added to, and what they share: arguments, loading of configs, one-line errors."""
+"""The Typer application and the parts that all commands share: arguments, options and one-line errors."""
 
 from __future__ import annotations
 
@@ -20,11 +20,11 @@ from raft_ray.interrupts import interrupts
 from raft_ray.printable import one_line, printable
 
 WORK, BEFORE, DURING = "Commands that do the work", "Before a run", "While a run goes on"
-"""Where `--help` lists a command."""
+"""The titles of the panels in which `--help` groups the commands."""
 
 
 def _bare_flags(params: list[Any]) -> list[Any]:
-    """Typer's help has `--resume <bool>`, as if a flag took a value."""
+    """Clears the metavar of flags. Typer's help would show `--resume <bool>`, as if the flag took a value."""
     for each in params:
         if getattr(each, "is_flag", False):
             each.metavar = ""
@@ -44,10 +44,10 @@ class _Commands(TyperGroup):
 
     def invoke(self, ctx: Any) -> Any:
         if isinstance(sys.stdout, TextIOWrapper):
-            # A terminal or log without some character, such as λ, shows its escape and ends no run.
+            # Escape characters that the terminal or log cannot encode, such as λ, instead of crashing the run.
             sys.stdout.reconfigure(errors="backslashreplace")
 
-        # By default Python would search what torch and Ray import for garbage again and again: a sixth of a start.
+        # With the default thresholds, garbage collection while importing torch and Ray takes a sixth of start-up time.
         gc.set_threshold(50_000, 20)
 
         def line() -> str:
@@ -58,7 +58,7 @@ class _Commands(TyperGroup):
         with interrupts.heeded(line):
             try:
                 result = super().invoke(ctx)
-                if interrupts.received is not None:  # and was lost
+                if interrupts.received is not None:  # A signal arrived, but its exception was swallowed.
                     raise KeyboardInterrupt
                 return result
             except BaseException as error:
@@ -107,7 +107,7 @@ RunDir = Annotated[str | None, typer.Option("--run-dir", metavar="DIR", help="Th
 
 
 def there(run: Path) -> Path:
-    """A callback for arguments: the folder, which must be there."""
+    """Typer callback that returns the run folder, or raises `ConfigError` if it does not exist."""
     if not run.is_dir():
         raise ConfigError(f"{run}: no such run folder")
     return run

@@ -31,7 +31,7 @@ def show_config(
     loaded = named_config(config, overrides, shows=True)
     text = explained(loaded) if explain else settings.to_yaml(loaded)
     if sys.stdout.isatty():
-        # As text: printed as it is, `Syntax` cuts lines off that are longer than the terminal is wide.
+        # Convert to text first, since printing a `Syntax` truncates lines that are wider than the terminal.
         Console().print(Syntax("", "yaml", background_color="default").highlight(text), soft_wrap=True, end="")
     else:
         print(text, end="")

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 _SHOWN = Scope.REFINE | Scope.TRAIN
 """The parts of a run whose prompts are shown."""
 _AROUND = 6
-"""Tokens shown on each side of a join."""
+"""The number of tokens shown on each side of the boundary between prompt and response."""
 
 
 @command("show-prompts", BEFORE)
@@ -76,7 +76,7 @@ def print_examples(config: Config) -> None:
             "teacher_prompt": decode(ids.teacher_prompt) if ids.teacher_prompt else None,
         }
         line = json.dumps(example, ensure_ascii=False)
-        # Escapes keep control characters from the terminal, and any letter from an output that cannot write it.
+        # Escape control characters, and non-ASCII text if the output is not UTF-8.
         is_safe = line.isprintable() and (sys.stdout.encoding or "").lower() == "utf-8"
         print(line if is_safe else json.dumps(example))
 
@@ -90,8 +90,10 @@ def _print_notices(prepared: Prepared, console: Console) -> None:
 
 
 def print_prompts(config: Config, row: int, console: Console) -> None:
-    """Takes the row's fused answer or rewrite where the file has one, else its gold answer. Raises as `preflight`
-    does."""
+    """Prints the prompts of student, teacher and rewriter for one training row.
+
+    Uses the row's fused answer or rewrite if the file has one, otherwise its gold answer. Raises as `preflight` does.
+    """
     from raft_ray import models
     from raft_ray.checks.preflight import preflight
     from raft_ray.distill.encoding import encode
@@ -126,7 +128,7 @@ def print_prompts(config: Config, row: int, console: Console) -> None:
 
 
 def print_row(chat: Chat, row: EncodedRow, console: Console) -> None:
-    """Print what student and teacher read for a row, and the ids on both sides of the joins."""
+    """Prints a row's student and teacher inputs, and the token ids around the boundary between prompt and response."""
 
     def decode(ids: list[int]) -> str:
         return printable(str(chat.tokenizer.decode(ids)))
@@ -134,7 +136,7 @@ def print_row(chat: Chat, row: EncodedRow, console: Console) -> None:
     parts = {"student": row.prompt} | ({"teacher": row.teacher_prompt} if row.teacher_prompt else {})
     for name, prompt in parts.items():
         console.rule(f"[bold]{name}[/] reads {len(prompt)} tokens, then the response", align="left")
-        # The terminal wraps: a line break here would be one that the model does not read.
+        # Let the terminal wrap, since an inserted line break would look like part of the prompt.
         console.print(Text.assemble(decode(prompt), (decode(row.answer), "green")), soft_wrap=True)
         console.print("\n[bold]The join[/], as id:token")
         for label, ids, style in (
