@@ -28,7 +28,11 @@ from raft_ray.upgrade.migration import migrate
 def named_config(
     config: str, overrides: list[str] | None, resume: bool = False, run_dir: str | None = None, *, shows: bool = False
 ) -> Config:
-    """The config that a command names. `shows`: it is only printed."""
+    """Loads a command's config from a preset, YAML file or run folder, and applies the overrides.
+
+    Args:
+        shows: return the config as written, for display, without the checks on run folders.
+    """
     if "=" in config and not Path(config).exists():
         raise ConfigError(f"{config}: name a preset or YAML file before the overrides, such as demo {config}")
     config = os.path.expanduser(config)
@@ -40,7 +44,7 @@ def named_config(
         return settings.as_written(config, keys)
     loaded = settings.load(config, keys)
     if is_run:
-        # Who goes on with a run of their own has asked for all of it before.
+        # A user who resumes their own run has already consented to its settings.
         if not loaded.run.resume or (Path(config) / "config.yaml").stat().st_uid != os.getuid():
             _check_asked(config, loaded, keys)
         _check_files(Path(os.path.abspath(config)), loaded, keys)
@@ -48,8 +52,10 @@ def named_config(
 
 
 def _check_asked(run: str, config: Config, overrides: list[str]) -> None:
-    """Refuse what a run folder, which may be another person's, would have done with this user's rights and secrets,
-    unless `overrides` ask for it as well."""
+    """Raises `ConfigError` for security-sensitive settings in a run folder's config, unless `overrides` repeat them.
+
+    The folder may be someone else's, and these settings run code or send data with this user's rights and secrets.
+    """
     # A judge's name may stand in a row of a comparison or in its grid, or come from a reference to another key.
     for path, value in leaves(shown(config)):
         key = ".".join(part for part in path if isinstance(part, str))
@@ -77,8 +83,10 @@ def _check_asked(run: str, config: Config, overrides: list[str]) -> None:
 
 
 def _check_files(run: Path, config: Config, overrides: list[str]) -> None:
-    """Refuse models and rows that a run's config names from the folder where it was started, and that are others in
-    this one, unless `overrides` name them."""
+    """Raises `ConfigError` if a run's relative model or data path refers to a different file than when it started.
+
+    This happens in another working directory. Keys that `overrides` set are not checked.
+    """
     below = Path(str((settings.read(run / "config.yaml").get("run") or {}).get("dir")))
     if below.is_absolute() or run.parts[-len(below.parts) :] != below.parts:
         return  # Where it was started is not known.
@@ -134,7 +142,7 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     if command != "compare":  # A comparison's trainings have settings of their own.
         from actors.runtime.forks import fork_server
 
-        # Its imports then take their time beside those of this process.
+        # Start it early, so that its imports run in parallel with this process's imports.
         fork_server.start_for(loaded)
     return loaded
 
@@ -149,7 +157,7 @@ def _command_scope(command: str, config: Config) -> Scope:
 def _check_overrides(command: str, config: Config, overrides: list[str]) -> None:
     """Warns about overrides that the command ignores, and refuses those that `compare.grid` would replace."""
     compares = command == "compare"
-    # Presets may set either; what this user names would have no effect.
+    # Presets may set both keys, so only warn about the user's own overrides.
     for key in overrides if command != "refine" else ():
         for own, reader in (("run.baselines", "run"), ("compare", "compare")):
             if names([key], own) and command != reader and not key.endswith("=[]"):
@@ -180,7 +188,7 @@ def print_choices(config: Config, scope: Scope, machine: Machine | None = None) 
 
 
 def _lost_baseline(config: Config) -> str | None:
-    """A line on a baseline that is left out for having the name of the run's method, though it trains otherwise."""
+    """Returns a notice if a baseline is skipped because the run trains a variant of the same method, otherwise None."""
     method, named = config.distill.method.value, replace(config, distill=settings.as_named(config.distill))
     own, usual = (replace(each.distill, target=each.target) for each in (config, named))
     if method in config.run.baselines and own != usual:
@@ -192,8 +200,10 @@ def _lost_baseline(config: Config) -> str | None:
 
 
 def _check_questions(file: str, config: Config, overrides: list[str]) -> None:
-    """Warn of built-in test questions, which a preset may have brought along, for rows that are not of their domain,
-    unless the user's own `file` or `overrides` ask for them."""
+    """Warns if a preset's built-in test set is from a different domain than the training data.
+
+    There is no warning if the user's own `file` or `overrides` set `data.test`.
+    """
     asked, *trained = (source.split(":")[:2] for source in (str(config.data.test), *config.data.sources))
     own = Path(file).is_file() and "test" in (settings.read(Path(file)).get("data") or {})
     if asked[0] == "domain" and asked not in trained and not (own or names(overrides, "data.test")):

@@ -38,7 +38,7 @@ def load_config(config: ConfigLike = "auto", overrides: OverridesLike = None) ->
         0.0001
     """
     with _named(config) as name:
-        named_config(name, _keys(overrides))  # Refuses what a run folder may not ask for by itself.
+        named_config(name, _keys(overrides))  # Rejects unconfirmed security-sensitive settings of a run folder.
         return named_config(name, _keys(overrides), shows=True)
 
 

@@ -18,7 +18,7 @@ from raft_ray.runs.folders import check_one_training, check_run_dir
 from raft_ray.upgrade.migration import folder_format, migrate
 
 PRESET = configs_dir() / "raft.yaml"
-"""Whose settings a model alone is measured with; `raft` may be a run here."""
+"""The preset for evaluating a model without a config. It is a full path, since `raft` may be a local run folder."""
 
 
 def ready_evaluation(
@@ -54,8 +54,14 @@ def ready_evaluation(
 def evaluation_target(
     target: str, overrides: list[str], model: str | None, base: str | None, run_dir: str | None
 ) -> tuple[Config, str | None, bool]:
-    """The settings to measure with, the model to measure unless it is theirs, and whether theirs is known as its base.
-    Raises `ConfigError` for an option that does not go with the argument."""
+    """Interprets the arguments of `raft-ray eval`.
+
+    Returns:
+        The config, the model to evaluate (None for the config's own model), and whether the config's model is its base.
+
+    Raises:
+        ConfigError: if an option does not apply to this kind of `target`.
+    """
     path = Path(target)
     if path.is_dir():
         is_model = any((path / name).is_file() for name in ("config.json", "adapter_config.json"))

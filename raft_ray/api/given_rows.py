@@ -79,8 +79,10 @@ def _records(rows: Any, split: str) -> Iterable[Any]:
 
 
 def _numbers_as_text(record: dict[Any, Any]) -> dict[Any, Any]:
-    """Returns a flat row as a CSV file has it, since pandas makes numbers of a column such as `4`, `12`. Beside a list
-    of choices, a number stays an index."""
+    """Converts the numbers in a flat DataFrame row to strings, as they would be read from CSV.
+
+    pandas parses answers such as `4` as numbers. Rows with a list are unchanged, since a number may index its choices.
+    """
     import pandas as pd
 
     if any(map(pd.api.types.is_list_like, record.values())):

@@ -22,9 +22,9 @@ class ModelScores:
     failed: str | None = None
     """The reason, if the model could not be trained or evaluated."""
     far_facts_kept: float | None = None
-    """The share that it still answers correctly of the general-knowledge questions that the base knows firmly."""
+    """The model's accuracy on the general-knowledge questions that the base model knows firmly."""
     near_facts_kept: float | None = None
-    """The share of unseen questions like the training rows' on which it still agrees with the base's sure answer."""
+    """The model's agreement with the base's confident answers on unseen questions similar to the training rows."""
     mmlu: dict[str, float] | None = field(default=None, hash=False)
     """Its MMLU accuracy by the number of examples in the prompt, such as `{"5-shot": 0.4}`."""
     measures: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
@@ -54,7 +54,7 @@ class RunResult:
 
     @property
     def report(self) -> Path | None:
-        """The HTML page."""
+        """The path of the HTML report."""
         return self._first("compare.html", "report.html", "refine_report.html")
 
     @property

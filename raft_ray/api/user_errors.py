@@ -9,13 +9,13 @@ from errno import EACCES, EDQUOT, EFBIG, EIO, ENAMETOOLONG, ENOSPC, EPERM, EROFS
 from raft_ray.errors import RaftError
 
 _OF_THE_MACHINE = {EACCES, EDQUOT, EFBIG, EIO, ENAMETOOLONG, ENOSPC, EPERM, EROFS, ESTALE}
-"""What a file system refuses through no fault of the program: full, read-only, not ours, names too long, NFS away."""
+"""File system errors that are not bugs: disk full, read-only, no permission, name too long, NFS unavailable."""
 
 
 def user_error(error: BaseException) -> RaftError | None:
-    """Returns the error that tells the user of `error`, or None for a defect."""
+    """Converts `error` to a user-facing `RaftError`, or returns None if it indicates a bug."""
     if type(error).__module__.partition(".")[0] == "ray":
-        # A command that got it has Ray imported.
+        # Ray is already imported if it raised the error.
         from actors.runtime.remote import understood
 
         return understood(error)
@@ -26,7 +26,7 @@ def user_error(error: BaseException) -> RaftError | None:
 
 @contextmanager
 def raising_user_errors() -> Iterator[None]:
-    """Raises the `user_error` of a failure in the block in its place."""
+    """Context manager that re-raises known Ray and file system failures as `RaftError`. See `user_error`."""
     try:
         yield
     except Exception as error:
