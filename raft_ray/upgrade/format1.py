@@ -98,7 +98,7 @@ class _Migration:
     command: Config
 
     def original(self, path: Path) -> Path:
-        """Returns the copy of a file as format 1 left it, which is made at the first call."""
+        """Returns the path of a file's format 1 backup, creating it on the first call."""
         kept = originals(self.folder, 1) / path.relative_to(self.folder)
         if not kept.exists():
             _copy_whole(path, kept)
@@ -109,7 +109,7 @@ class _Migration:
         return config_format(settings.read(self.original(place / "config.yaml"))) == 1
 
     def stored_config(self, place: Path) -> Config:
-        """Returns a training's config, with the keys that format 1 left to the chat template and the calendar."""
+        """Loads a training's stored config and fills in `model.thinking` and `model.date`, which format 1 lacked."""
         config = settings.as_written(str(self.original(place / "config.yaml")), ["run.resume=false"], warns=False)
         config.model.trust_remote_code &= self.command.model.trust_remote_code
         config.model.allow_pickle &= self.command.model.allow_pickle
@@ -122,7 +122,7 @@ class _Migration:
         return config
 
     def rename_points(self, trainings: list[Training]) -> dict[str, str]:
-        """Moves a comparison's trainings to the folders that today's keys name. Returns the new name of each."""
+        """Renames a comparison's training folders after the current config keys. Returns a map of old to new names."""
         renamed = {}
         for training in trainings:
             old = next(self._old_names(training), training.name)
@@ -135,7 +135,7 @@ class _Migration:
         return renamed
 
     def _old_names(self, training: Training) -> Iterator[str]:
-        """Yields a training's names in format 1, whose points also had the keys of the grid that a row does not use."""
+        """Yields a training's possible names in format 1, which also included grid keys that its method ignores."""
         grid = settings.read(self.original(self.folder / "config.yaml"))["compare"]["grid"]
         for point, values in grid_points(grid).items():
             spelled = (current_spelling(key, value) for key, value in values.items())
@@ -144,7 +144,9 @@ class _Migration:
                 yield replace(training, point=point).name
 
     def refined_rows(self, refined: Path, config: Config, rows: RowTable) -> None:
-        """Writes the part files again with today's metadata, and marks their gap as measured on them."""
+        """Rewrites the refined part files with current metadata, and updates the measured gap's fingerprint
+        to match.
+        """
         if not (files := part_files(refined)):
             return
         prompts = {name: text_hash(text) for name, text in load_templates(config.refine).items()}
@@ -191,7 +193,7 @@ class _Migration:
             Trained(steps if is_finished else 0, digest, hashed(decisive)).write(place / "model")
 
     def evaluation(self, config: Config, renamed: Mapping[str, str]) -> None:
-        """Records in `eval.json` which models it is of, so that none is measured again."""
+        """Adds each model's identity to `eval.json`, so that no model is evaluated again."""
         path = self.folder / "eval.json"
         if not path.exists():
             return

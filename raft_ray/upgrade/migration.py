@@ -12,8 +12,11 @@ from raft_ray.config.resume import keep_earlier_values
 from raft_ray.runs.lock import locked
 
 MIGRATIONS = {1: "raft_ray.upgrade.format1:migrate_format_1"}
-"""For each format, the function that turns a folder of it into one of the next. It takes the folder and the config of
-the command. It must keep what it replaces in `originals`, and give the same result if it is repeated after a kill."""
+"""Maps each run folder format to the import path of the function that migrates it to the next format.
+
+The function takes the folder and the command's config. It must back up replaced files in `originals`, and give the same
+result if it is repeated after a kill.
+"""
 
 
 def folder_format(folder: Path) -> int:
@@ -32,8 +35,10 @@ def needs_migration(config: Config) -> bool:
 
 
 def migrate(config: Config, overrides: list[str] | None = None) -> None:
-    """Migrates `run.dir` if `config` resumes a run of an earlier format there, and gives `config` that run's values
-    for keys whose defaults have changed and which `overrides` do not name. Raises `RaftError`."""
+    """Migrates `run.dir` to the current format if `config` resumes an older run.
+
+    Keys whose defaults have changed get that run's values in `config`, unless `overrides` set them. Raises `RaftError`.
+    """
     if not needs_migration(config):
         return
     folder = Path(config.run.dir).absolute()
