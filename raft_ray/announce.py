@@ -1,4 +1,4 @@
-"""Announces what a process is about to do, to whoever listens: how the chaos tests kill it at a chosen state.
+"""A test hook that reports a process's next state to a listener, so that chaos tests can kill it at that point.
 
 Does nothing unless `RAFT_RAY_ANNOUNCE` names a Unix socket. Then every announcement is one JSON line on a connection
 of its own, and the process goes on when the listener closes it: a listener that wants to stop it here kills it first.
@@ -15,8 +15,10 @@ VARIABLE = "RAFT_RAY_ANNOUNCE"
 
 
 def announce(who: str, state: str, step: int | None = None, **more: Any) -> None:
-    """Say that `who` (an actor's name) is about to do `state`, and wait for the listener's leave. `more` goes into the
-    line as it is. Raises `OSError` when the socket is named but nobody listens."""
+    """Tells the test listener that actor `who` is about to enter `state`, and blocks until the listener disconnects.
+
+    `more` adds fields to the JSON message. Raises `OSError` if the socket is configured but has no listener.
+    """
     path = os.environ.get(VARIABLE)
     if not path:
         return

@@ -20,7 +20,7 @@ class ConfigError(RaftError):
 
 
 class ResumeError(ConfigError):
-    """A run's checkpoint or model does not go with the settings or rows of now; its config stays as it was."""
+    """A run's checkpoint or model does not match the current settings or rows. Its stored config is left unchanged."""
 
 
 class DataError(RaftError):
@@ -36,7 +36,7 @@ class ModelError(RaftError):
 
 
 def first_line(error: BaseException) -> str:
-    """The first line of what another library says of its failure; the kind of error where it says nothing."""
+    """Returns the first line of an exception's message, or its type name if the message is empty."""
     lines = str(error).strip().splitlines() or [type(error).__name__]
     # The hub's client says what is wrong after a status and a blank line.
     return lines[2] if " Client Error" in lines[0] and len(lines) > 2 else lines[0]

@@ -1,5 +1,4 @@
-"""The Hugging Face hub: names with a revision (`owner/name@COMMIT`), a model's files, where there is no way to it, and
-how much of a download is here."""
+"""Hugging Face Hub helpers: revisions (`owner/name@COMMIT`), downloads with progress, and the offline fallback."""
 
 from __future__ import annotations
 
@@ -14,19 +13,18 @@ from typing import Any
 from raft_ray.files import home
 
 _COPIES = ["*/*.safetensors", "*/*.bin", "consolidated*"]
-"""Files that hold a model's weights once more, in other formats."""
+"""Patterns of files that are not downloaded, since they duplicate the weights in other formats."""
 COMMIT = re.compile(r"@[0-9a-f]{40}\Z")
-"""Ends a name whose commit is known."""
+"""Matches the `@COMMIT` suffix of a name that is pinned to a commit."""
 _NAME = re.compile(r"(?!self$|wordllama$|(?:domain|random|embedded):)([\w.-]+(?:/[\w.-]+)?)(?::[\w.-]+)?")
-"""A model or data set, perhaps with a configuration; not what raft-ray itself calls by such names."""
+"""Matches a Hub model or data set name with an optional configuration, excluding raft-ray's reserved names."""
 
 
 def split_revision(name: str) -> tuple[str, str | None]:
-    """A name, and the branch, tag or commit that stands after its last `@`; none is the main branch.
+    """Splits `NAME@REVISION` into the name and its branch, tag or commit. None means the main branch.
 
-    Example:
-        >>> split_revision("owner/model@v2"), split_revision("owner/model")
-        (('owner/model', 'v2'), ('owner/model', None))
+    >>> split_revision("owner/model@v2"), split_revision("owner/model")
+    (('owner/model', 'v2'), ('owner/model', None))
     """
     if exists(home(name)):
         return name, None
@@ -35,13 +33,20 @@ def split_revision(name: str) -> tuple[str, str | None]:
 
 
 def has_ending(name: str) -> bool:
-    """Whether a source of rows is called like a file: `a.csv`, but not `org/qa-v1.1` or `org/wiki:2023.en`."""
+    """Returns whether a data source has a file extension: `a.csv`, but not `org/qa-v1.1` or `org/wiki:2023.en`."""
     return Path(split_revision(name)[0].partition(":")[0]).suffix[1:].isalpha()
 
 
 def commit_of(name: str, kind: str) -> str | None:
-    """The commit at which a model or data set of the hub (`kind`: `model` or `dataset`) is now. None for other names,
-    for one with its commit, and where it cannot be looked up, which is for its reader to tell."""
+    """Resolves the name of a Hub model or data set to its current commit.
+
+    Args:
+        kind: `model` or `dataset`.
+
+    Returns:
+        The commit, or None if the name is not a Hub name, is already pinned, or cannot be looked up. The code that
+            later loads it reports that failure.
+    """
     named, revision = split_revision(name)
     hub = _NAME.fullmatch(named)
     is_file = exists(home(named)) or (kind == "dataset" and has_ending(name))
@@ -57,8 +62,14 @@ def commit_of(name: str, kind: str) -> str | None:
 
 
 def fetch(name: str, endings: Iterable[str], told: Callable[[int, int], None]) -> str:
-    """The folder, called after the commit, with a model's files of these `endings`; what is missing is downloaded.
-    `told`: called with the bytes that are here, and all of them. Raises whatever the hub's client does."""
+    """Downloads a model's missing files, and returns the snapshot folder, which is named after the commit.
+
+    Errors of the Hub client propagate.
+
+    Args:
+        endings: the extensions of the files to download.
+        told: a progress callback that receives the downloaded and the total bytes.
+    """
     from huggingface_hub import snapshot_download
 
     if not COMMIT.search(name):
@@ -75,18 +86,20 @@ def fetch(name: str, endings: Iterable[str], told: Callable[[int, int], None]) -
 
 
 def ask_hub() -> None:
-    """Before a name is looked up there: if the hub does not answer, its clients in this process go by what is on this
-    machine from now on. By themselves they would ask for 25 s, for one file after the other."""
+    """Switches this process's Hub clients to offline mode if the Hub is unreachable. Call it before a lookup.
+
+    Otherwise they would retry for 25 s per file.
+    """
     from huggingface_hub import constants, get_session
 
     try:
         get_session().head(constants.ENDPOINT, timeout=10)
-    except Exception:  # the HTTP library's, or the hub's own where it is switched off
+    except Exception:  # An HTTP error, or the Hub client's own error in offline mode.
         constants.HF_HUB_OFFLINE = True
 
 
 def _bar_class(told: Callable[[int, int], None]) -> type[Any]:
-    """`tqdm_class` of a download: calls `told` with the bytes that are here, and all of them, and draws nothing."""
+    """Returns a silent tqdm class that reports the downloaded and the total bytes to `told`."""
     from tqdm import tqdm
 
     class Told(tqdm):
@@ -94,7 +107,7 @@ def _bar_class(told: Callable[[int, int], None]) -> type[Any]:
             super().__init__(*arguments, **options | {"file": io.StringIO()})
 
         def display(self, *_: Any, **__: Any) -> None:
-            if self.unit == "B" and self.total and not self.disable:  # as it is once closed
+            if self.unit == "B" and self.total and not self.disable:  # A closed bar is disabled.
                 told(int(self.n), int(self.total))
 
     return Told

@@ -1,4 +1,4 @@
-"""How a command ends on Ctrl-C (SIGINT) and on SIGTERM: in order with the first signal, at once with the second.
+"""Handles Ctrl-C (SIGINT) and SIGTERM: the first signal shuts down gracefully, the second exits immediately.
 
 ```
 first signal ──> KeyboardInterrupt in the main thread ──> every `finally` on the way, one line, status 128 + signal
@@ -29,34 +29,39 @@ from types import FrameType
 
 SIGNALS = (signal.SIGINT, signal.SIGTERM)
 LIMIT = 60.0
-"""Seconds that ending in order may take."""
+"""The time limit for a graceful shutdown, in seconds."""
 _AGAIN = signal.SIGURG
-"""Has the main thread look whether the interrupt was lost. Nobody else sends it, and by default it does nothing."""
+"""The signal that makes the main thread re-raise a swallowed interrupt. It is otherwise unused and ignored."""
 
 
 class Interrupts:
-    """The signals that this process has been sent. There is one, `interrupts`."""
+    """Handles and records this process's SIGINT and SIGTERM. Use the single instance `interrupts`."""
 
     def __init__(self) -> None:
         self.received: int | None = None
         """The first signal."""
         self.grace = 0.0
-        """Seconds that ending may take beyond `LIMIT`, for a checkpoint."""
+        """Extra seconds beyond `LIMIT` that shutdown may take to save a checkpoint."""
         self._active = False
         self._ending = False
-        """From the first signal until the block is left."""
+        """True from the first signal until the `heeded` block exits."""
         self._unsaid: Callable[[], str] | None = None
         self._saying = threading.Lock()
 
     @property
     def status(self) -> int:
-        """The exit status that tells of the signal, as shells count: 130 for Ctrl-C, 143 for SIGTERM."""
+        """The exit status for the received signal, by shell convention: 130 for Ctrl-C, 143 for SIGTERM."""
         return 128 + (self.received or signal.SIGINT)
 
     @contextlib.contextmanager
     def heeded(self, line: Callable[[], str]) -> Iterator[None]:
-        """For the block signals end it as described; `line` is what the user is told. Elsewhere than in the main
-        thread, or inside another such block, signals stay as they are."""
+        """Context manager in which a first SIGINT or SIGTERM raises `KeyboardInterrupt` and a second one exits.
+
+        It leaves the handlers unchanged outside the main thread, or when nested.
+
+        Args:
+            line: returns the message to print on interruption.
+        """
         self._unsaid = line
         if self._active or threading.current_thread() is not threading.main_thread():
             yield
@@ -74,7 +79,7 @@ class Interrupts:
             yield
         finally:
             self._ending = False
-            # After a signal they stay: a second one may come while the interpreter ends.
+            # Keep the handlers after a signal, since a second one may arrive during interpreter shutdown.
             if self.received is None:
                 self._active = False
                 signal.set_wakeup_fd(wakeup)
@@ -85,20 +90,20 @@ class Interrupts:
                 writer.detach()  # Once closed, it would end the process before `atexit` has cleared up.
 
     def install(self) -> None:
-        """Take the signals back from libraries that have set handlers of their own (Ray does when it starts)."""
+        """Installs our signal handlers, replacing any that a library has set (as Ray does at start-up)."""
         if self._active and threading.current_thread() is threading.main_thread():
             for number in SIGNALS:
-                # Ignored ones stay so: a shell sets that for what runs in the background.
+                # Keep ignored signals ignored: shells set that for background jobs.
                 if signal.getsignal(number) is not signal.SIG_IGN:
                     signal.signal(number, self._raise)
 
     def arrived(self, number: int) -> KeyboardInterrupt:
-        """Note a signal that a library has turned into something else; returns what to raise."""
+        """Records a signal, even one that a library intercepted, and returns the `KeyboardInterrupt` to raise."""
         self.received = self.received or number
         return KeyboardInterrupt()
 
     def say(self) -> None:
-        """The line for the user, once."""
+        """Prints the interruption message, at most once."""
         with self._saying:
             try:
                 if self._unsaid:
@@ -121,7 +126,7 @@ class Interrupts:
             raise KeyboardInterrupt
 
     def _watch(self, reader: socket.socket, main: int) -> None:
-        """Sees signals also while the main thread is in code that does not return."""
+        """Watchdog thread that exits on a second signal or at the deadline, even if the main thread is blocked."""
         with reader:
             if not (first := self._next(reader)):
                 return
@@ -140,7 +145,7 @@ class Interrupts:
             os._exit(self.status)
 
     def _next(self, reader: socket.socket) -> int | None:
-        """Waits for one of our signals; none where there will be none. The socket tells of every handled one."""
+        """Waits for SIGINT or SIGTERM on the wakeup socket, skipping other signals. Returns None once it is closed."""
         while byte := reader.recv(1):
             if byte[0] in SIGNALS:
                 return byte[0]

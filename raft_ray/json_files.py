@@ -1,4 +1,4 @@
-"""JSON files: objects by line, read for data sets and read and written for a run, and the reader of whole files."""
+"""Reads and writes JSON Lines files, for data sets and run records, and reads whole JSON files."""
 
 from __future__ import annotations
 
@@ -22,12 +22,14 @@ NOT_UTF8 = "not UTF-8; save the file in that"
 
 
 class Unusable(Exception):
-    """Why a record cannot be used, in words that follow its place."""
+    """A record cannot be used. The message is worded to follow the record's position, as in `line 3: MESSAGE`."""
 
 
 def read_objects(lines: Iterable[bytes]) -> Iterator[tuple[int, bytes, dict[str, Any] | Unusable]]:
-    """The number of each line that is not blank, from 1 on, the line, and its object or why it is none. Reads bytes, so
-    that a line which is not UTF-8 costs only itself."""
+    """Yields the 1-based number, raw bytes and parsed object (or `Unusable`) of each non-blank JSON line.
+
+    Lines are read as bytes, so that invalid UTF-8 affects only its own line.
+    """
     for number, line in enumerate(lines, start=1):
         line = line.removeprefix(b"\xef\xbb\xbf")
         if line.strip():
@@ -35,7 +37,7 @@ def read_objects(lines: Iterable[bytes]) -> Iterator[tuple[int, bytes, dict[str,
 
 
 def parse_object(line: bytes) -> dict[str, Any] | Unusable:
-    """The object that `line` holds, or why it is none."""
+    """Parses `line` as a JSON object. On failure it returns, rather than raises, an `Unusable` with the reason."""
     try:
         record = _loads(line)
     except Unusable as error:
@@ -55,18 +57,18 @@ def parse_object(line: bytes) -> dict[str, Any] | Unusable:
 def _loads(line: bytes) -> Any:
     try:
         return jiter.from_json(line, catch_duplicate_keys=True, cache_mode="keys")
-    except ValueError:  # Python's slower parser takes more (half a surrogate pair), and says better what is wrong.
+    except ValueError:  # Python's slower parser accepts more (lone surrogates) and has better error messages.
         return json.loads(line.decode("utf-8"), object_pairs_hook=fields_once, parse_int=_integer)
 
 
 def fault(error: json.JSONDecodeError) -> str:
-    """What is wrong with a text, in words that its place may follow."""
+    """Returns a JSON error's message without its trailing "at", so that the caller can append a position."""
     return error.msg.removesuffix(" at").removesuffix(" starting")
 
 
 def fields_once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
-    """An object of JSON, of which Python would keep the last of two fields with the same name. Raises `Unusable`."""
-    # Names that all lines of a file share are kept once: they would be more than half of what a report holds.
+    """An `object_pairs_hook` that raises `Unusable` for duplicate keys, of which `json` would keep only the last."""
+    # Intern the keys, which repeat on every line and would otherwise take over half of a report's memory.
     fields = {sys.intern(name): value for name, value in pairs}
     if len(fields) < len(pairs):
         names = [name for name, _ in pairs]
@@ -75,14 +77,21 @@ def fields_once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _integer(digits: str) -> float:
-    """A whole number; one beyond Python's limit for text, which no field that is read may hold, as infinity."""
+    """Parses an integer. Beyond Python's digit limit it returns infinity, which no field that is read may hold."""
     return int(digits) if len(digits) < _DIGITS else math.inf
 
 
 def read_lines(path: Path, numbers: Sequence[str] = ()) -> Iterator[tuple[str, dict[str, Any]]]:
-    """`(FILE line N, object)` of every line of a JSONL file that is not blank; none where there is no file. A last line
-    that a killed process left unfinished is dropped. `numbers`: keys that must be whole numbers in every line. Raises
-    `RaftError`, which names file and line, for any other line that is no JSON object with these keys."""
+    """Yields `("FILE line N", object)` for each non-blank line of a JSONL file. A missing file yields nothing.
+
+    An unfinished last line, as a killed process leaves it, is skipped.
+
+    Args:
+        numbers: the keys that must be integers in every line.
+
+    Raises:
+        RaftError: if any other line is not a JSON object with these keys. It names the file and the line.
+    """
     try:
         with path.open("rb") as file:
             for number, line, value in read_objects(file):
@@ -106,8 +115,17 @@ def read_lines(path: Path, numbers: Sequence[str] = ()) -> Iterator[tuple[str, d
 def drop_steps(
     path: Path, end: int, settles: Callable[[dict[str, Any]], bool] = lambda line: True
 ) -> list[dict[str, Any]]:
-    """Drop the lines of a JSONL file whose `step` is `end` or more. Reads from the file's end back to a line that stays
-    and `settles` that all before it do. Returns what stays of what was read. Raises as `read_lines` does."""
+    """Removes the lines with `step >= end` from a JSONL file, scanning backwards from its end.
+
+    Args:
+        settles: called with each kept line. It returns True if all earlier lines are kept too, which ends the scan.
+
+    Returns:
+        The kept lines that were scanned, last line first.
+
+    Raises:
+        RaftError: for a malformed line, as `read_lines` does.
+    """
     stay: list[dict[str, Any]] = []
     if not path.exists() or not path.stat().st_size:
         return stay
@@ -120,7 +138,7 @@ def drop_steps(
                 if line.strip() and not _is_torn(line):
                     value = parse_object(line)
                     if isinstance(value, Unusable) or type(value.get("step")) is not int:
-                        deque(read_lines(path, ["step"]), maxlen=0)  # Says which line it is.
+                        deque(read_lines(path, ["step"]), maxlen=0)  # Raises an error with the line number.
                     elif value["step"] < end:
                         stay.append(value)
                         settled = settles(value)
@@ -131,7 +149,7 @@ def drop_steps(
 
 
 def write_lines(path: Path, lines: Iterable[dict[str, Any]]) -> None:
-    """Write a JSONL file anew, whole or not at all. Raises `RaftError`."""
+    """Atomically replaces a JSONL file with `lines`. Raises `RaftError`."""
     text = "".join(json.dumps(line, ensure_ascii=False) + "\n" for line in lines)
     write_whole(path, text, errors="backslashreplace")  # which is how JSON writes a lone surrogate
 
@@ -159,12 +177,12 @@ def read_json(
     raises: type[RaftError] = RaftError,
     kind: type = dict,
 ) -> Any:
-    """The object in a JSON file, or a value of another `kind`.
+    """Reads a JSON file whose top-level value must be of type `kind`.
 
     Args:
-        fix: what the user can do about a file that cannot be read.
-        key: of the config, that named the file or its folder; opens the message.
-        raises: the kind of error, which names key, file, line and `fix`.
+        fix: the advice to give if the file cannot be read.
+        key: the config key that named the file or its folder. Error messages begin with it.
+        raises: the exception class to raise. Its message names the key, file, line and `fix`.
     """
     where = f"{key}={path}" if key else str(path)
     try:

@@ -1,4 +1,4 @@
-"""Foreign text (rows, file names, what models and programs said) made harmless for terminals and one-line errors."""
+"""Sanitises untrusted text (rows, file names, model and program output) for terminals and one-line errors."""
 
 from __future__ import annotations
 
@@ -6,7 +6,7 @@ import re
 from os.path import exists
 
 _HARMFUL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2066-\u2069\ud800-\udfff]")
-"""Control characters (ANSI sequences begin with one), line separators, changes of direction, halves of pairs."""
+"""Matches control characters (which start ANSI sequences), line separators, bidi controls and lone surrogates."""
 
 
 _hidden: dict[str, str] = {}
@@ -14,14 +14,17 @@ _LEAST = 4
 
 
 def hide(value: str, instead: str) -> None:
-    """From now on print `instead` where `value` stands. Paths that exist are no secrets, nor are a few characters."""
+    """Registers a secret `value` that `printable` replaces with `instead`, unless it is very short or an
+    existing path.
+    """
     if len(value) >= _LEAST:
         _hidden[value] = instead
 
 
 def printable(text: str) -> str:
-    """`text` with every character that would act on a terminal, or cannot be written, as its escape; newlines stay.
-    What is hidden (`hide`) is replaced."""
+    """Escapes control and unencodable characters in `text`, keeping newlines, and masks secrets registered by
+    `hide`.
+    """
     for value in sorted((value for value in _hidden if value in text), key=len, reverse=True):
         if not exists(value):
             text = text.replace(value, _hidden[value])
@@ -34,7 +37,7 @@ def one_line(text: str) -> str:
 
 
 def plain(text: object) -> str:
-    """`text` printable and, in rich's markup, only text: square brackets style nothing."""
+    """Returns `text` sanitised by `printable` and with rich's markup escaped, so that brackets print literally."""
     from rich.markup import escape
 
     # rich also takes a backslash from a bracket that opens no tag, such as LaTeX's, and `escape` adds none there.
