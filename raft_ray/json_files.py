@@ -18,7 +18,7 @@ from raft_ray.files import not_linked, write_whole, writing
 
 _DIGITS = 4300
 
-NOT_UTF8 = "not UTF-8; save the file in that"
+NOT_UTF8 = "not UTF-8; save the file as UTF-8"
 
 
 class Unusable(Exception):

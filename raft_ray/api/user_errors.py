@@ -20,7 +20,7 @@ def user_error(error: BaseException) -> RaftError | None:
 
         return understood(error)
     if isinstance(error, OSError) and error.errno in _OF_THE_MACHINE:
-        return RaftError(f"{error.filename or 'a file'}: {error.strerror}; see to that, then run this again")
+        return RaftError(f"{error.filename or 'a file'}: {error.strerror}; fix that, then run this again")
     return error if isinstance(error, RaftError) else None
 
 

@@ -162,7 +162,7 @@ def print_plan(plan: Plan, config: Config, console: Console) -> None:
             "KV cache: on a GPU vLLM's activations and CUDA graphs come out of it, on a CPU they are not counted."
         )
     if any(need.awake for device in plan.devices for need in device.needs):
-        console.print("rollout.sleep_mode: of a GPU the fuller turn counts, engines' or learners'.")
+        console.print("rollout.sleep_mode: engines and learners take turns on a GPU; the larger need counts.")
     for key, most in plan.most.items():
         console.print(plain(f"{key}: at most {most:,} fit" if most else f"{key}: nothing fits"))
 

@@ -19,7 +19,7 @@ def evaluate(
     overrides: Overrides = None,
     model: Annotated[
         str | None,
-        typer.Option("--model", metavar="PATH", help="With a CONFIG: the model; else a run folder's, or model.path."),
+        typer.Option("--model", metavar="PATH", help="With a CONFIG: the model. Default: the run's, or model.path."),
     ] = None,
     base: Annotated[
         str | None,

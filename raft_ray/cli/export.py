@@ -34,7 +34,7 @@ def export_run(
     Each row is a chat that ends with the fused answer. hf is a folder for
     datasets.load_from_disk; jsonl a file for TRL, axolotl or LLaMA-Factory.
     adapter is a folder for peft and vllm serve --lora-modules, merged the
-    whole model; both also of a checkpoint, while a run goes on.
+    whole model. Both can be exported from a checkpoint during a run.
 
     [bold]Examples[/bold]
       raft-ray export runs/refined refined-hf

@@ -244,7 +244,7 @@ def _array(stream: io.BufferedReader) -> Records:
     if not mark:
         raise broken("the array is not closed")
     if after(1):
-        raise broken("something stands after the array")
+        raise broken("there is extra text after the array")
 
 
 def _table(delimiter: str, stream: io.BufferedReader) -> Records:
@@ -302,8 +302,8 @@ def _check_bounds(lines: list[str], broken: str, tabbed: int, place: SourceOffse
     cells = (line.split("\t") for line in lines if line.strip())
     joined = len(lines) > 1 and tabbed > 1 and all(len(each) == tabbed and each[0].strip() for each in cells)
     if joined or (broken and (len(lines) > 1 or lines[0].count('"') % 2)):
-        fix = "put a field that has some in quotation marks and double its own" if broken else "separate by commas"
-        raise Unusable(f"{place}: its quotation marks leave open where the row ends; {fix}, or use JSONL")
+        fix = "quote each field that contains quotes, and double the inner ones" if broken else "separate by commas"
+        raise Unusable(f"{place}: its quotation marks make the end of the row ambiguous; {fix}, or use JSONL")
 
 
 def check_distinct_columns(names: list[str]) -> None:

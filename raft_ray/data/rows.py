@@ -214,7 +214,11 @@ def check_rows(rows: Sized, bad: list[BadRow], config: DataConfig, source: Sourc
         raise DataError(f"{where}: none of its rows can be used ({_some(bad)}); {fix}")
     miscounted = any(MISCOUNTED in row.reason for row in bad)
     if bad and (config.on_bad_row is OnBadRow.error or miscounted):
-        fix = "count so in all rows" if miscounted else "repair them, or leave them out with data.on_bad_row=skip"
+        fix = (
+            "fix the numbering in all rows"
+            if miscounted
+            else "repair them, or leave them out with data.on_bad_row=skip"
+        )
         raise DataError(f"{where}: {len(bad)} of {len(bad) + len(rows)} rows cannot be used ({_some(bad)}); {fix}")
 
 

@@ -109,7 +109,7 @@ def _check_links(paths: Iterable[Path], where: str) -> None:
     silently skip.
     """
     if lost := next((path for path in paths if has_known_ending(path) and not path.exists()), None):
-        raise DataError(f"{where}: {lost} is a link to nothing; put its file there, or remove it")
+        raise DataError(f"{where}: {lost} is a broken symlink; restore its target, or remove it")
 
 
 def _is_read(path: Path) -> bool:

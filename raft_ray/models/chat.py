@@ -208,7 +208,7 @@ class Chat:
         if end is None:
             raise ModelError(
                 "distill.rehearsal.prompts=self: the chat template ends a user's turn with no token of its own, so "
-                "that no end of a prompt could be told; name a file or data set with prompts"
+                "that the end of a prompt cannot be detected; name a file or data set with prompts"
             )
         # A space would be a part of the first word's token.
         return self._encode(opening.rstrip(" ")), end

@@ -97,7 +97,7 @@ def check_own_tokenizer(name: str, folder: Path, config: ModelConfig) -> None:
     classes = read_json(said, key="model.path", raises=ModelError).get("auto_map") or {}
     if isinstance(classes, list) or "AutoTokenizer" in classes:
         fix = "add a tokenizer.json to a copy of the folder, or set model.trust_remote_code=true if you trust it"
-        raise model_error(name, f"its tokenizer is code of its own; {fix}")
+        raise model_error(name, f"its tokenizer needs custom code; {fix}")
 
 
 def keeps_spaces(tokenizer: Any) -> bool:
@@ -228,7 +228,7 @@ def check_repeatable(model: Any, dropout: bool = False) -> None:
         )
     if not dropout and not torch.allclose(in_training, in_use, rtol=1e-3, atol=1e-5):
         raise ModelError(
-            f"{type(model).__name__}: in training it computes other hidden states than in use, though its config's "
+            f"{type(model).__name__}: its hidden states differ between train and eval mode, though its config's "
             "dropout is off; set learner.dropout=true to train it so"
         )
 
@@ -293,4 +293,4 @@ def settle_attention(model: Any) -> None:
     probe(model)
     model.set_attn_implementation("eager" if dropped else "sdpa")
     if dropped:
-        logging.info("attention by the model's own code: PyTorch's leaves out %s", ", ".join(sorted(dropped)))
+        logging.info("using eager attention, since PyTorch's SDPA ignores %s", ", ".join(sorted(dropped)))

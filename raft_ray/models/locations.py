@@ -151,7 +151,9 @@ def check_links(paths: Iterable[Path]) -> None:
         if path.is_symlink() and not _HASH.search((target := path.resolve()).name):
             beside = [each for kind in ("*.safetensors", "tokenizer*.json") for each in target.parent.glob(kind)]
             if not (beside or target.is_relative_to(path.parent.resolve())):
-                raise ModelError(f"{path}: a link to {target}, which is no model's; remove it, or put a copy there")
+                raise ModelError(
+                    f"{path}: a link to {target}, outside any model folder; remove it, or put a copy there"
+                )
         elif path.is_dir():
             check_links(path.iterdir())
 

@@ -191,7 +191,7 @@ def test_a_tokenizer_whose_rules_are_code_is_not_guessed(tmp_path: Path) -> None
     write_model("plain", tmp_path)
     (tmp_path / "tokenizer.json").rename(tmp_path / "tiktoken.model")
     (tmp_path / "tokenizer_config.json").write_text(json.dumps({"auto_map": {"AutoTokenizer": ["own.Own", None]}}))
-    with pytest.raises(ModelError, match="its tokenizer is code of its own"):
+    with pytest.raises(ModelError, match="its tokenizer needs custom code"):
         models.load_tokenizer(str(tmp_path), FLOAT32)
 
 

@@ -65,7 +65,7 @@ def test_a_shard_that_links_to_nothing_is_refused(tmp_path: Path, pattern: str) 
         (folder / unread).symlink_to(tmp_path / "unmounted")
     assert read(folder / pattern) == [{"of": "rows"}]
     (folder / "train-2.jsonl").symlink_to(tmp_path / "unmounted")
-    with pytest.raises(DataError, match=r"train-2\.jsonl is a link to nothing"):
+    with pytest.raises(DataError, match=r"train-2\.jsonl is a broken symlink"):
         read(folder / pattern)
 
 

@@ -41,7 +41,7 @@ run smoke learner.lr=fast | learner.lr=fast | a number
 run smoke run.resume=maybe | run.resume=maybe | true or false
 run smoke run.baselines=sft | run.baselines=sft | a list
 run smoke run.trackers=[swanlab] | run.trackers=swanlab | pip install 'raft-ray[swanlab]'
-run smoke refine.fuser=no | refine.fuser=no: nobody of that name | did you mean none?
+run smoke refine.fuser=no | refine.fuser=no: unknown name | did you mean none?
 run smoke distill.method=rafft | one of sft, sdft, opd, raft | did you mean raft?
 run smoke learner.lora.dropout=1 | learner.lora.dropout=1 | less than 1
 run smoke learner.lora.alpha=64 | learner.lora.alpha=64: learner.lora.rank=0 | set learner.lora.rank=16
@@ -165,8 +165,8 @@ run smoke run.storage=file:///proc/raft | run.storage=file:///proc/raft | cannot
 train smoke --run-dir used --resume | run.dir=used: holds files, but no run to resume
 eval smoke eval.temperature=-1 | eval.temperature=-1 | between 0 and 2
 run smoke rollout.temperature=3 | rollout.temperature=3 | between 0 and 2
-eval smoke eval.judges=[slf] | eval.judges=slf: nobody of that name | did you mean self?
-eval smoke eval.judges=[exact] | eval.judges=exact: nobody of that name | refine.models
+eval smoke eval.judges=[slf] | eval.judges=slf: unknown name | did you mean self?
+eval smoke eval.judges=[exact] | eval.judges=exact: unknown name | refine.models
 eval smoke eval.judges=[self,self] | eval.judges | named twice
 eval smoke eval.judges=[self] eval.open_prompt=rewrite | eval.open_prompt=rewrite | lacks {candidate}
 eval smoke eval.judges=[self] data.test=null | there is nothing to judge | data.test or eval.open

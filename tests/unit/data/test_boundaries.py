@@ -74,7 +74,7 @@ def test_a_table_whose_files_are_not_its_rows_is_refused(name: str, tmp_path: Pa
 )
 def test_a_row_whose_end_is_not_certain_cannot_be_skipped(text: str, tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text(text)
-    with pytest.raises(DataError, match="line 2: its quotation marks leave open where the row ends"):
+    with pytest.raises(DataError, match="line 2: its quotation marks make the end of the row ambiguous"):
         rows(tmp_path / "a.csv")
 
 

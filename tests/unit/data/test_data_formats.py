@@ -221,7 +221,7 @@ def test_what_no_row_can_honour_is_one_line_with_file_line_and_field(tmp_path: P
         ("data.json", b"[" + LINE + LINE + b"]", "data.json: line 2: not JSON: no comma between two elements of the"),
         ("data.json", b"[" + LINE + b",\n]", "data.json: line 3: not JSON: a comma stands after the last element"),
         ("data.json", b"[" + LINE, "data.json: line 2: not JSON: the array is not closed"),
-        ("data.json", b"[" + LINE + b"]\n\n]", "data.json: line 4: not JSON: something stands after the array"),
+        ("data.json", b"[" + LINE + b"]\n\n]", "data.json: line 4: not JSON: there is extra text after the array"),
         ("data.json", b'[\n{"prompt": "q\n', "data.json: line 2: not JSON: Invalid control character"),
         ("data.json", b"[" * 100_000, "data.json: line 1: not JSON: nested too deeply"),
         ("data.json", b"[]", "the data set is empty"),

@@ -214,5 +214,7 @@ def test_choices_that_are_counted_from_1_are_refused_also_where_bad_rows_are_lef
 ) -> None:
     rows = [{"question": "u", "choices": [*"abc"], "answer": answer} for answer in (type(last)(1), last)]
     config = DataConfig(train=write_jsonl(tmp_path / "rows.jsonl", *rows), on_bad_row=OnBadRow.skip)
-    with pytest.raises(DataError, match=r"\(line 2: '3' is the number of no choice; .*\); count so in all rows$"):
+    with pytest.raises(
+        DataError, match=r"\(line 2: '3' is the number of no choice; .*\); fix the numbering in all rows$"
+    ):
         read_rows(config.train, config, split="train")

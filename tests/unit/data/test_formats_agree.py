@@ -326,7 +326,7 @@ def test_a_hub_name_is_asked_for_by_split_and_streamed(monkeypatch: pytest.Monke
         (b"prompt,answer\nq,a\nq,a,b\nq,a\n", "line 3: has 3 fields, and the header has 2"),
         (
             b"\xef\xbb\xbfprompt,answer\nq,a\nGr\xf6\xdfe,a\nq,a\n",
-            "line 3: not UTF-8; save the file in that (in Excel: CSV UTF-8)",
+            "line 3: not UTF-8; save the file as UTF-8 (in Excel: CSV UTF-8)",
         ),
         (b'prompt,answer\nq,a\nq,"a"b\nq,a\n', "line 3: not CSV: ',' expected after '\"'"),
         (b'prompt,answer\n"q\n1",a\nq,\nq,a\n', "line 4: field 'answer' is empty (fields there: prompt)"),
@@ -368,7 +368,7 @@ def test_a_bad_element_of_an_array_is_named_by_its_row(tmp_path: Path) -> None:
     assert [(row.unit, row.line, row.reason) for row in bad] == [
         ("row", 2, "field 'a' stands twice in an object"),
         ("row", 3, "not a JSON object"),
-        ("row", 4, "not UTF-8; save the file in that"),
+        ("row", 4, "not UTF-8; save the file as UTF-8"),
     ]
 
 

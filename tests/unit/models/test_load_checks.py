@@ -232,7 +232,7 @@ def test_what_is_random_in_training_without_being_called_dropout_is_refused(tiny
     model.model.layers[0].mlp.register_forward_hook(
         lambda module, _, out: out * (1 + 0.1 * torch.randn_like(out)) if module.training else out
     )
-    with pytest.raises(ModelError, match="in training it computes other hidden states"):
+    with pytest.raises(ModelError, match="its hidden states differ between train and eval mode"):
         check_repeatable(model)
 
 

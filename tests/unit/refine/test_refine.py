@@ -285,7 +285,7 @@ def test_refined_rows_survive_parquet_and_come_back_in_order(tmp_path: Path) -> 
 @pytest.mark.parametrize(
     ("changes", "key"),
     [
-        ({"rewriter": "none"}, r"refine\.rewriter=none: nobody of that name"),
+        ({"rewriter": "none"}, r"refine\.rewriter=none: unknown name"),
         ({"judges": []}, r"refine\.judges: none named"),
         ({"judges": ["exact", "exact"]}, r"refine\.judges=.*twice"),
         ({"judges": ["self"], "judge_prompt": "rewrite"}, r"refine\.judge_prompt=rewrite: .*lacks \{candidate\}"),
