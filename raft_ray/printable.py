@@ -10,14 +10,14 @@ _HARMFUL = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f\u2028\u2029\u202a-\u202e\u2
 
 
 _hidden: dict[str, str] = {}
-_LEAST = 4
+_MIN_SECRET_LENGTH = 4
 
 
 def hide(value: str, instead: str) -> None:
     """Registers a secret `value` that `printable` replaces with `instead`, unless it is very short or an
     existing path.
     """
-    if len(value) >= _LEAST:
+    if len(value) >= _MIN_SECRET_LENGTH:
         _hidden[value] = instead
 
 

@@ -46,12 +46,12 @@ def named_config(
     if is_run:
         # A user who resumes their own run has already consented to its settings.
         if not loaded.run.resume or (Path(config) / "config.yaml").stat().st_uid != os.getuid():
-            _check_asked(config, loaded, keys)
+            _check_sensitive_settings(config, loaded, keys)
         _check_files(Path(os.path.abspath(config)), loaded, keys)
     return loaded
 
 
-def _check_asked(run: str, config: Config, overrides: list[str]) -> None:
+def _check_sensitive_settings(run: str, config: Config, overrides: list[str]) -> None:
     """Raises `ConfigError` for security-sensitive settings in a run folder's config, unless `overrides` repeat them.
 
     The folder may be someone else's, and these settings run code or send data with this user's rights and secrets.
@@ -125,7 +125,7 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
 
     # These mistakes are refused before the choices, which take time.
     _check_overrides(command, loaded, overrides)
-    lost = command == "run" and _lost_baseline(settings.as_written(config, overrides))
+    lost = command == "run" and _skipped_baseline_notice(settings.as_written(config, overrides))
     if lost and names(overrides, "run.baselines"):
         raise ConfigError(lost)
     if Scope.TRAIN in scope:
@@ -187,7 +187,7 @@ def print_choices(config: Config, scope: Scope, machine: Machine | None = None) 
         print(printable(line), flush=True)
 
 
-def _lost_baseline(config: Config) -> str | None:
+def _skipped_baseline_notice(config: Config) -> str | None:
     """Returns a notice if a baseline is skipped because the run trains a variant of the same method, otherwise None."""
     method, named = config.distill.method.value, replace(config, distill=settings.as_named(config.distill))
     own, usual = (replace(each.distill, target=each.target) for each in (config, named))

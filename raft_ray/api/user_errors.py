@@ -8,7 +8,7 @@ from errno import EACCES, EDQUOT, EFBIG, EIO, ENAMETOOLONG, ENOSPC, EPERM, EROFS
 
 from raft_ray.errors import RaftError
 
-_OF_THE_MACHINE = {EACCES, EDQUOT, EFBIG, EIO, ENAMETOOLONG, ENOSPC, EPERM, EROFS, ESTALE}
+_FILE_SYSTEM_ERRNOS = {EACCES, EDQUOT, EFBIG, EIO, ENAMETOOLONG, ENOSPC, EPERM, EROFS, ESTALE}
 """File system errors that are not bugs: disk full, read-only, no permission, name too long, NFS unavailable."""
 
 
@@ -19,7 +19,7 @@ def user_error(error: BaseException) -> RaftError | None:
         from actors.runtime.remote import understood
 
         return understood(error)
-    if isinstance(error, OSError) and error.errno in _OF_THE_MACHINE:
+    if isinstance(error, OSError) and error.errno in _FILE_SYSTEM_ERRNOS:
         return RaftError(f"{error.filename or 'a file'}: {error.strerror}; fix that, then run this again")
     return error if isinstance(error, RaftError) else None
 

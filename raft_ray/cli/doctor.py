@@ -182,7 +182,7 @@ def examine(model: str | None = None) -> list[Finding]:
     return findings if model is None else [*findings, *_model(model)]
 
 
-def _unless(good: bool, what: str, found: str, fix: str) -> Finding:
+def _warn_unless(good: bool, what: str, found: str, fix: str) -> Finding:
     """Returns an `ok` finding if `good`, otherwise a warning with `fix`."""
     return Finding("ok", what, found) if good else Finding("warn", what, found, fix)
 
@@ -240,25 +240,27 @@ def _packages() -> Iterator[Finding]:
         found = f"{name} {_version(name)}" if there else f"no {name}"
         if not there and any(wheel.requirement == need for wheel in WHEELS.values()):
             found += " (fetched at first use, if the machine is online)"
-        yield _unless(there, what, found, f"pip install --no-deps {need}")
+        yield _warn_unless(there, what, found, f"pip install --no-deps {need}")
 
 
 def _machine() -> Iterator[Finding]:
     """Checks the Python version, compiler, cores, memory, disk and GPUs."""
     python = ".".join(map(str, sys.version_info[:3]))
-    yield _unless(sys.version_info[:2] == (3, 11), "Python", python, "the locked versions are tested with Python 3.11")
+    yield _warn_unless(
+        sys.version_info[:2] == (3, 11), "Python", python, "the locked versions are tested with Python 3.11"
+    )
     compiler = next((name for name in ("c++", "g++", "clang++") if shutil.which(name)), "none")
     fix = "install g++: DeepSpeed and torch compile some operations"
-    yield _unless(compiler != "none", "C++ compiler", compiler, fix)
-    yield _unless(cores() >= 2, "cores", str(cores()), "the demo wants 2")
+    yield _warn_unless(compiler != "none", "C++ compiler", compiler, fix)
+    yield _warn_unless(cores() >= 2, "cores", str(cores()), "the demo wants 2")
     free = memory()[1] / GIB
     fix = f"the demo takes 12 to {DEMO_GIB} GiB (the latter in float32); close other programs"
-    yield _unless(free >= DEMO_GIB, "free memory", f"{free:.1f} GiB", fix)
+    yield _warn_unless(free >= DEMO_GIB, "free memory", f"{free:.1f} GiB", fix)
     free = shutil.disk_usage(Path.cwd()).free / GIB
-    yield _unless(free >= 5, "free disk here", f"{free:.1f} GiB", "checkpoints of the demo take about 5 GiB")
+    yield _warn_unless(free >= 5, "free disk here", f"{free:.1f} GiB", "checkpoints of the demo take about 5 GiB")
     gpus = ", ".join(f"{size / GIB:.0f} GiB" for size in this_machine().gpus)
     fix = "unused: this is the CPU environment; see raft-ray[gpu]"
-    yield _unless(not gpus or _version("vllm") is not None, "GPUs", gpus or "none (runs use the CPU)", fix)
+    yield _warn_unless(not gpus or _version("vllm") is not None, "GPUs", gpus or "none (runs use the CPU)", fix)
 
 
 def _gpu_tools() -> Iterator[Finding]:
@@ -267,11 +269,11 @@ def _gpu_tools() -> Iterator[Finding]:
         return
     headers = Path(sysconfig.get_path("include"), "Python.h").is_file()
     fix = "install python3-dev on machines with GPUs: Triton starts no kernel without them"
-    yield _unless(headers, "Python headers", "there" if headers else "none", fix)
+    yield _warn_unless(headers, "Python headers", "there" if headers else "none", fix)
     toolkit = os.environ.get("CUDA_HOME") or os.environ.get("CUDA_PATH") or "/usr/local/cuda"
     nvcc = shutil.which(f"{toolkit}/bin/nvcc") or shutil.which("nvcc")
     fix = "install the CUDA toolkit for GPUs such as the B200, on which vLLM compiles its attention"
-    yield _unless(nvcc is not None, "nvcc", nvcc or "none", fix)
+    yield _warn_unless(nvcc is not None, "nvcc", nvcc or "none", fix)
 
 
 def _ray_token() -> Finding:

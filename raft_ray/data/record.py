@@ -73,7 +73,7 @@ def row_fields(
     said = None if refined else said  # An exported chat ends with the fused answer; the gold answer stands beside it.
     chat = field_for(record, columns, "messages")
     if chat or said:
-        _check_beside(record, columns, chat or "messages", messages, said)
+        _check_chat_matches_fields(record, columns, chat or "messages", messages, said)
     if chat and columns.answer and not is_nothing(record.get(columns.answer)):
         said = said if _messages(record[columns.answer]) else None
     question, (own, choices) = messages[-1]["content"], _offered(record, columns)
@@ -86,7 +86,7 @@ def row_fields(
         # A file made elsewhere may hold the fused answers alone.
         field = field_for(record, columns, "answer") or field_for(record, columns, "fused")
         field = field or columns.answer or _blank(record, "answer")
-        _check_gap(record, columns, field)
+        _check_fallback_field(record, columns, field)
         if field == others and type(record.get("label")) is int:
             raise Unusable("`answers` beside a `label` may be choices; name both with data.columns.choices and .answer")
         if (value := _chosen(_unambiguous(record, field, own, choices), labels, choices, question)) is not None:
@@ -223,7 +223,7 @@ def _chat(
     return chat, said
 
 
-def _check_beside(
+def _check_chat_matches_fields(
     record: dict[str, Any], columns: ColumnsConfig, chat: str, before: Messages, said: str | None
 ) -> None:
     """Raises `Unusable` if a chat contradicts the record's separate answer or prompt field."""
@@ -407,7 +407,7 @@ def _blank(record: dict[str, Any], key: str) -> str:
     return next((name for name in _USUAL[key] if name in record and record[name] is None), key)
 
 
-def _check_gap(record: dict[str, Any], columns: ColumnsConfig, answer: str) -> None:
+def _check_fallback_field(record: dict[str, Any], columns: ColumnsConfig, answer: str) -> None:
     """Raises `Unusable` if a fallback field would be used only because the preferred field's cell is empty.
 
     Next to `answer`, `response` is often some model's output, and next to `instruction`, `input` is not a question. If

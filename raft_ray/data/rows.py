@@ -34,13 +34,17 @@ CountTokens = Callable[[Messages, str], tuple[int, int]]
 
 _SHOWN = 5
 """The maximum number of distinct reasons in an error message about bad rows."""
-_REASON = 500
+_MAX_REASON_LENGTH = 500
 """The maximum length of a bad row's reason in characters. It may quote field names of any length."""
-LONG = 20
+MAX_VERBATIM_WORDS = 20
 """Answers with more words than this rarely appear verbatim in a response."""
-LOOKED_AT = 64
+LONG = MAX_VERBATIM_WORDS
+"""An alias of `MAX_VERBATIM_WORDS`, kept for compatibility."""
+UNREAD_SAMPLE_ROWS = 64
 """The number of leading rows of each file that are checked for unread fields."""
-_CHARACTERS = 64
+LOOKED_AT = UNREAD_SAMPLE_ROWS
+"""An alias of `UNREAD_SAMPLE_ROWS`, kept for compatibility."""
+_CHARS_PER_TOKEN = 64
 """The length check first tokenizes only this many characters per allowed token, to reject huge texts quickly."""
 
 
@@ -89,7 +93,7 @@ class BadRow(SourceOffset):
 
     @classmethod
     def of(cls, place: SourceOffset, error: Exception) -> BadRow:
-        return cls(**vars(place), reason=one_line(str(error))[:_REASON])
+        return cls(**vars(place), reason=one_line(str(error))[:_MAX_REASON_LENGTH])
 
 
 Check = Callable[[Row], None]
@@ -97,8 +101,8 @@ Check = Callable[[Row], None]
 
 
 def too_long_to_match(rows: Iterable[Row]) -> int:
-    """Counts the rows whose correct answers all have more than `LONG` words."""
-    return sum(min(map(count_words, row.answers)) > LONG for row in rows)
+    """Counts the rows whose correct answers all have more than `MAX_VERBATIM_WORDS` words."""
+    return sum(min(map(count_words, row.answers)) > MAX_VERBATIM_WORDS for row in rows)
 
 
 def iterate(
@@ -142,7 +146,7 @@ def iterate(
             continue
         if columns is config.columns and examples[-1]["fused"] is None:  # Domains and refined rows have fixed names.
             absent = {name: key for name, key in absent.items() if name not in record}
-            if place.line <= LOOKED_AT:
+            if place.line <= UNREAD_SAMPLE_ROWS:
                 unread.update(name for name in unread_fields(record, examples[-1]) if name != columns.reasoning)
         else:
             absent = {}
@@ -210,8 +214,8 @@ def check_rows(rows: Sized, bad: list[BadRow], config: DataConfig, source: Sourc
                 fix += "; if the rows have both, name them with data.columns.prompt=NAME data.columns.answer=NAME"
         elif all("chat template" in row.reason or "not trained on" in row.reason for row in bad):
             # The fields were found, and each reason has its own fix.
-            raise DataError(f"{where}: none of its rows can be used ({_some(bad)})")
-        raise DataError(f"{where}: none of its rows can be used ({_some(bad)}); {fix}")
+            raise DataError(f"{where}: none of its rows can be used ({_summarise_reasons(bad)})")
+        raise DataError(f"{where}: none of its rows can be used ({_summarise_reasons(bad)}); {fix}")
     miscounted = any(MISCOUNTED in row.reason for row in bad)
     if bad and (config.on_bad_row is OnBadRow.error or miscounted):
         fix = (
@@ -219,7 +223,9 @@ def check_rows(rows: Sized, bad: list[BadRow], config: DataConfig, source: Sourc
             if miscounted
             else "repair them, or leave them out with data.on_bad_row=skip"
         )
-        raise DataError(f"{where}: {len(bad)} of {len(bad) + len(rows)} rows cannot be used ({_some(bad)}); {fix}")
+        raise DataError(
+            f"{where}: {len(bad)} of {len(bad) + len(rows)} rows cannot be used ({_summarise_reasons(bad)}); {fix}"
+        )
 
 
 def with_source(bad: Iterable[BadRow], source: Source) -> list[BadRow]:
@@ -235,7 +241,7 @@ def write_bad_rows(bad: Iterable[BadRow], path: str | Path) -> None:
     write_lines(path, lines)
 
 
-def _some(bad: list[BadRow]) -> str:
+def _summarise_reasons(bad: list[BadRow]) -> str:
     """The first few reasons, each with its first row and the number of others that have it."""
     first = {row.reason: row for row in reversed(bad)}
     counts = Counter(row.reason for row in bad)
@@ -255,7 +261,7 @@ def length_check(config: DataConfig, count_tokens: CountTokens) -> Check:
     Args:
         count_tokens: maps `(messages, answer)` to the token counts of the prompt (with chat template) and the answer.
     """
-    most_prompt, most_answer = _CHARACTERS * config.max_prompt, _CHARACTERS * config.max_answer
+    most_prompt, most_answer = _CHARS_PER_TOKEN * config.max_prompt, _CHARS_PER_TOKEN * config.max_answer
 
     def check(row: Row) -> None:
         names: dict[str | None, str] = dict.fromkeys(row.choices or [], "one of the choices")

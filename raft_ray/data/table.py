@@ -31,8 +31,10 @@ from raft_ray.files import writing
 from raft_ray.hashing import text_hash
 from raft_ray.sequences import common_prefix_length
 
-MOST = 1024
+MAX_SLICES = 1024
 """The maximum number of slices that a table is split into."""
+MOST = MAX_SLICES
+"""An alias of `MAX_SLICES`, kept for compatibility."""
 _BATCH = 64
 """Rows that are read from disk together."""
 _DIGESTS = 2**256
@@ -128,7 +130,7 @@ class RowTable:
         for first in range(0, self._count, _BATCH):
             yield from _chats(self._file.get_batch(first // _BATCH), 0, _BATCH)
 
-    def slices(self, batch: int, most: int = MOST) -> list[Slice]:
+    def slices(self, batch: int, most: int = MAX_SLICES) -> list[Slice]:
         """Splits the table into slices of `batch` rows, doubling that size until there are at most `most` slices."""
         size = batch
         while self._count > size * most:
@@ -136,7 +138,7 @@ class RowTable:
         parts = [(first, min(size, self._count - first)) for first in range(0, self._count, size)]
         return [Slice(first, count, sum(map(digest, self.rows(first, count))) % _DIGESTS) for first, count in parts]
 
-    def _taking(self, found: Iterable[Row | BadRow]) -> Iterator[Row]:
+    def _count_good_rows(self, found: Iterable[Row | BadRow]) -> Iterator[Row]:
         """Yields the good rows of `found` and updates the table's counts. Bad rows are appended to `self.bad`."""
         before: Messages = []
         for row in found:
@@ -160,7 +162,7 @@ class RowTable:
 
     def write(self, found: Iterable[Row | BadRow]) -> None:
         """Writes the good rows to the table's file, and collects the bad ones in `self.bad`."""
-        taken = self._taking(found)
+        taken = self._count_good_rows(found)
         with writing(tempfile.gettempdir()), pa.ipc.new_file(self._path, _SCHEMA) as file:
             while batch := list(islice(taken, _BATCH)):
                 file.write(pa.RecordBatch.from_pylist(list(_stored(batch)), schema=_SCHEMA))

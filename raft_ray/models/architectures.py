@@ -29,10 +29,12 @@ config.
 """
 TRANSPOSED_EXPERTS = ("qwen3_vl_moe_text",)
 """Values of a text config's `model_type` whose experts transformers transposes when it loads, and not when it saves."""
-TAKEN_WHOLE = ("llama4",)
+LOADED_AS_MULTIMODAL = ("llama4",)
 """Values of `model_type` that are loaded as multimodal models, since their causal LM class does not skip the vision
 tower in a checkpoint.
 """
+TAKEN_WHOLE = LOADED_AS_MULTIMODAL
+"""An alias of `LOADED_AS_MULTIMODAL`, kept for compatibility."""
 LAYER = r"(?:^|\.)(?:layers|h|blocks|block)\.(\d+)\."
 """Finds a layer's number in a tensor's name."""
 BESIDE_TEXT = r"(?:^|\.)(?:(?:vision|audio)_(?:tower|model)|visual|multi_modal_projector|embed_(?:vision|audio)|mtp)\."
@@ -45,7 +47,7 @@ EXPRESSED_BY_MASK = ("sliding_window", "position_ids", "cache_position")
 """Attention keyword arguments that PyTorch's attention can ignore, since the mask and positions already encode them."""
 OUTPUT_SWITCHES = ("use_cache", "output_attentions", "output_router_logits")
 """Keyword arguments that only request additional outputs."""
-_SAID_ONLY = ("dtype", "_version", "_token_id", "use_cache")
+_METADATA_SUFFIXES = ("dtype", "_version", "_token_id", "use_cache")
 """Suffixes of config keys that do not affect a model's output."""
 
 
@@ -57,7 +59,7 @@ def computes_alike(one: Any, other: Any) -> bool:
     if not (isinstance(one, dict) and isinstance(other, dict)):
         return bool(one == other)
     common = [key for key in one.keys() & other.keys() if not str(key).startswith("_")]
-    return all(computes_alike(one[key], other[key]) for key in common if not str(key).endswith(_SAID_ONLY))
+    return all(computes_alike(one[key], other[key]) for key in common if not str(key).endswith(_METADATA_SUFFIXES))
 
 
 def longest_sequence(text: Any) -> int | None:
@@ -95,7 +97,7 @@ def auto_class(config: Any) -> Any:
     known, seeing = (
         type(config) in auto._model_mapping for auto in (AutoModelForCausalLM, AutoModelForImageTextToText)
     )
-    whole = config.model_type in TAKEN_WHOLE or (seeing and not known)
+    whole = config.model_type in LOADED_AS_MULTIMODAL or (seeing and not known)
     return AutoModelForImageTextToText if whole else AutoModelForCausalLM
 
 

@@ -119,7 +119,7 @@ class Chat:
         self._hidden = re.compile("|".join(_shifted(text, _HIDDEN) for text in texts) or r"(?!)")
         self._opening = ("", "")
         self._read: set[tuple[str, ...]] = set()
-        ends = [id for id in (self._probed(where), tokenizer.eos_token_id) if id is not None]
+        ends = [id for id in (self._probe_template(where), tokenizer.eos_token_id) if id is not None]
         if not ends:
             raise ModelError(f"{where}: neither tokenizer nor chat template has an end-of-turn token")
         self.end_id: int = ends[0]
@@ -427,7 +427,7 @@ class Chat:
                 )
         self._read.add(roles)
 
-    def _probed(self, where: str) -> int | None:
+    def _probe_template(self, where: str) -> int | None:
         """Validates the template on a sample chat, and returns the id of its end-of-turn token, if it has one.
 
         Raises:

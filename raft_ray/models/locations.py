@@ -28,7 +28,7 @@ FILES = {".json", ".model", ".txt", ".jinja", ".py"}
 _MODEL_FILES = {*FILES, ".safetensors", ".bin", ".pt"}
 _WEIGHTS = {".safetensors"}
 _TOKENIZERS = ("tokenizer", "chat_template", "special", "added", "vocab", "merges", "spiece", "tekken", "additional")
-_OF_WEIGHTS = (".index.json", "trainer_state.json", "_results.json", "raft_ray.json")
+_WEIGHT_RECORD_SUFFIXES = (".index.json", "trainer_state.json", "_results.json", "raft_ray.json")
 """Suffixes of files that describe one specific set of weights: the shard index and training records."""
 _HASH = re.compile(r"[0-9a-f]{30}")
 _SAMPLE, _SAMPLES = 1 << 20, 32
@@ -139,7 +139,7 @@ def tokenizer_files(folder: str | Path) -> list[Path]:
 def other_files(folder: str | Path) -> list[Path]:
     """Returns a model folder's files other than weights and tokenizer: model and processor configs, and remote code."""
     ours = (path for path in Path(folder).iterdir() if path.suffix in FILES and not path.name.startswith(_TOKENIZERS))
-    return [path for path in ours if not path.name.endswith(_OF_WEIGHTS)]
+    return [path for path in ours if not path.name.endswith(_WEIGHT_RECORD_SUFFIXES)]
 
 
 def check_links(paths: Iterable[Path]) -> None:

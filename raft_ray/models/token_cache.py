@@ -16,8 +16,10 @@ from raft_ray.files import writing
 from raft_ray.hashing import text_hash
 from raft_ray.models.prompts import EncodedRow, PromptEncoder
 
-SHARE = 0.1
+MAX_DISK_FRACTION = 0.1
 """The largest fraction of free temporary disk space that the cache may use. Row tables and Ray need the rest."""
+SHARE = MAX_DISK_FRACTION
+"""An alias of `MAX_DISK_FRACTION`, kept for compatibility."""
 
 
 class TokenCache:
@@ -33,7 +35,7 @@ class TokenCache:
 
     def __init__(self) -> None:
         with writing(tempfile.gettempdir()), tempfile.NamedTemporaryFile() as file:
-            pages = max(1, int(SHARE * shutil.disk_usage(file.name).free / 4096))
+            pages = max(1, int(MAX_DISK_FRACTION * shutil.disk_usage(file.name).free / 4096))
             self._database = sqlite3.connect(file.name, isolation_level=None, check_same_thread=False)
             with suppress(sqlite3.DatabaseError):
                 self._database.executescript(

@@ -112,7 +112,7 @@ def in_checkpoints(config: Any, tensors: Iterable[tuple[str, Tensor]]) -> Iterat
     changes = [each for each in next(filter(None, known), []) if not isinstance(each, PrefixChange)]
     model: Any = SimpleNamespace(_weight_conversions=changes, config=config)
     for name, tensor in tensors:
-        if _is_turned(config, name):
+        if _is_transposed(config, name):
             tensor = tensor.mT.contiguous()
         yield from revert_weight_conversion(model, {name: tensor}).items() if changes else [(name, tensor)]
 
@@ -126,7 +126,7 @@ def as_stored(folder: str, config: Any, tensors: dict[str, Tensor]) -> dict[str,
     """
     from safetensors import safe_open
 
-    turned = [name for name in tensors if _is_turned(config, name)]
+    turned = [name for name in tensors if _is_transposed(config, name)]
     files = weight_files(folder) if turned else {}
     for name in turned:
         with safe_open(files[name], framework="pt") as weights:
@@ -135,7 +135,7 @@ def as_stored(folder: str, config: Any, tensors: dict[str, Tensor]) -> dict[str,
     return tensors
 
 
-def _is_turned(config: Any, name: str) -> bool:
+def _is_transposed(config: Any, name: str) -> bool:
     return config.model_type in TRANSPOSED_EXPERTS and ".experts." in name
 
 

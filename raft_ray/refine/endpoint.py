@@ -31,7 +31,7 @@ _log = logging.getLogger(__name__)
 _DISPENSABLE = ("response_format", "seed", "temperature", "max_tokens")
 _MOST_CHARACTERS = 300
 _HELLO = Request([{"role": "user", "content": "Say hello."}])
-_PATIENCE, _AWAY = 80, 600.0
+_OUTAGE_RETRIES, _OUTAGE_SECONDS = 80, 600.0
 """The maximum retries (with pauses of up to 8 s) and seconds to wait for a server that has answered before."""
 _OUTAGES = 3
 """The number of server outages that one call waits out. Limited, since one of its requests may be the cause."""
@@ -100,10 +100,10 @@ class Endpoint:
                     f"{self._key}: {self._address} answered none of {len(lost)} requests "
                     f"in {self._config.retries + 1} tries each; the first failed with: {found[lost[0]].failed}"
                 )
-                patient = client.with_options(max_retries=_PATIENCE if self._has_answered else 0)
+                patient = client.with_options(max_retries=_OUTAGE_RETRIES if self._has_answered else 0)
                 _log.warning(why)
                 try:
-                    async with asyncio.timeout(_AWAY + self._config.timeout):
+                    async with asyncio.timeout(_OUTAGE_SECONDS + self._config.timeout):
                         (hello,) = await self._each(patient, [_HELLO], sampling)
                 except TimeoutError:
                     raise RaftError(why) from None
@@ -143,9 +143,9 @@ class Endpoint:
                         self.received.append((request, completion))
                     return completion
                 except openai.APIError as error:
-                    if self._can_do_without(error, sent):
+                    if self._drop_rejected_parameter(error, sent):
                         continue
-                    if request is _HELLO or not _may_be_the_chat(error):
+                    if request is _HELLO or not _may_be_content_rejection(error):
                         return self._unanswered(error)
                     # Raises if the server rejects the harmless test request too.
                     await self._one(client, asyncio.Semaphore(), _HELLO, sampling)
@@ -169,7 +169,7 @@ class Endpoint:
             kept["max_completion_tokens"] = limit  # its newer name
         return {"model": self._config.model, "messages": request.chat, **kept}
 
-    def _can_do_without(self, error: openai.APIError, sent: dict[str, Any]) -> bool:
+    def _drop_rejected_parameter(self, error: openai.APIError, sent: dict[str, Any]) -> bool:
         """Returns whether `error` rejects an optional parameter. If so, later requests omit that parameter."""
         if not isinstance(error, openai.BadRequestError | openai.UnprocessableEntityError) or _is_too_long(error):
             return False
@@ -273,7 +273,7 @@ def _completion(response: httpx2.Response) -> Completion:
     )
 
 
-def _may_be_the_chat(error: openai.APIError) -> bool:
+def _may_be_content_rejection(error: openai.APIError) -> bool:
     """Returns whether an unrecognised rejection may be due to this chat's content. Moderation codes vary by
     provider.
     """

@@ -37,7 +37,7 @@ _PREAMBLE = re.compile(
 _FENCE_OR_TAG = re.compile(r"```|</\w+>")
 _LEAK_AT_START = 3
 _LEAK_ANYWHERE = 4
-_CIRCLES = 3
+_MIN_PAIR_REPEATS = 3
 _PASSAGE = 4
 _QUESTION_MARK = re.compile("[?？؟]")
 _STUTTER = re.compile(r"([^\W\d_]{1,4}?)\1{11,}")
@@ -112,7 +112,7 @@ def repetition(case: Case, config: RefineConfig) -> bool:
     said, gold = canonical(case.candidate).split(), canonical(case.gold).split()
     size = 2 if 2 * sum(LETTER.match(word) is not None for word in said) > len(said) else 1
     pairs = Counter(_runs(said, 2 * size)) - Counter(_runs(gold, 2 * size))
-    if any(count >= _CIRCLES and 2 * size * count * 3 >= len(said) for count in pairs.values()):
+    if any(count >= _MIN_PAIR_REPEATS and 2 * size * count * 3 >= len(said) for count in pairs.values()):
         return True
     if _repeated(said, _PASSAGE * size) > config.guards.repetition + _repeated(gold, _PASSAGE * size):
         return True

@@ -178,7 +178,7 @@ def test_a_server_that_has_answered_before_may_be_away(monkeypatch: pytest.Monke
         with faulty_server(echo, *[fails(503)] * away, echo) as server:
             assert [one.text for one in call(endpoint(server, retries=0, concurrency=1), *"abc")] == [*"ABC"]
         assert len(server.requests) == away + 4  # One of them asks whether it is back.
-    monkeypatch.setattr("raft_ray.refine.endpoint._PATIENCE", 1)
+    monkeypatch.setattr("raft_ray.refine.endpoint._OUTAGE_RETRIES", 1)
     with faulty_server(echo, fails(503)) as server, pytest.raises(RaftError, match="none of 2 requests in 3 tries"):
         call(endpoint(server, concurrency=1), *"abc")
 
@@ -186,7 +186,7 @@ def test_a_server_that_has_answered_before_may_be_away(monkeypatch: pytest.Monke
 def test_a_server_that_has_fallen_silent_is_waited_for_no_longer_than_one_that_is_away(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("raft_ray.refine.endpoint._AWAY", 0)
+    monkeypatch.setattr("raft_ray.refine.endpoint._OUTAGE_SECONDS", 0)
     with faulty_server(echo, fails(503), Reply(slow=True)) as server, pytest.raises(RaftError, match="none of 1 req"):
         call(endpoint(server, retries=0, concurrency=1, timeout=2), *"ab")
     assert len(server.requests) <= 4
@@ -241,7 +241,7 @@ def test_what_trying_again_cannot_mend_fails_at_once_without_the_key(
 def test_answers_before_a_call_fails_are_paid_for_once_and_counted(
     fault: Reply, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raft_ray.refine.endpoint._PATIENCE", 0)
+    monkeypatch.setattr("raft_ray.refine.endpoint._OUTAGE_RETRIES", 0)
     store, paid, credit = CompletionStore(tmp_path / "cache.sqlite"), list[str](), 3
 
     def charges(number: int, asked: dict[str, Any]) -> Reply:
