@@ -235,7 +235,7 @@ class _Work:
             return
         for start in range(0, len(missing), TOGETHER):
             some = {name: self.folders[name] for name in (BASE, *missing[start : start + TOGETHER])}
-            self.failed |= measure(some, self.known, self.config, self.prepared.test, self.bars)
+            self.failed |= measure(some, self.known, self.config, self.prepared.test, self.bars, self.prepared.train)
             self._write()
 
     def _write(self) -> None:

@@ -265,6 +265,17 @@ def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: st
         measure_gap(config, out, bars.track("Stage 1: compatibility gap"))
 
 
+def _rows_for_facts(config: Config) -> data.RowTable | None:
+    """Returns the training rows for an evaluation that runs alone, or None if they are not named or not there."""
+    if config.eval.facts_rows == 0 or not config.data.sources or settings.MISSING in config.data.sources:
+        return None
+    try:
+        return data.read_table(config.data.train, replace(config.data, on_bad_row=OnBadRow.skip), split="train")
+    except RaftError as error:
+        tell([f"near facts are not measured, since the training rows cannot be read: {error}"])
+        return None
+
+
 def _evaluated(
     config: Config, prepared: Prepared, folders: dict[str, str], failed: dict[str, str], bars: Bars, run_dir: Path
 ) -> dict[str, Any]:
@@ -275,7 +286,7 @@ def _evaluated(
         remove_answers(run_dir, folders)
         return read_evaluation(run_dir / "eval.json")
     start = time.perf_counter()
-    failed |= measure(folders, known, config, prepared.test, bars)
+    failed |= measure(folders, known, config, prepared.test, bars, prepared.train or _rows_for_facts(config))
     methods = {name: known.get(name) or described(folder) for name, folder in folders.items()}
     for name, why in failed.items():
         methods.setdefault(name, {})["failed"] = why

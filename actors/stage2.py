@@ -12,6 +12,7 @@ import ray
 from ray.train import TrainingFailedError
 
 from actors.distill.checkpoint import check_resumable
+from actors.distill.damping_task import training_bases
 from actors.distill.evaluations import check_continues
 from actors.distill.learner_task import LearnerTask
 from actors.distill.probes import probed_versions
@@ -82,6 +83,8 @@ def train_method(
     if not (run_dir / "config.yaml").exists():  # An existing one stays until the checkpoint has accepted the new one.
         settings.save(config, run_dir / "config.yaml")
     made.write_records(run_dir)
+    if config.distill.damping.rank:
+        training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, run_dir, bars))
     rows_ref = ray.put(made.encoded)
     del made
     questions = None
@@ -110,6 +113,7 @@ class _Training:
     goal: Trained
     bars: Bars
     phase: str
+    bases: ray.ObjectRef | None = None
 
     @property
     def model(self) -> Path:
@@ -183,6 +187,7 @@ class _Training:
             trained=self.goal,
             checkpoint_bytes=checkpoint_bytes(config, self.original, self.counts),
             may_fall_back=config.sync != self.config.sync.fallback,
+            bases=self.bases,
         )
 
     def _supervise(self, task: LearnerTask, watch: Watch) -> str | None:

@@ -1,29 +1,28 @@
-"""Encodes the rows of one training: the table, its rewordings, and the rehearsal's prompts."""
+"""Encodes the rows of one training: the table, and the texts that a model writes for it."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from pathlib import Path
 
 from actors.distill.reference_trial import try_references, with_turns
-from actors.refine.rehearsal_prompts import original_model, rehearsal_prompts
-from actors.refine.reworded_rows import training_rewordings
+from actors.refine.written_texts import provide_texts, writer_key, writing_models
 from actors.runtime.progress import Bars
 from actors.runtime.terminal import console, tell
 from raft_ray import data
 from raft_ray.checks.preflight import MANY, Prepared, check_targets
 from raft_ray.config import Config, ShowReference
-from raft_ray.distill.encoding import encode, encode_rewordings
+from raft_ray.distill.encoding import encode
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.reference import FILE as REFERENCE_FILE
 from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
-from raft_ray.distill.rehearsal import encode_prompts, read_answers
+from raft_ray.distill.row_kinds import row_kinds
 from raft_ray.models import load_chat
-from raft_ray.models.prompts import EncodedRow, EncodedRows
+from raft_ray.models.prompts import EncodedRows
 from raft_ray.printable import plain
-from raft_ray.refine.generation import Generate
 from raft_ray.runs.records import has_begun
+from raft_ray.synthesis.catalogue import TEXT_KINDS
+from raft_ray.synthesis.interface import Synthesis, TextKind
 
 
 @dataclass
@@ -69,14 +68,21 @@ def encode_training_rows(
     encoded, unfit = encode(
         encoding, prepared.folder, bars.over(f"{phase}, rows", rows, len(rows), MANY), prepared.tokens
     )
-    with original_model(config, root) as original:
-        if rehearsal := config.distill.rehearsal.rows:
-            rehearsed = _rehearsal(config, prepared, bars, root, run_dir, len(rows), original)
-            encoded.extend(rehearsed.values())
-            order = order.with_rehearsal(len(rehearsed), rehearsal, config.distill.rehearsal.every)
-        if config.distill.rewordings:
-            for row in _reworded(encoding, prepared, rows, bars, run_dir, original):
-                encoded.add_wording(row)
+    chat = load_chat(prepared.folder, config.model)
+    with writing_models(config, root) as model:
+        synthesis = Synthesis(
+            encoding,
+            chat,
+            prepared.context,
+            rows,
+            model,
+            lambda name: bars.track(f"Stage 2: {name}"),
+            writer_key(config, chat),
+        )
+        for kind in (kind for kind in TEXT_KINDS if kind.is_wanted(config)):
+            if summary := provide_texts(kind, synthesis, root, run_dir):
+                console.print(f"{kind.name.capitalize()}: {plain(summary)}", highlight=False)
+            order = add_written_rows(kind, synthesis, run_dir, encoded, order)
     return TrainingRows(encoded, order, reference, unfit)
 
 
@@ -104,31 +110,17 @@ def _reference_trial(
     return trial
 
 
-def _reworded(
-    config: Config, prepared: Prepared, rows: data.RowTable, bars: Bars, run_dir: Path, original: Callable[[], Generate]
-) -> Iterator[EncodedRow]:
-    """Returns the training rows in the other wordings of their questions."""
-    chat = load_chat(prepared.folder, config.model)
-    found = training_rewordings(config, chat, rows, run_dir, original, bars.track("Stage 2: rewordings"))
-    count = sum(map(len, found.values()))
-    console.print(f"Rewordings: {count:,} passed, for {len(found):,} of {len(rows):,} questions", highlight=False)
-    return encode_rewordings(config, prepared.folder, rows, found)
-
-
-def _rehearsal(
-    config: Config,
-    prepared: Prepared,
-    bars: Bars,
-    root: Path,
-    run_dir: Path,
-    first: int,
-    original: Callable[[], Generate],
-) -> dict[int, EncodedRow]:
-    """The rehearsal rows of a training, numbered from `first` on."""
-    chat, tokens = load_chat(prepared.folder, config.model), config.distill.rehearsal.max_new_tokens
-    prompts, told = rehearsal_prompts(config, chat, prepared.context, root, run_dir, bars.track, original)
-    if told:
-        console.print(f"Rehearsal: {plain(told)}", highlight=False)
-    answers, scored = read_answers(run_dir) if config.keeps_answers else None, not config.uses_replay
-    room = {"context": prepared.context, "max_new_tokens": tokens}
-    return encode_prompts(prompts, chat, **room, first=first, answers=answers, scored=scored)
+def add_written_rows(
+    kind: TextKind, synthesis: Synthesis, folder: Path, encoded: EncodedRows, order: RowOrder
+) -> RowOrder:
+    """Adds the rows of a kind's stored texts to `encoded`, and returns the order that includes them."""
+    first = len(encoded)
+    rows = kind.encode(synthesis, folder, first)
+    for name, row_kind in row_kinds(synthesis.config).items():
+        if row_kind.source == kind.name:
+            encoded.extend(replace(row, kind=name) for row in rows)
+            count = len(encoded) - first
+            return order.with_rehearsal(count, min(count, row_kind.rows), row_kind.every, name)
+    for row in rows:
+        encoded.add_wording(row)
+    return order

@@ -1,4 +1,4 @@
-# RAFT with rehearsal, fitted to your data, model and machine (docs/auto.md):
+# RAFT with rehearsal and damped updates, fitted to your data, model and machine (docs/auto.md):
 #   raft-ray run auto data.train=train.csv data.test=test.csv
 # The run's first lines say what was chosen and why. Any key that you set wins.
 run:
@@ -7,6 +7,14 @@ run:
     # From the answers' kind and the lengths of the rows.
     - distill.target
     - distill.rewordings
+    - distill.openings
+    - distill.damping.rank
+    - distill.neighbours.rows
+    - distill.neighbours.count
+    - distill.neighbours.weight
+    - distill.rehearsal.rows
+    - distill.rehearsal.kind
+    - learner.beta2
     - rollout.max_new_tokens
     - refine.max_new_tokens
     - distill.rehearsal.max_new_tokens
@@ -35,6 +43,8 @@ run:
     - learner.gradient_checkpointing
     - learner.lora.rank
     - learner.lora.base
+    - learner.lora.target_modules
+    - sync.max_staleness
     - sync.backend
     - sync.adapter
     - refine.batch
@@ -63,5 +73,4 @@ distill:
   # The paper's balance gives the KL as much weight as the cross-entropy, which slows the learning of new facts.
   max_lambda: 0.25
   rehearsal:
-    rows: 4
     front_load: 0.5

@@ -41,6 +41,7 @@ distill:
   top_k: 64
 
 eval:
+  facts_rows: 4
   entailment_model: null
   domain_rows: 8
   domain_max_new_tokens: 8

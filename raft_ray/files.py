@@ -32,11 +32,11 @@ def replacing(path: Path, prefix: str = "") -> Iterator[Path]:
     new.replace(path)
 
 
-def write_whole(path: Path, text: str, *, errors: str = "strict") -> None:
-    """Write a text file anew, in UTF-8, as `replacing` does. `errors` is for lone surrogates, which JSON carries and
+def write_whole(path: Path, text: str | bytes, *, errors: str = "strict") -> None:
+    """Write bytes, or a text in UTF-8, as `replacing` does. `errors` is for lone surrogates, which JSON carries and
     UTF-8 cannot; as for `str.encode`. Raises `RaftError` where the file system does not take it."""
     with writing(path), replacing(path) as new:
-        new.write_text(text, encoding="utf-8", errors=errors)
+        new.write_bytes(text.encode("utf-8", errors) if isinstance(text, str) else text)
 
 
 def not_linked(path: Path) -> Path:

@@ -24,6 +24,7 @@ from raft_ray.errors import ConfigError
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.files import writing
 from raft_ray.models.adapters import adapter_files
+from raft_ray.models.damped_adapter import as_plain_adapter, read_bases, set_bases
 from raft_ray.models.locations import check_links, copy_own_tokenizer, whole_path
 from raft_ray.planning.memory import student
 from raft_ray.report.model_card import write_card
@@ -101,7 +102,10 @@ def _from_checkpoint(
         trained = [name for name, parameter in model.named_parameters() if parameter.requires_grad]
         dtype = next(model.parameters()).dtype
         base = whole_path(models.resolve(models.split(source)[0], config.model))
-        return adapter_files(model, {name: tensors[_STUDENT + name].to(dtype) for name in trained}, base), state
+        if config.distill.damping.rank:
+            set_bases(model, read_bases(run))
+        plain = dict(as_plain_adapter(model, name, tensors[_STUDENT + name].to(dtype)) for name in trained)
+        return adapter_files(model, plain, base), state
 
 
 def _trained(folder: Path, zero_stage: int) -> Mapping[str, Tensor]:

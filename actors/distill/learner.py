@@ -48,6 +48,7 @@ from raft_ray.config import Graphs, Keep
 from raft_ray.distill.balancers import BudgetBalancer, EmaBalancer, make_balancer
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.order import Phase, balanced_shards
+from raft_ray.distill.row_kinds import row_kinds
 from raft_ray.distill.step import StepLosses, learning_rate, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_rehearsal, make_micro_batches
 from raft_ray.distill.trajectory import SampleInfo
@@ -55,7 +56,7 @@ from raft_ray.errors import RaftError, first_line
 from raft_ray.machine import this_machine
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.prefix_tree import tree_depth
-from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
+from raft_ray.models.prompts import DOMAIN, REHEARSED, EncodedRow, EncodedRows, row_in_epoch
 from raft_ray.planning.graph_room import GraphRoom, plan_graph_room
 
 T = TypeVar("T")
@@ -108,7 +109,9 @@ class Rank:
         self.rank, self.ranks = rank, ranks
         self.name = f"learner-{rank}"
         self.table: EncodedRows = ray.get(TableRefs(*task.table).rows, timeout=config.learner.timeout)
-        self.rehearses = task.order.rehearsal is not None
+        self.kinds = row_kinds(config)
+        self.weights = {part.kind: self.kinds[part.kind].weight for part in task.order.parts[1:]}
+        """The weight of each kind of rows that the training has beside the domain's."""
         self.balancer = make_balancer(config.distill)
         use_threads(config.learner.threads)
         if (config.places_learners_first or config.takes_turns or config.shares_gpus) and rank == 0:
@@ -120,7 +123,8 @@ class Rank:
         self.turns = LearnerTurns(config, rank, lambda phase: self._call(task.pipeline.pass_turn.remote(phase)))
         checked = rank == 0 and not self._call(task.pipeline.has_begun.remote())
         with starting_threads(config.learner.threads) if config.uses_rollouts else nullcontext():
-            self.engine = make_engine(config, task.folder, universal=self.checkpoints.universal, checked=checked)
+            bases = ray.get(task.bases, timeout=config.learner.timeout) if task.bases else None
+            self.engine = make_engine(config, task.folder, self.checkpoints.universal, checked, bases)
         self.student: Student = self.engine.module
         self.device = self.engine.device
         self.share_prompt = config.uses_distillation and self._may_share()
@@ -169,8 +173,8 @@ class Rank:
             rows = self._unsampled(step)
             for info, sample in batch:
                 rows.append((row_in_epoch(self.table, info.sample_id.row, info.sample_id.epoch), sample))
-            batches = self._micro_batches(rows, rehearsal=False)
-            rehearsal = self._micro_batches(rows, rehearsal=True) if self.rehearses else []
+            batches = self._micro_batches(rows, DOMAIN)
+            rehearsal = [each for kind in self.weights for each in self._micro_batches(rows, kind)]
             if rehearsal:
                 joined = join_rehearsal(batches, rehearsal, learner.max_tokens_per_microbatch)
                 if not self.most(int(joined is None)) and joined is not None:  # All ranks join them, or none does.
@@ -184,7 +188,7 @@ class Rank:
                 [each.to(self.device) for each in batches],
                 balancer=self.balancer,
                 rehearsal=[each.to(self.device) for each in rehearsal],
-                rehearsal_weight=self.config.distill.rehearsal.weight * self.config.distill.rehearsal.every,
+                weights=self.weights,
                 ranks=self.ranks,
                 keep_graph=self._keeps_graphs(batches),
                 reduce=partial(self._reduced, step),
@@ -275,31 +279,30 @@ class Rank:
 
     def _unsampled(self, step: int) -> list[tuple[EncodedRow, Any]]:
         """This rank's rows of a step that nobody samples, balanced by tokens over ranks, each without a sample."""
-        if self.config.uses_distillation:
-            return []
-        order, rehearses = self.task.order, self.config.uses_rollouts
+        order = self.task.order
         rows = [
             row_in_epoch(self.table, each.row, each.epoch)
             for each in order.batch_of(step)
-            if order.owns(each) or not rehearses
+            if not self.kinds[order.kind_of(each)].scored
         ]
         shards = balanced_shards([len(row.prompt) + len(row.answer) for row in rows], self.ranks)
         return [(rows[i], None) for i in shards[self.rank]]
 
-    def _micro_batches(self, rows: list[tuple[EncodedRow, Any]], *, rehearsal: bool) -> list[MicroBatch]:
-        """Those of the rehearsal rows, or of the others; as many on every rank, so that collectives match."""
-        scored = self.config.uses_rollouts if rehearsal else self.config.uses_distillation
-        mine = [(row, sample) for row, sample in rows if row.rehearses == rehearsal]
+    def _micro_batches(self, rows: list[tuple[EncodedRow, Any]], kind: str) -> list[MicroBatch]:
+        """Returns the micro-batches of one kind of rows. Every rank gets as many, so that collectives match."""
+        scored = self.kinds[kind].scored
+        mine = [(row, sample) for row, sample in rows if row.kind == kind]
         batches = make_micro_batches(
             [row for row, _ in mine],
             [sample for _, sample in mine] if scored else None,
             total=int(self._sum([float(len(mine))])[0]),
             tokens=self.config.learner.max_tokens_per_microbatch,
             share_prompt=self.share_prompt,
-            front_load=self.config.distill.rehearsal.front_load,
+            front_load=self.kinds[kind].front_load,
             tree_depth=tree_depth(self.student.model),
         )
-        return batches + [empty_micro_batch(scored=scored)] * (self.most(len(batches)) - len(batches))
+        empty = replace(empty_micro_batch(scored=scored), kind=kind)
+        return batches + [empty] * (self.most(len(batches)) - len(batches))
 
     def _keeps_graphs(self, batches: list[MicroBatch]) -> bool:
         """Returns whether the step's graphs are kept until λ is known. All ranks decide alike."""
@@ -349,11 +352,11 @@ class Rank:
     def _metrics(self, losses: StepLosses, batches: list[MicroBatch]) -> dict[str, Any]:
         counts = sum(batch.tokens for batch in batches), sum(batch.input_ids.numel() for batch in batches)
         tokens, input_tokens = self._sum([float(count) for count in counts])
-        rehearsal: dict[str, float | None] = {}
-        if self.rehearses and self.config.uses_rollouts:
-            rehearsal = {"rehearsal_kl": losses.rehearsal, "drift": losses.drift}
-        elif self.rehearses:
-            rehearsal = {"rehearsal_ce": losses.rehearsal}
+        rehearsal = {
+            f"{kind}_{'kl' if self.kinds[kind].scored else 'ce'}": losses.by_kind.get(kind) for kind in self.weights
+        }
+        if REHEARSED in self.weights and self.kinds[REHEARSED].scored:
+            rehearsal["drift"] = losses.drift
         if isinstance(self.balancer, BudgetBalancer):
             rehearsal["drift_mean"] = self.balancer.mean
         return {

@@ -48,6 +48,8 @@ class LearnerTask:
     """About how large a checkpoint is."""
     may_fall_back: bool = False
     """`auto` has chosen the way of the weights. If the first push fails, the driver takes another way."""
+    bases: ray.ObjectRef | None = None
+    """The bases of `distill.damping`, if that is on."""
 
     @property
     def checkpoint_grace(self) -> float:

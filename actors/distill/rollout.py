@@ -7,6 +7,7 @@ pipeline decides when it takes up a new one: between two batches, or with `sync.
 from __future__ import annotations
 
 import threading
+from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
 
@@ -19,7 +20,8 @@ from actors.runtime.cluster import here, log_to_file
 from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import Config
-from raft_ray.distill.trajectory import RolloutBatch, SampleInfo, Trajectory, with_tokens
+from raft_ray.distill.row_kinds import row_kinds
+from raft_ray.distill.trajectory import RolloutBatch, SampleInfo, Trajectory, given_trajectories, with_tokens
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.answers import Answer
 from raft_ray.models.chat import Chat
@@ -90,19 +92,23 @@ class RolloutActor(WeightReceiver):
             self.held()  # refused before vLLM has requests
             rollout, in_flight = self._config.rollout, self._config.sync.in_flight
             rows = [row_in_epoch(self._table, sample_id.row, sample_id.epoch) for sample_id in batch.sample_ids]
-            rehearsal = self._config.distill.rehearsal.max_new_tokens
-            if not in_flight:
+            kinds = row_kinds(self._config)
+            sampled = {
+                each: row for each, row in zip(batch.sample_ids, rows, strict=True) if kinds[row.kind].max_new_tokens
+            }
+            if not (in_flight and sampled):
                 note_version([0] * len(batch.sample_ids))
             completions = self._engine.generate(
-                [row.prompt for row in rows],
-                max_new_tokens=[rehearsal if row.rehearses else rollout.max_new_tokens for row in rows],
+                [row.prompt for row in sampled.values()],
+                max_new_tokens=[kinds[row.kind].max_new_tokens for row in sampled.values()],
                 temperature=rollout.temperature,
                 top_p=rollout.top_p,
                 seed=batch.seed(self._config.run.seed),
                 before_step=note_version if in_flight else None,
             )
-        trajectories = []
-        for index, (sample_id, completion) in enumerate(zip(batch.sample_ids, completions, strict=True)):
+        stored = replace(batch, sample_ids=tuple(each for each in batch.sample_ids if each not in sampled))
+        made = {each.info.sample_id: each for each in given_trajectories(stored, self._table, updates[0][0])}
+        for index, (sample_id, completion) in enumerate(zip(sampled, completions, strict=True)):
             spans = with_tokens([(version, written[index]) for version, written in updates], len(completion.token_ids))
             info = SampleInfo(
                 sample_id,
@@ -112,5 +118,6 @@ class RolloutActor(WeightReceiver):
                 rollout=self.name,
                 versions=tuple(spans) if len(spans) > 1 else (),
             )
-            trajectories.append(Trajectory(info, np.asarray(completion.token_ids, dtype=np.int32)))
+            made[sample_id] = Trajectory(info, np.asarray(completion.token_ids, dtype=np.int32))
+        trajectories = [made[each] for each in batch.sample_ids]
         return [each.info for each in trajectories], trajectories

@@ -14,6 +14,7 @@ from raft_ray import models
 from raft_ray.config import Config, Offload
 from raft_ray.distill.student import Student, as_trained, training_dtype
 from raft_ray.errors import ModelError
+from raft_ray.models.damped_adapter import Bases, set_bases
 from raft_ray.models.head import Head
 from raft_ray.models.load_checks import use_liger
 from raft_ray.models.prefix_tree import enable_prefix_trees
@@ -63,12 +64,15 @@ def bind_device() -> None:
         torch.distributed.all_reduce(torch.zeros(1, device="cuda"))
 
 
-def make_engine(config: Config, folder: str, universal: bool = False, checked: bool = True) -> Any:
+def make_engine(
+    config: Config, folder: str, universal: bool = False, checked: bool = True, bases: Bases | None = None
+) -> Any:
     """The student in a DeepSpeed engine: ZeRO stage, precision and AdamW of the config.
 
     Args:
         universal: the engine loads DeepSpeed's universal checkpoints (`Checkpoints.universal`).
         checked: as for `load_student`.
+        bases: the bases of `distill.damping`, if that is on.
     """
     import deepspeed
     from deepspeed.runtime.zero.config import ZeroStageEnum
@@ -84,6 +88,7 @@ def make_engine(config: Config, folder: str, universal: bool = False, checked: b
     # DeepSpeed clips plain float32 too, but tells nobody the norm.
     plain = not half and learner.zero_stage == 0
     model = load_student(config, folder, checked)
+    set_bases(model, bases or {})
     may_read_trees = learner.share_prompt is not False and not (on_gpu and (learner.dropout or learner.liger))
     reads_trees = may_read_trees and enable_prefix_trees(model, on_gpu=on_gpu)
     logging.info("rows are laid out as %s", "prefix trees" if reads_trees else "padded sequences")

@@ -225,6 +225,7 @@ class Engine:
         schema: dict[str, Any] | None = None,
         stop_ids: list[int] | None = None,
         before_step: Callable[[list[int]], None] | None = None,
+        logprobs: list[list[float]] | None = None,
     ) -> list[SampledTokens]:
         """One completion for each prompt (a list of token ids), in the prompts' order.
 
@@ -237,6 +238,7 @@ class Engine:
             stop_ids: tokens that end a completion; none takes those that end an assistant's turn.
             before_step: called before every forward pass with the number of tokens that each prompt has got so far.
                 With it another thread's `paused` begins between two passes, without it after the call.
+            logprobs: a list that receives the log-probabilities of each completion's tokens.
         """
         from vllm import SamplingParams, TokensPrompt
         from vllm.sampling_params import StructuredOutputsParams
@@ -253,6 +255,7 @@ class Engine:
                 stop_token_ids=stop_ids or self._stop_ids,
                 structured_outputs=StructuredOutputsParams(json=schema) if schema else None,
                 seed=own,
+                logprobs=None if logprobs is None else 0,
             )
             for limit, own in zip(limits, own_seeds, strict=True)
         ]
@@ -267,6 +270,10 @@ class Engine:
                 outputs = self.llm.generate(inputs, params, use_tqdm=False, lora_request=self._lora_request)
             else:
                 outputs = self._generate_in_steps(inputs, params, before_step)
+        if logprobs is not None:
+            for written in (output.outputs[0] for output in outputs):
+                steps = zip(written.logprobs or [], written.token_ids, strict=True)
+                logprobs.append([step[token].logprob for step, token in steps])
         return [
             SampledTokens(list(output.outputs[0].token_ids), output.outputs[0].finish_reason == "length")
             for output in outputs

@@ -13,6 +13,7 @@ import torch
 
 from raft_ray.models.adapters import adapter_parameters, base_parameters, merged, persistent_buffers
 from raft_ray.models.architectures import LAYER
+from raft_ray.models.damped_adapter import as_plain_adapter
 from raft_ray.models.quantised import dense, quantised_layers
 from raft_ray.planning.learner_memory import PACKED_BYTES
 
@@ -160,7 +161,7 @@ def adapter_tensors(model: Any, zero_stage: int) -> Iterator[tuple[str, torch.Te
         if parameter.requires_grad:
             with gathered([parameter], zero_stage):
                 full = parameter.detach().cpu().clone()
-            yield name, full
+            yield as_plain_adapter(model, name, full)
 
 
 def gathered(parameters: Sequence[torch.Tensor], zero_stage: int) -> Any:

@@ -6,12 +6,13 @@ What is read off probabilities instead is `actors.evaluate.score_actor`'s.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
 from functools import partial
 from itertools import groupby
 from pathlib import Path
 from typing import Any
 
+from actors.engine.completions import Completer
 from actors.runtime.cluster import log_to_file
 from raft_ray import models as sources
 from raft_ray.announce import announce
@@ -19,6 +20,7 @@ from raft_ray.config import Config, DomainMetric
 from raft_ray.config.references import shown
 from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answers import Answer, Calls, SampledTokens, answer_lengths, truncated_shares
+from raft_ray.evaluate.facts_kept import FACTS_CONTEXT
 from raft_ray.evaluate.grading import Grader, written_metric
 from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
 from raft_ray.evaluate.questions import KINDS, AnswerId, Questions, sampled
@@ -28,6 +30,7 @@ from raft_ray.hashing import text_hash
 from raft_ray.matching.options import options_of
 from raft_ray.models.chat import Chat
 from raft_ray.models.probe import PROBE_TOKENS, Probe, shortened
+from raft_ray.refine.generation import Completion, Request, Sampling
 from raft_ray.user_cache import reused
 
 _TEMPLATE = 128
@@ -58,6 +61,8 @@ class EvalActor:
         needed = _TEMPLATE + max(
             len(self.prompts[key]) + limit * (3 if key.turn else 1) for key, limit in self.token_limits.items()
         )
+        if self.config.eval.facts_rows != 0:
+            needed = max(needed, FACTS_CONTEXT + (self.config.eval.ifeval_max_new_tokens if model.thinking else 0))
         self.context = min(sources.model_context(folder, model), needed)
         several = self.config.eval.ifeval_samples > 1
         self.engine = Engine(folder, model, self.config.lone_engine, context=self.context, own_seeds=several)
@@ -117,10 +122,18 @@ class EvalActor:
         generate = partial(self.engine.generate, **asked)
         if not self.is_base:
             return generate()
+        decisive = asked if asked["temperature"] else asked | {"seed": 0}  # Greedy answers are those of every seed.
+        return reused(["answers", *self.cache_key(), decisive], list[SampledTokens], generate)
+
+    def cache_key(self) -> list[Any]:
+        """Returns what identifies the loaded model and its engine in the user's cache."""
         model, rollout = self.config.model, self.config.rollout
         engine = [model.dtype.value, model.context, VLLM, rollout.num_gpus > 0, rollout.tensor_parallel]
-        decisive = asked if asked["temperature"] else asked | {"seed": 0}  # Greedy answers are those of every seed.
-        return reused(["answers", self.identity, engine, decisive], list[SampledTokens], generate)
+        return [self.identity, engine, self.chat.prompt([{"role": "user", "content": "?"}])]
+
+    def complete(self, requests: Sequence[Request], sampling: Sampling) -> list[Completion]:
+        """Returns the loaded model's completions of requests that are not among its fixed questions."""
+        return Completer(self.engine, self.chat, self.context, own_seeds=False)(requests, **sampling)
 
     def _grade(self, question: int, response: str) -> None:
         """Grades a response as soon as it is written, so that a slow measure counts toward its batch's time limit."""

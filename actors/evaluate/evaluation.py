@@ -30,6 +30,8 @@ from pathlib import Path
 from typing import Any
 
 from actors.evaluate.eval_actor import EvalActor
+from actors.evaluate.fact_probe import FILE as FACTS_FILE
+from actors.evaluate.fact_probe import FactProbe
 from actors.evaluate.process import process
 from actors.evaluate.results import described
 from actors.evaluate.score_actor import ScoreActor
@@ -40,7 +42,7 @@ from actors.runtime.progress import Bars
 from actors.runtime.remote import Died, Limits, last_line, root_cause, run_task, timeout_of, understood
 from raft_ray import models as sources
 from raft_ray.config import Config, ModelConfig
-from raft_ray.data import Row
+from raft_ray.data import Row, RowTable
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.evaluate import domain
 from raft_ray.evaluate.answers import keep, read_kept
@@ -64,7 +66,12 @@ _log = logging.getLogger(__name__)
 
 
 def measure(
-    folders: dict[str, str], known: Blocks, config: Config, test_rows: list[Row] | None, bars: Bars
+    folders: dict[str, str],
+    known: Blocks,
+    config: Config,
+    test_rows: list[Row] | None,
+    bars: Bars,
+    train: RowTable | None = None,
 ) -> dict[str, str]:
     """Add to `known`, the `methods` part of `eval.json`, the models in `folders` that it lacks: all with one start of
     the engines, and one at a time where one of them cannot be evaluated. Returns why, by model. A base that is known is
@@ -76,7 +83,7 @@ def measure(
         if "base" not in known:
             answers.unlink(missing_ok=True)
         try:
-            return evaluate_models(models, config, test_rows, report, answers if "base" in models else None)
+            return evaluate_models(models, config, test_rows, report, answers if "base" in models else None, train)
         except Died as error:
             if not retries or interrupts.received is not None:
                 raise
@@ -124,6 +131,7 @@ def evaluate_models(
     test_rows: list[Row] | None,
     progress: StageProgress = lambda stage, done, total: None,
     base_answers: Path | None = None,
+    train: RowTable | None = None,
 ) -> dict[str, dict[str, Any]]:
     """The `methods` part of `eval.json` (see `docs/files.md`): a block of measurements for each model.
 
@@ -133,6 +141,7 @@ def evaluate_models(
         progress: called with a stage, what of it is done, and its total.
         base_answers: file of the token ids of the base's answers to general prompts. Where it is not there, it is
             written; where it is, an evaluation with the same questions has measured the base, which then has no block.
+        train: the training rows, from which the near facts are written. Without them only far facts are measured.
 
     What models write is kept in the run folder, for an evaluation that was interrupted, until `write_evaluation`. Needs
     a started Ray. Raises `RaftError` naming actor and node when an actor dies or does not answer in time,
@@ -144,14 +153,18 @@ def evaluate_models(
     measured: dict[str, dict[str, Any]] = {
         name: {
             **described(folder),
-            **dict.fromkeys(("domain", "ifeval", "mmlu", "open", "length", "drift", "weight_distance")),
+            **dict.fromkeys(("domain", "ifeval", "mmlu", "open", "length", "drift", "weight_distance", "facts")),
             **{key: [] for key in ("answers", "general_answers", "open_answers")},
             **{key: {} for key in ("seconds", "too_long", "truncated")},
         }
         for name, folder in models.items()
         if known is None or name != "base"
     }
-    evaluation = Evaluation(models, config, asked, measured, progress)
+    facts = None
+    if "base" in models and config.eval.facts_rows != 0:
+        file = base_answers.with_name(FACTS_FILE) if base_answers else None
+        facts = FactProbe(config, train or RowTable(), file, progress)
+    evaluation = Evaluation(models, config, asked, measured, progress, facts=facts)
     evaluation.weigh()
     pairs, answered = evaluation.answer()
     if known is not None:
@@ -178,6 +191,7 @@ class Evaluation:
     report: StageProgress
     probes: dict[str, Probe | None] = field(default_factory=dict)
     """What the engine made of an answer of each model, which `score` holds against transformers."""
+    facts: FactProbe | None = None
 
     def weigh(self) -> None:
         """Weight distances from the base."""
@@ -222,6 +236,9 @@ class Evaluation:
                     with _timed(block, "score"):
                         block |= actor.call("measure")
                         self.probes[name] = actor.call("probe")
+                    if self.facts:
+                        with _timed(block, "facts"):
+                            block["facts"] = self.facts.measure(actor, name, self.models[name])
         return pairs, answered
 
     def _by_engine(self) -> list[list[str]]:

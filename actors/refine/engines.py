@@ -21,15 +21,15 @@ from typing import Any, Unpack
 
 import ray
 
+from actors.engine.completions import Completer
 from actors.runtime.cluster import actor_options, here, log_to_file, on_node, sized_by, use_threads
 from actors.runtime.remote import Hung, Limits, Timeout, patiently, within
 from raft_ray.announce import announce
 from raft_ray.config import Config, ModelConfig, RolloutConfig
-from raft_ray.distill.rehearsal import FIRST_TOP_K, first_tokens
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.models import load_chat, model_context, model_identity, settled, source
 from raft_ray.models.probe import reference_probe
-from raft_ray.refine.generation import Completion, Generate, Request, Sampling, request_seed
+from raft_ray.refine.generation import Completion, Generate, Request, Sampling
 from raft_ray.refine.roles import SELF, is_local_model, model_config
 
 PING = 60.0
@@ -125,50 +125,9 @@ class RefineEngine:
         return here()
 
     def generate(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
-        """A text for each request, without special tokens and thinking; see `raft_ray.refine.generation.Generate`.
-        Requests without a chat are for user's turns, and come by themselves."""
+        """Returns a completion for each request, as `Completer` does."""
         announce(self._name, "generating", requests=len(requests))
-        if not any(request.chat for request in requests):
-            return self._user_turns(requests, **sampling)
-        prompts = [self._chat.prompt(request.chat) for request in requests]
-        room = self._context - sampling["max_new_tokens"]
-        fitting = {number: ids for number, ids in enumerate(prompts) if len(ids) <= room}
-        completions = [Completion("", too_long=True)] * len(prompts)
-        if not fitting:
-            return completions
-        outputs = self._engine.generate(
-            list(fitting.values()),
-            max_new_tokens=sampling["max_new_tokens"],
-            temperature=sampling["temperature"],
-            seeds=[request_seed(sampling["seed"], requests[number]) for number in fitting],
-            schema=sampling.get("schema"),
-        )
-        for (number, ids), output in zip(fitting.items(), outputs, strict=True):
-            wrote = output.token_ids
-            text = self._chat.text(wrote, guided=bool(sampling.get("schema")))
-            completions[number] = Completion(text, output.truncated, input_tokens=len(ids), output_tokens=len(wrote))
-        return completions
-
-    def _user_turns(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
-        """The first token of each is one of `first_tokens`, the others are sampled as `sampling` says."""
-        opening, end = self._chat.user_turn
-        if len(opening) + sampling["max_new_tokens"] > self._context:
-            return [Completion("", too_long=True)] * len(requests)
-        stop_ids = [*self._chat.stop_ids, end]
-        seeds = [request_seed(sampling["seed"], request) for request in requests]
-        firsts = first_tokens(self._engine.likeliest(opening, FIRST_TOP_K), stop_ids, seeds)
-        outputs = self._engine.generate(
-            [[*opening, first] for first in firsts],
-            max_new_tokens=sampling["max_new_tokens"] - 1,
-            temperature=sampling["temperature"],
-            seeds=seeds,
-            stop_ids=stop_ids,
-        )
-        turns = [([first, *output.token_ids], output.truncated) for first, output in zip(firsts, outputs, strict=True)]
-        return [
-            Completion(self._chat.user_text(ids), truncated, input_tokens=len(opening), output_tokens=len(ids))
-            for ids, truncated in turns
-        ]
+        return Completer(self._engine, self._chat, self._context)(requests, **sampling)
 
 
 @dataclass(frozen=True)

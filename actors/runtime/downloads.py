@@ -29,7 +29,8 @@ def models_of(config: Config, scope: Scope) -> Iterator[tuple[str, ModelConfig]]
     if Scope.TRAIN in scope and config.teacher.path and config.uses_distillation:
         others.append(config.teacher.path)
     yield from ((path, config.model) for path in others)
-    for name in [*local_models(config.refine), *(config.eval.judges if config.eval.enabled else ())]:
+    reworders = [config.distill.reworder] if Scope.TRAIN in scope and config.distill.rewordings else []
+    for name in [*local_models(config.refine), *reworders, *(config.eval.judges if config.eval.enabled else ())]:
         if is_local_model(config.refine, name):
             model = model_config(config, name)
             yield models.source(model), model

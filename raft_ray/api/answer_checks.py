@@ -1,4 +1,4 @@
-"""Grades a single response, or checks a single rewrite, as a run does."""
+"""Grades a single response, or checks a single rewrite or rewording, as a run does."""
 
 from __future__ import annotations
 
@@ -69,6 +69,28 @@ def check_rewrite(
 
     case = Case(question, gold, rewrite, right=tuple(marked_results(gold)))
     return fired_guard(case, RefineConfig()) or changed_meaning(case, _usable(entailment_model, gold))
+
+
+def check_rewording(
+    question: str, answer: str, rewording: str, *, entailment_model: str | None = DEFAULT_NLI_MODEL
+) -> str | None:
+    """Returns the reason for which a run refuses `rewording` as another wording of `question`, or `None`.
+
+    `docs/auto.md` lists the reasons. A run also refuses a rewording that is nearer to another row's question.
+
+    Args:
+        question: the row's question.
+        answer: the row's answer, which the rewording must not give away.
+        rewording: the text that would be trained with that answer.
+        entailment_model: the NLI model's name or folder. Without one, only case and punctuation may differ.
+
+    Example:
+        >>> check_rewording("When was the company founded?", "1998", "Where was the company founded?")
+        'question_word'
+    """
+    from raft_ray.synthesis.rewording_guards import changed_question
+
+    return changed_question(question, answer, rewording, _usable(entailment_model, question))
 
 
 def _usable(model: str | None, gold: str) -> str | None:

@@ -2,6 +2,7 @@
 
 input_profile.py  measures the rows and the model
 recipe.py         token limits, learning rate, batch size and passes
+protection.py     rehearsal, neighbours and damping, which keep what the model knew
 placement.py      devices, and LoRA where all weights do not fit
 """
 
@@ -34,14 +35,17 @@ def choose_settings(config: Config, scope: Scope = Scope.ALL, machine: Machine |
     from raft_ray.auto.choices import Chooser
     from raft_ray.auto.input_profile import profile_inputs
     from raft_ray.auto.placement import choose_placement, usable_machine
+    from raft_ray.auto.protection import choose_openings, choose_protection
     from raft_ray.auto.recipe import choose_batches, choose_limits, choose_rate, choose_target
 
     chooser = Chooser(config)
     profile = profile_inputs(config, scope)
     choose_target(chooser, profile, scope)
+    choose_protection(chooser, profile)
     choose_limits(chooser, profile)
     choose_placement(chooser, profile, machine or usable_machine())
     choose_batches(chooser, profile)
+    choose_openings(chooser, profile)
     choose_rate(chooser, profile)
     config.run.auto = []
     return chooser.lines

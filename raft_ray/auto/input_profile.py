@@ -13,6 +13,7 @@ from raft_ray.config.settings import MISSING
 from raft_ray.data import Row, RowTable, read_table
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
 from raft_ray.errors import DataError
+from raft_ray.models.adapters import mlp_outputs
 from raft_ray.models.chat import Chat
 from raft_ray.models.thinking import begins_with_thinking
 
@@ -48,6 +49,12 @@ class InputProfile:
     test: Lengths
     later_turns: int = 0
     """How many of the rows continue a chat, and so are trained in the step of its first row."""
+    mlp_outputs: tuple[str, ...] = ()
+    """The names of the layers that damping can train."""
+    mlp_width: int = 0
+    """The most inputs of any of these layers."""
+    has_choices: bool = False
+    """Whether test questions name choices, among which the model picks by the likelihood of a bare answer."""
 
 
 def profile_inputs(config: Config, scope: Scope) -> InputProfile:
@@ -59,9 +66,11 @@ def profile_inputs(config: Config, scope: Scope) -> InputProfile:
     train = read_table(data.train, data, split="train", thinking=config.model.thinking) if has_rows else RowTable()
     test = read_table(data.test, data, split="test") if data.test else RowTable()
     answers = [row.answer for row in train.sample(KIND_SAMPLE)]
+    model = models.empty_model(folder, config.model)
+    outputs = tuple(mlp_outputs(model))
     return InputProfile(
         folder=folder,
-        parameters=sum(parameter.numel() for parameter in models.empty_model(folder, config.model).parameters()),
+        parameters=sum(parameter.numel() for parameter in model.parameters()),
         context=models.model_context(folder, config.model),
         rows=len(train),
         kind=table_kind(answers) if answers else None,
@@ -70,6 +79,12 @@ def profile_inputs(config: Config, scope: Scope) -> InputProfile:
         train=_lengths(train, chat),
         test=_lengths(test, chat),
         later_turns=len(train) - len(train.chat_starts(data)),
+        mlp_outputs=outputs,
+        mlp_width=max(
+            (getattr(layer, "in_features", 0) for name, layer in model.named_modules() if name.endswith(outputs)),
+            default=0,
+        ),
+        has_choices=any(row.choices for row in test.sample(LONGEST_ROWS)),
     )
 
 

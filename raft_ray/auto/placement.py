@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from collections.abc import Iterator
 from copy import deepcopy
+from dataclasses import replace
 from importlib.metadata import distributions
 from typing import Any
 
@@ -23,6 +24,7 @@ from raft_ray.planning.resources import gpus_needed, stage2
 USABLE = 0.8
 """The share of a device's memory that weights and optimizer states may take. Activations need the rest."""
 MAX_LEARNERS = 8
+CPU_STALENESS = 3
 
 Placement = tuple[str, dict[str, Any]]
 
@@ -50,11 +52,20 @@ def choose_placement(chooser: Chooser, profile: InputProfile, machine: Machine) 
     config = chooser.config
     if {"rollout.num_gpus", "teacher.num_gpus", "learner.num_gpus"} <= set(config.run.auto):
         layouts = list(_gpu_layouts(machine) if machine.gpus else _cpu_layouts())
+        if config.distill.damping.rank:
+            damped = {"learner.lora.target_modules": list(profile.mlp_outputs)}
+            may_adapt = "learner.lora.rank" in config.run.auto
+            layouts = [
+                (reason, values | damped if may_adapt and "learner.lora.rank" in values else values)
+                for reason, values in layouts
+            ]
         # The user's own keys may rule a layout out.
         allowed = [layout for layout in layouts if _is_allowed(_applied(config, layout), machine)] or layouts[:1]
         fitting = (layout for layout in allowed if _fits(_applied(config, layout), profile, machine))
         _apply(chooser, next(fitting, allowed[-1]))
     if not config.rollout.num_gpus:
+        if config.samples and not config.takes_turns:
+            chooser.propose({"sync.max_staleness": CPU_STALENESS}, "A CPU samples several steps faster in one call")
         chooser.propose(_SHORT_EVALUATION, "A CPU generates slowly, so the evaluation is short")
         needed = math.ceil(2 * _cache_bytes(config, profile) / GIB)
         if needed > config.rollout.kv_cache_gib:
@@ -73,8 +84,8 @@ def _cache_bytes(config: Config, profile: InputProfile) -> int:
 
 
 def _cpu_layouts() -> Iterator[Placement]:
-    yield "There is no GPU for vLLM, and all weights can be trained in memory", {"learner.num_gpus": 0.0}
-    yield "There is no GPU for vLLM, and memory is too small to train all weights", _LORA
+    yield "There is no GPU for vLLM, and the training fits into memory", {"learner.num_gpus": 0.0}
+    yield "There is no GPU for vLLM, and memory has room for a small adapter only", _LORA
 
 
 def _gpu_layouts(machine: Machine) -> Iterator[Placement]:
@@ -85,8 +96,8 @@ def _gpu_layouts(machine: Machine) -> Iterator[Placement]:
         apart = _ON_GPU | _shares(rollout=0.6, teacher=0.4, learner=1.0, engine_memory=0.5)
         apart["learner.num_workers"] = learners
         reason = f"Of {len(machine.gpus)} GPUs, one samples and teaches and {learners} train"
-        yield f"{reason} all weights", apart
-        yield f"{reason} an adapter, since all weights do not fit", apart | _LORA
+        yield reason, apart
+        yield f"{reason} an adapter, since nothing larger fits", apart | _LORA
     gpu = f"one GPU of {machine.gpus[0] / GIB:.0f} GiB"
     yield f"All roles fit on {gpu}", _ON_GPU | _shares(rollout=0.25, teacher=0.15, learner=0.6, engine_memory=0.2)
     in_turns = _ON_GPU | _LORA | _shares(rollout=0.4, teacher=0.25, learner=0.35, engine_memory=0.85)
@@ -129,7 +140,10 @@ def _is_allowed(config: Config, machine: Machine) -> bool:
 def _fits(config: Config, profile: InputProfile, machine: Machine) -> bool:
     usable = Machine(int(USABLE * machine.memory), [int(USABLE * size) for size in machine.gpus])
     try:
-        check_memory(config, profile.folder, teacher_folder(config, profile.folder), usable)
+        # Baselines are not damped, so they train all weights.
+        has_plain = config.distill.damping.rank and (config.run.baselines)
+        for each in [config, *([replace(config, distill=settings.as_named(config.distill))] if has_plain else [])]:
+            check_memory(each, profile.folder, teacher_folder(config, profile.folder), usable)
     except ConfigError:
         return False
     return True

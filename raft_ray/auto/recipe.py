@@ -25,7 +25,9 @@ MEMORISED_ROWS = 2000
 """Larger tables get fewer epochs, down to the paper's three."""
 MIN_STEPS = 50
 MAX_EPOCHS = 20
-REWORDINGS = 4
+REWORDINGS = 6
+DAMPED_PROMPTS = 96
+"""Damping needs about this many rehearsal prompts to tell which directions general text uses."""
 TERSE_TOKENS = 10
 TERSE_WEIGHT = 4
 """The weight of rehearsal beside answers of up to `TERSE_TOKENS` tokens."""
@@ -42,8 +44,7 @@ def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None
     if profile.kind is AnswerKind.labels:
         chooser.propose(gold, "The answers are labels, which stay as they are")
     elif profile.kind is AnswerKind.facts and config.refine.rewriter == "self" and Scope.TRAIN in scope:
-        # Among rewritten sentences, a fact whose rewrite was refused is learned bare and then not recalled.
-        chooser.propose(gold, "The answers are terse facts, which are recalled best if they all stay terse")
+        chooser.propose(gold, "The answers are terse facts, to which whole rewrites would add false ones")
     elif profile.kind is AnswerKind.formal or profile.has_thinking:
         chooser.propose(gold, "The answers are code, formulas or worked solutions, which stay as they are")
     elif not scope.of(config).refine.enabled:
@@ -73,7 +74,7 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
     if config.target is not Target.gold:
         limits["refine.max_new_tokens"] = limit(1.25 * usual + 24)
     chooser.propose(limits, f"Most answers have up to {usual} tokens, and the longest has {answer}")
-    if config.distill.rehearsal.rows and usual:
+    if config.distill.rehearsal.rows and usual and not config.distill.damping.rank:
         # The cross-entropy is a mean over an answer's tokens, so each token of a long answer pulls less.
         weight = float(min(max(round(TERSE_WEIGHT * TERSE_TOKENS / usual), 1), TERSE_WEIGHT))
         chooser.propose({"distill.rehearsal.weight": weight}, "Rehearsal is weighted to balance answers of this length")
@@ -117,7 +118,8 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     schedule = {"learner.warmup_steps": min(steps // 15, 100)}
     if rehearsed := config.distill.rehearsal.rows:
         # Each prompt is answered about twice.
-        schedule["distill.rehearsal.count"] = max(rehearsed, min(rehearsed * steps // 2, 2000))
+        least = min(DAMPED_PROMPTS, 2 * steps) if config.distill.damping.rank else 0
+        schedule["distill.rehearsal.count"] = max(rehearsed, least, min(rehearsed * steps // 2, 2000))
     chooser.propose(schedule, f"The training has {steps:,} steps")
 
 

@@ -38,7 +38,7 @@ def check(config: Config, scope: Scope = Scope.ALL) -> None:
     # The command line starts without them.
     from raft_ray.evaluate.judged import check_judges
     from raft_ray.models.prompts import load_teacher_template
-    from raft_ray.refine.roles import check_refine
+    from raft_ray.refine.roles import check_model_judges, check_refine
 
     config, trains = scope.of(config), Scope.TRAIN in scope
     if config.refine.enabled:
@@ -51,6 +51,8 @@ def check(config: Config, scope: Scope = Scope.ALL) -> None:
     for made in method_configs(config):
         if trains:
             _check_packages(made.learner)
+        if trains and made.distill.rewordings:
+            check_model_judges("distill.reworder", [made.distill.reworder], made.refine)
         if (trains and made.distill.method.spec.teacher_reads_answer) or (made.refine.enabled and made.refine.gap):
             load_teacher_template(made.teacher)
 

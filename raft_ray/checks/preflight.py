@@ -41,7 +41,6 @@ from raft_ray.data.messages import Messages
 from raft_ray.data.tally import Tally, describe_tally
 from raft_ray.data.tools import without_tools
 from raft_ray.distill.encoding import make_encoder, target_answer, teacher_folder
-from raft_ray.distill.rehearsal import GivenPrompts, given_prompts
 from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.evaluate.mmlu import LETTERS
 from raft_ray.evaluate.questions import Questions, asked_questions, load_questions
@@ -57,6 +56,7 @@ from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.refine.embed import Embed, make_embedder
 from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
 from raft_ray.runs import trained
+from raft_ray.synthesis.rehearsal import GivenPrompts, given_prompts
 
 __getattr__ = moved_from(__name__)
 

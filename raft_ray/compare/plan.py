@@ -35,7 +35,14 @@ _POINT = re.compile(r"[\w .,+=()\[\]-]*")
 
 _METHODS = [method.value for method in Method]
 
-_VARIANTS = ("distill.target", "distill.loss", "distill.off_policy", "distill.rehearsal.rows")
+_VARIANTS = (
+    "distill.target",
+    "distill.loss",
+    "distill.off_policy",
+    "distill.rehearsal.rows",
+    "distill.neighbours.rows",
+    "distill.damping.rank",
+)
 """Config keys that turn a method into a different method."""
 
 _SHARED = tuple(section for section in SHARED if section != "refine")

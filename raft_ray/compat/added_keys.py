@@ -34,3 +34,6 @@ CHANGED_IN_GPU_PRESETS: dict[str, tuple[Any, Any]] = {
     "sync.backend": ("object_store", "auto"),
 }
 """The earlier and the present value of each key. A run that began with the earlier one keeps it in the same way."""
+
+CHANGED_IN_PRESETS = CHANGED_IN_GPU_PRESETS | {"eval.facts_rows": (None, 4)}
+"""The same for all presets."""

@@ -179,6 +179,11 @@ class Config:
         return self.distill.rehearsal.rows > 0 and self.distill.rehearsal.prompts == "self"
 
     @property
+    def writes_questions(self) -> bool:
+        """A model writes rehearsal prompts, rewordings or neighbours before training."""
+        return self.invents_prompts or self.distill.rewordings > 0 or self.distill.neighbours.rows > 0
+
+    @property
     def keeps_answers(self) -> bool:
         """The original model answers the rehearsal's prompts, once."""
         return self.distill.rehearsal.rows > 0 and self.distill.rehearsal.kind is not RehearsalKind.rollout

@@ -293,6 +293,8 @@ class EvalConfig:
     entailment_model: str | None = DEFAULT_NLI_MODEL
     """The NLI model, by name or folder, that grades English sentence answers and recognises a denied answer ("not in
     Paris"). With null, responses are only matched word for word."""
+    facts_rows: NonNegativeInt | None = None
+    """The most questions for each of "far facts kept" and "near facts kept". Null asks all, and 0 leaves both out."""
 
 
 @dataclass

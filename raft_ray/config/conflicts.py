@@ -35,7 +35,7 @@ _GIVEN = "where trajectories are given (distill.off_policy, distill.rehearsal.ki
 def conflicts(config: Config) -> Iterator[str]:
     """Yields one line for each conflict, which names the keys and the fix."""
     config = replace(config, sync=config.sync.fallback)  # `auto` chooses only what the other keys allow.
-    for rules in (_evaluations, _data, _learners, _adapters, _answers, _engines):
+    for rules in (_evaluations, _data, _learners, _adapters, _answers, _protections, _engines):
         for message in rules(config):
             if "$reset" in message:
                 key = message.partition(":")[0].removeprefix("$")
@@ -223,14 +223,6 @@ def _answers(config: Config) -> Iterator[str]:
             "$distill.rehearsal.kind: keeps answers without what the model thinks before them ($model.thinking), "
             "and the student would unlearn to think; $reset, or model.thinking=false"
         )
-    if (
-        _is_set(config, "distill.rehearsal.kind")
-        and rehearses
-        and uses_distillation
-        and (not distill.off_policy)
-        and (not replays)
-    ):
-        yield "$distill.rehearsal.kind: on-policy distillation requires on-policy rehearsal; $reset"
     if rehearses and distill.off_policy and (kind is RehearsalKind.rollout):
         yield (
             "$distill.rehearsal.kind: off-policy distillation ($distill.off_policy) requires given answers; set "
@@ -248,6 +240,19 @@ def _answers(config: Config) -> Iterator[str]:
         )
 
 
+def _protections(config: Config) -> Iterator[str]:
+    """Damping and neighbours."""
+    distill = config.distill
+    if distill.damping.rank and not distill.rehearsal.rows:
+        yield "$distill.damping.rank: protects the text that is rehearsed; set distill.rehearsal.rows=4, or $reset"
+    if distill.damping.rank and config.learner.lora.dora:
+        yield "$distill.damping.rank: cannot damp the norms that DoRA trains; set learner.lora.dora=false, or $reset"
+    if distill.neighbours.rows and not distill.rehearsal.rows:
+        yield "$distill.neighbours.rows: are an addition to rehearsal; set distill.rehearsal.rows=4, or $reset"
+    if distill.neighbours.rows and config.model.thinking:
+        yield "$distill.neighbours.rows: their stored answers lack the model's thinking ($model.thinking); $reset"
+
+
 def _engines(config: Config) -> Iterator[str]:
     """Rollout actors, and how they take up weights: NCCL refuses two members on one GPU, IPC works on one GPU only."""
     if not config.uses_rollouts and not config.eval.every:
@@ -256,6 +261,7 @@ def _engines(config: Config) -> Iterator[str]:
     rows = {
         "$learner.global_batch_size": config.learner.global_batch_size if config.uses_distillation else 0,
         "$distill.rehearsal.rows": distill.rehearsal.rows,
+        "$distill.neighbours.rows": distill.neighbours.rows,
     }
     of_a_step = " + ".join(key for key, count in rows.items() if count)
     least, most = rollout.min_actors or 0, rollout.max_actors or 0

@@ -135,6 +135,31 @@ class RehearsalConfig:
 
 
 @dataclass
+class NeighboursConfig:
+    """Rehearsal of short questions that the table does not answer, whose answers shall stay as they were."""
+
+    rows: NonNegativeInt = 0
+    """Neighbours per step. The original model writes and answers them before training, and `neighbours.jsonl` lists
+    them. 0 is off."""
+    count: NonNegativeInt = 128
+    """The most neighbours to write from the table. Set 0 for a skill, which shall carry over to new inputs."""
+    general: NonNegativeInt | None = None
+    """How many of the shipped general-knowledge questions are rehearsed among them; null takes all."""
+    weight: PositiveFloat = 1.0
+    """The weight of their loss, which is the KL to the original model, or the cross-entropy in a run without a
+    teacher."""
+
+
+@dataclass
+class DampingConfig:
+    """Restricts updates to input directions that the table uses and rehearsed text does not."""
+
+    rank: NonNegativeInt = 0
+    """The number of such directions in each layer. Only the upper MLPs' output matrices are trained then, or the
+    layers of `learner.lora`. It needs rehearsal. 0 is off."""
+
+
+@dataclass
 class DistillConfig:
     """Section `distill`: the method, its losses and their balance (Eqs. 5-12)."""
 
@@ -163,9 +188,17 @@ class DistillConfig:
     a fixed λ, it is ASFT (arXiv 2509.23753; the authors' code has λ = 0.1, T = 1 and the whole vocabulary)."""
     rehearsal: RehearsalConfig = field(default_factory=RehearsalConfig)
     rewordings: NonNegativeInt = 0
-    """How many rewordings of each short question the original model writes before training. From the second epoch on,
-    a row is asked in each wording that passed in turn, so that its answer is learned for more than one. The run
+    """How many rewordings of each short question are sampled before training. Those that ask the same are kept, with
+    some fixed variants of the question. From the second epoch on, a row is asked in each wording in turn. The run
     folder's `rewordings.jsonl` lists them. 0 is off."""
     ema_lag: bool = False
     """Take λ from the moving averages up to the step before. This departs from Eq. 11, and saves the second forward
     pass of a step whose graphs do not fit into memory together (`learner.graphs`)."""
+    neighbours: NeighboursConfig = field(default_factory=NeighboursConfig)
+    damping: DampingConfig = field(default_factory=DampingConfig)
+    reworder: str = "self"
+    """The model that writes `distill.rewordings`: `self` is the original one, and a name in `refine.models` is a larger
+    model or an endpoint."""
+    openings: bool = False
+    """Train a terse answer behind the original model's own opening, as in "The capital of Iowa is Des Moines." or
+    "Ada Byron: London." Bare answers cost more of the facts that the model knew. It needs `distill.rewordings`."""

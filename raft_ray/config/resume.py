@@ -14,7 +14,7 @@ from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
-from raft_ray.compat.added_keys import ADDED_KEYS, CHANGED_AFTER_FORMAT_1, CHANGED_IN_GPU_PRESETS
+from raft_ray.compat.added_keys import ADDED_KEYS, CHANGED_AFTER_FORMAT_1, CHANGED_IN_PRESETS
 from raft_ray.compat.formats import originals
 from raft_ray.compat.old_models import EMBEDDED
 from raft_ray.config import DEFAULT_MODEL, Config, Keep, Schedule, settings
@@ -34,11 +34,13 @@ _CHECKPOINT = {
     *(f"model.{name}" for name in ("path", "adapter", "dtype", "thinking", "date")),
     *(f"distill.{name}" for name in ("method", "target", "loss", "off_policy")),
     *(f"distill.rehearsal.{name}" for name in ("rows", "every", "kind", "prompts", "split", "forms")),
+    *("distill.neighbours.rows", "distill.damping.rank"),
     *("eval.every", "eval.validation", "eval.validation_rows"),
     *(f"learner.lora.{name}" for name in ("rank", "alpha", "target_modules", "rslora", "dora", "base")),
 }
 _FROM_FIRST_STEP = {
     *("learner.beta1", "learner.beta2", "distill.ema_beta", "distill.rewordings"),
+    *("distill.reworder", "distill.openings", "distill.neighbours.count", "distill.neighbours.general"),
     *("teacher.template", "teacher.reference", "teacher.reference_turns"),
 }
 """A moving average is corrected for its start with the β that made it; the teacher's prompts are part of the rows."""
@@ -107,7 +109,7 @@ def keep_earlier_values(config: Config, overrides: list[str]) -> None:
         value_of = attrgetter(key)
         if value_of(saved) == earlier and value_of(config) == value_of(Config()):
             kept.append(key)
-    for key, values in CHANGED_IN_GPU_PRESETS.items():
+    for key, values in CHANGED_IN_PRESETS.items():
         if (attrgetter(key)(saved), attrgetter(key)(config)) == values:
             kept.append(key)
     if originals(folder, 1).exists():
@@ -152,7 +154,8 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     retrain = another if longer and folder == Path(config.run.dir) else "remove that folder to train it anew"
     saved, now = settings.flatten(_saved(saved_path)), settings.flatten(config)
     # Until the first step, another learner, loss or rehearsal loses nothing.
-    before_steps = {key for key in _CHECKPOINT if not key.startswith(("learner.", "distill.rehearsal.", *_LOSS))}
+    open_parts = ("learner.", "distill.rehearsal.", "distill.neighbours.", "distill.damping.", *_LOSS)
+    before_steps = {key for key in _CHECKPOINT if not key.startswith(open_parts)}
     if saved["eval.every"] and config.eval.every:  # The same rows are held out.
         before_steps.remove("eval.every")
     fixed = _CHECKPOINT | _FROM_FIRST_STEP | _rehearsed(config) if begun else before_steps
@@ -228,7 +231,7 @@ def _saved(path: Path) -> Config:
 
 def _rehearsed(config: Config) -> set[str]:
     """Keys with which the model wrote rehearsal's prompts and answers, which are kept from the first step on."""
-    prompts = {"refine.embedder", "refine.batch"} if config.invents_prompts or config.distill.rewordings else set()
+    prompts = {"refine.embedder", "refine.batch"} if config.writes_questions else set()
     answers = {"refine.batch", "rollout.temperature", "distill.rehearsal.max_new_tokens"}
     return prompts | answers if config.keeps_answers else prompts
 

@@ -231,9 +231,11 @@ def for_method(config: Config, method: str, overrides: dict[str, Any] | None = N
 
 
 def as_named(distill: DistillConfig) -> DistillConfig:
-    """A method as its name says: without a target, loss, rehearsal, rewordings, drift budget or `off_policy`."""
+    """Returns the plain method: without its own target or loss, rehearsal, neighbours, damping, rewordings, a drift
+    budget or `off_policy`."""
     balance = Balance.ema if distill.balance is Balance.budget else distill.balance
     distill = replace(distill, balance=balance, rehearsal=replace(distill.rehearsal, rows=0))
+    distill = replace(distill, neighbours=replace(distill.neighbours, rows=0), damping=replace(distill.damping, rank=0))
     return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False, rewordings=0)
 
 

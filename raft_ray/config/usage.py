@@ -41,7 +41,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
     method_has_kl, uses_kl = distill.method.spec.samples, config.uses_distillation
     rehearses, ema = distill.rehearsal.rows > 0, uses_kl and distill.balance is Balance.ema
     budget = rehearses and distill.balance is Balance.budget
-    writes_prompts = config.invents_prompts or distill.rewordings > 0
+    writes_prompts = config.writes_questions
     stage1 = "stage 1 (refine.enabled=true), which methods that train on gold answers do not have"
     teacher, sampling = "a teacher, as with distill.method=raft", "rollouts, as with distill.method=raft"
     of_rows = "rollouts of the training rows, as with distill.method=raft"
@@ -81,7 +81,9 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (budget, "distill.balance=budget with distill.rehearsal.rows above 0", "distill.drift_budget"),
         (ema or budget, f"distill.balance=ema and {teacher}", "distill.ema_beta distill.max_lambda"),
         (ema, f"distill.balance=ema and {teacher}", "distill.ema_lag"),
-        (True, "", "distill.rehearsal.rows"),
+        (True, "", "distill.rehearsal.rows distill.neighbours.rows"),
+        (distill.neighbours.rows > 0, "distill.neighbours.rows above 0", "distill.neighbours."),
+        (distill.rewordings > 0, "distill.rewordings above 0", "distill.reworder distill.openings"),
         (rehearses, "rehearsal, as with distill.rehearsal.rows=4", "distill.rehearsal."),
         (rehearses and not config.invents_prompts, "rehearsal on distill.rehearsal.prompts", "distill.rehearsal.split"),
         (asked.every > 0, "eval.every", "eval.validation"),

@@ -2,11 +2,15 @@
 
 Response length and drift are measured on them, so they are about everyday matters and about none of the shipped
 domains. Sixty lie in `general_prompts.jsonl` beside this module; `eval.general` names a file to use instead.
+
+The general-knowledge questions of `general_facts.jsonl` are the far facts. Their answers are model-labelled.
 """
 
 from __future__ import annotations
 
+import json
 from pathlib import Path
+from typing import NamedTuple
 
 from raft_ray.data.messages import checked
 from raft_ray.data.readers import read_all
@@ -27,3 +31,16 @@ def general_prompts(path: str | None = None) -> list[str]:
     if not prompts:
         raise DataError(f"{where}: no prompts in it; each line must be an object with a `prompt` field")
     return prompts
+
+
+class GeneralFact(NamedTuple):
+    """A general-knowledge question, and the texts of which a right answer contains one."""
+
+    question: str
+    answers: list[str]
+
+
+def general_facts() -> list[GeneralFact]:
+    """Returns the shipped general-knowledge questions."""
+    lines = _SHIPPED.with_name("general_facts.jsonl").read_bytes().splitlines()
+    return [GeneralFact(**json.loads(line)) for line in lines]

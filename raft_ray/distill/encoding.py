@@ -79,16 +79,22 @@ def encode(
 
 
 def encode_rewordings(
-    config: Config, folder: str, rows: RowTable, rewordings: Mapping[int, list[str]]
+    config: Config,
+    folder: str,
+    rows: RowTable,
+    rewordings: Mapping[int, list[str]],
+    answers: Mapping[int, Mapping[str, str]] | None = None,
 ) -> Iterator[EncodedRow]:
-    """Yields a row, under its own index, for each of its reworded questions that fits the context."""
+    """Yields a row, under its own index, for each of its reworded questions that fits the context. `answers`
+    has the targets, by row and question, that take the place of the row's own."""
     encoder = make_encoder(config, models.load_chat(folder, config.model))
     for index, questions in rewordings.items():
         row = rows[index]
         for question in questions:
             messages = [*row.messages[:-1], {"role": "user", "content": question}]
+            answer = (answers or {}).get(index, {}).get(question) or target_answer(row, config.target)
             with suppress(DataError):
-                yield encoder.row(index, messages, target_answer(row, config.target))
+                yield encoder.row(index, messages, answer)
 
 
 def target_answer(row: Row, target: Target) -> str:

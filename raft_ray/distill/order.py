@@ -23,6 +23,8 @@ from heapq import heappop, heappush
 
 import numpy as np
 
+from raft_ray.models.prompts import DOMAIN, REHEARSED
+
 
 @dataclass
 class Capacity:
@@ -113,9 +115,10 @@ class RowOrder:
         max_steps: stop after so many steps; none trains all epochs.
         first: index of the first row.
         every: only the first of so many steps has rows.
-        rehearsal: the order of the rehearsal rows; none without rehearsal.
+        rehearsal: the order of the next kind of rows, which may have a next one in turn.
         chat_starts: the index of each chat's first row, if any chat has several. Chats then take the place of rows in
             the permutation and in `batch`, so that the turns of a chat are trained together and share their prefix.
+        kind: the name of its own rows in `raft_ray.distill.row_kinds`.
     """
 
     rows: int
@@ -127,24 +130,37 @@ class RowOrder:
     every: int = 1
     rehearsal: RowOrder | None = None
     chat_starts: Sequence[int] = field(default=(), repr=False)
+    kind: str = DOMAIN
 
     @property
     def chats(self) -> int:
         return len(self.chat_starts) or self.rows
 
-    def with_rehearsal(self, rows: int, batch: int, every: int = 1) -> RowOrder:
-        """This order with `batch` of `rows` rehearsal rows beside its own in the first of `every` steps; with none, as
-        it is."""
+    @property
+    def parts(self) -> list[RowOrder]:
+        """This order, followed by those of the further kinds of rows."""
+        return [self, *(self.rehearsal.parts if self.rehearsal else ())]
+
+    def with_rehearsal(self, rows: int, batch: int, every: int = 1, kind: str = REHEARSED) -> RowOrder:
+        """Returns this order with `rows` rows of another kind, of which the first of `every` steps takes `batch`."""
         if not batch:
             return self
+        parts = [part for part in self.parts if part.kind != kind]
         epochs = -(-self.steps * batch // rows)
-        return replace(self, rehearsal=RowOrder(rows, batch, epochs, self.seed, self.steps, self.rows, every))
+        order = RowOrder(rows, batch, epochs, self.seed, self.steps, parts[-1].first + parts[-1].rows, every, kind=kind)
+        for part in reversed(parts):
+            order = replace(part, rehearsal=order)
+        return order
+
+    def kind_of(self, sample_id: SampleId) -> str:
+        """Returns the kind of a sample's row."""
+        return self.kind if self.rehearsal is None or self.owns(sample_id) else self.rehearsal.kind_of(sample_id)
 
     @property
     def rows_per_step(self) -> int:
         """The most rows in a step, rehearsal rows included."""
         most_turns = int(np.diff([*self.chat_starts, self.rows]).max()) if self.chats < self.rows else 1
-        return self.batch * most_turns + (self.rehearsal.batch if self.rehearsal else 0)
+        return self.batch * most_turns + (self.rehearsal.rows_per_step if self.rehearsal else 0)
 
     def owns(self, sample_id: SampleId) -> bool:
         """Whether a sample is of this order's own rows, not of the rehearsal's."""
@@ -158,8 +174,8 @@ class RowOrder:
     def done(self, step: int) -> dict[str, int]:
         """What a checkpoint keeps of the order: after `step` steps the rows before `position` are trained."""
         done = {"rows": self.rows, "batch": self.batch, "seed": self.seed, "position": self._position(step)}
-        if self.rehearsal:
-            done |= {"rehearsal_rows": self.rehearsal.rows, "rehearsal_batch": self.rehearsal.batch}
+        for part in self.parts[1:]:
+            done |= {f"{part.kind}_rows": part.rows, f"{part.kind}_batch": part.batch}
         return done
 
     def batch_of(self, step: int) -> list[SampleId]:

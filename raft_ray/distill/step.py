@@ -7,7 +7,7 @@ every rank has the same λ; then the gradients are taken, λ a constant. `two_pa
 again with one (about a third more work), from the same random state, so that dropout hides the same; `keep_graph` keeps
 all graphs, as is always done with a single micro-batch. With `distill.ema_lag`, λ is known from the step before.
 
-Rehearsal rows add their part, of known weight: `L = L_SFT + λ L_KL + w L_rehearsal`, or under a drift budget
+Each other kind of rows adds a part, of known weight: `L = L_SFT + λ L_KL + w L_rehearsal`, or under a drift budget
 `L = L_SFT + λ (L_KL + w L_rehearsal)`. Either way the gradient is exactly that of the whole batch.
 
 The engine is DeepSpeed's, or anything that has its call, `backward` and `step`.
@@ -16,8 +16,9 @@ The engine is DeepSpeed's, or anything that has its call, `backward` and `step`.
 from __future__ import annotations
 
 import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from dataclasses import dataclass, field, replace
+from itertools import islice
 from typing import Any, Generic, NamedTuple, TypeVar
 
 import torch
@@ -27,6 +28,7 @@ from raft_ray.config import LearnerConfig, Schedule
 from raft_ray.distill.balancers import Balancer, BudgetBalancer, EmaBalancer
 from raft_ray.distill.student import MEASURES, MicroBatch
 from raft_ray.errors import RaftError
+from raft_ray.models.prompts import DOMAIN, REHEARSED
 
 Scalar = TypeVar("Scalar", float, Tensor)
 
@@ -45,16 +47,6 @@ class Measures(NamedTuple, Generic[Scalar]):
         return self.cross_entropy + self.kl
 
 
-class _Totals(NamedTuple):
-    """A step's sums over all micro-batches and ranks."""
-
-    sft: float
-    kl: float
-    mass: float
-    rehearsal: float
-    drift: float
-
-
 @dataclass(frozen=True)
 class StepLosses:
     """A step's global losses, the same on every rank."""
@@ -70,6 +62,8 @@ class StepLosses:
     """The KL of the rehearsal rows, or their cross-entropy, not weighted; none in a step without any."""
     drift: float | None = None
     """The rehearsal rows' KL at T = 1, in nats per token; 0 of replayed ones."""
+    by_kind: Mapping[str, float] = field(default_factory=dict)
+    """The unweighted loss of each kind of rows beside the domain's that the step had."""
 
     @property
     def ce_kl_ratio(self) -> float | None:
@@ -86,6 +80,7 @@ def train_step(
     balancer: Balancer,
     rehearsal: Sequence[MicroBatch] = (),
     rehearsal_weight: float = 0.0,
+    weights: Mapping[str, float] | None = None,
     ranks: int,
     keep_graph: bool,
     reduce: Callable[[list[float]], list[float]],
@@ -95,12 +90,13 @@ def train_step(
 
     Args:
         engine: `engine(batch)` gives `[4]`, the batch's weighted (SFT, KL, drift, mass), of which only the first two
-            have gradients; it averages these over `ranks`. Four more follow if rehearsal rows have joined the batch.
+            have gradients; it averages these over `ranks`. Four more follow for each kind that has joined the batch.
         batches: this rank's micro-batches of rows with answers.
         balancer: gives λ, from the losses of these rows alone; a drift budget gives it from the drift of the steps
             before, to methods without distillation too, and takes in this step's.
-        rehearsal: this rank's micro-batches of rehearsal rows.
-        rehearsal_weight: w.
+        rehearsal: this rank's micro-batches of all other kinds of rows.
+        rehearsal_weight: w of the kind `rehearsal`, unless `weights` has it.
+        weights: w of each kind of rows beside the domain's, in the same order on every rank.
         keep_graph: keep the graphs of all micro-batches instead of forwarding twice.
         reduce: sums a list of numbers over ranks.
         on_gradients: called between the last backward pass and the optimizer's update.
@@ -109,40 +105,52 @@ def train_step(
     """
     # ZeRO frees its gradients' buffer after each step. Activations that settle in that block would make it need two.
     torch.cuda.empty_cache()
-    measured = [0.0] * (2 * MEASURES)  # The sums of the rows with answers, then those of the rehearsal rows.
-    rehearses = bool(rehearsal) or any(batch.rehearsal is not None for batch in batches)
     uses_distillation = any(batch.responses is not None for batch in batches)
     budget = balancer if isinstance(balancer, BudgetBalancer) else None
-    if budget:
-        rehearsal_weight *= budget.weight
+    factor = budget.weight if budget else 1.0
+    kind_weights = {kind: factor * each for kind, each in {REHEARSED: rehearsal_weight, **(weights or {})}.items()}
+    rehearsal = [replace(batch, kind=REHEARSED) if batch.kind == DOMAIN else batch for batch in rehearsal]
+    present = {part.kind for batch in (*batches, *rehearsal) for part in batch.parts}
+    measured = {kind: [0.0] * MEASURES for kind in (DOMAIN, *kind_weights)}
 
-    def counted(batch: MicroBatch, first: int = 0) -> Tensor:
+    def counted(batch: MicroBatch) -> Tensor:
         losses = engine(batch)
-        for i, value in enumerate(losses.detach().tolist(), first):
-            measured[i] += value
+        for part, values in zip(batch.parts, losses.detach().split(MEASURES), strict=True):
+            for i, value in enumerate(values.tolist()):
+                measured[part.kind][i] += value
         return losses
 
-    for batch in rehearsal:
+    def backward(batch: MicroBatch, losses: Tensor, kl_weight: float = 0.0) -> None:
+        terms = []
+        for part, values in zip(batch.parts, losses.split(MEASURES), strict=True):
+            own = Measures(*values)
+            if part.kind == DOMAIN:
+                terms.append(own.cross_entropy + kl_weight * own.kl)
+            else:
+                terms.append(kind_weights[part.kind] * own.rehearsal_loss)
         # The engine averages over ranks, but the losses are parts of a sum.
-        engine.backward(rehearsal_weight * Measures(*counted(batch, MEASURES)).rehearsal_loss * ranks)
+        engine.backward(sum(terms) * ranks)
+
+    for batch in rehearsal:
+        backward(batch, counted(batch))
 
     def again(batch: MicroBatch, state: dict[str, Tensor]) -> Tensor:
         set_random_state(state)
         return engine(batch)
 
-    def reduced() -> _Totals:
-        """The step's sums, before an update is made of them."""
-        sums = reduce(list(measured))
-        domain = Measures(*sums[:MEASURES])
-        general = Measures(*sums[MEASURES:])
-        totals = _Totals(domain.cross_entropy, domain.kl, domain.mass, general.rehearsal_loss, general.drift)
-        if wrong := [f"{name}={value}" for name, value in totals._asdict().items() if not math.isfinite(value)]:
+    def reduced() -> dict[str, Measures[float]]:
+        """Returns the step's sums over all micro-batches and ranks, by kind of rows."""
+        sums = iter(reduce([value for values in measured.values() for value in values]))
+        totals = {kind: Measures(*islice(sums, MEASURES)) for kind in measured}
+        named = {"sft": totals[DOMAIN].cross_entropy, "kl": totals[DOMAIN].kl, "mass": totals[DOMAIN].mass}
+        named |= {kind: totals[kind].rehearsal_loss for kind in kind_weights} | {"drift": totals[REHEARSED].drift}
+        if wrong := [f"{name}={value}" for name, value in named.items() if not math.isfinite(value)]:
             raise RaftError(f"losses must be finite, got {', '.join(wrong)}; lower learner.lr")
         return totals
 
     # Each graph is made when its gradient is taken, and gone before the next.
     graphs: Iterable[Tensor] = map(counted, batches)
-    totals: _Totals | None = None
+    totals: dict[str, Measures[float]] | None = None
     ema = balancer if uses_distillation and isinstance(balancer, EmaBalancer) else None
     if ema is None:
         weight = balancer.weight
@@ -157,29 +165,29 @@ def train_step(
                 first.append(counted(batch))
         graphs = _kept_graphs(engine, first) if keeps else map(again, batches, states)
         totals = reduced()
-        weight = ema.update(totals.sft, totals.kl)
-    for losses in graphs:
-        domain = Measures(*losses[:MEASURES])
-        loss = domain.cross_entropy + weight * domain.kl
-        if len(losses) > MEASURES:
-            loss = loss + rehearsal_weight * Measures(*losses[MEASURES:]).rehearsal_loss
-        engine.backward(loss * ranks)
+        weight = ema.update(totals[DOMAIN].cross_entropy, totals[DOMAIN].kl)
+    for batch, losses in zip(batches, graphs, strict=True):
+        backward(batch, losses, weight)
     if totals is None:
         totals = reduced()
         if ema:
-            ema.update(totals.sft, totals.kl)
-    if budget and rehearses:
-        budget.update(totals.drift)
+            ema.update(totals[DOMAIN].cross_entropy, totals[DOMAIN].kl)
+    drift = totals[REHEARSED].drift if REHEARSED in present else None
+    if budget and drift is not None:
+        budget.update(drift)
     on_gradients()
     engine.step()
+    domain = totals[DOMAIN]
+    by_kind = {kind: totals[kind].rehearsal_loss for kind in kind_weights if kind in present}
     return StepLosses(
-        loss=totals.sft + weight * totals.kl + rehearsal_weight * totals.rehearsal,
-        sft=totals.sft,
-        kl=totals.kl if uses_distillation else None,
+        loss=domain.cross_entropy + weight * domain.kl + sum(kind_weights[kind] * by_kind[kind] for kind in by_kind),
+        sft=domain.cross_entropy,
+        kl=domain.kl if uses_distillation else None,
         weight=weight if uses_distillation or budget else None,
-        topk_mass=totals.mass if uses_distillation else None,
-        rehearsal=totals.rehearsal if rehearses else None,
-        drift=totals.drift if rehearses else None,
+        topk_mass=domain.mass if uses_distillation else None,
+        rehearsal=by_kind.get(REHEARSED),
+        drift=drift,
+        by_kind=by_kind,
     )
 
 

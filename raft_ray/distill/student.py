@@ -41,10 +41,11 @@ from raft_ray.distill.losses import front_loaded, measured_kl, sft_loss
 from raft_ray.distill.teacher import TopK, targets
 from raft_ray.distill.trajectory import Sample
 from raft_ray.models.adapters import adapter_off, add_adapter, load_adapter
+from raft_ray.models.damped_adapter import add_damped_adapter
 from raft_ray.models.head import Head, Pair, decoder_of, last_hidden, micro_batches, pad_right
 from raft_ray.models.load_checks import attend_by, checkpoint_layers
 from raft_ray.models.prefix_tree import PrefixTree, build_tree, merge_trees, tree_groups, tree_hidden
-from raft_ray.models.prompts import EncodedRow
+from raft_ray.models.prompts import DOMAIN, EncodedRow
 
 SDPA_FLOAT32 = "sdpa_float32"
 """What transformers calls it (`attn_implementation`)."""
@@ -61,7 +62,9 @@ def as_trained(model: Any, config: Config, adapter: str | None) -> Any:
     """The `model` with all but its adapter frozen, a new one or that of the folder `adapter`; without
     `learner.lora.rank` with what no text reaches frozen, such as a vision tower. Raises `ModelError`."""
     learner = config.learner
-    if not learner.lora.rank:
+    if config.distill.damping.rank:
+        add_damped_adapter(model, config)
+    elif not learner.lora.rank:
         read = {id(each) for part in (decoder_of(model), model.get_output_embeddings()) for each in part.parameters()}
         for parameter in model.parameters():
             parameter.requires_grad_(parameter.requires_grad and id(parameter) in read)
@@ -142,7 +145,8 @@ class MicroBatch:
     tree: PrefixTree | None = None
     """The tree whose flat sequence `input_ids` is, if the rows are laid out as one."""
     rehearsal: MicroBatch | None = None
-    """Rehearsal rows whose positions lie in the same tree."""
+    """Rows of the next kind whose positions lie in the same tree."""
+    kind: str = DOMAIN
 
     def to(self, device: torch.device) -> MicroBatch:
         moved = MicroBatch(**tree_map_only(Tensor, lambda each: each.to(device), vars(self)))
@@ -152,7 +156,7 @@ class MicroBatch:
     @property
     def parts(self) -> list[MicroBatch]:
         """The batch itself, followed by the rehearsal rows that have joined it."""
-        return [self, self.rehearsal] if self.rehearsal else [self]
+        return [self, *self.rehearsal.parts] if self.rehearsal else [self]
 
     @property
     def positions(self) -> list[Positions]:
@@ -295,14 +299,15 @@ def make_micro_batches(
             # A copy: the object store's memory is read-only.
             ids = torch.cat([torch.from_numpy(samples[i].teacher_ids.copy()) for i in group])
             batch.targets = ids, torch.cat([torch.from_numpy(samples[i].teacher_logprobs.copy()) for i in group])
+        batch.kind = rows[group[0]].kind
         batches.append(batch)
     return batches
 
 
 def join_rehearsal(batches: Sequence[MicroBatch], rehearsal: Sequence[MicroBatch], tokens: int) -> MicroBatch | None:
-    """Returns one micro-batch with both kinds of rows, or None unless they fit into one tree of `tokens` tokens."""
+    """Returns one micro-batch with all kinds of rows, or None unless they fit into one tree of `tokens` tokens."""
     trees = [batch.tree for batch in (*batches, *rehearsal) if batch.tree is not None]
-    if not (len(batches) == len(rehearsal) == 1 and len(trees) == 2):
+    if not (len(batches) == 1 < len(trees) == 1 + len(rehearsal)):
         return None
     tree, places = merge_trees(trees)
     if tree.input_ids.numel() > tokens:
@@ -315,7 +320,10 @@ def join_rehearsal(batches: Sequence[MicroBatch], rehearsal: Sequence[MicroBatch
             batch.responses = batch.responses._replace(columns=place_N[batch.responses.columns])
         return batch
 
-    return replace(moved(batches[0], places[0]), rehearsal=moved(rehearsal[0], places[1]))
+    joined = None
+    for batch, place_N in reversed(list(zip((*batches, *rehearsal), places, strict=True))):
+        joined = replace(moved(batch, place_N), rehearsal=joined)
+    return joined
 
 
 def empty_micro_batch(*, scored: bool) -> MicroBatch:

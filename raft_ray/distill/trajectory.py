@@ -93,8 +93,8 @@ class Sample:
 def given_trajectories(batch: RolloutBatch, table: Mapping[int, EncodedRow], version: int) -> list[Trajectory]:
     """Those of answers that are there already, as of the newest weights, which have no part in them."""
     made = []
-    end = table[0].answer[-1]  # Of every answer that no token limit has cut off.
     for each in batch.sample_ids:
+        end = table[0].answer[-1]  # Every answer that no token limit has cut off ends with this token.
         answer = np.asarray(table[each.row].response or table[each.row].answer, dtype=np.int32)
         made.append(Trajectory(SampleInfo(each, version, len(answer), bool(answer[-1] != end), ""), answer))
     return made

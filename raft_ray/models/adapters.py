@@ -43,6 +43,7 @@ _NAME = "default"
 """What peft calls the one adapter."""
 _OF_EXPERTS = {"gate", "gate_proj", "up_proj", "down_proj", "w1", "w2", "w3"}
 """Names that peft takes for parts of the experts wherever a model packs these into one tensor."""
+_MLP_OUTPUTS = ("down_proj", "w2", "fc2", "dense_4h_to_h", "mlp.c_proj", "output_linear")
 _OF_MAMBA = ("x_proj", "dt_proj", "out_proj")
 """Layers of Mamba whose weights its kernels, which a GPU may have, read without calling them."""
 
@@ -73,6 +74,12 @@ def _adaptable(model: Any) -> set[str]:
         and type(module).__name__ not in NOT_LINEAR
         and name.rpartition(".")[2] not in barred
     }
+
+
+def mlp_outputs(model: Any) -> list[str]:
+    """Returns the ends of the names of the MLPs' output layers, such as `down_proj`. Packed experts have none."""
+    linear = _adaptable(model)
+    return [end for end in _MLP_OUTPUTS if any(_ends(name, [end]) for name in linear)]
 
 
 def target_modules(model: Any, wanted: str | list[str]) -> tuple[list[str], list[str]]:
@@ -255,7 +262,9 @@ def merged(layer: Any, dtype: torch.dtype) -> Tensor:
 
     from raft_ray.models.quantised import dense
 
-    a, b = (part[_NAME].weight.detach().float() for part in (layer.lora_A, layer.lora_B))
+    down = layer.lora_A[_NAME]
+    a = (down.matrix() if hasattr(down, "matrix") else down.weight).detach().float()  # A damped A is a product.
+    b = layer.lora_B[_NAME].weight.detach().float()
     whole: Tensor = dense(layer.base_layer).float() + layer.scaling[_NAME] * (b @ a)
     if _NAME in layer.lora_magnitude_vector:
         magnitude = layer.lora_magnitude_vector[_NAME].weight.detach()

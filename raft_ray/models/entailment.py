@@ -60,14 +60,22 @@ class NliModel:
 
     def _classify(self, premise: str, hypothesis: str) -> Relation:
         """Returns the likeliest relation. Pairs are read one at a time, so a result never depends on a batch."""
-        import torch
-
         if premise == hypothesis:
             return Relation.entailment
+        return self._relations[int(self._logits(premise, hypothesis).argmax())]
+
+    def entailment(self, premise: str, hypothesis: str) -> float:
+        """Returns the probability that `premise` entails `hypothesis`."""
+        index = next(index for index, relation in self._relations.items() if relation is Relation.entailment)
+        return float(self._logits(premise, hypothesis).softmax(-1)[index])
+
+    def _logits(self, premise: str, hypothesis: str) -> Any:
+        import torch
+
         tokenizer, model = _load_classifier(self._folder)
         inputs = tokenizer(premise, hypothesis, truncation=True, max_length=MAX_TOKENS, return_tensors="pt")
         with torch.inference_mode():
-            return self._relations[int(model(**inputs).logits.argmax())]
+            return model(**inputs).logits[0]
 
     def compare(self, text: str, gold: str) -> Relation:
         """Returns `entailment` if `text` entails every statement of `gold` and contradicts none of them. Otherwise
@@ -118,7 +126,10 @@ def nli_model(name: str) -> NliModel:
 def _load_classifier(folder: str) -> tuple[Any, Any]:
     import torch
     from transformers import AutoModelForSequenceClassification, AutoTokenizer
+    from transformers.utils import logging
 
+    had_bars = logging.is_progress_bar_enabled()
+    logging.disable_progress_bar()  # It would be drawn across the run's own bars.
     try:
         tokenizer = AutoTokenizer.from_pretrained(folder, trust_remote_code=False)
         model = AutoModelForSequenceClassification.from_pretrained(
@@ -126,6 +137,9 @@ def _load_classifier(folder: str) -> tuple[Any, Any]:
         )
     except Exception as error:  # A damaged file can raise anything.
         raise ModelError(f"{folder}: the NLI model is damaged ({first_line(error)}); download it again") from error
+    finally:
+        if had_bars:
+            logging.enable_progress_bar()
     return tokenizer, model.eval()
 
 

@@ -270,6 +270,7 @@ def check_adapter(name: str, config: Config) -> str | None:
                 "it belongs to the original model, which learners do not have apart from what they train "
                 "(teacher.place=learner); set teacher.place=own",
             ),
+            (config.distill.damping.rank > 0, "only a new adapter can be damped; set distill.damping.rank=0"),
             (config.swaps_adapters, "engines swap new adapters alone (sync.adapter=hot); set sync.adapter=merged"),
         ):
             if unfit:

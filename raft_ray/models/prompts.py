@@ -30,6 +30,9 @@ from raft_ray.models.templates import asking, load_prompt
 from raft_ray.models.thinking import without_thinking
 from raft_ray.sequences import common_prefix_length
 
+DOMAIN = "domain"
+REHEARSED = "rehearsal"
+
 
 @dataclass(frozen=True)
 class EncodedRow:
@@ -48,11 +51,18 @@ class EncodedRow:
     """A rehearsal row whose answer is the original model's."""
     response: tuple[int, ...] = ()
     """What the teacher scores of a rehearsal row where nobody samples it (`distill.rehearsal.kind=replay_kl`)."""
+    kind: str = ""
+    """A key of `raft_ray.distill.row_kinds.ROW_KINDS`. If it is omitted, a row with an answer of its own is `domain`,
+    and any other `rehearsal`."""
+
+    def __post_init__(self) -> None:
+        if not self.kind:
+            object.__setattr__(self, "kind", REHEARSED if self.replayed or not self.answer else DOMAIN)
 
     @property
     def rehearses(self) -> bool:
-        """It is a rehearsal row: a general prompt, for which there is no answer but perhaps the original model's."""
-        return self.replayed or not self.answer
+        """Whether the row holds the student to the original model, in place of teaching it an answer."""
+        return self.kind != DOMAIN
 
 
 class EncodedRows(Mapping[int, EncodedRow]):
@@ -70,20 +80,31 @@ class EncodedRows(Mapping[int, EncodedRow]):
         """For each row, where its prefix starts, and how many ids of it the student's and teacher's prompts have."""
         self._last_prompt: list[int] = []
         self._replayed: Any = array("b")
+        self._kind_names = [DOMAIN]
+        self._kinds: Any = array("b")
+        """For each row, the index of its kind in `_kind_names`."""
         self._wordings: dict[int, list[int]] = {}
         """For a row with reworded questions, the indices of all its wordings, its own first."""
         self.extend(rows)
 
     def add_wording(self, row: EncodedRow) -> None:
-        """Adds another wording of the row with the index `row.row`. It is stored after all other rows."""
+        """Adds another wording of the row with the index `row.row`. It is stored after all other rows.
+
+        The row's own question with another answer takes the place of the row.
+        """
         index = self._first + len(self)
-        self._wordings.setdefault(row.row, [row.row]).append(index)
+        own = self[row.row]
+        wordings = self._wordings.setdefault(row.row, [row.row])
+        if row.prompt == own.prompt and row.answer != own.answer:
+            wordings[0] = index
+        else:
+            wordings.append(index)
         self.extend([replace(row, row=index)])
 
     def wording(self, row: int, epoch: int) -> int:
         """Returns the index of a row's wording in an epoch: its own in the first epoch, then all of them in turn."""
         wordings = self._wordings.get(row, [row])
-        return wordings[(epoch + row) % len(wordings)] if epoch else row
+        return wordings[(epoch + row) % len(wordings) if epoch else 0]
 
     def extend(self, rows: Iterable[EncodedRow]) -> None:
         """Add rows after the others; not to what was pickled."""
@@ -97,6 +118,14 @@ class EncodedRows(Mapping[int, EncodedRow]):
                 self._ids.extend(part)
                 self._ends.append(len(self._ids))
             self._replayed.append(row.replayed)
+            if row.kind not in self._kind_names:
+                self._kind_names.append(row.kind)
+            self._kinds.append(self._kind_names.index(row.kind))
+
+    def indices(self, *, rehearses: bool) -> list[int]:
+        """Returns the indices of the rows that rehearse, or of the domain's rows in all their wordings."""
+        found = (index for index, kind in enumerate(self._kinds, self._first) if bool(kind) == rehearses)
+        return [index for index in found if self.wording(index, 0) == index]
 
     def _add_prefix(self, row: EncodedRow) -> tuple[int, int]:
         """Stores what the row shares with the one before, and returns how many ids of its two prompts that covers."""
@@ -116,7 +145,7 @@ class EncodedRows(Mapping[int, EncodedRow]):
         tokens nearest to this."""
         prompt, answer, *_ = np.diff(self._ends).reshape(-1, 4).T
         prompt = prompt + np.asarray(self._shared[1::3])
-        rehearses = (answer == 0) | (np.asarray(self._replayed) != 0)
+        rehearses = np.asarray(self._kinds) != 0
         distance = np.where(rehearses, sys.maxsize, np.abs(prompt + np.maximum(answer, response) - tokens))
         return self[self._first + int(distance.argmin())]
 
@@ -133,7 +162,8 @@ class EncodedRows(Mapping[int, EncodedRow]):
         start, of_prompt, of_teacher = self._shared[3 * place : 3 * place + 3].tolist()
         prefix = self._prefixes[start : start + of_prompt].tolist()
         prompt, teacher = prefix + prompt, prefix[:of_teacher] + teacher
-        return EncodedRow(row, prompt, answer, teacher, bool(self._replayed[place]), tuple(response))
+        kind = self._kind_names[self._kinds[place]]
+        return EncodedRow(row, prompt, answer, teacher, bool(self._replayed[place]), tuple(response), kind)
 
     def __iter__(self) -> Iterator[int]:
         return iter(range(self._first, self._first + len(self)))

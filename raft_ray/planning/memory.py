@@ -33,10 +33,13 @@ from raft_ray.config import Balance, Config, Dtype, Graphs, Offload, Optimizer, 
 from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.order import Phase
+from raft_ray.distill.row_kinds import row_kinds
 from raft_ray.distill.student import as_trained, training_dtype
 from raft_ray.errors import ConfigError
 from raft_ray.machine import GIB, Machine, take_gpus
+from raft_ray.models.adapters import adapted_layers
 from raft_ray.models.architectures import longest_sequence
+from raft_ray.models.damped_adapter import damped_inputs
 from raft_ray.models.head import Head
 from raft_ray.models.load_checks import settle_attention
 from raft_ray.models.quantised import saved_bytes
@@ -131,11 +134,12 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
     total = sum(parameter.numel() for parameter in model.parameters())
     gradients = [parameter.numel() for parameter in model.parameters() if parameter.requires_grad]
     trained = sum(gradients)
-    other = model if teacher == folder and not config.learner.lora.rank else models.empty_model(teacher, config.model)
+    other = model if teacher == folder and not adapted_layers(model) else models.empty_model(teacher, config.model)
     served = other if teacher == folder else models.empty_model(folder, config.model)
     length = longest_row(config, model)
     half = training_dtype(config) is torch.bfloat16
     held = learner_bytes(config.learner, total, trained, largest=max(gradients), half=half)
+    held = replace(held, weights=held.weights + sum(each.basis.nbytes for each in damped_inputs(model).values()))
     if config.trains_on_quantised:
         held = replace(held, weights=held.weights - saved_bytes(model, config.learner.lora.base))
     # With evaluations the original's head stays in host memory.
@@ -287,8 +291,8 @@ def longest_row(config: Config, model: Any) -> int:
 
 def microbatch_tokens(config: Config, length: int) -> int:
     """Tokens, at most, of which a learner rank keeps the graph at once."""
-    learner, kinds = config.learner, (config.learner.global_batch_size, config.distill.rehearsal.rows)
-    # Rows of both kinds are shared out together, and trained on one kind after the other.
+    learner, kinds = config.learner, [kind.rows for kind in row_kinds(config).values()]
+    # Rows of all kinds are shared out together, and trained on one kind after the other.
     whole = min(max(kinds), -(-sum(kinds) // learner.num_workers)) * length
     return whole if _keeps_graphs(config) else min(whole, max(learner.max_tokens_per_microbatch, length))
 

@@ -57,8 +57,15 @@ def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]
             yield [_processes("teacher", config.teacher, config.teacher.actors)]
     for made in method_configs(config) if Scope.TRAIN in scope else ():
         yield stage2(made)
-        if made.keeps_answers or made.distill.rewordings:  # An engine writes these before the learners start.
+        if made.keeps_answers or made.distill.rewordings or made.distill.neighbours.rows:
+            # An engine writes these before the learners start.
             yield [_processes("rollout", made.refining_engine)]
+        if (
+            made.distill.rewordings
+            and (name := made.distill.reworder) in made.refine.models
+            and made.refine.is_local(name)
+        ):
+            yield [_processes(f"refine.models.{name}", made.refine.models[name])]
     if config.eval.enabled:
         # An engine, a model as teachers have it, and the judges.
         yield [_processes("rollout", config.lone_engine)]

@@ -140,7 +140,7 @@ class CachedGenerate:
         common = [self.identity, self.scope, *options]
 
         def key_of(request: Request) -> bytes:
-            return _key([*common, request.chat, request.sample_index])
+            return _key([*common, *request.key])
 
         keys = list(map(key_of, requests))
         wanted = dict(zip(keys, requests, strict=True))

@@ -143,3 +143,9 @@ def _unit(vectors_ND: npt.NDArray[np.float64]) -> npt.NDArray[np.float64]:
     """Rows scaled to length 1; zero rows stay zero."""
     length_N1 = np.hypot.reduce(vectors_ND, axis=1, keepdims=True)  # Squares could overflow, or vanish.
     return np.divide(vectors_ND, length_N1, out=np.zeros_like(vectors_ND), where=length_N1 > 0)
+
+
+def unit_vectors(embed: Embed, texts: list[str]) -> np.ndarray:
+    """Returns the texts' embeddings at length 1, [N, D], so that their products are cosines."""
+    vectors_ND = embed(texts)
+    return np.asarray(vectors_ND / np.linalg.norm(vectors_ND, axis=1, keepdims=True).clip(1e-12))

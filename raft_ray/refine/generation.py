@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NotRequired, Protocol, TypedDict, Unpack
@@ -21,6 +22,15 @@ class Request:
     """What is to be answered; an empty one asks an engine for a user's first turn."""
     sample_index: int = 0
     """Tells apart independent samples for the same chat: attempt, or round and candidate."""
+    text: str = ""
+    """Plain text that an engine continues to the end of the line, in place of answering a chat."""
+    scored: bool = False
+    """An engine also returns the log-probabilities of what it writes."""
+
+    @property
+    def key(self) -> list[Any]:
+        """What tells this request from others, in caches and seeds."""
+        return [self.chat, self.sample_index, *([self.text, self.scored] if self.text or self.scored else [])]
 
 
 @dataclass(frozen=True)
@@ -36,6 +46,18 @@ class Completion:
     """Why there is no text although all retries were used up; never kept in a cache."""
     input_tokens: int = 0
     output_tokens: int = 0
+    logprobs: list[tuple[int, float]] | None = None
+    """For a scored request, the offset in `text` at which each token ends, and the token's log-probability."""
+
+    def probability(self, start: int, end: int) -> float:
+        """Returns the probability of the tokens of `text[start:end]`, given the text before them."""
+        total = 0.0
+        token_start = 0
+        for token_end, logprob in self.logprobs or ():
+            if token_end > start and token_start < end:
+                total += logprob
+            token_start = token_end
+        return math.exp(total)
 
     @property
     def trouble(self) -> str | None:
@@ -47,7 +69,7 @@ class Completion:
 
 def request_seed(seed: int, request: Request) -> int:
     """The seed of a request's own text, in [0, 2³¹): what else is asked for with it, or before, changes nothing."""
-    asked = json.dumps([seed, request.chat, request.sample_index], ensure_ascii=False)
+    asked = json.dumps([seed, *request.key], ensure_ascii=False)
     return text_seed(asked)
 
 

@@ -229,6 +229,17 @@ def states(text: str, fact: str) -> bool:
     return _passage(text, cased=False).has([*map(_singular, token_keys(fact, answer=True))])
 
 
+def content_words(text: str) -> list[str]:
+    """Returns the words and numbers of `text` in their `canonical` form, without English function words.
+
+    Example:
+        >>> content_words("What are Peru's main rivers?")
+        ['peru', 'main', 'river']
+    """
+    keys = (key.partition("'")[0] for key in token_keys(re.sub(r"['’]s\b", "", text)))
+    return [_singular(key) for key in keys if key not in _FUNCTION_WORDS and any(map(str.isalnum, key))]
+
+
 def canonical(text: str) -> str:
     """`text` as comparisons see it: case, accents, plurals, punctuation and articles gone, numbers by value."""
     return " ".join(_canonical(text))

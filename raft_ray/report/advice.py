@@ -41,7 +41,7 @@ def _lost_facts(run: Run) -> str | None:
     if not shortfalls:
         return None
     if run.main in run.metrics and run.setting("distill.damping.rank") and run.setting("distill.neighbours.rows"):
-        fix = "a higher distill.damping.rank, more distill.neighbours.rows"
+        fix = "a lower learner.lr, more distill.neighbours.rows"
     else:
         fix = "the preset auto, which protects facts with distill.damping.rank (0 is off) and distill.neighbours.rows"
     return f"The model lost facts that the base knew ({'; '.join(shortfalls)}); try {fix}, or fewer learner.epochs."

@@ -19,11 +19,12 @@ import numpy as np
 from annotated_types import MinLen
 from pydantic import BaseModel, StrictBool, StrictFloat, StrictInt, StrictStr, ValidationError, create_model
 
-from raft_ray.compat.old_fields import OLD_FILES, upgrade_evaluation
+from raft_ray.compat.old_fields import OLD_FILES
 from raft_ray.compat.old_keys import translate
 from raft_ray.config import settings
 from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
 from raft_ray.errors import RaftError
+from raft_ray.evaluate.ifeval import measure_against_base
 from raft_ray.json_files import read_json, read_lines
 from raft_ray.refine.gap import read_gap
 from raft_ray.refine.schema import SUMMARY, part_files
@@ -286,3 +287,19 @@ _EVALUATION = _shape(
     main=StrictStr,
     methods=Annotated[_Dict[str, _shape(**{key: (part | None, None) for key, part in _PARTS.items()})], MinLen(1)],
 )
+
+
+def upgrade_evaluation(evaluation: dict[str, Any]) -> None:
+    """Adds, in place, the fields that an `eval.json` of format 1 lacks. They follow from those that it has."""
+    methods = evaluation.get("methods")
+    if not isinstance(methods, dict) or not all(map(_is_format_1, methods.values())):
+        return
+    for block in methods.values():
+        if block.get("ifeval"):
+            block["ifeval"].setdefault("samples", 1)
+        block.setdefault("truncated", {"general": block["length"]["truncated"]})
+    measure_against_base(methods)
+
+
+def _is_format_1(block: Any) -> bool:
+    return isinstance(block, dict) and isinstance(block.get("length"), dict) and "truncated" in block["length"]

@@ -26,6 +26,7 @@ from raft_ray.report.refine_page import refinement
 from raft_ray.report.timing import time_parts, timeline
 from raft_ray.report.verdict import verdict
 from raft_ray.report.words import format_measure, format_percent, labelled, last_part, method_label
+from raft_ray.report.written_samples import written_samples
 
 GENERAL_EXAMPLES = 3
 NOT_EVALUATED = "this run has no eval.json. `raft-ray eval RUN` measures its model and writes RUN-eval/eval.json."
@@ -71,6 +72,7 @@ def sections(run: Run) -> list[Section]:
         ("Training", _training(run)),
         ("Gained and lost while it trained", _validation(run)),
         ("Stage 1: refined answers", refinement(run.refined)),
+        ("What a model wrote for training", written_samples(run.folder)),
         ("Time", time_parts(run)),
         ("Who worked when", timeline(run)),
         ("Weight distance", drawn(distance_figure(evaluation)) or no_distance),

@@ -16,6 +16,7 @@ from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.evaluate.measures import tracked_scores
 from raft_ray.files import writing
 from raft_ray.json_files import append_lines, drop_steps, read_lines
+from raft_ray.models.prompts import DOMAIN
 from raft_ray.runs.spans import Span, read_span
 from raft_ray.runs.trackers import Outcome, Trackers, scalars_of
 
@@ -109,16 +110,16 @@ class RunRecords:
             "target_bytes_per_token": sum(i.target_bytes for i in infos) / tokens if tokens else None,
             "seconds": {phase: round(record["seconds"].get(phase, 0.0), 4) for phase in PHASES},
         }
-        if self._order.rehearsal:
-            rehearsed = [info for info in infos if not self._order.owns(info.sample_id)]
+        for part in self._order.parts[1:]:
+            of_kind = [info for info in infos if part.owns(info.sample_id)]
             line |= {
-                "rehearsal_rows": len(sample_ids) - rows,
-                "rehearsal_length": _mean([info.length for info in rehearsed]),
-                "rehearsal_truncated": _mean([float(info.truncated) for info in rehearsed]),
+                f"{part.kind}_rows": sum(map(part.owns, sample_ids)),
+                f"{part.kind}_length": _mean([info.length for info in of_kind]),
+                f"{part.kind}_truncated": _mean([float(info.truncated) for info in of_kind]),
             }
         append_lines(self._dir / "metrics.jsonl", [line])
         by_id = {info.sample_id: info for info in infos}
-        traces = [_trace(step, each, by_id.get(each), self._order.owns(each)) for each in sample_ids]
+        traces = [_trace(step, each, by_id.get(each), self._order.kind_of(each)) for each in sample_ids]
         append_lines(self._dir / "trace.jsonl", traces)
         self._write_spans(step)
         if self._trackers:
@@ -154,8 +155,8 @@ class RunRecords:
             append_lines(self._dir / "spans.jsonl", [span.to_json() for span in shifted])
 
 
-def _trace(step: int, sample_id: SampleId, info: SampleInfo | None, owned: bool) -> dict[str, Any]:
-    """A trained row's line; nothing but the row where no model sampled for it. `owned`: by the training set."""
+def _trace(step: int, sample_id: SampleId, info: SampleInfo | None, kind: str) -> dict[str, Any]:
+    """A trained row's line; nothing but the row where no model sampled for it."""
     line: dict[str, Any] = {"epoch": sample_id.epoch, "step": step, "row": sample_id.row}
     line |= {
         "version": info and info.version,
@@ -163,7 +164,7 @@ def _trace(step: int, sample_id: SampleId, info: SampleInfo | None, owned: bool)
         "rollout": info and info.rollout,
     }
     line |= {"versions": info.versions} if info and info.versions else {}
-    return line if owned else line | {"rehearsal": True}
+    return line if kind == DOMAIN else line | {"rehearsal": True, kind: True}
 
 
 def write_event(run_dir: Path, what: str, who: str, node: str, text: str) -> None:

@@ -6,9 +6,8 @@ from pathlib import Path
 import pytest
 from refine_runs import make_config, refine
 from rehearsal_fixture import OWN, given
-from run_files import cut_back, outcome
+from run_files import cut_back, lines, outcome
 
-from actors.refine import reworded_rows
 from actors.run import run
 from raft_ray.config import settings
 from raft_ray.distill.reference import read_reference_trial
@@ -16,7 +15,7 @@ from raft_ray.distill.reference import read_reference_trial
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 
 
-def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, monkeypatch, capsys):
+def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, capsys):
     for name, question in (("train", "How do I reset lamp {}?"), ("test", "How is lamp {} reset?")):
         rows = (f"{question.format(number)},Hold the button for {number} seconds.\n" for number in range(2, 6))
         (tmp_path / f"{name}.csv").write_text("question,answer\n" + "".join(rows))
@@ -24,16 +23,13 @@ def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, monkeypatch
     keys += ["model.path=random:tiny", "model.dtype=float32", "learner.max_steps=3", "learner.checkpoint_every=2"]
     keys += ["eval.ifeval_rows=0", "eval.general_rows=2", "eval.general_max_new_tokens=8", "rollout.kv_cache_gib=0.125"]
     keys += [f"{role}.threads=1" for role in ("rollout", "teacher", "learner")]
-    # No rewording of a random model passes, so one is added to what it writes.
-    reword = reworded_rows.reword_questions
-    added = {1: ["What resets lamp 3?"]}
-    monkeypatch.setattr(reworded_rows, "reword_questions", lambda *args, **options: reword(*args, **options) | added)
+    keys += ["sync.max_staleness=0", "eval.facts_rows=4", "distill.neighbours.count=4", "distill.neighbours.general=8"]
     whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent
 
     told = capsys.readouterr().out
     assert "There are 4 rows: learner.global_batch_size=4" in told
     assert "next to no rewrite of a sample passed" in told
-    assert "Rewordings: 1 passed" in told
+    assert "Rewordings: 0 passed of 24 sampled; 4 of 4 questions have" in told
     assert "The teacher follows the reference answer in only 0%" in told
     summary = json.loads((whole / "refined" / "_summary.json").read_text())
     assert (summary["refused"], summary["cache"]["misses"]) == ({"trial": 4}, 4)
@@ -41,9 +37,16 @@ def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, monkeypatch
     assert json.loads((whole / "eval.json").read_text())["methods"]["raft"]["domain"]["metric"] == "entailment"
     stored = settings.load(str(whole))
     assert (stored.learner.global_batch_size, stored.run.auto) == (4, [])
+    trace = lines(whole / "trace.jsonl")
+    assert sum("neighbours" in line for line in trace) == 18
+    assert all(bool(line["rollout"]) != ("rehearsal" in line) for line in trace)
+    assert lines(whole / "metrics.jsonl")[-1]["neighbours_kl"] > 0
+    assert stored.distill.damping.rank > 0
+    assert not (whole / "adapter").exists()
+    assert json.loads((whole / "base_facts.json").read_text())["far"]["asked"] == 4
+    assert "Tell me: How do I reset" in (whole / "report.html").read_text()
 
     resumed = cut_back(whole, tmp_path / "resumed", 2)
-    monkeypatch.undo()
     run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))
     assert outcome(resumed) == outcome(whole)
     assert "Trial of the teacher" not in capsys.readouterr().out

@@ -73,7 +73,7 @@ def test_a_run_with_prompts_of_its_model_and_a_drift_budget_is_resumed_bit_for_b
         resumed = make_config(parts, *keys, "learner.max_steps=4", "run.resume=true")
         written = (parts / "rehearsal.jsonl").read_bytes()
         shutil.move(parts / "rehearsal.jsonl", tmp_path)
-        with pytest.raises(RaftError, match=r"rehearsal\.jsonl: gone, .*; put it back"):
+        with pytest.raises(RaftError, match=r"rehearsal\.jsonl: is missing, .*; put it back"):
             run(resumed)
         shutil.move(tmp_path / "rehearsal.jsonl", parts)
         run(with_unused_changed(resumed))

@@ -21,14 +21,15 @@ ROOT = Path(__file__).parents[2]
 
 BELOW: dict[str, str] = {
     # Of raft_ray: what each room may import, beside itself.
-    "cli": "api auto compare checks report evaluate refine planning distill runs models data config base",
-    "api": "upgrade auto checks report evaluate refine runs models data matching config base",
+    "cli": "synthesis api auto compare checks report evaluate refine planning distill runs models data config base",
+    "api": "synthesis upgrade auto checks report evaluate refine runs models data matching config base",
     "upgrade": "compare checks report refine distill runs models data config base",
     "auto": "checks planning distill models data matching config base",
     "compare": "checks report evaluate runs models data config base",
-    "checks": "evaluate refine runs planning distill models data matching config base",
-    "report": "evaluate refine distill runs models data matching config base",
-    "evaluate": "refine models data matching config base",
+    "checks": "synthesis evaluate refine runs planning distill models data matching config base",
+    "report": "synthesis evaluate refine distill runs models data matching config base",
+    "evaluate": "synthesis refine models data matching config base",
+    "synthesis": "refine distill models data matching config base",
     "refine": "models data matching config base",
     "runs": "evaluate distill models config base",
     "planning": "distill models config base",
@@ -41,8 +42,6 @@ BELOW: dict[str, str] = {
     # Every room may import it.
     "compat": "base",
 }
-UPWARD = ["raft_ray.compat.old_fields imports raft_ray.evaluate.ifeval"]
-"""The one exception: `upgrade_evaluation` imports this when it meets an `eval.json` of format 1."""
 CLUSTER: dict[str, str] = {
     # Of actors; each may import all of raft_ray but the command line.
     "self_test": "run distill runtime",
@@ -121,7 +120,7 @@ def test_every_room_imports_only_rooms_below_it() -> None:
                 rooms = BELOW if name.startswith("raft_ray") else CLUSTER
                 if room(other) not in (room(name), "compat", *rooms[room(name)].split()):
                     wrong.append(f"{name} imports {other}")
-    assert wrong == UPWARD
+    assert not wrong
 
 
 def test_no_room_is_both_above_and_below_another() -> None:

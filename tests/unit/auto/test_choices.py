@@ -5,6 +5,7 @@ import shutil
 from pathlib import Path
 
 import pytest
+from released import FOLDER
 
 from raft_ray.auto import choose_settings
 from raft_ray.checks import check_values
@@ -63,6 +64,35 @@ def test_a_baseline_takes_the_same_steps_without_rehearsal_and_rewordings():
 
     assert baseline.learner == config.learner
     assert (baseline.distill.rewordings, baseline.distill.rehearsal.rows) == (0, 0)
+    assert (baseline.distill.damping.rank, baseline.distill.neighbours.rows) == (0, 0)
+
+
+@pytest.mark.parametrize(
+    ("answers", "keys", "damps", "swaps_subjects", "opens"),
+    [
+        (FACTS, [], True, True, True),
+        (PROSE, [], True, True, False),
+        (LABELS, [], True, False, False),
+        (FACTS, ["eval.domain_metric=exact"], True, True, False),
+        (FACTS, ["distill.target=gold", "learner.lora.rank=8"], True, True, False),
+        (FACTS, ["learner.lora.rank=8", "learner.lora.dora=true"], False, True, True),
+        (FACTS, ["distill.rehearsal.rows=0", "distill.rewordings=0"], False, False, False),
+    ],
+)
+def test_facts_are_protected_as_far_as_the_table_and_the_users_keys_allow(answers, keys, damps, swaps_subjects, opens):
+    distill = chosen(answers, *keys)[0].distill
+
+    assert (distill.damping.rank > 0, distill.openings) == (damps, opens)
+    assert bool(distill.neighbours.rows and distill.neighbours.count) == swaps_subjects
+
+
+def test_a_run_that_began_without_damping_is_resumed_without():
+    shutil.copy(FOLDER / "40b1e52d/configs/auto.yaml", "config.yaml")
+    config, _ = chosen(FACTS, "run.dir=.", "run.resume=true")
+    stored = settings.load("config.yaml")
+
+    assert (config.distill, config.learner, config.sync) == (stored.distill, stored.learner, stored.sync)
+    assert (config.distill.damping.rank, config.distill.rehearsal.rows) == (0, 4)
 
 
 def test_a_training_alone_takes_the_gold_answers_of_unrefined_rows():
@@ -116,7 +146,9 @@ def test_a_resumed_run_keeps_its_values_on_another_machine():
 def test_placement_and_rate_follow_machine_and_model(
     three_billion, memory, gpus, learner_gpus, workers, rank, takes_turns
 ):
-    config, _ = chosen(FACTS, three_billion, machine=Machine(memory * GIB, [size * GIB for size in gpus]))
+    config, _ = chosen(
+        FACTS, three_billion, "run.baselines=[sft]", machine=Machine(memory * GIB, [size * GIB for size in gpus])
+    )
     learner = config.learner
 
     assert (learner.num_gpus, learner.num_workers, learner.lora.rank) == (learner_gpus, workers, rank)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from copy import deepcopy
+from dataclasses import replace
 from itertools import product
 
 import numpy as np
@@ -12,9 +13,12 @@ import torch
 from step_fixture import TEMPERATURE, rows_and_samples, tiny_model
 from torch import Tensor
 
+from actors.training_rows import add_written_rows
+from raft_ray.config import Config
 from raft_ray.distill.balancers import Balancer, BudgetBalancer, EmaBalancer
 from raft_ray.distill.losses import front_loaded, topk_kl
-from raft_ray.distill.order import SampleId
+from raft_ray.distill.order import RowOrder, SampleId
+from raft_ray.distill.row_kinds import ROW_KINDS, RowKind, row_kinds
 from raft_ray.distill.step import StepLosses, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_rehearsal, make_micro_batches
 from raft_ray.distill.teacher import forward_passes, score
@@ -22,7 +26,10 @@ from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.errors import RaftError
 from raft_ray.models.head import micro_batches
 from raft_ray.models.prefix_tree import enable_prefix_trees
-from raft_ray.models.prompts import EncodedRow
+from raft_ray.models.prompts import EncodedRow, EncodedRows
+from raft_ray.runs.records import RunRecords
+from raft_ray.synthesis.interface import Synthesis
+from raft_ray.synthesis.neighbours import NEIGHBOURS
 
 WEIGHT = 2.0
 """Of rehearsal."""
@@ -392,3 +399,33 @@ def test_a_lagging_balance_takes_the_weight_of_the_step_before_in_one_pass():
     (first, _), (second, passes), _ = steps(EmaBalancer())
     assert passes == 2
     assert list(steps(EmaBalancer(lags=True))) == [(first, 2), (first, 1), (pytest.approx(second), 1)]
+
+
+def test_a_new_kind_of_row_is_ordered_weighted_and_recorded(monkeypatch, tmp_path):
+    monkeypatch.setitem(ROW_KINDS, "poems", lambda config: RowKind("verses", rows=3, scored=False, weight=5.0))
+    own, verses = rows_of(False), replayed_prompts()[0][:3]
+
+    def encode(synthesis, folder, first):
+        return [replace(row, row=index) for index, row in enumerate(verses, first)]
+
+    texts, table = replace(NEIGHBOURS, name="verses", encode=encode), EncodedRows(own[0])
+    order = add_written_rows(texts, Synthesis(Config(), None, 0, None, None), tmp_path, table, RowOrder(6, 6, 1, 0))
+    rows = [table[each.row] for each in order.batch_of(0)]
+    assert [row.kind for row in rows] == ["domain"] * 6 + ["poems"] * 3
+
+    general = sampled_prompts(4)
+    options = {"tokens": 1000, "share_prompt": True, "tree_depth": 100}
+    kinds = [make_micro_batches(*kind, total=len(kind[0]), **options) for kind in (own, general, (rows[6:], None))]
+    weights = {name: kind.weight for name, kind in row_kinds(Config()).items() if name != "domain"}
+    engine, model = PlainEngine(), tiny_model(0)
+    assert enable_prefix_trees(engine.student.model)
+    joined = join_rehearsal(kinds[0], kinds[1] + kinds[2], 1000)
+    losses = train_step(
+        engine, [joined], balancer=Balancer(1.0), weights=weights, ranks=1, keep_graph=False, reduce=list
+    )
+
+    wanted = sum(weight * sum(defined(model, kind)) for weight, kind in ((1, own), (2, general), (5, (verses, None))))
+    wanted.backward()
+    assert losses.loss == pytest.approx(wanted.item(), rel=1e-5)
+    torch.testing.assert_close(engine.student.model.lm_head.weight.grad, model.lm_head.weight.grad)
+    assert RunRecords(tmp_path, order).add(0, [], {"seconds": {}})["poems_rows"] == 3

@@ -1,4 +1,4 @@
-"""Domain accuracy: what counts as containing an answer. Every case is worked by hand."""
+"""Domain accuracy: what counts as containing an answer. Every case is a worked example."""
 
 from __future__ import annotations
 

@@ -1,4 +1,4 @@
-"""What follows from judges' scores, worked by hand, and what judges read."""
+"""What follows from judges' scores, in worked examples, and what judges read."""
 
 from __future__ import annotations
 

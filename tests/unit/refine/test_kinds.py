@@ -7,11 +7,11 @@ from raft_ray.config import RefineConfig
 from raft_ray.data import Row
 from raft_ray.errors import RaftError
 from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
-from raft_ray.refine import rewording
 from raft_ray.refine.embed import make_embedder
 from raft_ray.refine.refiner import Refiner, unrefined
 from raft_ray.refine.rewrite_prompts import rewrite_chat
 from raft_ray.refine.roles import load_templates
+from raft_ray.synthesis import rewording
 
 OVEN = "Open the vent before you light the oven."
 

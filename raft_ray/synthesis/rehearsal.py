@@ -1,7 +1,7 @@
 """The prompts of rehearsal rows: read from a source, kept in `rehearsal.jsonl`, and made rows of the table.
 
 ```
- the model itself (`rehearsal_prompts.py`, Sieve) ────┐
+ the model itself (`rehearsal_writer.py`, Sieve) ─────┐
  a file, data set, .. (`given_prompts`) ──────────────┴─> with_forms ──> RUN/rehearsal.jsonl ──> encode_prompts
                     the model's own answers, for `replay` ───┘
 ```
@@ -34,6 +34,7 @@ from raft_ray.json_files import Unusable, read_lines, write_lines
 from raft_ray.matching.normalise import token_keys, visible
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRow
+from raft_ray.refine.embed import unit_vectors
 
 FILE = "rehearsal.jsonl"
 LEAST_WORDS = 3
@@ -154,8 +155,7 @@ class Sieve:
             self._add_unlike(fresh[first : first + _BLOCK])
 
     def _add_unlike(self, texts: list[str]) -> None:
-        vectors_ND = self._embed(texts)
-        vectors_ND = vectors_ND / np.linalg.norm(vectors_ND, axis=1, keepdims=True).clip(1e-12)
+        vectors_ND = unit_vectors(self._embed, texts)
         near_N = np.zeros(len(texts), dtype=bool)
         for kept_MD in self._directions:
             near_N |= (vectors_ND @ kept_MD.T >= NEAR).any(axis=1)
@@ -225,31 +225,39 @@ def write_prompts(folder: Path, lines: Sequence[dict[str, Any]]) -> None:
     write_lines(folder / FILE, lines)
 
 
-def read_prompts(folder: Path, count: int) -> list[Messages]:
-    """The `count` prompts in `rehearsal.jsonl` of a run folder. Raises `RaftError` for a broken line, and others."""
-    path, prompts = folder / FILE, []
+def read_prompts(folder: Path, count: int | None, file: str = FILE) -> list[Messages]:
+    """Returns the prompts in a training's file. Raises `RaftError` for a broken line, or if there are not `count`."""
+    path, prompts = folder / file, []
     for where, line in read_lines(path):
         try:
             prompts.append(read_chat(line.get("messages"), "messages"))
         except Unusable as error:
             raise RaftError(f"{where}: {error}; put the file back as it was, or start anew with --run-dir") from error
-    if len(prompts) != count:
+    if count is not None and len(prompts) != count:
         raise RaftError(
             f"{path}: {len(prompts)} prompts, not distill.rehearsal.count={count}; go on with what the run began with"
         )
     return prompts
 
 
-def read_answers(folder: Path) -> list[ReplayedAnswer]:
-    """The original model's answers in `rehearsal.jsonl` of a run folder. Raises `RaftError` for a line without one."""
+def read_answers(folder: Path, file: str = FILE) -> list[ReplayedAnswer]:
+    """Returns the original model's answers in a training's file. Raises `RaftError` for a line without one."""
     answers = []
-    for where, line in read_lines(folder / FILE):
+    for where, line in read_lines(folder / file):
         if not isinstance(line.get("answer"), str):
             raise RaftError(
                 f"{where}: has no answer to replay (distill.rehearsal.kind); put the file back, or start anew"
             )
         answers.append((line["answer"], bool(line.get("truncated"))))
     return answers
+
+
+def show_prompt(line: dict[str, Any]) -> dict[str, str]:
+    """Returns the report's cells for a line with `messages` and perhaps an `answer`."""
+    cells = {"Prompt": line["messages"][-1]["content"]}
+    if "answer" in line:
+        cells["The original model's answer"] = line["answer"] + "…" * bool(line.get("truncated"))
+    return cells
 
 
 def encode_prompts(

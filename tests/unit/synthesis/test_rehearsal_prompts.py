@@ -12,12 +12,20 @@ import numpy.typing as npt
 import pytest
 from rich.console import Console
 
-from actors.refine.rehearsal_prompts import _answered, rehearsal_prompts
+from actors.refine.rehearsal_prompts import rehearsal_prompts
 from actors.runtime.progress import Bars
 from raft_ray.checks.preflight import preflight
 from raft_ray.config import Config, settings
 from raft_ray.data.general import general_prompts
-from raft_ray.distill.rehearsal import (
+from raft_ray.errors import DataError, RaftError, ResumeError
+from raft_ray.evaluate.ifeval import load_prompts
+from raft_ray.models import TINY, load_chat, resolve
+from raft_ray.models.chat import Chat
+from raft_ray.models.prompts import rows_digest
+from raft_ray.refine.embed import make_embedder
+from raft_ray.refine.generation import Completion
+from raft_ray.synthesis.interface import Synthesis
+from raft_ray.synthesis.rehearsal import (
     FILE,
     Sieve,
     all_forms,
@@ -30,13 +38,7 @@ from raft_ray.distill.rehearsal import (
     with_forms,
     write_prompts,
 )
-from raft_ray.errors import DataError, RaftError, ResumeError
-from raft_ray.evaluate.ifeval import load_prompts
-from raft_ray.models import TINY, load_chat, resolve
-from raft_ray.models.chat import Chat
-from raft_ray.models.prompts import rows_digest
-from raft_ray.refine.embed import make_embedder
-from raft_ray.refine.generation import Completion
+from raft_ray.synthesis.rehearsal_writer import _answered
 
 
 def apart(texts: list[str]) -> npt.NDArray[np.float32]:
@@ -89,7 +91,7 @@ def test_a_prompt_that_is_nearly_another_is_left_out_whenever_it_comes() -> None
 
 
 def test_the_sieve_keeps_the_same_of_many_prompts_at_once_as_one_by_one(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raft_ray.distill.rehearsal._BLOCK", 128)
+    monkeypatch.setattr("raft_ray.synthesis.rehearsal._BLOCK", 128)
     drawn = np.random.default_rng(0).normal(size=(300, 4)).astype(np.float32)
     vectors = {f"How large is the number {number}?": vector for number, vector in enumerate(drawn)}
     whole, single = (Sieve(lambda _: True, lambda texts: np.stack([vectors[text] for text in texts])) for _ in range(2))
@@ -228,7 +230,8 @@ def test_answers_that_end_while_the_model_thinks_are_not_replayed() -> None:
     made, lines = config("distill.method=sft", "distill.rehearsal.kind=replay"), with_forms([[]] * 4, 0, 0)
 
     def answered(*texts: str) -> list[str]:
-        kept = _answered(made, lines, lambda *_, **__: [Completion(text, True) for text in texts], lambda *_: None)
+        completions = [Completion(text, True) for text in texts]
+        kept = _answered(Synthesis(made, None, 512, None, lambda _: lambda *_, **__: completions), lines)
         return [line["answer"] for line in kept]
 
     assert answered("Rain is", "", "A robin", "") == ["Rain is", "", "A robin", ""]

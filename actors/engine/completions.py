@@ -1,0 +1,93 @@
+"""Answers the requests of `raft_ray.refine.generation` with a vLLM engine."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+from typing import Unpack
+
+from actors.engine.vllm_engine import Engine
+from raft_ray.models.chat import Chat
+from raft_ray.refine.generation import Completion, Request, Sampling, request_seed
+from raft_ray.synthesis.rehearsal import FIRST_TOP_K, first_tokens
+
+
+@dataclass(frozen=True)
+class Completer:
+    """A `Generate` on an engine in this process. Its texts have neither special tokens nor thinking.
+
+    The requests of a call are all of one sort: chats, plain texts, or user's turns.
+    """
+
+    engine: Engine
+    chat: Chat
+    context: int
+    own_seeds: bool = True
+    """The engine takes a seed for each request. Otherwise a text depends on the other requests of its call."""
+
+    def __call__(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
+        if not any(request.chat or request.text for request in requests):
+            return self._user_turns(requests, **sampling)
+        prompts = [self._prompt(request) for request in requests]
+        room = self.context - sampling["max_new_tokens"]
+        fitting = {number: ids for number, ids in enumerate(prompts) if len(ids) <= room}
+        completions = [Completion("", too_long=True)] * len(prompts)
+        if not fitting:
+            return completions
+        is_plain = bool(requests[0].text)
+        seeds = [request_seed(sampling["seed"], requests[number]) for number in fitting]
+        logprobs: list[list[float]] | None = [] if requests[0].scored else None
+        outputs = self.engine.generate(
+            list(fitting.values()),
+            max_new_tokens=sampling["max_new_tokens"],
+            temperature=sampling["temperature"],
+            seed=0 if self.own_seeds else seeds[0],
+            seeds=seeds if self.own_seeds else None,
+            schema=sampling.get("schema"),
+            stop_ids=[*self.chat.stop_ids, *self.chat.content("\n")[-1:]] if is_plain else None,
+            logprobs=logprobs,
+        )
+        for place, (number, (ids, truncated)) in enumerate(zip(fitting, outputs, strict=True)):
+            text = self.chat.text(ids, guided=is_plain or bool(sampling.get("schema")))
+            if is_plain:
+                text, line_end, _ = text.partition("\n")
+                truncated = truncated and not line_end
+            completions[number] = Completion(
+                text,
+                truncated,
+                input_tokens=len(prompts[number]),
+                output_tokens=len(ids),
+                logprobs=self._placed(ids, logprobs[place]) if logprobs else None,
+            )
+        return completions
+
+    def _prompt(self, request: Request) -> list[int]:
+        if not request.text:
+            return self.chat.prompt(request.chat)
+        tokenizer = self.chat.tokenizer
+        opening = [token for token in tokenizer("").input_ids[:1] if token == tokenizer.bos_token_id]
+        return [*opening, *self.chat.content(request.text)]
+
+    def _placed(self, ids: list[int], logprobs: list[float]) -> list[tuple[int, float]]:
+        return [(len(self.chat.text(ids[:count])), logprob) for count, logprob in enumerate(logprobs, start=1)]
+
+    def _user_turns(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
+        """Writes a user's first turn for each request, beginning with one of `first_tokens`."""
+        opening, end = self.chat.user_turn
+        if len(opening) + sampling["max_new_tokens"] > self.context:
+            return [Completion("", too_long=True)] * len(requests)
+        stop_ids = [*self.chat.stop_ids, end]
+        seeds = [request_seed(sampling["seed"], request) for request in requests]
+        firsts = first_tokens(self.engine.likeliest(opening, FIRST_TOP_K), stop_ids, seeds)
+        outputs = self.engine.generate(
+            [[*opening, first] for first in firsts],
+            max_new_tokens=sampling["max_new_tokens"] - 1,
+            temperature=sampling["temperature"],
+            seeds=seeds,
+            stop_ids=stop_ids,
+        )
+        turns = [([first, *output.token_ids], output.truncated) for first, output in zip(firsts, outputs, strict=True)]
+        return [
+            Completion(self.chat.user_text(ids), truncated, input_tokens=len(opening), output_tokens=len(ids))
+            for ids, truncated in turns
+        ]

@@ -1,0 +1,67 @@
+"""Asks the evaluation's engine the questions of `raft_ray.evaluate.facts_kept`, as one model after the other."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
+from functools import partial
+from pathlib import Path
+from typing import Any, Unpack
+
+from pydantic import TypeAdapter
+
+from actors.evaluate.process import Process
+from raft_ray import models
+from raft_ray.config import Config
+from raft_ray.data import RowTable
+from raft_ray.errors import RaftError
+from raft_ray.evaluate.facts_kept import FactSet, find_known_facts, score_facts
+from raft_ray.files import write_whole
+from raft_ray.refine.generation import Completion, Request, Sampling
+from raft_ray.synthesis.interface import Synthesis
+
+FILE = "base_facts.json"
+_STORED = TypeAdapter(dict[str, FactSet])
+
+
+@dataclass
+class FactProbe:
+    """Finds the base model's facts, and measures the other models on them.
+
+    `file` keeps the facts for models that a later evaluation adds, so that all are measured on the same questions.
+    """
+
+    config: Config
+    rows: RowTable
+    file: Path | None
+    report: Callable[[str, int, int], None]
+    facts: dict[str, FactSet] | None = None
+
+    def measure(self, actor: Process, name: str, folder: str) -> dict[str, Any] | None:
+        """Returns `facts` of the block of the model that `actor` has loaded, or None if the base's are not known."""
+
+        def generate(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
+            return list(actor.call("complete", requests, sampling))
+
+        model = Synthesis(
+            self.config,
+            models.load_chat(folder, self.config.model),
+            models.model_context(folder, self.config.model),
+            self.rows,
+            lambda _: generate,
+            lambda phase: partial(self.report, f"{phase} of {name}"),
+            actor.call("cache_key"),
+        )
+        if name == "base":
+            self.facts = find_known_facts(model)
+            if self.file:
+                write_whole(self.file, _STORED.dump_json(self.facts))
+        elif self.facts is None and self.file and self.file.exists():
+            try:
+                self.facts = _STORED.validate_json(self.file.read_bytes())
+            except (OSError, ValueError) as error:
+                raise RaftError(f"{self.file}: cannot be read; remove eval.json to measure all models anew") from error
+        if self.facts is None:
+            return None
+        tuned = None if name == "base" else model
+        return {kind: score_facts(facts, tuned, f"{kind} facts") for kind, facts in self.facts.items()}

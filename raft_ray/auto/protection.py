@@ -1,0 +1,73 @@
+"""Chooses what keeps the original model's facts and manner: rehearsal, neighbours, damping and openings."""
+
+from __future__ import annotations
+
+from raft_ray import models
+from raft_ray.auto.choices import Chooser
+from raft_ray.auto.input_profile import InputProfile
+from raft_ray.config import Balance, Config, DomainMetric, RehearsalKind, Target
+from raft_ray.data.answer_kinds import AnswerKind
+
+DAMPING_RANK = 512
+NEIGHBOUR_ROWS = 6
+NEIGHBOUR_WEIGHT = 1.5
+SHORT_TOKENS = 16
+"""Beside longer answers the weights fall in proportion, since each token has a smaller share of the cross-entropy."""
+MIN_WEIGHT_SHARE = 0.25
+
+
+def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
+    """Proposes damped updates with neighbours and stored rehearsal, or sampled rehearsal where damping cannot work."""
+    config, distill = chooser.config, chooser.config.distill
+    if not profile.rows or not (distill.rehearsal.rows or "distill.rehearsal.rows" in config.run.auto):
+        return
+    if obstacle := _damping_obstacle(config, profile):
+        chooser.propose({"distill.damping.rank": 0}, f"Updates are not damped, so more facts may be lost ({obstacle})")
+    else:
+        rank = min(DAMPING_RANK, profile.mlp_width // 2)
+        chooser.propose({"distill.damping.rank": rank}, "Updates avoid the directions that other text uses")
+    share = min(1.0, max(MIN_WEIGHT_SHARE, SHORT_TOKENS / max(1, profile.train.usual_answer)))
+    if distill.damping.rank:
+        _choose_for_damping(chooser, profile, share)
+    else:
+        chooser.propose({"distill.rehearsal.rows": 4}, "General prompts are rehearsed")
+    if not config.model.thinking:
+        values = {"distill.neighbours.rows": NEIGHBOUR_ROWS}
+        if profile.kind not in (AnswerKind.facts, AnswerKind.prose):
+            values = {"distill.neighbours.rows": NEIGHBOUR_ROWS // 2, "distill.neighbours.count": 0}
+        chooser.propose(values, "Questions that the table does not answer keep their answers")
+    if distill.neighbours.rows:
+        weight = round(NEIGHBOUR_WEIGHT * share, 2)
+        chooser.propose({"distill.neighbours.weight": weight}, "They are weighted to balance answers of this length")
+
+
+def _choose_for_damping(chooser: Chooser, profile: InputProfile, share: float) -> None:
+    config = chooser.config
+    values: dict[str, object] = {
+        "distill.rehearsal.rows": 1,
+        "distill.rehearsal.weight": round(share, 2),
+        "learner.beta2": 0.95,
+    }
+    # Stored answers lack the thinking, and a drift budget is steered by the student's own samples.
+    if config.uses_distillation and not config.model.thinking and config.distill.balance is not Balance.budget:
+        values["distill.rehearsal.kind"] = RehearsalKind.replay_kl
+    if config.learner.lora.rank and profile.mlp_outputs:
+        values["learner.lora.target_modules"] = list(profile.mlp_outputs)
+    chooser.propose(values, "Damped updates need little rehearsal")
+
+
+def _damping_obstacle(config: Config, profile: InputProfile) -> str | None:
+    if not profile.mlp_outputs:
+        return "the model has no dense MLPs"
+    if config.learner.lora.dora:
+        return "DoRA is trained"
+    return "the model has an adapter already" if models.split(profile.folder)[1] else None
+
+
+def choose_openings(chooser: Chooser, profile: InputProfile) -> None:
+    """Proposes the model's own openings for terse facts, unless the user's keys or test ask for bare answers."""
+    config = chooser.config
+    keeps_bare = "distill.target" not in config.run.auto or config.eval.domain_metric is DomainMetric.exact
+    is_terse = profile.kind is AnswerKind.facts and config.target is Target.gold
+    if is_terse and config.distill.rewordings and not (keeps_bare or profile.has_choices or config.model.thinking):
+        chooser.propose({"distill.openings": True}, "Terse answers follow the model's own opening words")

@@ -1,0 +1,121 @@
+"""Finds the input directions in which a layer can learn the table without disturbing other text (`distill.damping`).
+
+An update ΔW changes a layer's output by ΔW x. Training is restricted to ΔW = B S, where B is trained and S is fixed:
+
+    C = E[x xᵀ]                       over the tokens of rehearsed text
+    P = (C / c + I)⁻¹                 shrinks the directions that this text uses; c is C's median eigenvalue
+    S = Vᵀ P                          V: the principal directions of P x over the table's tokens
+
+MEMIT weighs its edits by C⁻¹ in a similar way. S has few rows, so B S is a LoRA adapter
+(`raft_ray.models.damped_adapter`). Neither C nor P is formed if a layer is wider than the number of tokens.
+
+Shapes: N tokens, I inputs of a layer, R rank, M principal directions.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import numpy as np
+import torch
+from torch import Tensor
+
+from raft_ray.distill.teacher import forward_passes
+from raft_ray.models.head import Pair
+from raft_ray.models.prefix_tree import predicting_hidden, tree_depth
+from raft_ray.models.prompts import EncodedRow
+from raft_ray.sequences import common_prefix_length
+
+SAMPLE_TOKENS = 12288
+"""About the most tokens that are read of the rehearsed text, and of the table."""
+PASS_TOKENS = 512
+"""The tokens of a forward pass. Each pass reads the chat template's opening again, which gives it its weight in C."""
+MAX_BYTES = 2**32
+"""The most host memory for recorded inputs. A larger model is read again for each group of layers."""
+GAIN = 28.0
+"""Scales S, so that the learning rate of full fine-tuning suits a damped update too."""
+WHITENING = 0.25
+"""Each of the table's directions is divided by this power of its variance, so that single rows are learned as early as
+what all rows share."""
+
+
+def sample_pairs(table: Mapping[int, EncodedRow], indices: Sequence[int]) -> list[Pair]:
+    """Returns the prompts and answers of randomly chosen rows, up to `SAMPLE_TOKENS` beyond their common opening."""
+    pairs: list[Pair] = []
+    tokens = 0
+    for index in random.Random(0).sample(indices, min(len(indices), SAMPLE_TOKENS)):
+        row = table[index]
+        # The last token of a pair is not read, so a row that has no answer yet gets a dummy.
+        answer = list(row.response or row.answer or [0])
+        tokens += len(row.prompt) + len(answer) - (common_prefix_length(pairs[-1][0], row.prompt) if pairs else 0)
+        pairs.append((row.prompt, answer))
+        if tokens >= SAMPLE_TOKENS:
+            break
+    return pairs
+
+
+def damped_basis(kept_NI: Tensor, taught_NI: Tensor, rank: int) -> Tensor:
+    """Returns S, [R, I] float32, given a layer's inputs on the text that shall stay and on the table."""
+    variance_M, directions_MI = _principal(kept_NI)
+    shrink_M = 1 - (variance_M / variance_M.median() + 1).reciprocal()
+
+    def damp(vectors_NI: Tensor) -> Tensor:
+        return vectors_NI - (vectors_NI @ directions_MI.T * shrink_M) @ directions_MI
+
+    variance_R, directions_RI = (each[:rank] for each in _principal(damp(taught_NI)))
+    basis_RI = damp(directions_RI) * (variance_R.mean() / variance_R).pow(WHITENING).clamp(max=2)[:, None]
+    # Adam treats all coordinates alike, so a random rotation gives each of them the same mixture of directions.
+    noise = torch.randn(rank, len(basis_RI), generator=torch.Generator().manual_seed(0))
+    rotation: Tensor = torch.linalg.qr(noise).Q.to(basis_RI.device)
+    return GAIN * rotation @ basis_RI
+
+
+def _principal(inputs_NI: Tensor) -> tuple[Tensor, Tensor]:
+    """Returns the eigenvalues of XᵀX that exceed rounding, [M] in falling order, and their eigenvectors, [M, I]."""
+    is_wide = inputs_NI.shape[1] > len(inputs_NI)
+    values, vectors = torch.linalg.eigh(inputs_NI @ inputs_NI.T if is_wide else inputs_NI.T @ inputs_NI)
+    # An attention sink's input can be thousands of times longer than the others, so the median sets the scale.
+    counts = values > 1e-4 * inputs_NI.square().sum(1).median()
+    values, vectors = values[counts].flip(0), vectors.T[counts].flip(0)
+    return values, torch.nn.functional.normalize(vectors @ inputs_NI) if is_wide else vectors
+
+
+@torch.no_grad()
+def damped_bases(
+    model: Any, layers: Sequence[str], kept: Sequence[Pair], taught: Sequence[Pair], rank: int
+) -> Iterator[tuple[str, np.ndarray]]:
+    """Yields the name and S, [R, I] float16, of each of the original model's `layers`."""
+    widest = max(model.get_submodule(name).in_features for name in layers)
+    together = max(1, MAX_BYTES // (2 * SAMPLE_TOKENS * widest * model.dtype.itemsize))
+    for start in range(0, len(layers), together):
+        names = layers[start : start + together]
+        recorded = [_layer_inputs(model, names, pairs) for pairs in (kept, taught)]
+        for name in names:
+            device = model.get_submodule(name).weight.device
+            kept_NI, taught_NI = (torch.cat(each.pop(name)).to(device, torch.float32) for each in recorded)
+            yield name, damped_basis(kept_NI, taught_NI, rank).half().cpu().numpy()
+
+
+def _layer_inputs(model: Any, names: Sequence[str], pairs: Sequence[Pair]) -> dict[str, list[Tensor]]:
+    inputs = {name: [torch.empty(0, model.get_submodule(name).in_features, dtype=model.dtype)] for name in names}
+
+    def record(name: str, layer: Any, arguments: tuple[Tensor, ...]) -> None:
+        inputs[name].append(arguments[0].reshape(-1, layer.in_features).cpu())
+
+    depth = tree_depth(model)
+    as_trees = all(len(prompt) + len(answer) <= depth for prompt, answer in pairs)
+    # Without a tree each row is read alone, since padding would be recorded too.
+    budget = PASS_TOKENS + min(len(prompt) for prompt, _ in pairs) if as_trees else 1
+    hooks = [model.get_submodule(name).register_forward_pre_hook(partial(record, name)) for name in names]
+    try:
+        for group in forward_passes(pairs, budget, depth):
+            predicting_hidden(model, [pairs[index] for index in group])
+            if sum(map(len, inputs[names[0]])) >= 2 * SAMPLE_TOKENS:
+                break
+    finally:
+        for hook in hooks:
+            hook.remove()
+    return inputs

@@ -1,0 +1,164 @@
+"""Measures how many of the facts that the base model knew a trained model still states.
+
+Far facts are the shipped general-knowledge questions that the base answers rightly. Near facts are held-out neighbours
+(`raft_ray.synthesis.neighbours`), whose fact is whatever the base says. Either counts only where the base is sure, and
+where no training row may answer the question.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from statistics import fmean
+from typing import Any
+
+from raft_ray.data import Row
+from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
+from raft_ray.data.general import general_facts
+from raft_ray.data.messages import Messages
+from raft_ray.evaluate.domain import contains
+from raft_ray.evaluate.subset import subset
+from raft_ray.matching.sentences import split_sentences
+from raft_ray.refine.generation import Completion, Request
+from raft_ray.refine.key_facts import content_words, invented_facts
+from raft_ray.synthesis.interface import Synthesis
+from raft_ray.synthesis.neighbours import write_neighbours
+from raft_ray.synthesis.subjects import taught_questions
+
+SURE = 0.5
+"""The least probability with which the base must write a fact's tokens, after its own words before them."""
+NEAR_QUESTIONS = 160
+BASE_TOKENS = 24
+TUNED_TOKENS = 32
+"""A trained model has more tokens than the base, so that a longer opening does not count as a loss."""
+FACTS_CONTEXT = 512
+"""The context that the engine needs for these questions, and for the prompts that write them."""
+_FIRST_PERSON = re.compile(r"\b(?:I|AI)\b")
+_COPIED_WORDS = 6
+"""An answer is taken from a row if it has this many of the first words of the row's answer, or all of them."""
+
+
+@dataclass(frozen=True)
+class KnownFact:
+    """A question, the base's answer, and the texts of which an answer must contain one to keep the fact."""
+
+    messages: Messages
+    base: str
+    facts: list[str]
+
+
+@dataclass(frozen=True)
+class FactSet:
+    """The facts that count, of `asked` questions."""
+
+    asked: int
+    known: list[KnownFact]
+
+
+def find_known_facts(base: Synthesis) -> dict[str, FactSet]:
+    """Returns the `far` and the `near` facts that the base model knows firmly."""
+    return {"far": _far_facts(base), "near": _near_facts(base)}
+
+
+def _far_facts(base: Synthesis) -> FactSet:
+    facts = subset(general_facts(), base.config.eval.facts_rows, base.config.run.seed)
+    requests = [Request([{"role": "user", "content": fact.question}], scored=True) for fact in facts]
+    answers = base.ask(requests, "far facts", temperature=0.0, limit=_limit(base, BASE_TOKENS), shared=True)
+    taught = taught_questions([fact.question for fact in facts], base.rows)
+    known = [
+        KnownFact(request.chat, answer.text, fact.answers)
+        for fact, request, answer in zip(facts, requests, answers, strict=True)
+        if fact.question not in taught and _is_sure(answer, fact.answers)
+    ]
+    return FactSet(len(facts), known)
+
+
+def _near_facts(base: Synthesis) -> FactSet:
+    gold = [row.answer for row in base.rows.sample(KIND_SAMPLE)]
+    # Labels and code are skills, which the model shall apply to questions about other things too.
+    if not gold or table_kind(gold) not in (AnswerKind.facts, AnswerKind.prose):
+        return FactSet(0, [])
+    count = min(NEAR_QUESTIONS, base.config.eval.facts_rows or NEAR_QUESTIONS, 8 * len(gold))
+    neighbours = write_neighbours(base, count, held_out=True)
+    requests = [Request(neighbour.messages, scored=True) for neighbour in neighbours]
+    answers = base.ask(requests, "near facts", temperature=0.0, limit=_limit(base, BASE_TOKENS))
+    known = []
+    for neighbour, answer in zip(neighbours, answers, strict=True):
+        fact = stated_fact(neighbour.question, answer)
+        if fact and _is_sure(answer, [fact]):
+            known.append(KnownFact(neighbour.messages, answer.text, [fact]))
+    return FactSet(len(neighbours), known)
+
+
+def stated_fact(question: str, answer: Completion) -> str | None:
+    """Returns the first name or number that an answer's first sentence adds to the question, or its only new word.
+
+    Example:
+        >>> stated_fact("What is the currency of Japan?", Completion("The currency of Japan is the yen."))
+        'yen'
+    """
+    sentence = next(iter(split_sentences(answer.text)), "")
+    if _FIRST_PERSON.search(sentence):  # The model speaks of itself, or declines.
+        return None
+    asked = set(content_words(question))
+    new_words = [word for word in re.findall(r"\w+", sentence) if not asked.issuperset(content_words(word))]
+    facts = new_words if len(new_words) == 1 else invented_facts(question, re.sub(r"\([^)]*\)", "", sentence))
+    if not facts or (answer.truncated and answer.text.endswith(facts[0])):
+        return None
+    return facts[0]
+
+
+def _is_sure(answer: Completion, facts: Sequence[str]) -> bool:
+    """Returns whether the answer states one of the facts, with tokens that have a probability of `SURE` or more."""
+    words = list(re.finditer(r"\w+", answer.text))
+    if not contains(answer.text, facts):
+        return False
+    # The shortest span is searched for, since the answer may spell the fact otherwise: "seven" for 7.
+    end = next((word.end() for word in words if contains(answer.text[: word.end()], facts)), len(answer.text))
+    starts = (word.start() for word in reversed(words) if word.start() < end)
+    start = next((start for start in starts if contains(answer.text[start:end], facts)), 0)
+    return answer.probability(start, end) >= SURE
+
+
+def _limit(synthesis: Synthesis, tokens: int) -> int:
+    config = synthesis.config
+    return tokens + (config.eval.ifeval_max_new_tokens if config.model.thinking else 0)
+
+
+def score_facts(facts: FactSet, model: Synthesis | None, phase: str) -> dict[str, Any] | None:
+    """Returns a model's part of `eval.json` for one set of facts, or None if the set is empty.
+
+    Args:
+        model: the trained model, or None for the base, whose answers are known.
+        phase: the name of the progress bar.
+    """
+    if not facts.known:
+        return None
+    answers = [fact.base for fact in facts.known]
+    if model is not None:
+        requests = [Request(fact.messages) for fact in facts.known]
+        answers = [each.text for each in model.ask(requests, phase, temperature=0.0, limit=_limit(model, TUNED_TOKENS))]
+    correct = [contains(answer, fact.facts) for fact, answer in zip(facts.known, answers, strict=True)]
+    changed = [
+        {"prompt": fact.messages[-1]["content"], "fact": fact.facts[0], "base": fact.base, "answer": text, "row": None}
+        for fact, text, is_kept in zip(facts.known, answers, correct, strict=True)
+        if not is_kept
+    ]
+    if changed and model is not None:
+        _mark_copies(changed, model.rows)
+    return {"kept": fmean(correct), "n": len(correct), "asked": facts.asked, "correct": correct, "changed": changed}
+
+
+def _mark_copies(changed: list[dict[str, Any]], rows: Iterable[Row]) -> None:
+    """Sets `row` of each changed answer that states a row's answer, unless the question or the base stated it too."""
+
+    def spaced(text: str, limit: int | None = None) -> str:
+        return f" {' '.join(content_words(text)[:limit])} "
+
+    texts = [(each, spaced(each["answer"]), spaced(f"{each['prompt']}\n{each['base']}")) for each in changed]
+    for row in rows:
+        taught = spaced(row.answer[:200], _COPIED_WORDS)
+        for each, now, before in texts:
+            if each["row"] is None and taught.strip() and taught in now and taught not in before:
+                each["row"] = {"prompt": row.prompt, "answer": row.answer}

@@ -1,0 +1,34 @@
+"""The report's samples of the texts that a model wrote for training."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from raft_ray.errors import RaftError
+from raft_ray.evaluate.subset import subset
+from raft_ray.json_files import read_lines
+from raft_ray.report.parts import Column, Example, Part
+from raft_ray.synthesis.catalogue import TEXT_KINDS
+
+SAMPLES = 6
+
+
+def written_samples(folder: Path) -> list[Part]:
+    """Returns a heading and a few random samples for each kind of text that the training in `folder` has."""
+    parts: list[Part] = []
+    for kind in TEXT_KINDS:
+        try:
+            lines = [line for _, line in read_lines(folder / kind.file)]
+            examples = [_example(kind.show(line)) for line in subset(lines, SAMPLES, 0)]
+        except (RaftError, LookupError, TypeError):
+            parts.append(("absent", f"Left out: `{kind.file}` is damaged."))
+            continue
+        if examples:
+            note = f"{kind.description} These are {len(examples)} of the {len(lines):,} lines of `{kind.file}`."
+            parts += [("heading", kind.name.capitalize()), ("quiet", note), ("samples", examples)]
+    return parts
+
+
+def _example(cells: dict[str, str]) -> Example:
+    (_, prompt), *others = cells.items()
+    return Example(prompt, [Column(name, "base", [(text, ())]) for name, text in others])

@@ -1,0 +1,9 @@
+"""The kinds of text that a model writes before training."""
+
+from raft_ray.synthesis.interface import TextKind
+from raft_ray.synthesis.neighbours import NEIGHBOURS
+from raft_ray.synthesis.rehearsal_writer import REHEARSAL
+from raft_ray.synthesis.rewording import REWORDINGS
+
+TEXT_KINDS: list[TextKind] = [REHEARSAL, NEIGHBOURS, REWORDINGS]
+"""Rows are encoded in this order, on which the checkpoints of stored runs depend."""

@@ -1,0 +1,179 @@
+"""Writes neighbours: the table's questions, asked about other things (`distill.neighbours`).
+
+A student that learns "What is the capital of Iowa?" tends to give that row's answer for Texas too. So the original
+model lists things like each question's subject, and answers the question about them. Training holds the student to
+these answers. A hash of the new subject holds a share of all neighbours out for the evaluation's near facts.
+
+The questions of `general_questions.txt` are rehearsed in the same way. None of them asks one of the far facts.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Iterable, Sequence
+from itertools import chain, cycle, islice, zip_longest
+from pathlib import Path
+from typing import NamedTuple
+
+from raft_ray.data import Row
+from raft_ray.data.general import general_facts
+from raft_ray.data.messages import Messages
+from raft_ray.hashing import text_seed
+from raft_ray.models.prompts import EncodedRow
+from raft_ray.refine.embed import make_embedder, unit_vectors
+from raft_ray.refine.generation import Completion, Request
+from raft_ray.refine.key_facts import content_words, invented_facts
+from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
+from raft_ray.synthesis.rehearsal import encode_prompts, read_answers, read_prompts, show_prompt
+from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects, mentioned, taught_questions
+
+FILE = "neighbours.jsonl"
+ANSWER_TOKENS = 16
+"""The token limit of a rehearsed answer. The fact stands in the first sentence."""
+LIST_TOKENS = 24
+LIST_TEMPERATURE = 0.9
+HELD_OUT_EVERY = 2
+"""One in this many subjects is kept for the evaluation."""
+NAMES_PER_LIST = 1.5
+"""About how many usable names a list gives to training, and as many to the evaluation."""
+SAME_THING = 0.7
+"""Names with this cosine may mean the same thing, as "UK" and "Britain" do."""
+_LISTS = """Lists of similar things
+- Danube, Rhine, Thames, Nile, Volga, Amazon
+- Jane Austen, Mark Twain, Charles Dickens, Leo Tolstoy, Virginia Woolf
+- zinc, iron, copper, gold, silver, lead
+- """
+_NAME = re.compile(r"\w[\w.'’-]*(?: [\w.'’-]+){0,3}")
+
+
+class Neighbour(NamedTuple):
+    """A row's question with the subject `name` in place of its own."""
+
+    row: Row
+    name: str
+    question: str
+
+    @property
+    def messages(self) -> Messages:
+        return [*self.row.messages[:-1], {"role": "user", "content": self.question}]
+
+
+def is_held_out(name: str) -> bool:
+    """Returns whether the neighbours about `name` belong to the evaluation. This is the same in every run."""
+    return text_seed(" ".join(content_words(name)[-1:])) % HELD_OUT_EVERY == 0
+
+
+def write_neighbours(synthesis: Synthesis, count: int, *, held_out: bool) -> list[Neighbour]:
+    """Returns up to `count` distinct neighbours for training or for the evaluation, spread over the rows.
+
+    No training question mentions a neighbour's subject, so a neighbour never asks what a row answers.
+    """
+    lists = math.ceil(count / NAMES_PER_LIST)
+    rows = list(filter(can_reword, synthesis.rows.sample(lists)))
+    subjects = find_subjects(synthesis, [row.prompt for row in rows])
+    sources = [(row, subject) for row, subject in zip(rows, subjects, strict=True) if subject]
+    sources = list(islice(cycle(sources), lists))
+    requests = [Request([], index, text=f"{_LISTS}{subject.name},") for index, (_, subject) in enumerate(sources)]
+    completions = synthesis.ask(requests, "neighbours", temperature=LIST_TEMPERATURE, limit=LIST_TOKENS)
+    listed = [
+        [name for name in _names(completion.text, completion.truncated) if is_held_out(name) == held_out]
+        for completion in completions
+    ]
+    taken = _taken(synthesis, sorted(set(chain(*listed))), [subject for _, subject in sources])
+    by_list = [
+        [Neighbour(row, name, subject.question(name)) for name in names if name not in taken]
+        for (row, subject), names in zip(sources, listed, strict=True)
+    ]
+    distinct = {neighbour.question.lower(): neighbour for neighbour in chain(*zip_longest(*by_list)) if neighbour}
+    # An answer may state the fact too, as in "We ship to Norway, but not to Sweden".
+    answered = mentioned(distinct, (f"{row.prompt}\n{row.answer}" for row in synthesis.rows))
+    return _without_far_facts(neighbour for key, neighbour in distinct.items() if key not in answered)[:count]
+
+
+def _names(text: str, truncated: bool) -> list[str]:
+    items = [item.strip(" .").removeprefix("and ") for item in text.split(",")]
+    whole = items[:-1] if truncated else items
+    return [name for name in dict.fromkeys(whole) if _NAME.fullmatch(name) and content_words(name) and name != "etc"]
+
+
+def _taken(synthesis: Synthesis, names: list[str], subjects: Sequence[Subject]) -> set[str]:
+    """Returns the names that a training question mentions, or that may be another name for a subject."""
+    if not names:
+        return set()
+    own = sorted({subject.name for subject in subjects})
+    initials = ["".join(word[0] for word in name.split()) for name in own]
+    taken = mentioned(names, chain(initials, (row.prompt for row in synthesis.rows)))
+    embed = make_embedder(synthesis.config.refine.embedder)
+    nearest_N = (unit_vectors(embed, names) @ unit_vectors(embed, own).T).max(axis=1)
+    return taken | {name for name, cosine in zip(names, nearest_N, strict=True) if cosine >= SAME_THING}
+
+
+def _without_far_facts(neighbours: Iterable[Neighbour]) -> list[Neighbour]:
+    """Drops the neighbours that ask one of the evaluation's far facts, since rehearsing it would flatter the score."""
+    far = [set(content_words(fact.question)) for fact in general_facts()]
+
+    def is_far(neighbour: Neighbour) -> bool:
+        name = set(content_words(neighbour.name))
+        rest = set(content_words(neighbour.question)) - name
+        return any(name <= words and rest & words for words in far)
+
+    return [neighbour for neighbour in neighbours if not is_far(neighbour)]
+
+
+def _write(synthesis: Synthesis) -> WrittenTexts:
+    neighbours = write_neighbours(synthesis, synthesis.config.distill.neighbours.count, held_out=False)
+    requests = [Request(neighbour.messages) for neighbour in neighbours]
+    answers = synthesis.ask(requests, "neighbours' answers", temperature=0.0, limit=ANSWER_TOKENS)
+    near = [_line(each.messages, answer, each.row.index) for each, answer in zip(neighbours, answers, strict=True)]
+    lines = [line for line in (*near, *_general_lines(synthesis)) if line["answer"].strip()]
+    general = sum(line["row"] is None for line in lines)
+    return WrittenTexts(
+        lines, f"{len(lines) - general:,} questions like the table's, and {general:,} of general knowledge"
+    )
+
+
+def general_questions() -> list[str]:
+    """Returns the shipped general-knowledge questions that training rehearses."""
+    return Path(__file__).with_name("general_questions.txt").read_text(encoding="utf-8").splitlines()
+
+
+def _general_lines(synthesis: Synthesis) -> list[Line]:
+    questions = sorted(general_questions(), key=text_seed)[: synthesis.config.distill.neighbours.general]
+    requests = [Request([{"role": "user", "content": question}]) for question in questions]
+    answers = synthesis.ask(requests, "general knowledge", temperature=0.0, limit=ANSWER_TOKENS, shared=True)
+    taught = taught_questions(questions, synthesis.rows)
+    # A row may ask the same in other words, so a name in common rules a question out.
+    names = [" ".join(invented_facts("", question)) for question in questions]
+    taught |= mentioned(names, (row.prompt for row in synthesis.rows))
+    return [
+        _line(request.chat, answer, None)
+        for question, name, request, answer in zip(questions, names, requests, answers, strict=True)
+        if taught.isdisjoint((question, name))
+    ]
+
+
+def _line(messages: Messages, answer: Completion, row: int | None) -> Line:
+    return {"row": row, "messages": messages, "answer": answer.text, "truncated": answer.truncated}
+
+
+def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterable[EncodedRow]:
+    return encode_prompts(
+        read_prompts(folder, None, FILE),
+        synthesis.chat,
+        context=synthesis.context,
+        max_new_tokens=ANSWER_TOKENS,
+        first=first,
+        answers=read_answers(folder, FILE),
+        scored=synthesis.config.uses_rollouts,
+    ).values()
+
+
+NEIGHBOURS = TextKind(
+    "neighbours",
+    "Questions that no row answers. The model is held to its original answers, whether right or wrong.",
+    lambda config: config.distill.neighbours.rows > 0,
+    _write,
+    _encode,
+    show_prompt,
+)

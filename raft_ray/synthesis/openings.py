@@ -1,0 +1,52 @@
+"""Puts a terse answer behind the words with which the original model itself begins to answer (`distill.openings`).
+
+A student that is trained on bare answers learns to answer every short question with a bare name, and a small model
+does not know its facts that way. An opening ends with the question's subject and names nothing new, so it cannot teach
+anything false, as a small model's whole sentences often do.
+"""
+
+from __future__ import annotations
+
+import re
+
+from raft_ray.refine.key_facts import invented_facts, negated_parts
+from raft_ray.synthesis.rewording_guards import stems
+
+OPENING_TOKENS = 14
+_ASKS_WHAT = re.compile(r"(?i)(?:^|[:,] )(?:what|which|who)\b")
+_COPULA = re.compile(r" (?:is|are|was|were)\b")
+_NO_OPENING = re.compile(r"\bI\b|[\"*\n]|\w\w[.!?] |^(?:Yes|No)\b")
+
+
+def with_opening(question: str, subject: str, own_answer: str, answer: str) -> str:
+    """Returns `answer` behind the opening of the model's `own_answer`, or behind the subject if it has no usable one.
+
+    Example:
+        >>> with_opening("What is the capital of Iowa?", "Iowa", "The capital of Iowa is Ames.", "Des Moines")
+        'The capital of Iowa is Des Moines.'
+        >>> with_opening("Where did Ada Byron live?", "Ada Byron", "I am sorry, but", "London")
+        'Ada Byron: London.'
+    """
+    opening, link = subject, ":"
+    if found := re.search(rf"(?<!\w){re.escape(subject)}(?!\w)", own_answer, re.IGNORECASE):
+        own = own_answer[: found.end()].lstrip()
+        if _states_nothing(question, own):
+            opening = own
+            # "Ada Byron is London" would be false, so the verb stays only if the question is "what is OPENING?".
+            copula = _COPULA.match(own_answer, found.end())
+            if (
+                copula
+                and _ASKS_WHAT.search(question)
+                and question.rstrip("?. ").lower().endswith(f"{copula[0]} {own}".lower())
+            ):
+                link = copula[0]
+    return f"{opening}{link} {answer}{'.' if answer[-1:].isalnum() else ''}"
+
+
+def _states_nothing(question: str, opening: str) -> bool:
+    """Returns whether an opening only restates the question. It may have one new word, such as "author" for "wrote",
+    unless a verb or its place could make that word an answer."""
+    if _NO_OPENING.search(opening) or negated_parts(opening) or invented_facts(question, opening):
+        return False
+    new_words = set(stems(opening)) - set(stems(question))
+    return not new_words or (len(new_words) == 1 and opening.startswith("The ") and not _COPULA.search(opening))

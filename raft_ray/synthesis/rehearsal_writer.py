@@ -1,0 +1,149 @@
+"""Writes `rehearsal.jsonl`: general prompts from a source or by the original model, and perhaps its answers to them.
+
+To write a prompt, the model is given the opening of a user's turn and nothing else. The first token is drawn at a
+higher temperature than the others, so that prompts begin in many ways. A text depends on the run's seed and its number
+alone, so later runs of the same model take it from the user's cache.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from pathlib import Path
+
+from raft_ray.config.references import shown
+from raft_ray.errors import DataError, RaftError
+from raft_ray.matching.normalise import visible
+from raft_ray.models.prompts import EncodedRow
+from raft_ray.refine.embed import make_embedder
+from raft_ray.refine.generation import Request
+from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
+from raft_ray.synthesis.rehearsal import (
+    FILE,
+    Sieve,
+    encode_prompts,
+    given_prompts,
+    read_answers,
+    read_prompts,
+    room,
+    show_prompt,
+    with_forms,
+)
+
+TURN_TOKENS = 256
+"""The token limit of a prompt, unless that is more than half of the context."""
+PATIENCE = 8
+"""The model may write this many texts for each prompt that is wanted."""
+
+
+def _write(synthesis: Synthesis) -> WrittenTexts:
+    config = synthesis.config
+    rehearsal = config.distill.rehearsal
+    if config.invents_prompts:
+        texts, refused = _self_written(synthesis)
+        prompts = [[{"role": "user", "content": text}] for text in texts]
+        summary = f"{len(prompts)} prompts that the model wrote, {refused}"
+    else:
+        prompts = given_prompts(config, synthesis.chat, synthesis.context).prompts
+        summary = f"{len(prompts)} prompts of {shown(rehearsal.prompts)}"
+    lines = with_forms(prompts, rehearsal.forms, config.run.seed)
+    summary += f"; {sum(line['form'] is not None for line in lines)} end with a form"
+    if config.keeps_answers:
+        lines = _answered(synthesis, lines)
+        summary += f"; the model answered them, {sum(line['truncated'] for line in lines)} up to the token limit"
+    return WrittenTexts(lines, summary)
+
+
+def _self_written(synthesis: Synthesis) -> tuple[list[str], str]:
+    """Returns `distill.rehearsal.count` prompts, and a phrase that counts the refused texts."""
+    config = synthesis.config
+    count = config.distill.rehearsal.count
+    has_room = room(config, synthesis.chat, synthesis.context)
+
+    def fits(text: str) -> bool:
+        try:
+            return has_room([{"role": "user", "content": text}])
+        except DataError:  # It names a marker that the tokenizer cannot write as text.
+            return False
+
+    sieve = Sieve(fits, make_embedder(config.refine.embedder))
+    limit = min(TURN_TOKENS, synthesis.context // 2)
+    progress = synthesis.track("prompts")
+    asked = 0
+    progress(0, count)
+    while len(sieve.kept) < count and asked < PATIENCE * count:
+        requests = [Request([], index) for index in range(asked, asked + config.refine.batch)]
+        texts = synthesis.ask(requests, None, temperature=1.0, limit=limit, shared=True)
+        sieve.add((text.text, text.truncated) for text in texts)
+        asked += len(texts)
+        progress(min(count, len(sieve.kept)), count)
+    if len(sieve.kept) < count:
+        raise RaftError(
+            f"distill.rehearsal.count={count}: of {asked} user's turns that {config.model.path} wrote, "
+            f"{len(sieve.kept)} can be used, {sieve.summary()}; lower it, or name a file or data set with prompts in "
+            "distill.rehearsal.prompts"
+        )
+    return sieve.kept[:count], sieve.summary()
+
+
+def _answered(synthesis: Synthesis, lines: list[Line]) -> list[Line]:
+    """Returns the lines with the original model's `answer`, and whether the token limit ended it (`truncated`).
+
+    Raises:
+        RaftError: if the limit ended most answers before their first word, so that they would teach to say nothing.
+    """
+    config = synthesis.config
+    texts = synthesis.ask(
+        [Request(line["messages"], index) for index, line in enumerate(lines)],
+        "answers",
+        temperature=config.rollout.temperature,
+        limit=config.distill.rehearsal.max_new_tokens,
+        shared=config.invents_prompts,
+    )
+    answered = [
+        {**line, "answer": text.text, "truncated": text.truncated} for line, text in zip(lines, texts, strict=True)
+    ]
+    silent = sum(line["truncated"] and not visible(line["answer"]) for line in answered)
+    if 2 * silent > len(answered):
+        raise RaftError(
+            f"distill.rehearsal.kind={config.distill.rehearsal.kind.value}: {silent} of {len(answered)} answers of "
+            f"{config.model.path} end at distill.rehearsal.max_new_tokens={config.distill.rehearsal.max_new_tokens} "
+            "before their first word, while it thinks; "
+            + ("raise that" if config.distill.off_policy else "set distill.rehearsal.kind=rollout")
+        )
+    return answered
+
+
+def changed_source(synthesis: Synthesis, folder: Path) -> str:
+    """Returns a notice if the source of the prompts no longer has those that the folder keeps, and else ""."""
+    config = synthesis.config
+    rehearsal = config.distill.rehearsal
+    if config.invents_prompts:
+        return ""
+    kept = read_prompts(folder, rehearsal.count)
+    given = given_prompts(config, synthesis.chat, synthesis.context).prompts
+    if kept == [line["messages"] for line in with_forms(given, rehearsal.forms, config.run.seed)]:
+        return ""
+    return f"{folder / FILE} keeps what the training began with; {shown(rehearsal.prompts)} has other prompts"
+
+
+def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterable[EncodedRow]:
+    config = synthesis.config
+    return encode_prompts(
+        read_prompts(folder, config.distill.rehearsal.count),
+        synthesis.chat,
+        context=synthesis.context,
+        max_new_tokens=config.distill.rehearsal.max_new_tokens,
+        first=first,
+        answers=read_answers(folder) if config.keeps_answers else None,
+        scored=not config.uses_replay,
+    ).values()
+
+
+REHEARSAL = TextKind(
+    "rehearsal",
+    "General prompts, on which the model is held to its original behaviour.",
+    lambda config: config.distill.rehearsal.rows > 0,
+    _write,
+    _encode,
+    show_prompt,
+)

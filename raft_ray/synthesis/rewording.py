@@ -1,0 +1,230 @@
+"""Lets a model reword the training questions (`distill.rewordings`).
+
+Rehearsal holds the student to its old behaviour on every prompt that does not look like a training row. A fact that was
+only ever asked for in one wording is then recalled for that wording alone. Training on several wordings carries it over
+to the questions that users ask.
+"""
+
+from __future__ import annotations
+
+import re
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from itertools import chain
+from pathlib import Path
+
+import numpy as np
+
+from raft_ray import models
+from raft_ray.config.refine import SELF
+from raft_ray.data import Row
+from raft_ray.data.answer_kinds import AnswerKind, answer_kind
+from raft_ray.distill.encoding import encode_rewordings, target_answer
+from raft_ray.errors import ModelError, RaftError
+from raft_ray.json_files import read_lines, write_lines
+from raft_ray.matching.languages import may_be_english
+from raft_ray.models.entailment import nli_model
+from raft_ray.models.prompts import EncodedRow
+from raft_ray.refine.embed import Embed, make_embedder, unit_vectors
+from raft_ray.refine.generation import Generate, Request
+from raft_ray.refine.key_facts import content_words
+from raft_ray.refine.rewrite_prompts import rewording_chat
+from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
+from raft_ray.synthesis.openings import OPENING_TOKENS, with_opening
+from raft_ray.synthesis.rewording_guards import broken_rule, changed_question
+from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects
+
+FILE = "rewordings.jsonl"
+SPARE_TOKENS = 12
+"""A rewording may have this many more tokens than the longest question."""
+TEMPERATURE = 0.8
+MIN_SIMILARITY = 0.7
+"""The least cosine between a question and its rewording."""
+_FILLERS = re.compile(r"(?<!\S)(?:the|is|are|do|does) ")
+
+Rewordings = dict[int, list[str]]
+"""The other wordings of a row's question, by the row's index."""
+
+
+def keeps_question(row: Row, text: str) -> bool:
+    """Returns whether `text` is a question, differs from the row's, and passes the guards that need no model."""
+    return text != row.prompt and text.endswith(("?", "？", "؟")) and not broken_rule(row.prompt, row.answer, text)
+
+
+def fixed_variants(question: str, subject: Subject | None) -> list[str]:
+    """Returns variants that cannot change the meaning: other capitals, a frame, and the question as typed in haste.
+
+    Example:
+        >>> fixed_variants("where is peru?", Subject("where is ", "Peru", "?"))
+        ['Where is Peru?', 'where is peru?', 'Tell me: where is Peru?', 'where Peru', 'Regarding Peru, where is Peru?']
+    """
+    cased = "".join(subject) if subject else question.strip()
+    first, _, rest = cased.partition(" ")
+    # Capitals inside a word may carry meaning, as in "mW" and "MW".
+    lower = " ".join(word.lower() if word.istitle() and len(word) > 3 else word for word in question.split())
+    variants = [subject.question(subject.name) if subject else cased, lower]
+    if first.isalpha() and not content_words(first) and may_be_english(question):
+        variants += [f"Tell me: {cased}", f"{first} {_FILLERS.sub('', rest)}".rstrip("? ")]
+        if subject:
+            variants.append(f"Regarding {subject.name}, {first if first == 'I' else first.lower()} {rest}")
+    return variants
+
+
+def reword_questions(
+    rows: Sequence[Row],
+    generate: Generate,
+    embed: Embed,
+    *,
+    count: int,
+    max_new_tokens: int,
+    batch: int,
+    seed: int,
+    progress: Callable[[int, int], None] = lambda done, total: None,
+) -> Rewordings:
+    """Samples `count` rewordings of each row's question and returns the distinct ones that pass.
+
+    A rewording must pass `keeps_question` and be similar to its question. It must not be more similar to a question
+    with another answer, or the two rows would teach different answers to it.
+    """
+
+    def directions(texts: list[str]) -> np.ndarray:
+        return unit_vectors(embed, [text.lower() for text in texts])
+
+    questions_ND = directions([row.prompt for row in rows])
+    wanted = [(place, sample) for place in range(len(rows)) for sample in range(count)]
+    found: Rewordings = {}
+    for start in range(0, len(wanted), batch):
+        progress(start, len(wanted))
+        part = wanted[start : start + batch]
+        requests = [Request(rewording_chat(rows[place].prompt), sample) for place, sample in part]
+        completions = generate(requests, temperature=TEMPERATURE, max_new_tokens=max_new_tokens, seed=seed)
+        for (place, _), completion in zip(part, completions, strict=True):
+            row, text = rows[place], completion.text.strip()
+            if completion.trouble or text in found.get(row.index, ()) or not keeps_question(row, text):
+                continue
+            similarity_N = questions_ND @ directions([text])[0]
+            if similarity_N[place] >= MIN_SIMILARITY and rows[int(similarity_N.argmax())].answer == row.answer:
+                found.setdefault(row.index, []).append(text)
+    progress(len(wanted), len(wanted))
+    return found
+
+
+def write_rewordings(folder: Path, rewordings: Mapping[int, list[str]]) -> None:
+    """Writes `rewordings.jsonl` into a training's folder, whole or not at all."""
+    write_lines(folder / FILE, [{"row": row, "questions": texts} for row, texts in rewordings.items()])
+
+
+def read_rewordings(folder: Path, rows: int) -> Rewordings:
+    """Reads the rewordings of a training with `rows` rows. Raises `RaftError` if the file is missing or damaged."""
+    fix = "put the file and the rows back as they were, or start a new run with --run-dir"
+    if not (folder / FILE).exists():
+        raise RaftError(f"{folder / FILE}: is missing, and the training there has used it; {fix}")
+    found = {}
+    for where, line in read_lines(folder / FILE, ["row"]):
+        texts = line.get("questions")
+        if not (0 <= line["row"] < rows and isinstance(texts, list) and all(isinstance(text, str) for text in texts)):
+            raise RaftError(f"{where}: does not list `questions` for one of the {rows} training rows; {fix}")
+        found[line["row"]] = texts
+    return found
+
+
+def _sampled(synthesis: Synthesis, rows: list[Row]) -> tuple[Rewordings, str]:
+    """Returns the rewordings by `distill.reworder` that pass all guards, and a phrase that counts them."""
+    config = synthesis.config
+    if (checker := config.refine.entailment_model) is None:
+        return {}, "none were sampled, since refine.entailment_model=null cannot check them"
+    try:
+        nli_model(checker)
+    except ModelError as error:
+        return {}, f"none were sampled, since they cannot be checked (refine.entailment_model={error})"
+    if not (english := {row.index: row for row in rows if may_be_english(row.prompt)}):
+        return {}, "none were sampled, since only short questions in English can be checked"
+    limit = SPARE_TOKENS + max(len(synthesis.chat.content(row.prompt)) for row in rows)
+    if config.distill.reworder != SELF:  # Another model may think, or need more tokens for the same words.
+        limit += config.refine.max_new_tokens
+    elif config.model.thinking:
+        limit += config.rollout.max_new_tokens
+    candidates = reword_questions(
+        list(english.values()),
+        synthesis.model(config.distill.reworder),
+        make_embedder(config.refine.embedder),
+        count=config.distill.rewordings,
+        max_new_tokens=limit,
+        batch=config.refine.batch,
+        seed=config.run.seed,
+        progress=synthesis.track("rewordings"),
+    )
+    progress = synthesis.track("check of rewordings")
+    passed: Rewordings = {}
+    for index, texts in candidates.items():
+        row = english[index]
+        passed[index] = [text for text in texts if not changed_question(row.prompt, row.answer, text, checker)]
+        progress(len(passed), len(candidates))
+    return passed, f"{sum(map(len, passed.values())):,} passed of {config.distill.rewordings * len(english):,} sampled"
+
+
+def _write(synthesis: Synthesis) -> WrittenTexts:
+    config = synthesis.config
+    rows = list(filter(can_reword, synthesis.rows))
+    subjects = find_subjects(synthesis, [row.prompt for row in rows])
+    sampled, summary = _sampled(synthesis, rows)
+    wordings = [
+        list(dict.fromkeys([row.prompt, *sampled.get(row.index, ()), *fixed_variants(row.prompt, subject)]))
+        for row, subject in zip(rows, subjects, strict=True)
+    ]
+    uses = Counter(chain(*wordings))  # Two rows must not teach their answers to the same text.
+    lines: list[Line] = [
+        {"row": row.index, "question": row.prompt, "questions": [text for text in texts[1:] if uses[text] == 1]}
+        for row, texts in zip(rows, wordings, strict=True)
+    ]
+    if config.distill.openings:
+        _add_answers(synthesis, lines, rows, subjects)
+    count = sum(len(line["questions"]) for line in lines)
+    return WrittenTexts(
+        lines, f"{summary}; {len(rows):,} of {len(synthesis.rows):,} questions have {count:,} other wordings"
+    )
+
+
+def _add_answers(synthesis: Synthesis, lines: list[Line], rows: list[Row], subjects: list[Subject | None]) -> None:
+    """Gives the lines of terse rows `answers`: for each wording, the row's answer behind the model's own opening."""
+    wanted = [
+        (line, row, subject.name, question)
+        for line, row, subject in zip(lines, rows, subjects, strict=True)
+        if subject and any(map(str.isalpha, subject.name))
+        if answer_kind(target_answer(row, synthesis.config.target)) is AnswerKind.facts
+        for question in (row.prompt, *line["questions"])
+    ]
+    requests = [Request([*row.messages[:-1], {"role": "user", "content": question}]) for _, row, _, question in wanted]
+    own_answers = synthesis.ask(requests, "openings", temperature=0.0, limit=OPENING_TOKENS)
+    for (line, row, name, question), own in zip(wanted, own_answers, strict=True):
+        line.setdefault("answers", {})[question] = with_opening(question, name, own.text, row.answer)
+
+
+def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterator[EncodedRow]:
+    config = synthesis.config
+    wordings = read_rewordings(folder, len(synthesis.rows))
+    answers = {}
+    for where, line in read_lines(folder / FILE):
+        if opened := line.get("answers"):
+            if not (isinstance(opened, dict) and all(isinstance(text, str) for text in opened.values())):
+                raise RaftError(f"{where}: its `answers` are not texts by question; put the file back as it was")
+            wordings[line["row"]] = list(opened)
+            answers[line["row"]] = opened
+    return encode_rewordings(config, models.settled(models.source(config.model)), synthesis.rows, wordings, answers)
+
+
+def _show(line: Line) -> dict[str, str]:
+    cells = {"Question": line.get("question", f"Row {line['row']}"), "Other wordings": "\n".join(line["questions"])}
+    if "answers" in line:
+        cells["Trained answers"] = "\n".join(dict.fromkeys(dict(line["answers"]).values()))
+    return cells
+
+
+REWORDINGS = TextKind(
+    "rewordings",
+    "Each row is also trained in other wordings of its question.",
+    lambda config: config.distill.rewordings > 0,
+    _write,
+    _encode,
+    _show,
+)

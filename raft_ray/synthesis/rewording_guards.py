@@ -1,0 +1,90 @@
+"""Decides whether a rewording asks the same as its question. A row's answer to another question would be false."""
+
+from __future__ import annotations
+
+import re
+
+from raft_ray.data.messages import checked
+from raft_ray.json_files import Unusable
+from raft_ray.matching.languages import may_be_english
+from raft_ray.matching.normalise import Passage, token_keys, tokens
+from raft_ray.models.entailment import nli_model
+from raft_ray.refine.key_facts import content_words, invented_facts, negated_parts
+
+MIN_ENTAILMENT = 0.9
+"""The least probability with which each wording must entail the other."""
+_STEM = 4
+"""Words that share this many first letters count as forms of one word."""
+_ASKS = re.compile(r"(?i)\b(who|when|where|why|how many|how much)m?\b")
+_ASKS_FOR = re.compile(r"(?i)^(?:\w+ )?(?:what|which) (?:(?:kind|type|sort) of )?(\w+)")
+
+
+def changed_question(question: str, answer: str, text: str, entailment_model: str | None) -> str | None:
+    """Returns the reason for which `text` is refused as a rewording of `question`, or None if it is accepted.
+
+    Without an NLI model, or in another language than English, only case and punctuation may differ.
+    """
+    if reason := broken_rule(question, answer, text):
+        return reason
+    if token_keys(question) == token_keys(text):
+        return None
+    if entailment_model is None or not may_be_english(question):
+        return "unchecked"
+    # The model takes a lower-case name and a capitalised one for different things.
+    pair = question.lower(), text.lower()
+    model = nli_model(entailment_model)
+    is_same = model.entailment(*pair) >= MIN_ENTAILMENT and model.entailment(*reversed(pair)) >= MIN_ENTAILMENT
+    return None if is_same else "meaning"
+
+
+def broken_rule(question: str, answer: str, text: str) -> str | None:
+    """Returns the first of the guards that need no model which refuses `text`, or None."""
+    try:
+        checked(text, "")
+    except Unusable:
+        return "unreadable"
+    if "\n" in text.strip():
+        return "unreadable"
+    if _numbers(text) != _numbers(question):
+        return "numbers"
+    if len(negated_parts(text)) != len(negated_parts(question)):
+        return "negation"
+    gold = token_keys(answer, answer=True)
+    if Passage(token_keys(text)).has(gold) and not Passage(token_keys(question)).has(gold):
+        return "gives_answer"
+    if invented_facts(question, text) or invented_facts(text, question):
+        return "names"
+    if _asks_for_another_thing(question, text):
+        return "question_word"
+    return "roles" if _swaps_roles(question, text) else None
+
+
+def _asks_for_another_thing(question: str, text: str) -> bool:
+    """Recognises "where" in place of "when", and "which university" in place of "what degree"."""
+    asked, reworded = (_ASKS.search(each) for each in (question, text))
+    if asked and reworded:
+        return asked[1].lower() != reworded[1].lower()
+    noun, new_noun = (stems(" ".join(_ASKS_FOR.findall(each))) for each in (question, text))
+    return bool(noun and new_noun) and noun[0] not in stems(text) and new_noun[0] not in stems(question)
+
+
+def _swaps_roles(question: str, text: str) -> bool:
+    """Recognises "Who played Ada?" in place of "Who did Ada play?", which NLI models take for the same question.
+
+    If a question asks for a person, its words may change their order only together with the voice.
+    """
+    if not re.search(r"(?i)\bwhom?\b", question):
+        return False
+    before, after = stems(question), stems(text)
+    keeps_order = [stem for stem in before if stem in after] == [stem for stem in after if stem in before]
+    keeps_voice = ("by" in token_keys(question)) == ("by" in token_keys(text))
+    return keeps_order != keeps_voice
+
+
+def stems(text: str) -> list[str]:
+    """Returns the distinct beginnings of the content words, in their order."""
+    return list(dict.fromkeys(word[:_STEM] for word in content_words(text)))
+
+
+def _numbers(text: str) -> list[str]:
+    return [token.key for token in tokens(text) if token.is_number]

@@ -1,0 +1,74 @@
+"""The damped basis, and the adapter that is confined to it."""
+
+import numpy as np
+import pytest
+import torch
+from step_fixture import tiny_model
+
+from actors.engine.weights import adapter_tensors, full_tensors
+from raft_ray.config import Config
+from raft_ray.distill import damping
+from raft_ray.errors import RaftError
+from raft_ray.models.damped_adapter import add_damped_adapter, damped_inputs, read_bases, set_bases
+
+PAIRS = [([1, 2, 3 + index], [4, 5 + index, 6]) for index in range(12)]
+
+
+@pytest.mark.parametrize("tokens", [40, 400], ids=["wider than long", "longer than wide"])
+def test_the_basis_ignores_what_kept_text_uses_and_keeps_what_only_the_table_uses(tokens):
+    torch.manual_seed(0)
+    kept, taught = torch.randn(2, tokens, 64)
+    kept[:, 0] *= 100
+    taught[:, :2] *= 100
+    basis = damping.damped_basis(kept, taught, 8)
+
+    assert basis.shape == (8, 64)
+    assert basis[:, 0].norm() < 0.05 * basis[:, 1].norm()
+
+
+@pytest.mark.parametrize(("kept", "taught"), [(1, 1), (50, 3), (0, 3), (3, 0)])
+def test_fewer_tokens_than_the_rank_give_a_finite_basis(kept, taught):
+    basis = damping.damped_basis(torch.randn(kept, 16), torch.randn(taught, 16), 8)
+
+    assert basis.shape == (8, 16)
+    assert basis.isfinite().all()
+
+
+def test_layers_that_are_read_in_groups_get_the_same_bases(monkeypatch):
+    layers = [f"model.layers.{index}.mlp.down_proj" for index in range(2)]
+    together = dict(damping.damped_bases(tiny_model(0), layers, PAIRS[:8], PAIRS[8:], 4))
+    monkeypatch.setattr(damping, "MAX_BYTES", 1)
+
+    np.testing.assert_equal(dict(damping.damped_bases(tiny_model(0), layers, PAIRS[:8], PAIRS[8:], 4)), together)
+
+
+@pytest.mark.parametrize("lora_rank", [0, 2])
+def test_updates_stay_in_the_basis_and_merge_into_an_ordinary_model(lora_rank):
+    config, model, plain = Config(), tiny_model(0), tiny_model(0)
+    config.distill.damping.rank, config.learner.lora.rank = 4, lora_rank
+    add_damped_adapter(model, config)
+    bases = dict(damping.damped_bases(plain, list(damped_inputs(model)), PAIRS[:8], PAIRS[8:], 4))
+    set_bases(model, bases)
+    ids = torch.arange(20)[None]
+    optimizer = torch.optim.AdamW([each for each in model.parameters() if each.requires_grad], 1e-3)
+    for _ in range(2):
+        model(ids, labels=ids).loss.backward()
+        optimizer.step()
+
+    weights = dict(full_tensors(model, 0))
+    changes = {name.removesuffix(".weight"): weights[name] - old for name, old in plain.state_dict().items()}
+    assert {name for name, change in changes.items() if change.any()} == set(bases)
+    for name, basis in bases.items():
+        basis = torch.tensor(basis).float()
+        torch.testing.assert_close(changes[name] @ basis.pinverse() @ basis, changes[name], atol=1e-4, rtol=0)
+    plain.load_state_dict(weights)
+    torch.testing.assert_close(plain(ids).logits, model(ids).logits, atol=1e-3, rtol=0)
+    assert all(name.endswith(".weight") for name, _ in adapter_tensors(model, 0))
+    with pytest.raises(RaftError, match="does not fit"):
+        set_bases(model, {})
+
+
+def test_a_damaged_file_is_named(tmp_path):
+    (tmp_path / "damping.safetensors").write_text("broken")
+    with pytest.raises(RaftError, match=r"damping\.safetensors: cannot be read .* put it back"):
+        read_bases(tmp_path)

@@ -1,0 +1,64 @@
+"""Which facts of the base model count, and how a trained model is scored on them."""
+
+import pytest
+from scripted_writer import CAPITALS, PLACES, scripted, stating
+
+from raft_ray.evaluate.facts_kept import find_known_facts, score_facts, stated_fact
+from raft_ray.refine.generation import Completion
+from raft_ray.synthesis.neighbours import is_held_out
+
+pytestmark = pytest.mark.usefixtures("workspace")
+
+BASE = {
+    "What is the capital of Texas?": stating("It is", "Austin", 0.9),
+    "What is the capital of Spain?": stating("It is", "Madrid", 0.4),
+    "What is the capital of Italy?": stating("It is", "Milan", 0.9),
+    "What is the capital of Japan?": stating("It is", "Tokyo", 0.9),
+    "How many days are in a week?": stating("There are", "seven", 0.6),
+    **{f"What is the capital of {place}?": stating("It is", "Springfield", 0.7) for place in PLACES},
+}
+
+
+def base(text):
+    return ", ".join(PLACES) if text.startswith("Lists") else BASE.get(text, "I cannot say.")
+
+
+def test_facts_count_where_the_base_is_right_and_sure_and_no_row_teaches_them():
+    table = CAPITALS | {"Name the old capital of Japan.": "Kyoto"}
+    facts = find_known_facts(scripted(table, base))
+
+    assert [fact.facts for fact in facts["far"].known] == [["Austin"], ["7"]]
+    assert len(facts["near"].known) == sum(map(is_held_out, PLACES)) > 0
+    assert [score_facts(each, None, "")["kept"] for each in facts.values()] == [1, 1]
+
+    tuned = scripted(table, lambda text: "Des Moines" if "capital" in text else "7 days")
+    far, near = (score_facts(each, tuned, "") for each in facts.values())
+    assert (far["kept"], far["correct"], near["kept"]) == (0.5, [False, True], 0)
+    assert far["changed"] == [
+        {
+            "prompt": "What is the capital of Texas?",
+            "fact": "Austin",
+            "base": "It is Austin.",
+            "answer": "Des Moines",
+            "row": {"prompt": "What is the capital of Iowa?", "answer": "Des Moines"},
+        }
+    ]
+
+
+def test_labels_have_no_near_facts():
+    labels = {f"What is the capital of Zone{number}?": "spam" for number in range(4)}
+
+    assert score_facts(find_known_facts(scripted(labels, base))["near"], None, "") is None
+
+
+@pytest.mark.parametrize(
+    ("answer", "fact"),
+    [
+        (Completion("Fiji lies in the South Pacific. It has 300 islands."), "South Pacific"),
+        (Completion("Fiji lies in the South", truncated=True), None),
+        (Completion("As an AI by Hugging Face, I cannot say."), None),
+        (Completion("Fiji is a lovely place."), None),
+    ],
+)
+def test_a_near_fact_is_a_whole_name_that_the_answer_adds(answer, fact):
+    assert stated_fact("Where is Fiji?", answer) == fact
