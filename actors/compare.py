@@ -69,7 +69,7 @@ from raft_ray.report.words import in_order, method_label
 from raft_ray.runs.records import has_begun, read_evaluations
 
 TOGETHER = 8
-"""Models that are evaluated together."""
+"""The number of models that are evaluated with one start of the vLLM engine."""
 
 
 def compare(config: Config) -> Path:
@@ -85,7 +85,7 @@ def compare(config: Config) -> Path:
     for each, folder in own.values() if config.run.resume else []:
         if has_begun(folder):
             check_same_run(each, folder, longer=False)
-    # The config's own method may be none of the rows, whose answers then need not be there.
+    # The config's own method may not be among those compared, and then the data need not have its target answers.
     first = replace(configs[0], run=config.run) if configs else config
     prepared = prepare(first, Scope.ALL if configs else Scope.EVALUATE, configs)
     check_given(config, prepared.folder)
@@ -136,7 +136,7 @@ def compare(config: Config) -> Path:
 
 @dataclass
 class _Work:
-    """Trains and evaluates, and knows what that has left so far."""
+    """Trains and evaluates the models of a comparison, and holds the results so far."""
 
     config: Config
     prepared: Prepared
@@ -144,12 +144,11 @@ class _Work:
     run_dir: Path
     rows: RowTable
     known: dict[str, Block]
-    """The `methods` part of `eval.json`, with what an earlier comparison in this folder measured of rows that this one
-    leaves out."""
+    """The `methods` part of `eval.json`, including earlier results for methods that this comparison leaves out."""
     failed: dict[str, str] = field(default_factory=dict)
-    """Reason by training, or by row whose stage 1 failed."""
+    """Failure messages by training name, or by comparison row if the row's stage 1 failed."""
     rows_of: dict[str, RowTable | None] = field(default_factory=dict)
-    """Of rows with a stage 1 of their own; none where that failed."""
+    """The refined data of each comparison row that runs its own stage 1; None if that failed."""
 
     def __post_init__(self) -> None:
         self.folders = {BASE: self.prepared.folder}
@@ -160,8 +159,14 @@ class _Work:
         return {name: block for name, block in self.known.items() if name in self.folders}
 
     def done(self, trainings: list[Training]) -> Grid:
-        """Train and evaluate what has not been; returns the evaluations of all seeds by row and point, the base's too.
-        Raises `RaftError` where all have failed."""
+        """Trains and evaluates the models that are still missing.
+
+        Returns:
+            The evaluations of all seeds by comparison row and grid point, including the base model's.
+
+        Raises:
+            RaftError: if every training has failed.
+        """
         for number, training in enumerate(trainings):
             self.bars.update("All trainings", number, len(trainings), training.name)
             if training.name not in self.folders | self.failed:
@@ -191,7 +196,7 @@ class _Work:
                 self.folders[training.name] = self._model(training, rows)
 
     def _model(self, training: Training, rows: RowTable) -> str:
-        """The folder of one training's model."""
+        """Trains or derives one model, unless the user supplied it, and returns its folder."""
         config = training.config
         if training.given:
             return training.given
@@ -199,14 +204,14 @@ class _Work:
             return self._derive(training)
         folder = train_method(config, self.prepared, rows, self.bars, self.run_dir, training.folder, training.name)
         try:
-            # Four times the model each; with a grid and seeds they would fill the disk.
+            # A checkpoint is four times the model's size; with a grid and seeds they would fill the disk.
             locate(config, training.folder).clear()
         except RaftError as error:
             console.print(f"[yellow]{plain(training.name)}[/]: its checkpoints stay: {plain(error)}", highlight=False)
         return folder
 
     def _derive(self, training: Training) -> str:
-        """The model of a derived row."""
+        """Prunes (FAPM) or interpolates (WiSE) another training's model, and returns the new model's folder."""
         config, out, source = self.config, training.model, training.source
         assert source is not None
         does = DERIVED[training.row]
@@ -226,8 +231,9 @@ class _Work:
         return str(out)
 
     def _evaluate(self) -> None:
-        """Measure what has not been, some models at a time, and write `eval.json`: what is done by then outlives an
-        interruption."""
+        """Evaluates the remaining models in groups. Writes `eval.json` after each, so that results survive an
+        interrupt.
+        """
         missing = [name for name in self.folders if name not in self.known and name not in self.failed]
         if self.failed:  # Its model may have been measured before.
             self._write()
@@ -244,15 +250,17 @@ class _Work:
 
 
 def _measured_before(trainings: list[Training], base: str, run_dir: Path) -> dict[str, Block]:
-    """What `eval.json` says of models that are still the same, and not to be trained anew, since their folder was
-    removed. Derived models that it says nothing of may be of another source or sparsity: they are removed."""
+    """Returns the results in `eval.json` that are still valid: their model exists and has not changed.
+
+    Deletes derived models that have no valid result, since they may come from another source model or sparsity.
+    """
     there = {each.name: each.given or str(each.model) for each in trainings if each.given or each.model.exists()}
     blocks = measured_before(run_dir, {BASE: base, **there})
     for training in trainings:
         if training.name not in there:
             blocks.pop(training.name, None)
         if training.config and training.name not in blocks:
-            # What was derived from it goes too, also where its row is left out today.
+            # Also drop the results of models derived from this one, even if this comparison leaves them out.
             derived = [training.derived(row).name for row in DERIVED]
             blocks = {name: one for name, one in blocks.items() if re.sub("[,/]alpha=[^/]*", "", name) not in derived}
         if training.source and not {training.name, training.source.name} <= blocks.keys():
@@ -262,7 +270,7 @@ def _measured_before(trainings: list[Training], base: str, run_dir: Path) -> dic
 
 
 def _time_of(training: Training) -> dict[str, float] | None:
-    """What the steps of a training took, without stage 1 and the start of its processes; none of a given model."""
+    """Returns the total time of a training's steps, without stage 1 and start-up; None for a user-supplied model."""
     steps = [at(step, "seconds.total") for step in read_metrics(training.folder / "metrics.jsonl")]
     return {"seconds": sum(steps)} if steps and None not in steps else None
 
@@ -274,7 +282,11 @@ def _budgets(trainings: list[Training], chosen: dict[str, str]) -> dict[str, flo
 
 
 def _first_trainings(main: str, trainings: list[Training], grid: Grid, chosen: dict[str, str], run_dir: Path) -> Run:
-    """Of each method the records of its first seed at its point, and its evaluation. `trainings`: those evaluated."""
+    """Collects for the report each method's metrics and evaluation, from its first seed at its chosen grid point.
+
+    Args:
+        trainings: the trainings that were evaluated.
+    """
     folders = {each.row: each.folder for each in reversed(trainings) if chosen[each.row] == each.point}
     metrics = {name: found for name in in_order(folders) if (found := read_metrics(folders[name] / "metrics.jsonl"))}
     meanwhile = {name: found for name in metrics if (found := read_evaluations(folders[name]))}

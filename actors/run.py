@@ -108,7 +108,7 @@ def complete_config(config: Config, scope: Scope) -> None:
 
 
 def prepare(config: Config, scope: Scope, others: Iterable[Config] = ()) -> Prepared:
-    """`preflight`, which of many rows takes minutes and says how many it has checked."""
+    """Runs the preflight checks and shows the number of rows checked, since a large data set takes minutes."""
     complete_config(config, scope)
     status = console.status("")
 
@@ -127,7 +127,7 @@ def prepare(config: Config, scope: Scope, others: Iterable[Config] = ()) -> Prep
 
 
 def refine(config: Config) -> Path:
-    """Stage 1 alone. Returns the folder of refined rows."""
+    """Runs only stage 1 (answer refinement), and returns the folder of refined rows."""
     prepared = prepare(config, Scope.REFINE)
     with running(config, prepared) as (bars, run_dir):
         _refine(config, prepared, bars, run_dir / "refined")
@@ -136,7 +136,7 @@ def refine(config: Config) -> Path:
 
 
 def train(config: Config) -> Path:
-    """Stage 2 alone, on rows as they are (refined ones for RAFT). Returns the folder of the trained model."""
+    """Runs only stage 2 (training), and returns the model's folder. For RAFT the rows must be refined already."""
     prepared = prepare(config, Scope.TRAIN)
     with running(config, prepared, trainings=[(config, Path())]) as (bars, run_dir):
         folder = train_method(config, prepared, prepared.train, bars, run_dir)
@@ -145,8 +145,11 @@ def train(config: Config) -> Path:
 
 
 def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str, Any]:
-    """Evaluate one model, beside the base that drift, weight distance and retention are measured against, if any.
-    Writes `eval.json` in the run folder and returns its content."""
+    """Evaluates one model, writes `eval.json` in the run folder, and returns its content.
+
+    Args:
+        base: the model against which drift, weight distance and retention are measured, if any.
+    """
     prepared = prepare(config, Scope.EVALUATE)
     named = {"base": base, "model": model}
     folders = {name: settled(path) for name, path in named.items() if path is not None}
@@ -157,7 +160,7 @@ def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str,
     check_same_models(Path(config.run.dir), folders)
     check_inputs(config, prepared.test)
     with running(config, prepared, f"[bold]evaluation[/] of {plain(model)}") as (bars, run_dir):
-        for name in folders:  # So that `check_same_models` knows of one whose turn has not come.
+        for name in folders:  # Lets `check_same_models` see models whose evaluation has not begun.
             keep(run_dir, name, {})
         fetch_weights(((folder, config.model) for folder in folders.values()), bars)
         result = _evaluated(config, prepared, folders, {}, bars, run_dir)
@@ -166,8 +169,11 @@ def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str,
 
 
 def _show(evaluation: dict[str, Any]) -> None:
-    """The scores, and what they lack or hold against models though it was not answered or judged. Raises `RaftError`
-    where the main method has none."""
+    """Prints the scores, and warns about unanswered or unjudged questions.
+
+    Raises:
+        RaftError: if the main method could not be evaluated.
+    """
     console.print(summary_table(evaluation))
     tell(unscored(evaluation["methods"]))
     if why := evaluation["methods"][evaluation["main"]].get("failed"):
@@ -178,9 +184,15 @@ def _show(evaluation: dict[str, Any]) -> None:
 def running(
     config: Config, prepared: Prepared, what: str | None = None, trainings: Iterable[tuple[Config, Path]] = ()
 ) -> Iterator[tuple[Bars, Path]]:
-    """The run folder, locked, with its config, Ray, and the bars. What refuses leaves no folder behind. `what`: goes
-    on, for the first line; none says what is trained. `trainings`: with their places in the run folder, for each of
-    which Ray must have room; they are resumed if they have a checkpoint."""
+    """Sets up a run: locks its folder, starts or joins Ray, and saves the config.
+
+    Yields the progress bars and the run folder. A failed check leaves no new folder behind.
+
+    Args:
+        what: describes the work in the first printed line; by default the method and its data.
+        trainings: each training's config and its folder within the run folder. Ray must have resources for each. Those
+            with a checkpoint are resumed.
+    """
     run_dir = Path(config.run.dir).absolute()
     rows = f"{len(prepared.train)} rows of {plain(config.data.train)}"
     trainings, scope = list(trainings), prepared.scope
@@ -204,7 +216,7 @@ def running(
     if trainings:
         check_storage(config)
     with locked(run_dir, console.print):
-        # Another driver may have been at work here since it was looked at first.
+        # Check again under the lock: another driver may have used the folder since the first check.
         check_run_dir(config)
         for one, place in trainings if config.run.resume else ():
             _check_kept(one, run_dir / place)
@@ -237,15 +249,18 @@ def _check_memory(trainings: Iterable[Config], prepared: Prepared, machine: Mach
 
 
 def _check_kept(config: Config, folder: Path) -> None:
-    """Refuse to resume a training with other settings than its newest checkpoint was made with, or name what has
-    changed where that is allowed. Raises `RaftError`."""
+    """Compares the config with the newest checkpoint's settings, and reports allowed changes.
+
+    Raises:
+        RaftError: if settings have changed without `run.allow_changes`.
+    """
     if (found := newest_kept(config, folder)) and (changed := found[-1].check_settings(config)):
         tell([f"{folder} goes on {changed}"])
         write_event(folder, "changed", "driver", here(), changed)
 
 
 def refined_rows(config: Config, prepared: Prepared, bars: Bars, run_dir: Path, name: str = "refined") -> data.RowTable:
-    """The training rows with their rewrites and fused answers, which are left in `run_dir/name`."""
+    """Runs stage 1 into `run_dir/name` and returns the refined rows, or the original rows if stage 1 is off."""
     if not config.refine.enabled:
         return prepared.train
     if not (run_dir / name / SUMMARY).exists():
@@ -279,8 +294,10 @@ def _rows_for_facts(config: Config) -> data.RowTable | None:
 def _evaluated(
     config: Config, prepared: Prepared, folders: dict[str, str], failed: dict[str, str], bars: Bars, run_dir: Path
 ) -> dict[str, Any]:
-    """`eval.json` of all models. Those that it has are not measured again; of one that cannot be, or whose training has
-    `failed`, it says why."""
+    """Evaluates the models that `eval.json` lacks, updates the file, and returns its content.
+
+    For a model that cannot be evaluated, or whose training is in `failed`, the file records the reason.
+    """
     known = measured_before(run_dir, folders)
     if known.keys() == folders.keys() and not failed:
         remove_answers(run_dir, folders)

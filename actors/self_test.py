@@ -96,7 +96,7 @@ class DeviceCheck:
     """The fewest GPUs that it needs."""
     keys: tuple[str, ...]
     avoid: str
-    """The setting with which a run does without the feature."""
+    """The setting that avoids the feature if its check fails."""
     work: Callable[[Config], object] = _trains
 
     def config(self, gpus: int, folder: Path) -> Config:

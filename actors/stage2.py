@@ -98,7 +98,7 @@ def train_method(
 
 
 class _SyncUnproven(RaftError):
-    """A training has failed before the way of weight sync that `auto` chose had proved itself."""
+    """Training failed in its first steps, so the automatically chosen weight sync may be the cause."""
 
 
 @dataclass
@@ -163,8 +163,11 @@ class _Training:
     def _task(
         self, config: Config, pipeline: Any, table: list[ray.ObjectRef], questions: ValidationSet | None
     ) -> LearnerTask:
-        """Finds the checkpoint to continue from. This clears up after a dead run, so the pipeline actor must hold the
-        run's name already, which shows that no other run lives."""
+        """Builds the learners' task, including the checkpoint to resume from.
+
+        This deletes a dead run's leftovers, so the pipeline actor must already hold the run's name, which proves that
+        no other run is alive.
+        """
         storage = locate(config, self.run_dir)
         if not storage.has_any():
             make_key(self.run_dir)
