@@ -34,13 +34,13 @@ from raft_ray.distill.trajectory import RolloutBatch
 from raft_ray.errors import RaftError
 
 PING = 10.0
-"""Seconds between two calls to an actor that waits for work: its death is mended before there is any."""
+"""Seconds between health checks of an idle actor, so that a dead one is replaced before work arrives."""
 MAX_FAILED_STARTS = 3
-"""An actor that dies so often in a row before it was ever ready will not get better."""
+"""An actor is given up after this many consecutive deaths during start-up."""
 
 
 class Activity(StrEnum):
-    """What an actor does, in the words of `raft-ray status` and, of work, of `spans.jsonl`."""
+    """An actor's current activity, as named in `raft-ray status` and, for work, in `spans.jsonl`."""
 
     STARTING = "start"
     WAITING = "waits for slots"
@@ -64,16 +64,16 @@ class ActorState:
     since: float = field(default_factory=time.monotonic)
     ready: bool = False
     version: int | None = None
-    """Of the weights that a rollout actor holds."""
+    """The weight version that a rollout actor holds."""
     batch: RolloutBatch | ValidationBatch | None = None
-    """What it has to do."""
+    """The batch assigned to the actor, if any."""
     called: asyncio.Event = field(default_factory=asyncio.Event)
-    """Set when one that waits for work has some, or is to leave."""
+    """Wakes an idle actor when it is assigned a batch or told to leave."""
     restarts: int = 0
     failed_starts: list[str] = field(default_factory=list)
-    """Its deaths in a row before it was ready."""
+    """The error messages of its consecutive failed starts."""
     leaving: bool = False
-    """Ends after the rollout batch that it is on."""
+    """Whether the actor shuts down after its current rollout batch."""
     rows: int = 0
     loading: asyncio.Lock = field(default_factory=asyncio.Lock)
     """Held while it takes up weights, so that no older version comes after a newer one."""
@@ -82,7 +82,7 @@ class ActorState:
         self.state, self.since = state, time.monotonic()
 
     def has(self, version: int, handle: Any) -> None:
-        """The process `handle` holds these weights. It counts for nothing where another has taken its place since."""
+        """Records that the process `handle` holds weight `version`, unless that process has since been replaced."""
         if handle is self.handle:
             self.version = version
 
@@ -92,7 +92,7 @@ class ActorState:
         return f"{self.name} on {self.node}"
 
     def status(self) -> dict[str, Any]:
-        """What `raft-ray status` shows of it."""
+        """Returns the actor's entry for `raft-ray status`."""
         return {
             "name": self.name,
             "node": self.node,
@@ -105,16 +105,20 @@ class ActorState:
 
 
 class ActorGroup:
-    """The actors of a role, which is the prefix of their names and the section of the config that they go by. `make`
-    makes the actor of a name and returns its handle at once."""
+    """Starts, replaces and removes the actors of one role.
+
+    Args:
+        role: `rollout` or `teacher`: the prefix of the actors' names, and their config section.
+        make: creates the actor with a given name and returns its handle without waiting.
+    """
 
     def __init__(self, role: str, config: Config, make: Callable[[str], Any]) -> None:
         self.role, self._make, self._max_restarts = role, make, getattr(config, role).max_restarts
         self._config = config
         self.timeout = timeout_of(config, role)
-        """Seconds in which one that starts, or has nothing to do, must answer."""
+        """Seconds within which a starting or idle actor must respond."""
         self.wanted = 0
-        """Actors, with those for which there is no slot yet."""
+        """The target number of actors, including those that still wait for cluster resources."""
         self.error: RaftError | None = None
         """Why its last actor was given up."""
         self._actors: dict[str, ActorState] = {}
@@ -124,12 +128,12 @@ class ActorGroup:
         return iter(list(self._actors.values()))
 
     def __len__(self) -> int:
-        """Actors that stay."""
+        """Returns the number of actors that have not been told to leave."""
         return sum(not actor.leaving for actor in self._actors.values())
 
     @property
     def placed(self) -> int:
-        """Actors that stay and have, or had, a place in the cluster: among them work is shared out."""
+        """The number of actors that share the work: those that have or had cluster resources and are not leaving."""
         return len(self._placed)
 
     def fill(self, count: int) -> None:
@@ -138,15 +142,18 @@ class ActorGroup:
         self._placed = {self.add().name for _ in range(count)}
 
     def add(self) -> ActorState:
-        """A new actor under the lowest free name. It counts as placed from when it is ready."""
+        """Starts an actor under the lowest free name. It counts toward `placed` once it is ready."""
         number = next(n for n in range(len(self._actors) + 1) if f"{self.role}-{n}" not in self._actors)
         name = f"{self.role}-{number}"
         self._actors[name] = ActorState(name, self._make(name))
         return self._actors[name]
 
     async def comes_up(self, actor: ActorState) -> None:
-        """Returns when an actor's process is ready. Raises `ActorLost`, but not for being late while an autoscaler has
-        yet to replace a node."""
+        """Waits until an actor is ready.
+
+        Raises:
+            ActorLost: if it dies or times out. There is no timeout while an autoscaler has yet to replace a node.
+        """
         ready, node = actor.handle.ready.remote(), None
         while node is None:
             try:
@@ -160,8 +167,14 @@ class ActorGroup:
             self._placed.add(actor.name)
 
     def replace(self, actor: ActorState, error: ActorLost) -> RaftError | None:
-        """Put a new process in the place of one that was lost. Returns why the actor is given up instead, if it is;
-        raises that where it was the last of its group."""
+        """Replaces a lost actor with a new process.
+
+        Returns:
+            None, or the reason why the actor is given up instead.
+
+        Raises:
+            RaftError: if the group's last actor is given up.
+        """
         kill(actor)
         if (final := self._final(actor, error)) is None:
             actor.handle, actor.version, actor.ready = self._make(actor.name), None, False
@@ -175,7 +188,7 @@ class ActorGroup:
         return final
 
     def _final(self, actor: ActorState, error: ActorLost) -> RaftError | None:
-        """Why another start would not help."""
+        """Returns the reason to give up on a lost actor, or None if it should be restarted."""
         if not actor.ready:
             if isinstance(error, StartFailed) and str(error) in actor.failed_starts:
                 return RaftError(f"{error} (twice in a row, so it is not started again)")
@@ -189,11 +202,11 @@ class ActorGroup:
         return None
 
     async def started(self) -> None:
-        """Returns when all have started, or failed to, which their own loops mend."""
+        """Waits until every actor has started or failed. Each actor's own loop handles its failure."""
         await asyncio.gather(*(self.answers(actor, "starting") for actor in self), return_exceptions=True)
 
     async def while_alive(self, actor: ActorState, work: Callable[[], Awaitable[Any]]) -> Any:
-        """What `work` returns, once there is some. Raises `ActorLost` for an actor that dies while it waits for it."""
+        """Awaits `work` and returns its result, pinging the idle actor meanwhile. Raises `ActorLost` if it dies."""
         while True:
             with contextlib.suppress(TimeoutError):
                 async with asyncio.timeout(PING):
@@ -201,12 +214,14 @@ class ActorGroup:
             await self.answers(actor)
 
     async def answers(self, actor: ActorState, doing: str = "waiting for work") -> None:
-        """Returns when an actor says that it lives. One that dies of this, and not of its work, harms no row."""
+        """Pings an actor and waits for its reply. A death found here does not count against any training row."""
         await within(actor.handle.ready.remote(), self.timeout, actor.who, doing)
 
     async def sleep(self) -> None:
-        """Let all engines leave their GPUs, each after what it does, its start included. One that dies of it is mended
-        as any other, by its own loop."""
+        """Puts all vLLM engines to sleep to free their GPUs, each after its current call or start-up.
+
+        An actor that dies meanwhile is replaced by its own loop, as usual.
+        """
 
         async def sleeps(actor: ActorState) -> None:
             actor.version = None

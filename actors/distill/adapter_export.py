@@ -1,7 +1,7 @@
-"""A run's LoRA adapter in a folder of its own, as peft and vLLM load it, or merged into its base.
+"""Exports a run's LoRA adapter, either as a folder that peft and vLLM load or merged into its base model.
 
-A run that has ended has written its adapter. Of one that has not, or of an earlier step, the newest checkpoint or that
-step's holds it: A and B alone, which are read as they are, without the base's weights.
+A finished run has already written its adapter. For an unfinished run or an earlier step, the A and B matrices are read
+from a checkpoint, without loading the base weights.
 """
 
 from __future__ import annotations
@@ -31,20 +31,22 @@ from raft_ray.report.model_card import write_card
 from raft_ray.runs.trained import check_same_base, hashed, read_trained
 
 _STUDENT = "model."
-"""What `Student` puts before the names of its model."""
+"""The prefix that `Student` adds to its model's parameter names."""
 
 
 def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None) -> str:
-    """Write the new folder `out` and return what it is of.
+    """Exports a run's adapter to the new folder `out`, and returns a description such as "adapter of step 3".
 
     Args:
-        config: of the run in `run.dir`.
-        merged: the whole model, in the precision of its base; else the adapter alone.
-        step: of a checkpoint; none is the finished model's, or else the newest checkpoint's.
+        config: the config of the run in `run.dir`.
+        merged: write the merged model, in its base's precision, instead of the adapter alone.
+        step: the checkpoint to export; by default the finished model, or else the newest checkpoint.
 
-    Raises `ConfigError` where the run has no adapter or no such checkpoint, and `RaftError` for one that is damaged.
+    Raises:
+        ConfigError: if the run has no adapter or no such checkpoint.
+        RaftError: if the checkpoint is damaged.
     """
-    run = Path(config.run.dir).absolute()  # which Ray wants of a storage
+    run = Path(config.run.dir).absolute()  # Ray requires an absolute storage path.
     if not config.learner.lora.rank:
         raise ConfigError(f"{run}: has no adapter (learner.lora.rank=0); its whole model is {run / 'model'}")
     if out.exists():
@@ -90,7 +92,7 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
 def _from_checkpoint(
     config: Config, run: Path, source: str, step: int | None
 ) -> tuple[dict[str, bytes], TrainingState]:
-    """The files of a checkpoint's adapter, and what the checkpoint says of itself."""
+    """Reads a checkpoint, and returns its adapter's files by name and its training state."""
     if (found := newest_kept(config, run, step)) is None:
         what = "no checkpoint" if step is None else f"no checkpoint of step {step}"
         raise ConfigError(f"{run}: {what} there; learner.checkpoint_every and learner.keep say which are kept")
@@ -109,7 +111,7 @@ def _from_checkpoint(
 
 
 def _trained(folder: Path, zero_stage: int) -> Mapping[str, Tensor]:
-    """What a checkpoint's learners train, by its names in the `Student`. Its files have been found whole and sealed."""
+    """Loads the trainable tensors of an already verified checkpoint, keyed by their names in `Student`."""
     with weights_only(), contextlib.redirect_stdout(sys.stderr):
         if zero_stage < 3:
             whole: Mapping[str, Tensor] = torch.load(folder / TAG / "mp_rank_00_model_states.pt", "cpu")["module"]

@@ -36,13 +36,15 @@ def score_with_base(
     most: Callable[[int], int],
     tree_depth: int = 0,
 ) -> list[tuple[SampleInfo, Sample]]:
-    """A rank's samples with their targets; all ranks together. Without gradients and dropout; draws no random numbers.
+    """Computes teacher targets for this rank's samples with the adapter switched off.
+
+    All ranks must call it. It uses no gradients or dropout, and draws no random numbers.
 
     Args:
-        engine: of DeepSpeed, around a `Student` with an adapter.
+        engine: the DeepSpeed engine around a `Student` with an adapter.
         table: the encoded rows by index.
-        batch: each sample with the trajectories of its rollout batch, the same list for all of them.
-        most: the largest of all ranks' counts.
+        batch: each sample with the trajectories of its rollout batch; samples of one batch share the list.
+        most: returns the maximum of a count over all ranks.
         tree_depth: the longest sequence that the model reads as part of a prefix tree.
     """
     by_batch: dict[int, list[Trajectory]] = defaultdict(list)
@@ -53,7 +55,7 @@ def score_with_base(
         pairs = [(teacher_prompt(table, each.info.sample_id, config), each.token_ids.tolist()) for each in part]
         for group in forward_passes(pairs, config.teacher.tokens, tree_depth):
             passes.append(([part[i] for i in group], [pairs[i] for i in group]))
-    # Before the first pass: a rank that has none left would wait here for one that gathers.
+    # Reduce before the first pass: later, a finished rank would block here while another gathers parameters.
     idle = most(len(passes)) - len(passes) if config.learner.zero_stage == 3 else 0
     scored: dict[SampleId, tuple[SampleInfo, Sample]] = {}
     with evaluating(engine):

@@ -51,7 +51,7 @@ from raft_ray.runs.trained import what_decides
 _logger = logging.getLogger(__name__)
 
 TAG = "state"
-"""DeepSpeed's name for the checkpoint, its folder in ours."""
+"""DeepSpeed's checkpoint tag, which names its subfolder in a checkpoint."""
 
 
 @dataclass(frozen=True)
@@ -61,19 +61,22 @@ class TrainingState:
     step: int
     """Optimizer steps done."""
     balancer: dict[str, float]
-    """λ's averages."""
+    """The state of the loss balancer: the running averages that determine λ."""
     ranks: int
     zero_stage: int
     order: dict[str, int]
-    """`RowOrder.done`: with the step, which rows are trained and which come next. Versions are counted in steps."""
+    """The position in the data (`RowOrder.done`), which with the step fixes the next rows. Versions count steps."""
     digest: str
     """`rows_digest` of the training set."""
     settings: dict[str, Any]
-    """`what_decides` on the model that comes out."""
+    """The settings that affect the trained model, from `what_decides`."""
 
     def check_settings(self, config: Config) -> str | None:
-        """Refuse keys that decide the model and have changed since, or name them where `run.allow_changes` allows it.
-        Raises `ResumeError`."""
+        """Compares the settings that affect the model with the checkpoint's, and describes the changes, if any.
+
+        Raises:
+            ResumeError: if there are changes and `run.allow_changes` is off.
+        """
         changed = "; ".join(changes(self.settings, what_decides(config), config))
         if not changed:
             return None
@@ -85,7 +88,11 @@ class TrainingState:
         return f"from step {self.step} on with {changed}"
 
     def check(self, ranks: int, zero_stage: int, order: RowOrder, digest: str) -> None:
-        """Refuse what these ranks cannot load whole, another training set, and a shorter run. Raises `ResumeError`."""
+        """Checks that training can resume from this checkpoint.
+
+        Raises:
+            ResumeError: if these ranks cannot load it fully, the training set differs, or the run ends before its step.
+        """
         if self.step > order.steps:
             raise ResumeError(
                 f"learner.max_steps: the run's newest checkpoint is of step {self.step}, the run would end after "
@@ -123,9 +130,14 @@ class TrainingState:
 def check_resumable(
     storage: Storage, key: bytes, config: Config, order: RowOrder, digest: str
 ) -> tuple[str | None, int]:
-    """What the driver does before a run's actors start: clear up the storage, and refuse a checkpoint that its learners
-    could not load. Returns the checkpoint to go on from and its step; none and 0 without one. Raises `RaftError`; see
-    `Storage.recover` and `TrainingState.check`."""
+    """Cleans up the storage and checks that the newest checkpoint is usable. Runs in the driver before actors start.
+
+    Returns:
+        The name and step of the checkpoint to resume from, or `(None, 0)`.
+
+    Raises:
+        RaftError: see `Storage.recover` and `TrainingState.check`.
+    """
     if not (name := storage.recover(config.learner.keep, key)):
         return None, 0
     state = read_state(storage, name, key)
@@ -137,8 +149,14 @@ def check_resumable(
 def newest_kept(
     config: Config, run_dir: Path, step: int | None = None
 ) -> tuple[Storage, str, bytes, TrainingState] | None:
-    """The newest whole checkpoint of the run in a folder, or that of a `step`: storage, name, key and state. None where
-    there is none. Changes nothing. Raises `RaftError` where there are checkpoints and they cannot be read."""
+    """Finds a run's newest complete checkpoint, or the checkpoint of `step`, without changing anything.
+
+    Returns:
+        Its storage, name, signing key and training state, or None if there is none.
+
+    Raises:
+        RaftError: if checkpoints exist but cannot be read.
+    """
     if config.run.storage is not None and not (run_dir / "storage.json").exists():
         return None
     storage = locate(config, run_dir)
@@ -150,9 +168,16 @@ def newest_kept(
 
 
 class Checkpoints:
-    """The checkpoints of a run as one rank of the learners sees them; made by all ranks together. They go on from the
-    last one that they reported, or else from the driver's, `task.start`. `key`: of the run's seal. Raises `RaftError`
-    when that checkpoint cannot be loaded whole."""
+    """Saves and restores checkpoints on one learner rank. All ranks must construct it together.
+
+    Training resumes from the last checkpoint reported to Ray Train, or else from `task.start`.
+
+    Args:
+        key: the key that signs the run's checkpoints.
+
+    Raises:
+        RaftError: if that checkpoint cannot be loaded fully.
+    """
 
     def __init__(self, task: LearnerTask, key: bytes) -> None:
         context = ray.train.get_context()
@@ -175,7 +200,7 @@ class Checkpoints:
 
     @property
     def universal(self) -> bool:
-        """`restore` needs an engine that loads DeepSpeed's universal checkpoints: the shards are to be cut anew."""
+        """Whether `restore` must reshard for another number of ranks, which needs DeepSpeed's universal checkpoints."""
         return self._state is not None and self._state.ranks != self._ranks and self._zero_stage > 0
 
     def save(self, engine: Any, step: int, balancer: dict[str, float], *, in_background: bool = False) -> None:
@@ -215,9 +240,17 @@ class Checkpoints:
             raise Hung(f"learner-{self._rank}: still uploading a checkpoint to {self._storage} after {waited(limit)}")
 
     def restore(self, engine: Any) -> TrainingState | None:
-        """Load the last checkpoint into the engine and the random generators; None without one. All ranks. On another
-        number of ranks the random states are left as they are: each belongs to a share of the rows that no rank has any
-        more. Raises `RaftError` when a file is not what was sealed, or DeepSpeed cannot convert or load it."""
+        """Loads the last checkpoint into the DeepSpeed engine and the random generators. All ranks must call it.
+
+        If the number of ranks has changed, random states are not restored: each belongs to a shard of the rows that no
+        longer exists.
+
+        Returns:
+            The training state, or None without a checkpoint.
+
+        Raises:
+            RaftError: if a file fails verification, or DeepSpeed cannot convert or load it.
+        """
         if self._state is None:
             return None
         learner = self._task.config.learner
@@ -228,7 +261,7 @@ class Checkpoints:
                 raise RaftError(f"checkpoint {self._storage}/{self._name}: DeepSpeed finds no state in it")
             if self.universal:
                 place_steps(engine.optimizer.optimizer)
-            # DeepSpeed has put the checkpoint's values in the place of these, which `run.allow_changes` may change.
+            # Loading overwrote these settings, which `run.allow_changes` lets the user change.
             engine.optimizer.clip_grad = engine.gradient_clipping()
             for group in engine.optimizer.param_groups:
                 group["weight_decay"] = learner.weight_decay
@@ -240,7 +273,8 @@ class Checkpoints:
 
     @contextlib.contextmanager
     def _readable(self) -> Iterator[tuple[Path, Path]]:
-        """The checkpoint in a folder of this node, and the folder that holds DeepSpeed's state for these ranks."""
+        """Copies the checkpoint to this node. Yields its folder and the folder with DeepSpeed's state for these
+        ranks."""
         assert self._name is not None
         with contextlib.ExitStack() as stack:
             mine: tuple[Path, Path] | None = None
@@ -255,11 +289,11 @@ class Checkpoints:
             offers: list[Any] = [None] * self._ranks
             torch.distributed.all_gather_object(offers, (self._node, mine))
             yield next(paths for node, paths in offers if node == self._node and paths)
-            # Nobody's folder goes while another rank reads it.
+            # Keep the folders until every rank has read them.
             torch.distributed.barrier()
 
     def _convert(self, source: Path, target: Path) -> None:
-        """DeepSpeed's universal checkpoint of the shards in `source`."""
+        """Converts the ZeRO shards in `source` to a DeepSpeed universal checkpoint in `target`."""
         from deepspeed.checkpoint import ds_to_universal
 
         assert self._state is not None
@@ -285,7 +319,7 @@ class Checkpoints:
             ) from error
 
     def _sweep(self) -> None:
-        """Delete what a process that was killed has left: here and in the storage."""
+        """Deletes the leftovers of killed processes, on this node and in the storage."""
         if self._first:
             for rest in Path(tempfile.gettempdir()).glob(f"{self._prefix}*"):
                 if rest.stat().st_uid == os.getuid():  # not another user's, whose run may go on
@@ -303,7 +337,7 @@ class Checkpoints:
 
 
 def read_state(storage: Storage, name: str, key: bytes) -> TrainingState:
-    """What a checkpoint says of itself. Raises `RaftError` where it cannot be read."""
+    """Returns a checkpoint's training state. Raises `RaftError` if it cannot be read."""
     try:
         return TrainingState(**storage.state(name, key))
     except TypeError as error:
@@ -315,7 +349,10 @@ def read_state(storage: Storage, name: str, key: bytes) -> TrainingState:
 
 @contextlib.contextmanager
 def _writing(folder: Path) -> Iterator[None]:
-    """As `writing`. Torch raises RuntimeError for a failed write, as do its collectives where a rank has died."""
+    """Turns failed writes in the block into a `RaftError`, including those of `torch.save`.
+
+    They are recognised by their message, since torch also raises RuntimeError when a rank dies in a collective.
+    """
     is_staged = folder.name.startswith(STAGING_PREFIX)
     with writing(f"{folder} on {here()}{'' if is_staged else ' (in TMPDIR)'}"):
         try:
@@ -328,7 +365,7 @@ def _writing(folder: Path) -> Iterator[None]:
 
 @contextlib.contextmanager
 def weights_only() -> Iterator[None]:
-    """DeepSpeed, which would unpickle whatever is in a file, reads tensors and its own settings alone in the block."""
+    """Restricts `torch.load` in the block to tensors and DeepSpeed's settings. DeepSpeed would unpickle anything."""
     from deepspeed.runtime.fp16.loss_scaler import DynamicLossScaler, LossScaler
     from deepspeed.runtime.zero.config import ZeroStageEnum
     from deepspeed.utils.tensor_fragment import fragment_address
@@ -346,7 +383,9 @@ def weights_only() -> Iterator[None]:
 
 
 def place_steps(optimizer: torch.optim.Optimizer) -> None:
-    """Give each parameter's state a count of steps of its own, on its device, where a GPU's fused AdamW reads it.
-    DeepSpeed has read one in host memory for all from a universal checkpoint."""
+    """Copies each parameter's step counter to its device, where fused AdamW on a GPU reads it.
+
+    After loading a universal checkpoint, all parameters share one counter in host memory.
+    """
     for parameter, state in optimizer.state.items():
         state["step"] = state["step"].to(parameter.device, copy=True)

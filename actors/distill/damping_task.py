@@ -22,7 +22,7 @@ from raft_ray.runs.records import has_begun
 
 
 def training_bases(config: Config, folder: str, table: EncodedRows, run_dir: Path, bars: Bars) -> Bases:
-    """Returns a training's bases. They are written before its first step, and only read afterwards.
+    """Returns the subspace bases of `distill.damping`. They are computed before step 0, and only read afterwards.
 
     Raises:
         RaftError: if the task fails, or the stored file is missing or damaged.

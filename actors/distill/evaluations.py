@@ -49,20 +49,20 @@ class ValidationBatch:
     """The unit of work of a rollout actor in an evaluation: some questions to one version of the weights."""
 
     step: int
-    """The version: the weights after so many steps."""
+    """The weight version to evaluate, in optimizer steps."""
     questions: dict[int, Question]
-    """By index in the validation set, with limits that their prompts leave in the context."""
+    """The questions by index in the validation set, with token limits reduced to fit the context."""
 
 
 @dataclass(frozen=True)
 class Decision:
-    """What an evaluation decides; the same for all ranks."""
+    """Whether to keep the weights and whether to stop training after an evaluation; the same on all ranks."""
 
     keeps: str | None
     """The folder for these weights, where they are the best so far."""
     stops: bool
     weights_of: int | None
-    """The step whose weights become the model, as it stands; none for the last one's without `eval.patience`."""
+    """The step whose weights would now become the final model; None for the last step's, without early stopping."""
     why: str | None
 
 
@@ -85,7 +85,7 @@ class ValidationRound:
         return self._open.popleft() if self._open else None
 
     def returned(self, part: ValidationBatch) -> None:
-        """Its actor went away."""
+        """Requeues a batch of questions whose actor was lost."""
         self._open.appendleft(part)
 
     def answered(self, part: ValidationBatch, answers: list[Answer]) -> None:
@@ -97,39 +97,44 @@ class ValidationRound:
 
 
 class Validation:
-    """A run's evaluations: which versions are due, their records, and what follows from them. `steps`: of the run."""
+    """Schedules and records evaluations during training, and decides on early stopping and the best model.
+
+    Args:
+        steps: the run's total number of steps.
+    """
 
     def __init__(self, config: Config, run_dir: Path, records: RunRecords, steps: int) -> None:
         self._config, self._asked, self._steps = config, config.eval, steps
         self._run_dir, self._records = run_dir, records
         self.questions: ValidationSet | None = None
-        """Asked of every version that is due."""
+        """The validation set used in every evaluation."""
         self.lines: dict[int, dict[str, Any]] = {}
         self.going: ValidationRound | None = None
         self._kept: set[int] = set()
-        """Steps whose models were there at the last start. Writing one again would risk it."""
+        """Steps whose models were already saved at the last start. Rewriting one would risk losing it."""
 
     def begin(self) -> None:
-        """Go on from what is on record."""
+        """Reloads the recorded evaluations, and drops any evaluation in progress."""
         self.going = None
         self.lines = {line["step"]: line for line in read_evaluations(self._run_dir)}
         self._kept = {step for step in self.lines if Path(_folder(self._run_dir, step)).exists()}
 
     def evaluation_of(self, version: int) -> ValidationRound | None:
-        """A new evaluation of `version`; none where it is not due, or on record."""
+        """Starts and returns the evaluation of `version`, or returns None if it is not due or already recorded."""
         self.going = None
         if self.questions is not None and self._config.evaluates(version, self._steps) and version not in self.lines:
             self.going = ValidationRound(version, self.questions)
         return self.going
 
     def unanswered(self, version: int) -> float:
-        """Questions to `version` without an answer; infinite before its evaluation has begun."""
+        """Returns the number of questions that `version` has yet to answer; infinite before its evaluation begins."""
         if version in self.lines:
             return 0
         return self.going.total - len(self.going.answers) if self.going else math.inf
 
     def base_pairs(self) -> list[Pair] | None:
-        """The original model's answers to general prompts, from its evaluation or from the file; none before."""
+        """Returns the original model's (prompt ids, response ids) on general prompts, or None before it has
+        answered."""
         file = self._run_dir / BASE
         if (going := self.going) is None or going.version != 0 or not going.complete:
             return [(prompt, response) for prompt, response in read_json(file)["answers"]] if file.exists() else None
@@ -139,7 +144,7 @@ class Validation:
         return pairs
 
     def record(self, drift: Drift) -> None:
-        """Write the line of the evaluation that is complete."""
+        """Scores the completed evaluation and appends it to the run's records."""
         assert self.going is not None
         going, self.going = self.going, None
         seconds, found = time.perf_counter() - going.begun, going.asked.measure(going.answers)
@@ -148,7 +153,7 @@ class Validation:
         self.lines[going.version] = line
 
     def decision(self, version: int) -> Decision:
-        """What follows from the evaluations up to `version`."""
+        """Decides from the evaluations up to `version` whether to keep its weights and whether to stop training."""
         lines = [line for step, line in self.lines.items() if step <= version]
         chosen = best(lines, self._asked.max_drift)
         ends = version < self._steps and stops(lines, self._asked)
@@ -175,8 +180,9 @@ class Validation:
         }
 
     def prune(self, version: int, checkpoints: list[int]) -> None:
-        """Delete the models that no run would go on with from the steps of `checkpoints`; after the one of `version` is
-        there."""
+        """Deletes saved best models that no resume from `checkpoints` needs. Call it after saving the model of
+        `version`.
+        """
         # From the file: a pipeline actor that has started again meanwhile has no `lines`, and would delete them all.
         needed = kept_steps(read_evaluations(self._run_dir), self._asked, [*checkpoints, version])
         if version not in needed:  # Somebody has changed the file.
@@ -199,8 +205,11 @@ class Validation:
 
 
 def check_continues(config: Config, run_dir: Path, questions: ValidationSet, step: int) -> None:
-    """Refuse to go on from `step` with other questions than the run began with, or without what it has kept; at step 0
-    begin anew. Raises `ResumeError`."""
+    """Checks that evaluations can resume at `step`. At step 0, deletes the earlier evaluations instead.
+
+    Raises:
+        ResumeError: if the questions have changed, or saved results are missing.
+    """
     base = run_dir / BASE
     if step == 0:
         for path in (base, run_dir / EVALUATIONS):
@@ -224,7 +233,7 @@ def check_continues(config: Config, run_dir: Path, questions: ValidationSet, ste
 
 
 def best_model(run_dir: Path, step: int) -> Path:
-    """The folder with the weights of `step`, of which an evaluation says that they are the best."""
+    """Returns the folder of the model that was saved as the best at `step`. Raises `RaftError` if it is gone."""
     folder = Path(_folder(run_dir, step))
     if folder.exists():
         return folder

@@ -75,11 +75,11 @@ class Flow:
         self.interrupted = False
         """No further work is handed out, and the learners end with a checkpoint."""
         self.last_loss = ""
-        """Why a rollout batch was last given back by an engine that it may have killed."""
+        """The error of the last actor that died while it worked on a rollout batch."""
         self.evaluation: ValidationRound | None = None
-        """Of the version published, until it is complete."""
+        """The unfinished evaluation of the published weight version, if any."""
         self.loops = Loops(config.learner.timeout)
-        """Of the actors; the pipeline's waits see their failure."""
+        """The actors' background loops. A failure in one is raised in every waiting pipeline call."""
         self._config, self._table, self._records = config, table, records
         self._metrics, self._limits = metrics, metrics.limits
         self._rollouts, self._teachers = rollouts, teachers
@@ -88,9 +88,9 @@ class Flow:
         self._idle: dict[str, ActorState] = {}
         """Rollout actors that wait for work, in the order in which they came."""
         self._phase = Phase.training if config.takes_turns else None
-        """Of engines that take turns with the learners; others may work at any time."""
+        """The current phase if vLLM engines and learners take turns on the GPUs; otherwise None."""
         self._held: list[tuple[ActorState, Any]] | None = None
-        """While a version is pushed, the actors that rest for it, each with the process that was held."""
+        """The actors paused for a weight push, each with its handle at that time; None outside a push."""
         self._in_bursts = samples_in_bursts(config)
         self.growth = Growth(config, self.loops, rollouts, partial(self._begin, rollouts))
 
@@ -102,7 +102,8 @@ class Flow:
         self.growth.go_on()
 
     async def resize(self, wanted: int) -> None:
-        """Have so many rollout actors: new ones start as there is room, superfluous ones leave after their batch."""
+        """Sets the number of rollout actors. New ones start as resources allow; surplus ones leave after their
+        batch."""
         have = self._rollouts.wanted
         if wanted == have:
             return
@@ -131,7 +132,7 @@ class Flow:
         return {actor.name: handle for actor, handle in self._held}
 
     def publish(self, published: WeightVersion) -> None:
-        """Offer new weights; actors that were held have them already, and go on."""
+        """Makes a new weight version available, and resumes the actors that were paused to receive it by push."""
         self.published = published
         for actor, handle in self._held or ():
             actor.has(published.version, handle)
@@ -149,7 +150,8 @@ class Flow:
         self._dispatch()
 
     def stranded(self, step: int) -> bool:
-        """Whether there is work for `step`, and no rollout actor has the weights nor gets them before the next push."""
+        """Returns whether `step` is stuck: it has work, but no rollout actor can have the weights before the next
+        push."""
         if not self._unloadable:
             return False
         works = self.evaluation is not None or (self._config.samples and self.ledger.needs_rollouts(step))
@@ -158,7 +160,7 @@ class Flow:
 
     @property
     def _unloadable(self) -> bool:
-        """The weights were pushed, or are lost, so that an actor without them cannot load them."""
+        """Whether the current weights are missing from the object store, because they were pushed or lost."""
         return self.published.packed is None and self._config.uses_engines
 
     def _working(self) -> list[str]:
@@ -166,16 +168,17 @@ class Flow:
         return [actor.name for actor in self._rollouts if actor.batch is not None]
 
     def _at_rest(self) -> list[ActorState]:
-        """Rollout actors that can take part in a push: not those that are to leave, since a group must stay whole."""
+        """Returns the idle actors that can receive a push. Leaving ones are excluded: a sync group cannot lose
+        members."""
         return [actor for actor in self._idle.values() if not actor.leaving]
 
     def _begin(self, group: ActorGroup, actor: ActorState) -> None:
-        # Learners may have begun anew: what it had to do is dropped, and its version may be of steps that are undone.
+        # After a learner restart, the actor's batch is obsolete and its weights may be from rolled-back steps.
         actor.batch = actor.version = None
         self.loops.spawn(self._live(group, actor))
 
     async def _live(self, group: ActorGroup, actor: ActorState) -> None:
-        """One actor's life: it starts, then works batch after batch, until it leaves; after a death, again."""
+        """Runs one actor's loop: waits for its start, feeds it batches until it leaves, and restarts it if it dies."""
         while True:
             try:
                 with self._metrics.doing(actor, Activity.STARTING, self.published.version):
@@ -196,7 +199,7 @@ class Flow:
                     return
 
     async def _serve(self, actor: ActorState) -> None:
-        """A rollout actor's work; returns when it is to leave."""
+        """Feeds a rollout actor new weights and batches until it is told to leave."""
         while not actor.leaving and (batch := await self._next_work(actor)) is not None:
             await self._rollouts.answers(actor)
             if actor.version != self.published.version:
@@ -216,7 +219,7 @@ class Flow:
             limit = self._limits.of("generate", self._rollouts.timeout * len(batch.parts), rows)
             infos = await within(infos_ref, limit, actor.who, f"generating {batch}")
             self._metrics.worked(batch.step, "rollout", actor.name, clock())
-            # As if its longest answer had all the tokens that one may have: a later one may.
+            # Scale the time to a response of maximum length, which a later batch may contain.
             whole = self._config.longest_rollout / max(1, *(info.length for info in infos))
             self._limits.took("generate", clock() * whole, rows)
         actor.rows += rows
@@ -250,7 +253,7 @@ class Flow:
         self.loops.notify()
 
     async def _teach(self, actor: ActorState) -> None:
-        """A teacher's work, which has no end: it scores the rollout batch that has waited longest."""
+        """Feeds a teacher actor rollout batches to score, oldest first. Never returns."""
         while True:
             actor.now(Activity.IDLE)
             batch, trajectories, tokens = await self._teachers.while_alive(actor, self._generated.get)
@@ -282,18 +285,18 @@ class Flow:
             self.loops.notify()
 
     async def _load(self, actor: ActorState) -> None:
-        """Bring an actor to the newest version."""
+        """Loads the newest weight version into a rollout actor, unless it has it already."""
         async with actor.loading:
             weights, handle, begun = self.published, actor.handle, self._metrics.now()
             if actor.version == weights.version:
                 return
-            if weights.packed is None:  # Another actor has found that out since this one got its batch.
+            if weights.packed is None:  # Another actor found the weights lost after this one got its batch.
                 raise DataLost(f"{actor.who}: the weights of version {weights.version} are lost")
             limit = self._limits.of("load", for_bytes(timeout_of(self._config, "sync"), weights.bytes_to_load))
             doing = f"loading weights of version {weights.version}"
             try:
                 await within(handle.load_weights.remote(weights), limit, actor.who, doing)
-            except DataLost:  # With the learner that made them; its successor offers others.
+            except DataLost:  # The weights died with their learner; its successor publishes new ones.
                 if weights is self.published:
                     self.published = replace(weights, packed=None, further_parts=())
                 raise
@@ -301,15 +304,17 @@ class Flow:
             actor.has(weights.version, handle)
 
     async def _offer(self, actor: ActorState) -> None:
-        """Newer weights for an actor that is in the middle of a rollout batch (`sync.in_flight`)."""
+        """Loads newer weights into an actor in the middle of a rollout batch (`sync.in_flight`)."""
         try:
             await self._load(actor)
         except (DataLost, ActorLost) as error:  # The actor's own loop meets the same death, and mends it.
             logging.warning("%s", error)
 
     async def _next_work(self, actor: ActorState) -> RolloutBatch | ValidationBatch | None:
-        """A part of the evaluation that goes on, else the next rollout batch in order once there are slots for it; none
-        when the actor is to leave."""
+        """Waits for an actor's next batch, and returns None if the actor is to leave.
+
+        Evaluation batches come first. Rollout batches follow in order, as slots become free.
+        """
         actor.now(Activity.WAITING)
         actor.called.clear()
         self._idle[actor.name] = actor
@@ -323,8 +328,11 @@ class Flow:
         return actor.batch
 
     def _dispatch(self) -> None:
-        """Hand batches to idle rollout actors, as long as there are both. Not while actors are held, nor to one without
-        a version that was pushed: it comes while held, in no other way."""
+        """Assigns pending batches to idle rollout actors.
+
+        Does nothing while actors are paused for a push. Skips actors that missed the last push, since they can only get
+        weights from the next one.
+        """
         if self._held is not None or self.interrupted:
             return
         ready = self.ledger.capacity.ready
@@ -344,7 +352,8 @@ class Flow:
             self.loops.notify()
 
     def _take(self) -> RolloutBatch | ValidationBatch | None:
-        """What comes next. Rollouts wait for the end of an evaluation, and find their engines as they would without."""
+        """Takes the next batch to dispatch, if any. Rollouts wait for an evaluation to end, so it cannot affect
+        them."""
         if self.evaluation is not None:
             return self.evaluation.take() if self._phase in (None, Phase.evaluating) else None
         if not self._config.samples or self._phase not in (None, Phase.sampling):
@@ -354,13 +363,17 @@ class Flow:
         return self.ledger.take(self._rollouts.placed, self._config.rollout.batch_rows)
 
     def _release(self) -> None:
-        """Let idle rollout actors go that are to leave; while actors are held all stay."""
+        """Wakes idle rollout actors that are to leave, unless actors are paused for a push."""
         for actor in self._idle.values():
             if actor.leaving and self._held is None:
                 actor.called.set()
 
     def _give_back(self, actor: ActorState, died: ActorLost | None = None) -> None:
-        """What an actor had to do is for others. `died`: of it, perhaps, since its engine had begun."""
+        """Requeues an actor's batch for other actors.
+
+        Args:
+            died: the error, if the actor died while working on the batch, which may thus be the cause.
+        """
         batch, actor.batch = actor.batch, None
         if batch is None:
             return
@@ -378,8 +391,11 @@ class Flow:
         self.loops.notify()
 
     def _replaced(self, group: ActorGroup, actor: ActorState, error: ActorLost) -> bool:
-        """Start a lost actor again; false if it was to leave or is given up, while others of its group go on. Raises
-        `RaftError`."""
+        """Restarts a lost actor. Returns False if it was leaving anyway or is given up.
+
+        Raises:
+            RaftError: if the group's last actor is given up.
+        """
         logging.warning("%s", error)
         self._records.event("lost", actor.name, actor.node, str(error))
         if actor.leaving:

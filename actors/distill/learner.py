@@ -61,15 +61,15 @@ from raft_ray.planning.graph_room import GraphRoom, plan_graph_room
 
 T = TypeVar("T")
 PATIENCE = 1.5
-"""Times `learner.timeout`."""
+"""A rank's timeout for calls to the pipeline actor, as a multiple of `learner.timeout`."""
 BACKGROUND_BYTES = 2**28
-"""Training goes on while a larger checkpoint is sealed and uploaded."""
+"""Checkpoints above this size are signed and uploaded in the background while training continues."""
 PASSED_OVER = 3
-"""Steps in a row that may not leave the weights as they were."""
+"""Training fails after this many consecutive steps with non-finite gradients."""
 
 
 class Interrupted(Exception):
-    """Raised on all ranks together, once they have written their checkpoint."""
+    """Training was interrupted. Raised on all ranks together, once they have written their checkpoint."""
 
 
 def train_loop(arguments: dict[str, Any]) -> None:
@@ -101,7 +101,7 @@ def train_loop(arguments: dict[str, Any]) -> None:
 
 
 class Rank:
-    """One data-parallel rank: its engine, its place in the run, and the loop over steps."""
+    """One data-parallel learner rank, with its DeepSpeed engine and the training loop."""
 
     def __init__(self, task: LearnerTask, rank: int, ranks: int) -> None:
         config = task.config
@@ -115,10 +115,10 @@ class Rank:
         self.balancer = make_balancer(config.distill)
         use_threads(config.learner.threads)
         if (config.places_learners_first or config.takes_turns or config.shares_gpus) and rank == 0:
-            # Engines that share a GPU start before a model comes here, or to other ranks, which wait for this one.
+            # vLLM engines on a shared GPU must start before any rank loads its model. Other ranks wait for this one.
             self._call(task.pipeline.prepare.remote(task.table, task.step))
         self.checkpoints = Checkpoints(task, self._call(task.pipeline.checkpoint_key.remote()))
-        # What dropout leaves out; a checkpoint goes on with the states that it holds.
+        # Seeds dropout. Restoring a checkpoint replaces the random states.
         torch.manual_seed(np.random.SeedSequence([config.run.seed, rank]).generate_state(1)[0].item())
         self.turns = LearnerTurns(config, rank, lambda phase: self._call(task.pipeline.pass_turn.remote(phase)))
         checked = rank == 0 and not self._call(task.pipeline.has_begun.remote())
@@ -131,18 +131,22 @@ class Rank:
         self.trained = task.trained
         """The provenance that is saved with the model, updated by each evaluation."""
         pairs = self._call(task.pipeline.known_base.remote()) if config.eval.every else None
-        # Before `restore`: the engine has the original weights.
+        # Must precede `restore`, while the DeepSpeed engine still has the original weights.
         self.drift = DriftMeter(self.engine, config, pairs) if pairs else None
         self.probes_left = probed_versions(config)
         self.passed_over = 0
-        """Steps in a row that have left the weights as they were."""
+        """The number of consecutive steps skipped for non-finite gradients."""
         self.publisher = Publisher(
             config, self.student.model, rank, lambda version: self._call(task.pipeline.hold.remote(version))
         )
 
     def run(self) -> None:
-        """From the last checkpoint, or from the original model, to the last step, or until an evaluation ends training;
-        rank 0 then exports the model. Raises `Interrupted`."""
+        """Trains from the last checkpoint or the original model to the last step or an early stop, and exports the
+        model.
+
+        Raises:
+            Interrupted: if the run is interrupted.
+        """
         try:
             self._train()
         except Exception:
@@ -224,22 +228,29 @@ class Rank:
             self._call(partial(self.task.pipeline.adopt.remote, self.trained))
 
     def _unless_interrupted(self, answer: T | None, step: int) -> T:
-        """The pipeline's answer, unless any rank has got none: the others may have asked before the interrupt."""
+        """Returns `answer`, or saves a checkpoint and raises `Interrupted` if it is None on any rank.
+
+        The ranks must agree, since some may have asked the pipeline before the interrupt.
+        """
         if self.most(int(answer is None)) or answer is None:
             self.checkpoints.save(self.engine, step, self.balancer.state_dict())
             raise Interrupted
         return answer
 
     def _checkpoint_due(self, step: int, seconds: float) -> bool:
-        """The same on all ranks, although the `seconds` since their last checkpoint differ."""
+        """Returns whether to save a checkpoint now. All ranks agree, although their `seconds` since the last one
+        differ.
+        """
         every, minutes = self.config.learner.checkpoint_every, self.config.learner.checkpoint_minutes
         return bool((every and step % every == 0) or (minutes and self.most(int(seconds >= 60 * minutes))))
 
     def _begin(self) -> int:
-        """Take up the last checkpoint, if there is one, and tell the pipeline from which step training goes on; returns
-        that. Weights are offered of version 0, too: an engine that survived a restart may hold later ones."""
+        """Restores the last checkpoint, if any, starts the pipeline at its step, and returns that step.
+
+        Weights are published even at step 0: a vLLM engine that survived a restart may hold later ones.
+        """
         state = self.checkpoints.restore(self.engine)
-        # One of another kind was changed (`run.allow_changes`), and begins anew.
+        # If the kind of balancer has changed (`run.allow_changes`), the new one starts from scratch.
         if state and state.balancer.keys() == self.balancer.state_dict().keys():
             self.balancer.load_state_dict(state.balancer)
         step = state.step if state else 0
@@ -253,8 +264,7 @@ class Rank:
         return replace(weights, probe=make_probe(self.engine, self.config, self.task.folder, self.table))
 
     def _next_batch(self, step: int) -> list[tuple[SampleInfo, Any]] | None:
-        """This rank's batch as the pipeline gives it, with objects in place of references. Samples that went down with
-        a node are asked for again."""
+        """Fetches this rank's samples for `step`, or returns None on an interrupt. Lost samples are generated again."""
         while (batch := self._call(self.task.pipeline.next_batch.remote(step, self.rank, self.ranks))) is not None:
             # Rows of a rollout batch have one reference where nobody has scored them yet.
             found = self._fetch(list({ref for _, ref in batch}))
@@ -264,7 +274,7 @@ class Rank:
         return None
 
     def _fetch(self, refs: list[Any]) -> dict[Any, Any]:
-        """The objects by reference, all at once; without those that are lost."""
+        """Fetches Ray objects in one call and returns them by reference, omitting lost ones."""
         try:
             return dict(zip(refs, self._call(refs), strict=True))
         except ray.exceptions.OwnerDiedError:
@@ -278,7 +288,7 @@ class Rank:
         return found
 
     def _unsampled(self, step: int) -> list[tuple[EncodedRow, Any]]:
-        """This rank's rows of a step that nobody samples, balanced by tokens over ranks, each without a sample."""
+        """Returns `(row, None)` for this rank's rows of `step` that need no rollout. Ranks get similar token counts."""
         order = self.task.order
         rows = [
             row_in_epoch(self.table, each.row, each.epoch)
@@ -316,17 +326,20 @@ class Rank:
 
     @cached_property
     def _graph_room(self) -> GraphRoom:
-        """Planning takes seconds, so it waits for the first step that has several micro-batches."""
+        """The memory available for keeping autograd graphs.
+
+        Planning takes seconds, so it is deferred to the first step that has several micro-batches.
+        """
         teacher = teacher_folder(self.config, self.task.folder)
         return plan_graph_room(self.config, self.task.folder, teacher, this_machine())
 
     def _reduced(self, step: int, sums: list[float]) -> list[float]:
-        """The losses of all ranks; between the forward and the backward pass."""
+        """Sums the losses over all ranks. Called between the forward and the backward pass."""
         announce(self.name, "backward", step)
         return self._sum(sums)
 
     def _weights(self, version: int) -> WeightVersion:
-        """The model's weights, where rollout actors sample or answer an evaluation with them."""
+        """Publishes the weights if rollouts or an evaluation need them; otherwise returns only the version number."""
         steps = self.task.order.steps
         if self.config.samples and version < steps:
             weights = self._publish(version)
@@ -335,7 +348,8 @@ class Rank:
         else:
             return WeightVersion(version)
         sampled = (version + self.config.sync.max_staleness) % self.config.distill.rehearsal.every == 0
-        if self.probes_left and (self.config.uses_distillation or sampled):  # Else no engine takes it up.
+        # Otherwise no vLLM engine loads this version.
+        if self.probes_left and (self.config.uses_distillation or sampled):
             weights = self._with_probe(weights)
             self.probes_left -= 1
         return weights
@@ -374,8 +388,11 @@ class Rank:
         }
 
     def _check_update(self, step: int, grad_norm: float) -> None:
-        """Tell of a step whose gradients are not finite: it leaves the weights as they were, and losses do not show it.
-        Raises `RaftError` for the last of `PASSED_OVER` in a row."""
+        """Warns about a step skipped for non-finite gradients, which the losses would not reveal.
+
+        Raises:
+            RaftError: after `PASSED_OVER` such steps in a row.
+        """
         self.passed_over = 0 if math.isfinite(grad_norm) else self.passed_over + 1
         if self.passed_over == PASSED_OVER:
             raise RaftError(
@@ -387,15 +404,18 @@ class Rank:
             self._call(partial(self.task.pipeline.notice.remote, text))
 
     def _evaluate(self, version: int) -> bool:
-        """Wait for the evaluation of the engine's weights, if it is due, and keep them where they are the best so far.
-        Returns whether training ends with them."""
+        """Waits for the evaluation of `version`, if one is due, and saves the weights if they are the best so far.
+
+        Returns:
+            Whether training should stop early.
+        """
         pipeline = self.task.pipeline
         if not self.config.evaluates(version, self.task.order.steps):
             return False
         with self.turns.of_engines(self.engine, Phase.evaluating):
             answered = (self.config.takes_turns or self.drift is None) and self._wait_for_answers(version)
         self._unless_interrupted(answered, version)
-        if self.drift is None:  # the original model's turn
+        if self.drift is None:  # This is the evaluation of the original model.
             self.drift = DriftMeter(self.engine, self.config, self._call(pipeline.known_base.remote()))
         drift = self.drift.measure()
         self._unless_interrupted(self._wait_for_answers(version), version)
@@ -414,8 +434,10 @@ class Rank:
         return answered
 
     def _export(self, version: int, target: str) -> None:
-        """Write the model that the engine has, which is of `version`, on the run folder's node, by way of the object
-        store; that forgets our puts when we end."""
+        """Writes the current model to `target` on the run folder's node.
+
+        The weights travel through the object store, which drops them when this process ends, so the call waits.
+        """
         adapter = None
         place = {"num_cpus": 0, **on_node(self.task.node)}
         original = self.config.model, self.task.folder
@@ -449,8 +471,14 @@ class Rank:
         return may
 
     def _call(self, ref: Any, what: str = "the pipeline actor", patience: float = PATIENCE) -> Any:
-        """The value of a remote call. The pipeline's own limit is `learner.timeout`, and its message says more.
-        `ref`: or a `partial` that makes the call, where a restarted pipeline actor can take it as well."""
+        """Waits for a remote call and returns its value. Raises `Hung` on a timeout.
+
+        Args:
+            ref: an object reference, or a `partial` that makes a call which may be repeated after a pipeline restart.
+            what: the callee's name in the error message.
+            patience: the timeout as a multiple of `learner.timeout`. Above 1, the pipeline's own timeout comes first,
+                and its message says more.
+        """
         limit = timeout_of(self.config, "learner") * patience
         try:
             return across_restarts(ref, limit) if isinstance(ref, partial) else ray.get(ref, timeout=limit)

@@ -32,22 +32,22 @@ class LearnerTask:
     pipeline: Any
     order: RowOrder
     settings: dict[str, Any]
-    """`what_decides` on the model."""
+    """The settings that affect the trained model, from `what_decides`."""
     run_dir: str
     node: str
     """Id of the node that holds the run folder; the finished model is written there."""
     storage: Storage
-    """Of the checkpoints; every node must reach it."""
+    """The checkpoint storage, which every node must reach."""
     start: str | None
-    """The checkpoint there from which this driver goes on."""
+    """The name of the checkpoint to resume from, if any."""
     step: int
-    """Steps that it has done."""
+    """The number of steps completed at that checkpoint."""
     trained: Trained
     """Provenance saved with the model: steps, data hash and settings hash."""
     checkpoint_bytes: int = 0
     """About how large a checkpoint is."""
     may_fall_back: bool = False
-    """`auto` has chosen the way of the weights. If the first push fails, the driver takes another way."""
+    """Whether `auto` chose the weight sync, so that the driver retries with the fallback if the first push fails."""
     bases: ray.ObjectRef | None = None
     """The bases of `distill.damping`, if that is on."""
 

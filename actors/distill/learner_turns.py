@@ -27,13 +27,17 @@ from raft_ray.config import Config
 from raft_ray.distill.order import Phase
 
 PIECE = 2**28
-"""Bytes of a block in host memory. PyTorch rounds pinned ones up to a power of two, which could double a storage's."""
+"""The block size in bytes for copies to host memory. PyTorch rounds pinned allocations up to a power of two, which
+could double the size of a whole storage.
+"""
 Parked = list[tuple[torch.UntypedStorage, list[torch.Tensor]]]
-"""Storages that are empty, each with its bytes in host memory."""
+"""Offloaded tensor storages: each emptied storage with the copy of its bytes in host memory."""
 
 
 class LearnerTurns:
-    """All ranks call its methods together; they do nothing where there are no turns.
+    """Hands shared GPUs back and forth between the learners and the vLLM engines.
+
+    All ranks call its methods together. They do nothing unless the two take turns (`rollout.sleep_mode`).
 
     Args:
         pass_turn: called on rank 0; returns when engines that had the GPUs sleep.
@@ -57,7 +61,7 @@ class LearnerTurns:
 
     @contextmanager
     def of_engines(self, engine: Any, phase: Phase) -> Iterator[None]:
-        """During the block the rollout engines have the GPUs, and nobody may use `engine`, which is DeepSpeed's."""
+        """Offloads the DeepSpeed `engine` and gives the GPUs to the vLLM engines. Do not use `engine` in the block."""
         if phase not in self._phases:
             yield
             return
@@ -117,10 +121,13 @@ def _bytes(storage: torch.UntypedStorage) -> torch.Tensor:
 
 
 def _storages(engine: Any) -> Iterator[torch.UntypedStorage]:
-    """Some more than once. Files that are mapped into memory, from which a CPU may read weights, stay."""
+    """Yields the tensor storages that a DeepSpeed engine holds on its device, some more than once.
+
+    Skips memory-mapped files, from which a CPU may read weights.
+    """
     optimizer, parameters = engine.optimizer, list(engine.module.parameters())
     own = getattr(optimizer, "optimizer", optimizer)
-    # DeepSpeed hangs a rank's part of a parameter on it, and bitsandbytes the scales of one in fewer bits.
+    # DeepSpeed stores a rank's shard as an attribute of the parameter, as bitsandbytes does its scales.
     parts = [vars(parameter) for parameter in parameters]
     scales = [getattr(part.get("quant_state"), "absmax", None) for part in parts]
     # ZeRO's buckets keep their memory between steps.

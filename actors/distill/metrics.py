@@ -1,4 +1,4 @@
-"""Who of a run does what, and for how long: spans for the records, seconds by phase for a step's metrics, and rates.
+"""Times the actors and learners: activity spans for the records, seconds per phase of a step, and throughput.
 
 Knows nothing about rows or calls; `actors.distill.pipeline` tells it what begins and ends, and a learner its `Clock`.
 """
@@ -23,17 +23,17 @@ from raft_ray.runs.spans import Span, loads
 from raft_ray.runs.trackers import scalars_of
 
 RECENT = 20
-"""Steps that rates and advice look back on."""
+"""The number of recent steps used for throughput and bottleneck advice."""
 WORK = ("scores", "trains")
-"""What a learner rank does without the pipeline."""
+"""Prefixes of the states in which a learner rank computes, rather than waits for the pipeline."""
 
 
 class Metrics:
-    """Times of one process, in seconds since it began. `records`: get every span."""
+    """Collects the pipeline's timings, in seconds since its process began, and writes every span to `records`."""
 
     def __init__(self, records: RunRecords) -> None:
         self.limits = Limits()
-        """How long calls may take, by how long they have taken."""
+        """Adaptive timeouts, derived from the durations of earlier calls."""
         self.ranks: dict[int, tuple[str, float]] = {}
         """What each learner rank does, and since when."""
         self._records = records
@@ -49,14 +49,14 @@ class Metrics:
 
     @contextmanager
     def doing(self, actor: ActorState, what: Activity, step: int) -> Iterator[Callable[[], float]]:
-        """An actor's state and span while the block runs. Yields a clock: seconds since it began."""
+        """Sets an actor's state and records the block as a span. Yields a function that returns the elapsed seconds."""
         actor.now(what)
         start = self.now()
         yield lambda: self.now() - start
         self._note(Span(actor.name, what.value, step, start, self.now()))
 
     def rank_does(self, rank: int, what: str) -> None:
-        """What a rank does from now on; work that it has done before sets the limit of the next."""
+        """Records a learner rank's new state. The duration of the work it has just ended updates the step timeout."""
         before, since = self.ranks.get(rank, ("", 0.0))
         now = self.now()
         if before.startswith(WORK):
@@ -64,7 +64,7 @@ class Metrics:
         self.ranks[rank] = what, now
 
     def overdue(self, config: Config) -> str | None:
-        """Which learner has not come back from its step for too long; more of them would be no help."""
+        """Returns a warning about a learner whose step takes too long, or None. Adding learners would not help then."""
         limit = self.limits.of("train", config.learner.timeout)
         for rank, (what, since) in sorted(self.ranks.items()):
             if what.startswith(WORK) and (silent := self.now() - since) > limit:
@@ -75,7 +75,8 @@ class Metrics:
         return None
 
     def learned(self, step: int, seconds: dict[str, float]) -> None:
-        """The learners' phases of a step, in their order (`Clock.step_done`), of which the last ends now."""
+        """Records spans for the learners' step that has just ended, from its ordered phase times
+        (`Clock.step_done`)."""
         at = self.now() - seconds.get("total", 0.0)
         for phase, length in seconds.items():
             if phase != "total":
@@ -84,7 +85,7 @@ class Metrics:
                 at += length
 
     def worked(self, step: int, phase: str, who: str, seconds: float) -> None:
-        """Work for a step. That of one actor adds up."""
+        """Adds `seconds` to the time that actor `who` has spent on a phase of `step`."""
         self.work[step][phase][who] += seconds
 
     def phases(self, step: int) -> dict[str, float]:
@@ -107,8 +108,10 @@ class Metrics:
         }
 
     def advice(self, config: Config) -> str | None:
-        """Which role limits the last steps, and what to do about it; none before the second is done. Of whole steps:
-        what learners do in one is not known before its end."""
+        """Returns advice on the role that is the bottleneck of recent steps, or None before two steps are done.
+
+        Only completed steps count, since the learners report their times at the end of a step.
+        """
         recent = loads(self._spans, self._steps[0][0], self._steps[-1][0]) if self._steps else {}
         found = bottleneck(recent, overlap=config.sync.max_staleness > 0, sleep_mode=config.takes_turns)
         return found.advice if found else None
@@ -123,16 +126,21 @@ class Metrics:
 
 
 class Gauges:
-    """The last step's numbers among Ray's own metrics, for a cluster's Prometheus. `seconds/wait` of `scalars_of` is
-    `ray_raft_seconds_wait{run="RUN_DIR"}` there. Ray reports them every ten seconds, while this process lives."""
+    """Exports the last step's metrics as Ray gauges, for a cluster's Prometheus.
+
+    `seconds/wait` of `scalars_of` becomes `ray_raft_seconds_wait{run="RUN_DIR"}`. Ray reports the gauges every ten
+    seconds while this process lives.
+    """
 
     def __init__(self, run_dir: Path) -> None:
         self._tags = {"run": str(run_dir)}
         self._gauges: dict[str, Gauge] = {}
 
     def set(self, line: Mapping[str, Any]) -> None:
-        """`line`: of `metrics.jsonl`. A number that it lacks keeps the value that it had; so rows by staleness, of
-        which it lacks those that are 0, are left out."""
+        """Updates the gauges from a line of `metrics.jsonl`.
+
+        A gauge missing from the line keeps its old value. Row counts by staleness omit zeros, so they are not exported.
+        """
         for key, value in {"step": line["step"], **scalars_of({**line, "staleness_rows": None})}.items():
             if key not in self._gauges:
                 name = "raft_" + key.replace("/", "_")
@@ -141,8 +149,13 @@ class Gauges:
 
 
 class Clock:
-    """A learner's: `lap(name)` ends a phase that began with the last lap, or with `skip`, which leaves out what was
-    since then. `synchronize` waits for the device, whose queued work would otherwise count for the next phase."""
+    """A stopwatch for the phases of a learner's step.
+
+    `lap(name)` ends a phase that began at the last `lap` or `skip`. `skip` discards the time since then.
+
+    Args:
+        synchronize: waits for the device, whose queued work would otherwise count toward the next phase.
+    """
 
     def __init__(self, synchronize: Callable[[], None] = lambda: None) -> None:
         self._synchronize = synchronize
@@ -158,6 +171,6 @@ class Clock:
         self._last = time.perf_counter()
 
     def step_done(self) -> dict[str, float]:
-        """All phases since the step before, the checkpoint after that one included, and their `total`."""
+        """Returns and resets the seconds per phase and their `total`, including the previous step's checkpoint."""
         laps, self._laps = self._laps, {"checkpoint": 0.0}
         return {**laps, "total": sum(laps.values())}

@@ -45,17 +45,19 @@ def export_model(
     adapter: Mapping[str, bytes] | None,
     shards_before: int = 0,
 ) -> None:
-    """Write `folder`: the packed `weights` with the original's config, generation config, tokenizer and processors.
-    Generation stops on every token on which the run did.
+    """Writes a trained model to `folder`, with the original's config, generation config, tokenizer and processors.
 
-    Weights are safetensors in `model.dtype`, of which `export_shard` has written `shards_before` files. An older
-    `folder` is replaced once the new one is complete.
+    The model keeps the run's stop tokens. An existing `folder` is replaced once the new one is complete.
 
-    `trained` says of what it is, in the folder as well. The files of an `adapter`
-    (`raft_ray.models.adapters.adapter_files`), which the weights hold merged, go to `adapter_folder(folder)`; where no
-    weights were packed, it is merged into the original's.
+    Args:
+        weights: saved as safetensors in `model.dtype`, with any adapter already merged. If none are packed, `adapter`
+            is merged into the original weights.
+        trained: the provenance to save with the model.
+        adapter: the files from `raft_ray.models.adapters.adapter_files`, written to `adapter_beside(folder)`.
+        shards_before: the number of files that `export_shard` has already written.
 
-    Raises `RaftError` where it cannot be written.
+    Raises:
+        RaftError: if the folder cannot be written.
     """
     with writing(folder):
         import torch
@@ -78,7 +80,7 @@ def export_model(
         name_shards(partial)
         announce("export", "writing")
         base = models.weights_folder(models.base_folder(original), config)
-        # Without its processors' configs a model that also sees would not load; code is saved in part by transformers.
+        # A multimodal model needs its processors' configs to load, and transformers saves only part of custom code.
         copy_files(other_files(base), partial)
         settle_config(partial, base, config, config.dtype.value)
         write_chat(original, config, partial)
@@ -107,8 +109,10 @@ def _write_shard(
 
 
 def settle_config(folder: Path, base: str, config: ModelConfig, dtype: str | None = None) -> None:
-    """Let the copy of a base's config.json in `folder` say how it was trained, and the `dtype` of its weights if that
-    is another. All else stays: transformers would write keys that the maker's code and version 4 do not read."""
+    """Updates the base's config.json in `folder` with the RoPE settings used in training and, if given, `dtype`.
+
+    Other keys are untouched: transformers would write keys that a model's custom code and version 4 do not read.
+    """
     settings = models.load_config(base, config)
     if settings.to_dict() != rope.freeze(settings, config.context).to_dict():  # Rows are computed as in training.
         settings.save_pretrained(folder)
@@ -120,10 +124,10 @@ def settle_config(folder: Path, base: str, config: ModelConfig, dtype: str | Non
 
 
 def write_chat(original: str, config: ModelConfig, folder: Path) -> None:
-    """Let the model in `folder`, whose config.json is there, think and stop as it did in training."""
+    """Saves the training's tokenizer, thinking mode and stop tokens in `folder`, which must have its config.json."""
     models.load_tokenizer(original, config).save_pretrained(folder)
     add_old_keys(folder)
-    # What else it says stays as it is: transformers would not write again all that it reads.
+    # Edit the JSON directly: transformers would not write back every key that it reads.
     generation = folder / "generation_config.json"
     said = json.loads(generation.read_bytes()) if generation.exists() else {}
     said["eos_token_id"] = models.load_chat(original, config).stop_ids
@@ -136,8 +140,11 @@ def adapter_beside(model: Path) -> Path:
 
 
 def move_model(source: Path, target: Path) -> None:
-    """Let a model and its adapter, if it has one, take the place of others. The old model goes first and the new one
-    comes last, so that a model is always whole and beside its own adapter. After a death the same call completes it."""
+    """Moves a model and its adapter, if any, to `target`, replacing the old ones.
+
+    The old model is removed first and the new one moved last, so a model is always complete and beside its own adapter.
+    After a crash, repeating the call completes the move.
+    """
     adapter, replaces = adapter_beside(source), target.exists()
     _remove(target)
     if replaces or adapter.exists():  # Else the one that is there may be the new one.
@@ -148,7 +155,7 @@ def move_model(source: Path, target: Path) -> None:
 
 
 def _remove(folder: Path) -> None:
-    """By a rename, since half of a folder would pass for all of it."""
+    """Deletes a folder, renaming it first so that a half-deleted one is never mistaken for a complete one."""
     trash = folder.with_name(f"{folder.name}.removed")
     shutil.rmtree(trash, ignore_errors=True)
     if folder.is_dir():

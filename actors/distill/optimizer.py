@@ -16,9 +16,9 @@ from raft_ray.config import LearnerConfig, Optimizer
 from raft_ray.errors import ModelError
 
 _GROUP = 2**28
-"""Elements of a group of several parameters: bitsandbytes pages whole tensors."""
+"""The maximum number of elements in a group of several parameters, since bitsandbytes pages whole tensors."""
 _MOST = 2**31 - 1
-"""bitsandbytes counts a tensor's elements in 32 bits."""
+"""The maximum number of elements in one parameter: bitsandbytes counts them in 32 bits."""
 
 
 def make_optimizer(learner: LearnerConfig, parameters: Iterable[nn.Parameter]) -> torch.optim.Optimizer:

@@ -52,12 +52,16 @@ if TYPE_CHECKING:
 
 
 class BeginAnewError(RuntimeError):
-    """This process has no rows, or no rollout actor has weights: no error of the run, but the learners start again."""
+    """Makes the learners restart, because the pipeline actor was restarted or no rollout actor has weights. Not
+    fatal."""
 
 
 class PipelineActor:
-    """One per training. Async: every method may wait while others go on. `make`: makes the actor of a role and name,
-    given the table, and returns its handle at once."""
+    """Coordinates the rollout actors, teachers and learners of one training. Its async methods run concurrently.
+
+    Args:
+        make: `make(role, table, name)` creates an actor and returns its handle without waiting.
+    """
 
     def __init__(
         self, config: Config, order: RowOrder, run_dir: str, make: Callable[[str, list[ray.ObjectRef], str], Any]
@@ -67,7 +71,7 @@ class PipelineActor:
         self._config = config
         self._order = order
         self._sampled = order if config.uses_distillation else order.rehearsal if config.uses_rollouts else None
-        """Which rows of each step are sampled and scored; none of a method without rollouts."""
+        """The order of the rows that are sampled and scored; None for a method without rollouts."""
         self._trackers = Trackers(config, Path(run_dir))
         self._records = RunRecords(run_dir, order, self._trackers)
         self._validation = Validation(config, Path(run_dir), self._records, order.steps)
@@ -87,10 +91,15 @@ class PipelineActor:
         self._cause = "the pipeline actor was lost" if self._has_begun else None
 
     async def prepare(self, table: list[ray.ObjectRef], step: int) -> None:
-        """Let the actors start, once, unless nothing is left for them to do from `step` on; returns when engines have
-        that share GPUs. Not in the constructor: a restart may not find its arguments. `table`: references of the
-        encoded rows by index, and of the validation set, if any."""
-        async with self._preparing:  # The learners who asked first may have died of it, and others ask again.
+        """Starts the rollout and teacher actors once, unless they have no work from `step` on.
+
+        Waits for vLLM engines that share GPUs to start. It is not part of the constructor, whose arguments may be lost
+        by the time of a restart.
+
+        Args:
+            table: references to the encoded rows and to the validation set, if any.
+        """
+        async with self._preparing:  # The first callers may have died meanwhile, and their successors call again.
             if self._table:
                 return
             announce("pipeline", "prepare", step)
@@ -105,7 +114,7 @@ class PipelineActor:
             if works and self._config.uses_engines:
                 self._rollouts.fill(self._config.rollout.actors)
             self._going = self._new_flow(WeightVersion(0))
-            if self._config.shares_gpus:  # While it starts, vLLM takes for its own what others fill of its GPU.
+            if self._config.shares_gpus:  # During start-up, vLLM counts other processes' GPU allocations as its own.
                 await self._rollouts.started()
             if works and self._config.uses_teachers:
                 self._teachers.fill(self._config.teacher.actors)
@@ -117,7 +126,7 @@ class PipelineActor:
         return read_key(self._run_dir)
 
     async def stop(self, error: str) -> None:
-        """A learner was refused something that no restart mends: the run ends with this error."""
+        """Ends the run with `error`. A learner calls it for a failure that a restart cannot fix."""
         self._stopped = self._stopped or error
         if self._going is not None:
             self._going.loops.fail(RaftError(error))
@@ -131,19 +140,23 @@ class PipelineActor:
         return self._stopped
 
     def learners_failed(self, cause: str) -> None:
-        """Why, for the notice of their next start."""
+        """Records why the learners failed, for the notice shown when they restart."""
         self._cause = cause
 
     async def begin(self, weights: WeightVersion, table: list[ray.ObjectRef]) -> None:
-        """(Re)start at step `weights.version` with the learner's weights; what was on the way is dropped. `weights`:
-        packed, for methods that have rollout actors. `table`: as for `prepare`; a restarted pipeline actor has it from
-        here."""
+        """Starts or restarts the pipeline at step `weights.version`, dropping all work in flight.
+
+        Args:
+            weights: the learners' weights, packed if the method has rollout actors.
+            table: as for `prepare`. A restarted pipeline actor gets its rows from here.
+        """
         step = weights.version
         announce("pipeline", "begin", step)
         await self.prepare(table, step)
         async with self._preparing:
             await self._flow.loops.end()
-            await asyncio.to_thread(self._records.rewind, step)  # It may take longer than this actor may be silent.
+            # In a thread, since it may outlast this actor's health-check timeout.
+            await asyncio.to_thread(self._records.rewind, step)
         if error := self._rollouts.error or self._teachers.error:  # It came while no learner was there to hear of it.
             raise error
         if self._has_begun:
@@ -157,12 +170,14 @@ class PipelineActor:
         self._going = self._new_flow(weights)
         self._flow.evaluation = self._validation.evaluation_of(step)
         self._flow.start()
-        if rollouts := attach.noted_scale(self._run_dir):  # This actor may be another than the one that was asked.
+        if rollouts := attach.noted_scale(self._run_dir):  # Reapply a `scale` request made before this actor restarted.
             await self.scale(rollouts)
 
     async def pass_turn(self, phase: Phase) -> None:
-        """Where learners and rollout actors take turns the GPUs are for `phase` now. Returns once engines that had them
-        sleep; learners that had them have left before they call."""
+        """Hands the shared GPUs over to `phase`, and waits until vLLM engines that had them are asleep.
+
+        Learners must free the GPUs before they call it.
+        """
         await self._flow.pass_turn(phase)
 
     def notice(self, text: str, who: str = "learner") -> None:
@@ -170,10 +185,17 @@ class PipelineActor:
         self._records.notice(text, who)
 
     async def next_batch(self, step: int, rank: int, ranks: int) -> list[tuple[SampleInfo, Any]] | None:
-        """The samples that `rank` trains on at `step`, with their references, balanced by tokens over ranks. Waits
-        until the rank's shard is scored; where learners are the teacher until it is sampled, and the reference is that
-        of its rollout batch's trajectories. None once the run is interrupted. Raises the error that stopped the
-        pipeline, or `RaftError` after `learner.timeout`."""
+        """Waits for the scored samples that `rank` trains on at `step`. Ranks get similar token counts.
+
+        If the learners are the teacher, it waits only for sampling, and each reference points to the trajectories of
+        the sample's rollout batch.
+
+        Returns:
+            Each sample's info and object reference, or None once the run is interrupted.
+
+        Raises:
+            RaftError: if the pipeline has stopped, or after `learner.timeout`.
+        """
 
         def arrived() -> bool:
             try:
@@ -188,25 +210,32 @@ class PipelineActor:
         return None if self._flow.interrupted else self._flow.ledger.shard(step, rank, ranks) or []
 
     def scored(self, step: int, rank: int, infos: list[SampleInfo]) -> None:
-        """Where learners are the teacher: `rank` has scored its rows of `step`, of which `infos` are, and trains."""
+        """Records that `rank`, acting as its own teacher, has scored the samples `infos` of `step` and now trains."""
         self._flow.ledger.scored_by_learners |= {info.sample_id: info for info in infos}
         self._metrics.rank_does(rank, f"trains step {step}")
 
     async def regenerate(self, step: int, samples: list[SampleId]) -> None:
-        """Samples of `step` cannot be fetched, their node is gone: make them again; then ask `next_batch` again."""
+        """Requeues samples of `step` that were lost with their node. Call `next_batch` again afterwards."""
         logging.warning("samples of step %d are lost and made again: rows %s", step, [each.row for each in samples])
         self._flow.regenerate(step, samples)
 
     async def hold(self, version: int) -> dict[str, Any]:
-        """Bring every rollout actor to rest before a back end pushes `version` into them; `publish` lets them go on.
-        Returns the handles by name. An actor that starts meanwhile is left out: it serves from the next push on. Raises
-        `RaftError` when they do not come to rest within `learner.timeout`."""
+        """Pauses the rollout actors for a push of `version`, until `publish`, and returns their handles by name.
+
+        An actor that starts meanwhile is left out, and serves from the next push on.
+
+        Raises:
+            RaftError: if they are not idle within `learner.timeout`.
+        """
         return await self._flow.hold(version)
 
     async def publish(self, weights: WeightVersion, record: dict[str, Any]) -> None:
-        """Step `weights.version - 1` is done: record it, free its slots and offer its weights to the rollout actors.
-        `weights`: packed, but where nobody needs them or `hold`'s actors have them already. `record`: the learner's
-        part of the step's metrics."""
+        """Completes step `weights.version - 1`: records it, frees its slots and offers its weights to rollout actors.
+
+        Args:
+            weights: packed, unless no actor needs them or they were already pushed.
+            record: the learner's part of the step's metrics.
+        """
         announce("pipeline", "publish", weights.version)
         step = weights.version - 1
         self._metrics.learned(step, record["seconds"])
@@ -233,8 +262,10 @@ class PipelineActor:
         return self._validation.base_pairs()
 
     async def evaluated(self, version: int, rank: int, drift: Drift | None) -> Decision:
-        """What the evaluation of `version` decides, once it is `answered`; every rank asks, and rank 0 brings the
-        drift. Raises `RaftError` after `learner.timeout`."""
+        """Waits for the evaluation of `version`, and returns whether to keep the weights and whether to stop.
+
+        Every rank calls it, and rank 0 passes the drift. Raises `RaftError` after `learner.timeout`.
+        """
         while await self.answered(version, rank) is False:
             pass
         lines = self._validation.lines
@@ -251,16 +282,23 @@ class PipelineActor:
         return decision
 
     def prune(self, version: int, checkpoints: list[int]) -> None:
-        """The best model so far, of `version`, is there: those that none of the `checkpoints` needs are deleted."""
+        """Deletes earlier best models that none of the `checkpoints` needs, once the model of `version` is saved."""
         self._validation.prune(version, checkpoints)
 
     def adopt(self, trained: Trained) -> None:
-        """Make the best model the run's. Raises `RaftError`."""
+        """Moves the best model to the run's `model/` folder. Raises `RaftError` if it is gone."""
         self._validation.adopt(trained)
 
     async def answered(self, version: int, rank: int) -> bool | None:
-        """Whether all questions to `version` are answered, as soon as more are: all may take longer than a call may.
-        None where an interrupt leaves some open. Raises `RaftError` where none comes within `learner.timeout`."""
+        """Waits for more answers in the evaluation of `version`. Callers poll, since all may outlast one call's
+        timeout.
+
+        Returns:
+            Whether all questions are answered, or None if an interrupt leaves some unanswered.
+
+        Raises:
+            RaftError: if no answer arrives within `learner.timeout`.
+        """
         self._metrics.rank_does(rank, f"waits for the evaluation of version {version}")
         left = partial(self._validation.unanswered, version)
         before = left()
@@ -269,8 +307,11 @@ class PipelineActor:
         return None if left() and self._flow.interrupted else not left()
 
     async def _wait(self, condition: Callable[[], bool], what: str, step: int) -> None:
-        """A learner's wait for what rollout actors make for `step`. Raises `BeginAnewError` where none of them has the
-        weights, since no push would come."""
+        """Waits on a learner's behalf until `condition`, which depends on the rollout actors' work for `step`, holds.
+
+        Raises:
+            BeginAnewError: if no rollout actor has the weights, since no further push would come.
+        """
 
         def met() -> bool:
             if condition():
@@ -287,7 +328,7 @@ class PipelineActor:
     # What the driver and the command line call.
 
     def progress(self) -> dict[str, Any]:
-        """`step` done, if known, `steps` of the run, the last metrics, the error that stopped it, and notices."""
+        """Returns the completed steps (if known), the total steps, the last metrics, any fatal error, and notices."""
         error = self._going and self._going.loops.error
         return {
             "step": self._going.published.version if self._going else None,
@@ -300,7 +341,8 @@ class PipelineActor:
         }
 
     def status(self) -> dict[str, Any]:
-        """Who does what, for `raft_ray.runs.status`. Raises `RaftError` while this actor starts again."""
+        """Returns the state of actors, ranks and queue for `raft_ray.runs.status`. Raises `RaftError` during a
+        restart."""
         if self._going is None:
             raise RaftError(attach.STARTING_AGAIN)
         capacity = self._flow.ledger.capacity
@@ -326,10 +368,17 @@ class PipelineActor:
         }
 
     async def scale(self, rollouts: int) -> dict[str, Any]:
-        """Have so many rollout actors from now on: new ones start, superfluous ones leave after their rollout batch.
-        Switches the `rollout.min_actors`/`max_actors` policy off. Returns how many were wanted `before`, how many there
-        are `now`, and what the others wait for (`waits`; none if all fit). Those start when there is room. Raises
-        `RaftError` for a number that the run cannot have, and while the pipeline actor starts again."""
+        """Sets the number of rollout actors, and turns off the `rollout.min_actors`/`max_actors` policy.
+
+        New actors start as resources allow. Surplus ones leave after their rollout batch.
+
+        Returns:
+            The previous target (`before`), the current count (`now`), and the resources that the rest wait for
+            (`waits`, None if all fit).
+
+        Raises:
+            RaftError: if the run cannot have that number, or the pipeline actor is restarting.
+        """
         if self._going is None:
             raise RaftError(attach.STARTING_AGAIN)
         if not self._config.uses_engines:
@@ -368,7 +417,7 @@ class PipelineActor:
             self.notice(text, "tracker")
 
     async def _resize(self) -> None:
-        """Let the policy look at the steps since its last change."""
+        """Adjusts the number of rollout actors by the elastic policy, from the load since the last change."""
         if self._elastic.fixed or any(not actor.ready for actor in self._rollouts):
             return
         have, overlap = len(self._rollouts), self._config.sync.max_staleness > 0

@@ -1,8 +1,8 @@
-"""What is measured on the model as it is trained, which all ranks do together.
+"""Measurements of the student during training, which all ranks make together.
 
-When the learners start, on a row: whether rows may share prompts, and what engines must agree to. At evaluations: the
-student's drift from the original model on the original's own answers, as `raft_ray.evaluate.drift` defines it, without
-another copy of the model.
+At start-up they test whether rows may share prompts, and compute log-probabilities that the vLLM engines must
+reproduce. At evaluations they measure drift on the original model's own answers (`raft_ray.evaluate.drift`), without a
+second copy of the model.
 """
 
 from __future__ import annotations
@@ -27,17 +27,27 @@ from raft_ray.models.head import Head, Pair, response_hidden
 from raft_ray.models.probe import PROBE_TOKENS, Probe, model_logprobs, shortened
 from raft_ray.models.prompts import EncodedRows
 
-# By whether the model computes in half precision: several times what rounding does.
+# Keyed by whether the model uses half precision. Each is several times the rounding error.
 SHARING_ERROR = {False: 1e-3, True: 0.1}
-"""Relative difference of hidden states (`raft_ray.distill.student.sharing_error`)."""
+"""The tolerated relative difference of hidden states with a shared prompt
+(`raft_ray.distill.student.sharing_error`)."""
 
 
 def may_share_prompts(
     engine: Any, config: Config, table: EncodedRows, mean: Callable[[float], float]
 ) -> tuple[bool, str | None]:
-    """Whether rows may share their prompts, measured on the longest rows that can come, and what the user must know.
-    `engine`: of DeepSpeed, around a `Student`. `mean`: over all ranks, which must decide alike. Raises `ModelError`
-    where `learner.share_prompt=true` cannot be had, or the measurement has spoilt the engine."""
+    """Tests on the longest rows whether an answer and a rollout can share one copy of their prompt in a forward pass.
+
+    Args:
+        engine: the DeepSpeed engine around a `Student`.
+        mean: averages a value over all ranks, which must decide alike.
+
+    Returns:
+        Whether to share prompts, and a notice for the user, if any.
+
+    Raises:
+        ModelError: if `learner.share_prompt=true` is impossible, or the test left the DeepSpeed engine unusable.
+    """
     wanted = config.learner.share_prompt
     if wanted is False:
         return False, None
@@ -83,7 +93,7 @@ def probed_versions(config: Config) -> int:
 
 
 def make_probe(engine: Any, config: Config, folder: str, table: EncodedRows) -> Probe:
-    """What rollout engines must find likely too, once they hold the weights that training starts from."""
+    """Computes the student's log-probabilities on one row, which vLLM engines with the same weights must reproduce."""
     row = table.nearest(PROBE_TOKENS)
     # The engine must have room for a token after it.
     room = models.model_context(folder, config.model) - len(row.prompt) - 1
@@ -96,7 +106,7 @@ def make_probe(engine: Any, config: Config, folder: str, table: EncodedRows) -> 
 
 @contextmanager
 def evaluating(engine: Any) -> Iterator[None]:
-    """During the block the engine does not train: no dropout, no gradients."""
+    """Runs the block with the DeepSpeed engine in eval mode: no dropout, no gradients."""
     engine.eval()
     with torch.no_grad():
         yield
@@ -104,14 +114,13 @@ def evaluating(engine: Any) -> Iterator[None]:
 
 
 class DriftMeter:
-    """The student's drift while it trains; each rank finds the same.
+    """Measures the student's drift from the original model during training. All ranks get the same result.
 
-    The learners begin with the original's weights. So its hidden states [n, D] at its answers' tokens, and a copy of
-    its head [V, D] in float32, are taken before anything is trained or restored. They stay in host memory: between two
-    measurements the GPU is for training, or for engines that take turns with it.
+    Construct it before any training or restore. It saves the original's hidden states [n, D] at the answer tokens and a
+    float32 copy of its head [V, D]. Both stay in host memory, leaving the GPU to training or to vLLM engines.
 
     Args:
-        engine: of DeepSpeed, around a `Student` with the original model's weights.
+        engine: the DeepSpeed engine around a `Student` with the original weights.
         pairs: prompt ids and response ids of the original model's answers, at least one.
     """
 
@@ -132,7 +141,7 @@ class DriftMeter:
         tokens = self._learner.max_tokens_per_microbatch
         with evaluating(self._engine):
             hidden = self._engine(lambda student: response_hidden(student.model, self._pairs, tokens=tokens)).float()
-        # ZeRO-3 has sent for parameters that a backward pass would need: until they are back, none can be gathered.
+        # ZeRO-3 has prefetched parameters for a backward pass. None can be gathered until they are released.
         self._engine.empty_partition_cache()
         return hidden
 

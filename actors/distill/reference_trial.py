@@ -24,7 +24,9 @@ def with_turns(config: Config, turns: int) -> Config:
 
 
 def try_references(config: Config, folder: str, rows: RowTable, run_dir: Path) -> ReferenceTrial:
-    """Scores the ways that `teacher.reference` allows on a sample of `rows`. Raises `RaftError`."""
+    """Measures on a sample of `rows` how well the teacher follows the reference answer, in each prompt format that
+    `teacher.reference` allows. Raises `RaftError`.
+    """
     sample = [replace(row, index=index) for index, row in enumerate(rows.sample(SAMPLE_ROWS))]
     pairs = {}
     for turns in reference_ways(config.teacher):

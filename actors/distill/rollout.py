@@ -29,14 +29,18 @@ from raft_ray.models.prompts import EncodedRows, row_in_epoch
 
 
 class RolloutActor(WeightReceiver):
-    """Samples trajectories from the student; its weights come by the methods of `WeightReceiver`, and replace those of
-    the original model in `folder` before use. `table` is as of `TeacherActor`."""
+    """Samples trajectories from the student with a vLLM engine.
+
+    Args:
+        folder: the original model. Its weights are replaced through `WeightReceiver` before the first use.
+        table: the encoded training rows by index.
+    """
 
     def __init__(self, config: Config, folder: str, table: EncodedRows, name: str, run_dir: str) -> None:
         log_to_file(Path(run_dir), name)
         self._config, self._folder, self._table = config, folder, table
         self._one = threading.Lock()
-        """A rollout batch that nobody waits for any more, after learners began anew, ends before the next."""
+        """Serialises batches, so that one abandoned by restarted learners ends before the next begins."""
         context = models.model_context(folder, config.model)
         engine = Engine(
             folder,
@@ -50,13 +54,13 @@ class RolloutActor(WeightReceiver):
         super().__init__(name, engine, config.sync)
 
     def ready(self) -> str:
-        """The actor's node, once its engine runs and has nothing left to do."""
+        """Waits until the vLLM engine is idle, and returns the actor's host name."""
         with self._one:
             return here()
 
     @cached_property
     def _chat(self) -> Chat:
-        """Of the model; for runs with evaluations, since others need no tokenizer here."""
+        """The model's chat format, loaded lazily because only evaluations need a tokenizer here."""
         return models.load_chat(self._folder, self._config.model)
 
     def answer(self, part: ValidationBatch) -> list[Answer]:
@@ -76,10 +80,13 @@ class RolloutActor(WeightReceiver):
         ]
 
     def generate(self, batch: RolloutBatch) -> tuple[list[SampleInfo], list[Trajectory]]:
-        """Trajectories for a rollout batch's rows, as two return values: what the pipeline is to know of them, and the
-        trajectories. Raises `ActorLost` when the actor holds no known version."""
+        """Samples a rollout batch, and returns the samples' metadata for the pipeline and the trajectories.
+
+        Raises:
+            ActorLost: if the actor holds no weight version.
+        """
         updates: list[tuple[int, list[int]]] = []
-        """Each version that the rollout batch is written with, and the tokens that its rows had before."""
+        """Each weight version used for the batch, with the number of tokens that each row had when it took effect."""
 
         def note_version(written: list[int]) -> None:
             version = self.held()

@@ -1,4 +1,4 @@
-"""Slots in the Ray cluster for rollout actors, beside what other roles and runs need, and the growth into them.
+"""Adds rollout actors as cluster resources allow, leaving enough for other roles and runs.
 
 An actor that Ray cannot place waits in Ray's queue, and takes the CPU that a dying teacher or learner sets free before
 its successor asks for it. So only actors that fit are started; what is missing is said to the autoscaler, if there is
@@ -27,8 +27,12 @@ RETRY = 2
 
 
 def free_slots(config: Config, have: int) -> tuple[int, int]:
-    """How many rollout actors can be added to `have`, and how many more would fit at the moment, into room that other
-    roles or runs will need. None while Ray does not say. Blocks for a moment."""
+    """Counts the rollout actors that fit in the cluster beside the `have` existing ones. Blocks briefly.
+
+    Returns:
+        The number that can be added, and the number that would also fit now but into resources that other roles or runs
+        will need. Both are 0 if Ray does not answer.
+    """
     needs = config.rollout.num_cpus, config.rollout.num_gpus
     try:
         fit, total = slots(available_resources_per_node().values(), *needs), ray.cluster_resources()
@@ -44,8 +48,12 @@ def free_slots(config: Config, have: int) -> tuple[int, int]:
 
 
 class Growth:
-    """The start of rollout actors that are wanted, as there are slots for them; `loops` run the wait. `begin`: sets a
-    new one to work."""
+    """Starts additional rollout actors as cluster resources become free.
+
+    Args:
+        loops: runs the background wait for resources.
+        begin: starts a new actor's work loop.
+    """
 
     def __init__(self, config: Config, loops: Loops, rollouts: ActorGroup, begin: Callable[[ActorState], None]) -> None:
         self._config, self._loops, self._rollouts, self._begin = config, loops, rollouts, begin
@@ -55,30 +63,33 @@ class Growth:
 
     @property
     def missing(self) -> int:
-        """Rollout actors that are wanted and not there."""
+        """The number of requested rollout actors that have not been started."""
         return max(0, self._rollouts.wanted - len(self._rollouts))
 
     @property
     def waits(self) -> str | None:
-        """What these wait for; none if all are there."""
+        """A message on the resources that missing actors wait for, or None if none is missing."""
         each = " and ".join(f"{need:g} {unit}s" for unit, need in self._each.items())
         return f"{self.missing} of {self._rollouts.wanted} wait for room, each takes {each}" if self.missing else None
 
     async def to(self, wanted: int) -> None:
-        """Have so many from now on; returns when those that fit now are starting."""
+        """Sets the target number of rollout actors, and starts those that fit now."""
         self._rollouts.wanted = wanted
         await self._start_what_fits()
         self.go_on()
 
     def go_on(self) -> None:
-        """Wait for slots for those that are missing."""
+        """Starts a background wait for resources if actors are missing."""
         if self.missing and not self._waiting:
             self._waiting = True
             self._loops.spawn(self._wait())
 
     async def _wait(self) -> None:
-        """Start each as soon as there is room for it. Meanwhile an autoscaler sees a placement group that would hold
-        them all; one that is placed takes their room, and goes."""
+        """Starts each missing actor as soon as it fits.
+
+        A pending placement group shows the demand to an autoscaler. Once placed it is removed, since it occupies the
+        resources that the actors need.
+        """
         while True:
             await asyncio.sleep(RETRY)  # Ray counts late what has been taken or given back.
             if not (lacking := await self._start_what_fits()):
@@ -95,13 +106,13 @@ class Growth:
         self._waiting = False
 
     async def _start_what_fits(self) -> int:
-        """Returns how many slots the cluster lacks: for those still missing, and for whom the free ones are."""
+        """Starts the missing actors that fit. Returns the slots still lacking, plus free ones reserved for others."""
         if not self.missing:
             return 0
         have = len(self._rollouts)
         free, reserved = await asyncio.to_thread(free_slots, self._config, have)
-        # Meanwhile others may have been started, another number be wanted, or the learners begin anew: then those who
-        # have taken this one's place start them.
+        # During the await, the count or the target may have changed. If the learners have restarted, the new `Growth`
+        # starts the actors.
         for _ in range(0 if self._loops.ended else min(have + free, self._rollouts.wanted) - len(self._rollouts)):
             self._begin(self._rollouts.add())
         return self.missing + reserved if self.missing else 0

@@ -44,14 +44,21 @@ from raft_ray.runs.trackers.followed import PATIENCE, PER_STEP
 
 HEALTH_VARIABLE = "RAY_TRAIN_WORKER_HEALTH_CHECK_TIMEOUT_S"
 PLACING = 60
-"""Seconds of one try of Ray Train's to place the learners."""
+"""Seconds that Ray Train spends on one attempt to schedule the learners."""
 
 
 def start_pipeline(config: Config, run_dir: Path, order: RowOrder, folder: str, teacher: str) -> Any:
-    """The handle of the pipeline actor, under its run folder's name. `folder`, `teacher`: of the original model, and of
-    the teacher's. Raises `RaftError` while another run trains in the folder."""
+    """Starts the pipeline actor, named after its run folder, and returns its handle.
+
+    Args:
+        folder: the original model's folder.
+        teacher: the teacher model's folder.
+
+    Raises:
+        RaftError: if another run is training in `run_dir`.
+    """
     node = ray.get_runtime_context().get_node_id()
-    # A head that is for no work, as many clusters have it, offers no CPU.
+    # On many clusters the head node offers no CPUs.
     offers = any(each["NodeID"] == node and each["Resources"].get("CPU") for each in ray.nodes())
     actor = ray.remote(PipelineActor).options(
         **actor_options(num_cpus=int(offers and config.uses_engines), num_gpus=0, threads=1),
@@ -80,8 +87,12 @@ def start_pipeline(config: Config, run_dir: Path, order: RowOrder, folder: str, 
 
 @contextmanager
 def finishing(pipeline: Any, steps: int, is_finished: Callable[[], bool]) -> Iterator[None]:
-    """However the block ends, let the pipeline actor flush its records and tell the trackers the outcome. `steps`: of
-    the training. `is_finished`: whether its model is complete."""
+    """Makes the pipeline actor flush its records and send trackers the outcome, however the block ends.
+
+    Args:
+        steps: the training's total number of steps.
+        is_finished: returns whether the model is complete.
+    """
     try:
         yield
     except (KeyboardInterrupt, Exception) as error:
@@ -93,7 +104,10 @@ def finishing(pipeline: Any, steps: int, is_finished: Callable[[], bool]) -> Ite
 
 
 class TellFailure(UserCallback):
-    """Runs in Ray Train's controller, which alone learns why learners fail; what is not told there happens again."""
+    """Reports why learners failed to the pipeline actor, so that a failure does not recur unexplained.
+
+    It runs in Ray Train's controller, the only process that learns the cause.
+    """
 
     def __init__(self, pipeline: Any) -> None:
         self._pipeline = pipeline
@@ -106,8 +120,11 @@ class TellFailure(UserCallback):
 
 
 class LeaveFailedStart(WorkerGroupCallback):
-    """Leaves every death during the learners' start to `train_workers`. Ray Train gives up after most of them. After
-    the others it tries as often as it looks for room, which may be for ever, and keeps the dead group's resources."""
+    """Passes every failure during the learners' start-up on to `train_workers`.
+
+    Ray Train gives up after most of them. It retries the others as often as it retries scheduling, possibly for ever,
+    and keeps the dead group's resources.
+    """
 
     @contextmanager
     def on_worker_group_start(self) -> Iterator[None]:
@@ -147,8 +164,11 @@ def _giving_back(await_checkpoint: Callable[[], None]) -> Iterator[None]:
 
 
 def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
-    """As `train_workers`, under one controller of Ray Train, which restarts learners that have begun so many times.
-    Raises `StartFailed` for those that have not."""
+    """Runs the learners under one Ray Train controller, which restarts them up to `restarts` times.
+
+    Raises:
+        StartFailed: if a learner fails during start-up.
+    """
     learner = task.config.learner
     controllers = []
 
@@ -159,9 +179,12 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
             watch.controlled_by(controller)
 
         def _create_default_callbacks(self) -> list[Any]:
-            """Without the actor that frees the learners' resources when the controller is dead. It asks the dashboard
-            of the cluster that `ray start` made last on the machine: another one takes the controller for dead, and one
-            that is gone, or has no dashboard, holds up the end of each training for 12 s."""
+            """Returns Ray Train's default callbacks without the placement group cleaner.
+
+            The cleaner frees the learners' resources if the controller dies, but queries the dashboard of the machine's
+            latest `ray start` cluster. A different cluster reports the controller dead; one that is gone or has no
+            dashboard delays the end of each training by 12 s.
+            """
             usual = super()._create_default_callbacks()  # type: ignore[misc]
             return [callback for callback in usual if not isinstance(callback, PlacementGroupCleanerCallback)]
 
@@ -170,7 +193,7 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
 
     options = role_options(task.config, "learner")
     resources = {"CPU": learner.num_cpus} | ({"GPU": learner.num_gpus} if learner.num_gpus else {})
-    # The driver's, which outlives Ray Train's controller.
+    # The driver owns this folder, since it outlives Ray Train's controller.
     folder = tempfile.TemporaryDirectory(prefix="raft-ray-group-")
     group = ProcessGroupConfig(
         backend="nccl" if learner.num_gpus else "gloo",
@@ -222,6 +245,6 @@ def _fit(task: LearnerTask, watch: Watch, restarts: int) -> None:
         folder.cleanup()
         if not given:
             del os.environ[HEALTH_VARIABLE]
-        # It would live as long as its trainer, which is in a cycle of references: a process for each training.
+        # A reference cycle keeps the trainer and its controller alive, which would leak a process per training.
         for controller in controllers:
             ray.kill(controller)

@@ -1,5 +1,4 @@
-"""Where a run's checkpoints lie, which of them count, and the seal: nobody without the run's key can change a file
-unnoticed.
+"""Stores a run's checkpoints, and seals (signs) them so that nobody without the run's key can change one unnoticed.
 
 ```
  every rank: its files ── HMAC-SHA-256 each ──> part-R.json {rank, state, files, mac over all of this}
@@ -51,7 +50,7 @@ _logger = logging.getLogger(__name__)
 KEY_FILE = "checkpoint.key"
 _REGISTERED = "registered"
 _NAME = re.compile(r"checkpoint_\d{8,}_[0-9a-f]{8}")
-"""What has another name is not ours to delete: the folder may be a link to a user's scratch space."""
+"""Matches our checkpoint names. Nothing else is deleted: the folder may be a link to a user's scratch space."""
 _CONTENT = {"state", "state.json", "part-0.json"}
 """Any of these makes a folder a checkpoint of some release."""
 _BLOCK = 8 << 20
@@ -60,21 +59,21 @@ _BRING = "bring it along with the run folder, or start a new run with --run-dir:
 
 @dataclass(frozen=True)
 class RankManifest:
-    """What a rank has written of a checkpoint."""
+    """The signed list of the files that one rank has written for a checkpoint."""
 
     rank: int
     state: dict[str, Any]
-    """What the whole checkpoint is of, the same in all parts, of which there are `ranks`."""
+    """The training state, identical in all manifests. Its `ranks` is the number of manifests."""
     files: dict[str, tuple[int, str]]
-    """By path in the checkpoint: bytes, and the MAC."""
+    """Each file's size in bytes and MAC, by its path in the checkpoint."""
 
     def pack(self, key: bytes) -> str:
-        """The text of `part-R.json`."""
+        """Returns the manifest as JSON signed with `key`: the content of `part-R.json`."""
         return json.dumps({**asdict(self), "mac": self._mac(key)})
 
     @classmethod
     def unpack(cls, text: bytes, key: bytes) -> RankManifest | None:
-        """The part of a `part-R.json`; none where it was not written so with `key`."""
+        """Parses a `part-R.json`. Returns None if it is malformed or not signed with `key`."""
         try:
             value: dict[str, Any] = json.loads(text)
             mac = value.pop("mac")
@@ -88,7 +87,7 @@ class RankManifest:
 
 
 def make_key(run_dir: Path) -> None:
-    """Put a new key into a run folder that has none. Raises `RaftError` where it cannot be written."""
+    """Creates the run's checkpoint signing key if it has none. Raises `RaftError` if it cannot be written."""
     path = run_dir / KEY_FILE
     with writing(path):
         if path.exists() and not path.stat().st_size:  # Left by a full disk.
@@ -102,7 +101,7 @@ def make_key(run_dir: Path) -> None:
 
 
 def read_key(run_dir: Path) -> bytes:
-    """The key of a run folder. Raises `RaftError` where there is none."""
+    """Returns the run's checkpoint signing key. Raises `RaftError` if it is missing or damaged."""
     path = run_dir / KEY_FILE
     try:
         key = bytes.fromhex(path.read_text())
@@ -114,7 +113,7 @@ def read_key(run_dir: Path) -> bytes:
 
 
 def seal(folder: Path, key: bytes, rank: int, state: dict[str, Any]) -> None:
-    """Write `part-R.json` for all files in `folder`, a rank's part of a checkpoint, once all are there."""
+    """Writes the signed manifest `part-R.json` for a rank's checkpoint files in `folder`, which must be complete."""
 
     def measure(name: str) -> tuple[int, str]:
         with (folder / name).open("rb") as file:
@@ -135,14 +134,19 @@ class Storage:
 
     @staticmethod
     def name_of(step: int) -> str:
-        """A name for a new checkpoint: names sort by step, and no process that was given up writes into a later one."""
+        """Returns a new checkpoint name that sorts by step, and is unique so that no abandoned process writes into
+        it."""
         return f"checkpoint_{step:08d}_{uuid.uuid4().hex[:8]}"
 
     def recover(self, keep: int, key: bytes) -> str | None:
-        """Before a driver trains: the newest whole checkpoint. None without one. Of the newest every byte is read;
-        where it is not what was sealed, the one before is taken, with a warning. All are deleted but the `keep`
-        newest that are whole: Ray Train's own list, too, so that it begins anew. Raises `RaftError` where checkpoints
-        were registered of which none is whole."""
+        """Cleans up the storage before training, and returns the newest intact checkpoint's name, or None.
+
+        Verifies every byte of the newest checkpoint, and falls back to the previous one with a warning. Deletes all but
+        the `keep` newest complete checkpoints, and Ray Train's own list so that it starts afresh.
+
+        Raises:
+            RaftError: if checkpoints were registered but none is intact.
+        """
         with self._reached():
             whole, registered = self._whole(key), self._registered()
             names = sorted({*whole, *registered})
@@ -166,7 +170,7 @@ class Storage:
             return names[-1] if names else None
 
     def register(self, name: str | None, keep: int) -> None:
-        """Rank 0: `name` is whole. Deletes all checkpoints but the `keep` newest that are registered."""
+        """Marks checkpoint `name` as complete, and deletes all but the `keep` newest marked ones. Called on rank 0."""
         with self._reached():
             if name is not None:
                 with self._files.open_output_stream(f"{name}/{_REGISTERED}"):
@@ -174,8 +178,10 @@ class Storage:
             self._delete_all_but(self._registered()[-keep:])
 
     def check_shared(self) -> None:
-        """Refuse a learner's node that does not see what Ray Train has written here on the driver's: the first
-        checkpoint would fail, and the steps before it be lost. Raises `RaftError`."""
+        """Raises `RaftError` if this learner's node cannot see the files that Ray Train wrote on the driver's node.
+
+        Otherwise the first checkpoint would fail, and the steps before it be lost.
+        """
         with self._reached():
             if not self._listed():
                 raise RaftError(
@@ -216,7 +222,7 @@ class Storage:
                 self._files.base_fs.delete_dir(self._files.base_path)
 
     def state(self, name: str, key: bytes) -> dict[str, Any]:
-        """What a checkpoint is of. Raises `RaftError` where that is not what was sealed."""
+        """Returns the training state in a checkpoint's manifest. Raises `RaftError` if its signature is invalid."""
         with self._reached(name):
             part = RankManifest.unpack(self._bytes(name, "part-0.json"), key)
         if part is None:
@@ -224,8 +230,11 @@ class Storage:
         return part.state
 
     def fetch(self, name: str, key: bytes, folder: Path) -> None:
-        """Copy a checkpoint into a folder of this machine, which nobody else can write. Only what was sealed is copied,
-        and hashed on the way. Raises `RaftError` where any of it is not what was sealed."""
+        """Copies a checkpoint's signed files into `folder`, a private local folder, verifying them on the way.
+
+        Raises:
+            RaftError: if a file is missing or has changed.
+        """
         with self._reached(name):
             bad = self._changed(name, key, folder)
         if bad:
@@ -254,7 +263,7 @@ class Storage:
 
     @contextmanager
     def _reached(self, name: str | None = None) -> Iterator[None]:
-        """An `OSError` in the block is the storage's."""
+        """Turns an `OSError` in the block into a `RaftError` that names the storage or checkpoint."""
         try:
             yield
         except OSError as error:
@@ -262,8 +271,11 @@ class Storage:
             raise RaftError(f"{what}: {first_line(error)}; check run.storage") from error
 
     def _changed(self, name: str, key: bytes, to: Path | None = None) -> str | None:
-        """The files of a checkpoint that are missing or not what was sealed, found by reading all; none where it is
-        whole. `to`: a folder into which they are copied on the way."""
+        """Reads a whole checkpoint, and names its missing or changed files. Returns None if it is intact.
+
+        Args:
+            to: a folder into which the files are copied while they are read.
+        """
         if not (files := self._sealed(name, key)):
             return "a file"
 
@@ -283,7 +295,9 @@ class Storage:
             return bytes(stream.read())
 
     def _sealed(self, name: str, key: bytes) -> dict[str, tuple[int, str]]:
-        """Bytes and MAC of each file of a checkpoint; empty where anything is missing or of another length."""
+        """Returns each file's size and MAC from a checkpoint's manifests; empty if a file is missing or has another
+        size.
+        """
         sizes = {i.path.removeprefix(f"{name}/"): i.size for i in self._listed(name, recursive=True) if i.is_file}
         read = (RankManifest.unpack(self._bytes(name, file), key) for file in sizes if file.startswith("part-"))
         parts = [part for part in read if part]
@@ -295,18 +309,18 @@ class Storage:
         return files if all(sizes.get(file) == size for file, (size, _) in files.items()) else {}
 
     def _whole(self, key: bytes) -> list[str]:
-        """Checkpoints of which all is there, oldest first."""
+        """Returns the names of the complete checkpoints, oldest first."""
         return [name for name in self._folders() if self._sealed(name, key)]
 
     def _registered(self) -> list[str]:
-        """Checkpoints that were whole once, oldest first."""
+        """Returns the names of the checkpoints that were marked complete, even if damaged since, oldest first."""
         return [name for name in self._folders() if any(i.base_name == _REGISTERED for i in self._listed(name))]
 
     def _folders(self) -> list[str]:
         return sorted(i.base_name for i in self._listed() if not i.is_file and _NAME.fullmatch(i.base_name))
 
     def _listed(self, name: str = "", recursive: bool = False) -> list[Any]:
-        """What is in the folder, or in one of its checkpoints."""
+        """Lists the entries of the storage folder, or of the checkpoint `name`."""
         found: list[Any] = self._files.get_file_info(FileSelector(name, recursive=recursive, allow_not_found=True))
         return found
 
@@ -335,8 +349,8 @@ def locate(config: Config, run_dir: Path) -> Storage:
         fix = 'write {"path": URI, "name": folder of this run} there again, or start a new run with --run-dir'
         kept = read_json(file, fix)
         writer = kept.pop("run", run_dir)
-        # All else in the folder is deleted, and at last the folder: it must be one that was drawn below; and another
-        # person's run folder sends nothing to a bucket that the config does not name.
+        # The folder is eventually deleted, so its name must be one generated below. Also, another person's run folder
+        # must not send data to a bucket that the config does not name.
         drawn = kept.keys() == {"path", "name"} and re.fullmatch(r"[^/]+-[0-9a-f]{8}", str(kept["name"]))
         if not drawn or not (local_storage(str(kept["path"])) or kept["path"] == config.run.storage):
             raise RaftError(f"{file}: names no folder of a run in run.storage={config.run.storage}; {fix}")
@@ -368,6 +382,6 @@ def _copy(source: BinaryIO, key: bytes, target: BinaryIO | None = None) -> str:
 
 
 def _at_once(work: Callable[[str], Any], names: Collection[str]) -> dict[str, Any]:
-    """`work` on each, by name; hashing and reading leave Python's lock alone."""
+    """Runs `work` on each name in threads, and returns the results by name. Hashing and reading release the GIL."""
     with ThreadPoolExecutor(min(8, os.cpu_count() or 1)) as pool:
         return dict(zip(names, pool.map(work, names), strict=True))

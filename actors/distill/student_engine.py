@@ -1,4 +1,4 @@
-"""The student's model as it is trained: loaded, proved, and wrapped in a DeepSpeed engine."""
+"""Loads and checks the student model, and wraps it in a DeepSpeed engine."""
 
 from __future__ import annotations
 
@@ -23,8 +23,14 @@ from raft_ray.planning.learner_memory import BUCKET
 
 
 def load_student(config: Config, folder: str, checked: bool = True) -> Any:
-    """The model as it is trained, with its adapter if it has one. `checked`: false leaves out the forward passes that
-    check it, which one process does for a training. Raises `ModelError`."""
+    """Loads the student model for training, with its adapter if it has one.
+
+    Args:
+        checked: run the forward passes that check the model. One process per training does so.
+
+    Raises:
+        ModelError: if the model cannot be loaded or fails a check.
+    """
     learner, dtype, (base, adapter) = config.learner, training_dtype(config), models.split(folder)
     name = base if learner.lora.rank else folder
     model = models.load_model(name, config.model, dtype, dropout=learner.dropout, base=learner.lora.base, checked=False)
@@ -58,8 +64,11 @@ def _passes_on_gpu(model: Any, name: str, config: Config) -> bool:
 
 
 def bind_device() -> None:
-    """The first collective of all ranks. Were it a barrier, NCCL would guess each rank's GPU by its global rank, and
-    ranks that are split unevenly over nodes (3 + 5) would wait for each other at the first tensor."""
+    """Binds each rank to its GPU in NCCL with an all-reduce, which must be the first collective.
+
+    With a barrier first, NCCL would guess the GPU from the global rank, and ranks split unevenly over nodes (3 + 5)
+    would deadlock at the first tensor.
+    """
     if torch.cuda.is_available() and torch.distributed.get_backend() == "nccl":
         torch.distributed.all_reduce(torch.zeros(1, device="cuda"))
 
@@ -67,7 +76,7 @@ def bind_device() -> None:
 def make_engine(
     config: Config, folder: str, universal: bool = False, checked: bool = True, bases: Bases | None = None
 ) -> Any:
-    """The student in a DeepSpeed engine: ZeRO stage, precision and AdamW of the config.
+    """Loads the student and returns its DeepSpeed engine, with the config's ZeRO stage, precision and optimizer.
 
     Args:
         universal: the engine loads DeepSpeed's universal checkpoints (`Checkpoints.universal`).
@@ -81,7 +90,7 @@ def make_engine(
     copyreg.pickle(ZeroStageEnum, lambda stage: (ZeroStageEnum, (stage.value,)))
     learner = config.learner
     on_gpu = learner.num_gpus > 0
-    # It would try a compiler on all its operations, and compile one of its inference's, for half a minute and more.
+    # Otherwise DeepSpeed tests a compiler on all its ops and builds an inference op, for half a minute or more.
     deepspeed.ops.__compatible_ops__ = {}
     deepspeed.init_distributed(dist_backend="nccl" if on_gpu else "gloo", verbose=False)
     half = training_dtype(config) is torch.bfloat16
@@ -140,7 +149,7 @@ def make_engine(
     engine, *_ = deepspeed.initialize(model=student, optimizer=optimizer, config=settings)
     if plain and torch.distributed.get_world_size() == 1:  # It would copy all gradients twice, to add nothing to them.
         engine.enable_backward_allreduce = False
-    for buffer in student.buffers():  # which it leaves where they are if the model is sharded
+    for buffer in student.buffers():  # DeepSpeed does not move the buffers of a sharded model.
         buffer.data = buffer.to(engine.device)
     if half and learner.zero_stage > 0:
         dither_masters(student, learner.zero_stage)
@@ -165,8 +174,8 @@ def dither_masters(student: Student, zero_stage: int) -> None:
 
 
 def _without_frozen(student: Student, state: dict[str, Any], prefix: str, _: Any) -> None:
-    """Leave out of a state what is not trained; DeepSpeed would keep the second name of a tied tensor, and the scales
-    of quantised ones."""
+    """Removes frozen parameters from a state dict. DeepSpeed would keep tied tensors' aliases and quantisation
+    scales."""
     trained = {name for name, parameter in student.named_parameters() if parameter.requires_grad}
     kept = trained.union(name for name, _ in student.named_buffers())
     for name in [name for name in state if name.removeprefix(prefix) not in kept]:
@@ -174,8 +183,10 @@ def _without_frozen(student: Student, state: dict[str, Any], prefix: str, _: Any
 
 
 def _clip(most: float, optimizer: torch.optim.Optimizer, *_: Any) -> None:
-    """Clip the gradients of all ranks, which DeepSpeed has summed, and keep the norm where it looks for it. Gradients
-    that are not finite change nothing, as with ZeRO."""
+    """Clips the reduced gradients to the norm `most`, and stores their norm where DeepSpeed reads it.
+
+    Non-finite gradients skip the update, as with ZeRO.
+    """
     parameters = [parameter for group in optimizer.param_groups for parameter in group["params"]]
     norm = torch.nn.utils.clip_grad_norm_(parameters, most)
     if not norm.isfinite():

@@ -18,7 +18,11 @@ from raft_ray.models.prompts import EncodedRows
 
 
 def try_model(config: Config, folder: str, run_dir: Path) -> None:
-    """Raises `RaftError` as a learner's start or an adapter's first sync would, also where it takes too long."""
+    """Test-loads the student, and its hot adapter in a vLLM engine, to find errors before stage 1.
+
+    Raises:
+        RaftError: if a learner's start or the adapter's first sync would fail or time out.
+    """
     trials = [("learner", _load, config.learner.timeout)]
     if config.swaps_adapters:  # Which layers vLLM can adapt shows only when it is given an adapter.
         trials.append(("rollout", _swap, config.learner.timeout + config.rollout.timeout + config.sync.timeout))
