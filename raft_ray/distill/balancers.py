@@ -8,14 +8,14 @@ from raft_ray.config import Balance, DistillConfig
 
 
 class Balancer:
-    """λ of `L = L_SFT + λ L_KL`: a constant here, and what the losses make of it in the classes below."""
+    """Provides a constant KL weight λ for `L = L_SFT + λ L_KL`. Subclasses adapt λ to the losses."""
 
     _kept: tuple[str, ...] = ()
-    """Names of what checkpoints hold."""
+    """The names of the attributes that `state_dict` saves."""
 
     def __init__(self, weight: float) -> None:
         self.weight = weight
-        """λ of the next step, where it is known before that one's losses."""
+        """The next step's λ, if it does not depend on that step's losses."""
 
     @property
     def lr_factor(self) -> float:
@@ -132,7 +132,7 @@ class BudgetBalancer(Balancer):
         self.weight = min(max(self.weight * math.exp(0.05 * error + error - before), 0.01), self.max_lambda)
 
     def overrun(self) -> str | None:
-        """What to tell a user whose training ends more than a fifth above its budget; else none."""
+        """Returns a warning if the mean drift is more than 20% above the budget, or else None."""
         if self._error() <= 0.2:
             return None
         capped = " or distill.max_lambda" if self.weight == self.max_lambda else ""
@@ -146,7 +146,7 @@ class BudgetBalancer(Balancer):
 
 
 def make_balancer(config: DistillConfig) -> Balancer:
-    """The balance of a run's losses (`distill.balance`)."""
+    """Creates the balancer that `distill.balance` selects."""
     if config.balance is Balance.budget:
         return BudgetBalancer(config.drift_budget, config.ema_beta, config.max_lambda)
     if config.balance is Balance.ema:

@@ -1,4 +1,4 @@
-"""Which role the others wait for, and so when to add a rollout actor and when to take one away. No Ray.
+"""Finds the role that limits throughput, and decides when to add or remove a rollout actor. Does not use Ray.
 
 `bottleneck` gives the advice of `raft-ray status` and the report, and `ElasticPolicy` follows it: one more where
 rollouts are the bottleneck, one less where learners are and fewer rollout actors would do. After a change the policy
@@ -19,19 +19,19 @@ FULL = 0.8
 
 @dataclass(frozen=True)
 class Load:
-    """How much a role worked, as the mean over its actors, of the time that each was there."""
+    """The utilisation of a role, as shares of its actors' lifetime, averaged over the actors."""
 
     actors: int
-    """Those that have not left."""
+    """The number of actors that are still running."""
     busy: float
     waiting: float
     """The share that was recorded as `wait`; only learners record it."""
     scoring: float = 0.0
-    """The share that was recorded as `score`: of learners, what they are busy with as their own teacher."""
+    """The share of time recorded as `score`. Learners record it when they act as their own teacher."""
 
     @property
     def enough(self) -> int:
-        """Actors that would do the same work without being full."""
+        """The fewest actors that could do the same work at a utilisation of at most `FULL`."""
         return max(1, math.ceil(self.actors * self.busy / FULL))
 
 
@@ -44,9 +44,11 @@ class Bottleneck:
 
 
 def bottleneck(loads: Mapping[str, Load], *, overlap: bool = True, sleep_mode: bool = False) -> Bottleneck | None:
-    """Which role the others wait for, from `loads`; None as long as no learner is among them. Learners that do not wait
-    limit the run, unless the rollouts or teachers are full too (balanced). For learners that wait, it is the busier of
-    the other two roles, unless that one has room as well: then they wait in turns.
+    """Returns the role that limits throughput, with advice, or None if `loads` has no learner yet.
+
+    Learners that do not wait are the bottleneck, unless rollouts or teachers are saturated too (a balanced run). If
+    learners wait, the bottleneck is the busier of the other two roles. If that role is not saturated either, the roles
+    are waiting for each other.
 
     Args:
         overlap: `sync.max_staleness` is above 0. Else learners wait for all that the others do, so that no actor of
@@ -85,7 +87,7 @@ def bottleneck(loads: Mapping[str, Load], *, overlap: bool = True, sleep_mode: b
         )
     load = feeding[busiest]
     start = f"{busiest.capitalize()}s are the bottleneck (busy {load.busy:.0%}, {waits})"
-    # So many would feed learners that never wait, but more than twice as many is too far to guess.
+    # Estimate the actors needed for learners never to wait. Do not extrapolate beyond twice as many.
     wanted = max(load.actors + 1, math.ceil(load.actors * load.busy / max(0.5, 1 - learner.waiting)))
     if busiest == "rollout":
         return Bottleneck(busiest, f"{start}: `raft-ray scale RUN --rollouts {wanted}` or raise rollout.actors.")
@@ -94,8 +96,13 @@ def bottleneck(loads: Mapping[str, Load], *, overlap: bool = True, sleep_mode: b
 
 @dataclass
 class ElasticPolicy:
-    """Keeps the number of rollout actors between two bounds. `least`, `most`: actors. Equal bounds never change
-    anything. `patience`: steps between two changes."""
+    """Autoscales the number of rollout actors between two bounds.
+
+    Args:
+        least: the minimum number of actors.
+        most: the maximum number of actors. Equal bounds turn scaling off.
+        patience: the number of steps between two changes.
+    """
 
     least: int
     most: int
@@ -104,12 +111,19 @@ class ElasticPolicy:
 
     @property
     def fixed(self) -> bool:
-        """Whether there is nothing to decide."""
+        """Whether the bounds are equal, which turns scaling off."""
         return self.least == self.most
 
     def target(self, actors: int, loads: Mapping[str, Load], *, overlap: bool = True) -> int:
-        """Actors wanted after a step; at most one more or less than `actors`, and within the bounds at once. `loads`:
-        of the roles, since the last change. `overlap`: as for `bottleneck`."""
+        """Returns the desired number of rollout actors after a step.
+
+        The number changes by at most one, except that a number outside the bounds is clamped at once.
+
+        Args:
+            actors: the current number of actors.
+            loads: each role's utilisation since the last change.
+            overlap: see `bottleneck`.
+        """
         wanted = min(max(actors, self.least), self.most)
         self._watched += 1
         found = bottleneck(loads)

@@ -15,7 +15,7 @@ from raft_ray.models.token_cache import TokenCache
 
 
 def teacher_folder(config: Config, folder: str) -> str:
-    """The folder, or hub name, of a method's teacher: of another model, or of the original one in `folder`."""
+    """Returns the teacher's folder or hub name: `teacher.path` if it is set, or else the original model's `folder`."""
     path = config.teacher.path
     return models.settled(models.given(path, config.model)) if path else folder
 

@@ -105,7 +105,8 @@ def selected_logits(head: Head, hidden_nD: Tensor, ids_nK: Tensor) -> Tensor:
 
 
 class _SparseProduct(torch.autograd.Function):
-    """Both gradients are weighted sums of rows, which `embedding_bag` adds up in a fixed order."""
+    """Computes the logits of selected tokens only. Both gradients are weighted sums of rows, which `embedding_bag` adds
+    up in a fixed order."""
 
     @staticmethod
     def forward(ctx: Any, hidden_nD: Tensor, weight_VD: Tensor, ids_nK: Tensor) -> Tensor:

@@ -40,26 +40,26 @@ class StepRecord:
     missing: set[SampleId]
     """Neither scored nor quarantined."""
     lengths: dict[SampleId, int] = field(default_factory=dict)
-    """Tokens that learners read of a row, once its response is there; kept when a sample has to be made again, so that
-    shards stay. A quarantined row has 0."""
+    """The token count of each generated row, or 0 for a quarantined row. It is kept when a sample is regenerated, so
+    that the shards do not change."""
     samples: dict[SampleId, tuple[SampleInfo, Any, RolloutBatch]] = field(default_factory=dict)
-    """Scored rows, with whatever stands for the sample (a reference), and what made it."""
+    """For each scored row: its metadata, a reference to the sample, and the rollout batch that generated it."""
     quarantined: set[SampleId] = field(default_factory=set)
     shards: list[set[SampleId]] = field(default_factory=list)
-    """By rank, once they are cut."""
+    """Each rank's samples. Empty until `cut` is called."""
 
     def missing_of(self, batch: RolloutBatch) -> list[SampleId]:
         return [each for each in batch.sample_ids if each in self.missing]
 
     def cut(self, ranks: int) -> None:
-        """Share the rows out by length over `ranks`; all are generated or quarantined."""
+        """Splits the rows into `ranks` shards of similar token counts. Every row must be generated or quarantined."""
         alive = [each for each in self.sample_ids if each not in self.quarantined]
         shards = balanced_shards([self.lengths[each] for each in alive], ranks)
         self.shards = [{alive[i] for i in shard} for shard in shards]
 
 
 class Ledger:
-    """The way of every row, from step `step` on.
+    """Tracks each row from dispatch through generation and scoring to training, starting at `step`.
 
     Args:
         order: which rows each step samples; one that has none is only ever `done`.
@@ -91,7 +91,7 @@ class Ledger:
         self.quarantined: set[int] = set(quarantined)
         """Row indices that are never dispatched again."""
         self.scored_by_learners: dict[SampleId, SampleInfo] = {}
-        """Of samples that learners score themselves, once they have (`teacher.place=learner`)."""
+        """The metadata of the samples that learners have scored themselves (`teacher.place=learner`)."""
         self._max_failures = max_failures
         self._version = step
         """Steps that are done."""
@@ -103,9 +103,14 @@ class Ledger:
         self._records: dict[int, StepRecord] = {}
 
     def take(self, parts: int, rows: int | None = None) -> RolloutBatch | None:
-        """The next rollout batch to generate: one that came back, else the oldest undispatched rows if there are slots.
-        `parts`: into how many rollout batches a step is cut when its first one is taken; with `rows` into as few as
-        have at most so many."""
+        """Returns the next rollout batch to generate, or None if there is none or capacity is exhausted.
+
+        Requeued batches come first, followed by the oldest undispatched rows.
+
+        Args:
+            parts: the number of batches into which a step is split when its first batch is taken.
+            rows: if given, split a step into the fewest batches of at most this many rows instead.
+        """
         while (batch := self._upcoming(parts, rows)) is not None:
             if batch.step not in self._records:
                 continue  # Its rows came by another rollout batch, and the step is done.
@@ -136,12 +141,16 @@ class Ledger:
         return replace(parts[0], sample_ids=rows, merged=tuple(parts))
 
     def returned(self, batch: RolloutBatch) -> None:
-        """Nobody works on `batch` any more, through no fault of its rows; it will be taken first."""
+        """Puts an abandoned batch at the front of the queue, without counting a failure against its rows."""
         self._back.extendleft(reversed(batch.parts))
 
     def failed(self, batch: RolloutBatch) -> list[int]:
-        """An engine died on `batch`: it will be taken again, as a whole or row by row. Returns the rows that are now
-        quarantined: a single one that an engine has died on alone, else none."""
+        """Records that an engine died on `batch`, and requeues it as a whole or row by row.
+
+        Returns:
+            The newly quarantined row, if the engine died on a row that was already being retried alone. Otherwise an
+            empty list.
+        """
         if batch.merged:  # Its steps go on one by one, which shows whose rows are at fault.
             self.returned(batch)
             return []
@@ -164,7 +173,7 @@ class Ledger:
         return [each.row for each in batch.sample_ids]
 
     def generated(self, batch: RolloutBatch, lengths: Iterable[int]) -> None:
-        """The rollout batch's rows have these lengths, responses included; they go to a teacher now."""
+        """Records the token counts of a generated batch's rows, responses included, before the teacher scores them."""
         by_id = dict(zip(batch.sample_ids, lengths, strict=True))
         for part in batch.parts:
             if record := self._records.get(part.step):
@@ -172,7 +181,7 @@ class Ledger:
                     record.lengths.setdefault(sample_id, by_id[sample_id])
 
     def scored(self, batch: RolloutBatch, samples: Iterable[tuple[SampleInfo, Any]]) -> None:
-        """The batch's samples are ready for the learners; of a batch made again, those that were missing."""
+        """Marks a batch's samples as ready for the learners. A regenerated batch adds only the missing samples."""
         part_of = {each: part for part in batch.parts for each in part.sample_ids}
         for info, sample in samples:
             part = part_of[info.sample_id]
@@ -184,8 +193,8 @@ class Ledger:
         self._remaking.discard((batch.step, batch.index))
 
     def regenerate(self, step: int, lost: Iterable[SampleId]) -> None:
-        """Samples are lost (their node is gone): make the batches that made them again. Ignores those that are on their
-        way."""
+        """Requeues the batches whose samples were lost with their node. Samples that are still in flight are
+        ignored."""
         record = self._records[step]
         for sample_id in lost:
             if sample_id not in record.samples:
@@ -200,14 +209,18 @@ class Ledger:
                 self._back.append(replace(batch, failures=0))
 
     def shard(self, step: int, rank: int, ranks: int) -> list[tuple[SampleInfo, Any]] | None:
-        """The samples that `rank` trains on at `step`, in the order of the batch; none while any is missing. Rows are
-        shared out by length as soon as all of the step are generated, so a rank need not wait for the scoring of
-        another rank's rows. Raises `RaftError` when every row of the step was quarantined, those of rehearsal beside
-        them left out."""
+        """Returns the samples that `rank` trains on at `step`, in batch order, or None while any is missing.
+
+        Rows are sharded by length as soon as the whole step is generated, so a rank need not wait for the scoring of
+        another rank's rows.
+
+        Raises:
+            RaftError: if every row of the step was quarantined, not counting rehearsal rows.
+        """
         if not self.generated_whole(step):
             return None
         record = self._records[step]
-        # The order of rehearsal alone is that of SFT, which has rows that no engine sees.
+        # If only rehearsal rows are sampled, as with SFT, the step has other rows that no engine sees.
         if record.quarantined and not self.order.first:
             own = [each for each in record.sample_ids if self.order.owns(each)]
             if record.quarantined.issuperset(own):
@@ -229,7 +242,7 @@ class Ledger:
         return step < self.order.steps and bool(self.order.batch_of(step))
 
     def generated_whole(self, step: int) -> bool:
-        """Whether all lengths of a step are known: before, no rank has a shard."""
+        """Returns whether every row of a step has a known length, which sharding requires."""
         record = self._records.get(step)
         return record is not None and len(record.lengths) == len(record.sample_ids)
 
@@ -253,11 +266,11 @@ class Ledger:
 
     @property
     def waiting(self) -> int:
-        """Rows that came back and wait for an actor."""
+        """The number of requeued rows that wait for an actor."""
         return sum(len(self._records[each.step].missing_of(each)) for each in self._back if each.step in self._records)
 
     def _upcoming(self, parts: int, rows: int | None) -> RolloutBatch | None:
-        """What comes next, its slots counted as in flight."""
+        """Pops the next batch that capacity admits, and counts its rows as in flight."""
         if self._back:
             return self._back.popleft()
         while not self._cut and self._next_step < self.order.steps:

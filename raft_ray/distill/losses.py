@@ -22,12 +22,18 @@ from raft_ray.models.head import Head
 MASS_POSITIONS = 64
 """Where the KL is computed from sparse products, the mass is estimated from this many positions."""
 EAFT_TOP_K = 20
-"""Of the student's tokens, how many EAFT's entropy is of."""
+"""The number of the student's likeliest tokens over which EAFT computes the entropy."""
 
 
 def token_weights(mask: Tensor) -> Tensor:
-    """Weights under which a plain sum over positions is the mean over tokens, then over rows that have any: of `mask`,
-    [B, L] bool or 0/1, the positions that count, [B, L] float32."""
+    """Returns weights that turn a sum over positions into a mean over tokens and then over non-empty rows.
+
+    Args:
+        mask: [B, L] bool or 0/1, the positions that count.
+
+    Returns:
+        [B, L] float32.
+    """
     mask = mask.to(torch.float32)
     lengths = mask.sum(-1, keepdim=True)
     return mask / lengths.clamp(min=1) / (lengths > 0).sum().clamp(min=1)
@@ -48,7 +54,9 @@ def front_loaded(tokens: int, share: float) -> list[float]:
 def topk_kl(
     student_logits: Tensor, teacher_ids: Tensor, teacher_logprobs: Tensor, mask: Tensor, temperature: float
 ) -> Tensor:
-    """What `topk_kl_from_hidden` computes, of whole logits: for programs that have them, and to be compared with.
+    """Computes the top-K KL loss from full logits.
+
+    It equals `topk_kl_from_hidden`, and serves as its reference and for callers that already have logits.
 
     Args:
         student_logits: [B, L, V].
@@ -114,9 +122,15 @@ def measured_kl(
     chunk_size: int = CHUNK_SIZE,
     loss_weight: Tensor | None = None,
 ) -> Tensor:
-    """[3] float32: what `topk_kl_from_hidden` computes, and without gradients the same KL at T = 1 (drift) and the
-    probability of the teacher's set under the student (mass). `loss_weight`, [n] float, takes the place of
-    `token_weight` in the loss alone, so that the drift stays in nats per token."""
+    """Computes the top-K KL loss and two diagnostics. See `topk_kl_from_hidden` for the other arguments.
+
+    Args:
+        loss_weight: [n] float. Replaces `token_weight` in the loss only, so that the drift stays in nats per token.
+
+    Returns:
+        [3] float32: the loss, the same KL at T = 1 (drift), and the student's probability of the teacher's tokens
+        (mass). Only the loss has a gradient.
+    """
     weights = token_weight, token_weight if loss_weight is None else loss_weight
     if not prefers_sparse(head, teacher_ids.shape[-1]):
         kl = partial(_weighted_kl, temperature)
@@ -141,7 +155,7 @@ def _weighted_kl(
     token_weight: Tensor,
     loss_weight: Tensor,
 ) -> Tensor:
-    """`measured_kl` of logits [..., V]."""
+    """Returns the KL loss, drift and mass, like `measured_kl`, from dense logits [..., V]."""
     selected = logits.gather(-1, teacher_ids.long())
     loss, drift = _selected_kl(temperature, selected, teacher_logprobs, token_weight, loss_weight)
     return torch.stack([loss, drift, _weighted_mass(logits, teacher_ids, teacher_logprobs, token_weight)])
@@ -164,7 +178,7 @@ def _selected_kl(
     teacher = torch.where(keep, teacher_logprobs.float(), 0.0)
     student = torch.where(keep, selected.float(), 0.0)
     padded = teacher == -math.inf
-    # Low enough to have no probability; the difference of two infinities would be no number.
+    # -1e9 has probability 0 as well, but avoids the NaN that subtracting two infinities gives.
     teacher, student = (each.masked_fill(padded, -1e9) for each in (teacher, student))
 
     def kl(temperature: float, weight: Tensor) -> Tensor:

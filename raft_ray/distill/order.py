@@ -28,8 +28,11 @@ from raft_ray.models.prompts import DOMAIN, REHEARSED
 
 @dataclass
 class Capacity:
-    """Admission of rows: `in_flight + ready ≤ (max_staleness + 1) · batch`. `batch`: rows per step. `max_staleness`: S
-    ≥ 0.
+    """Limits the rows in the pipeline, so that `in_flight + ready ≤ (max_staleness + 1) · batch`.
+
+    Args:
+        batch: the number of rows per step.
+        max_staleness: the staleness bound S ≥ 0.
 
     Example:
         >>> slots = Capacity(batch=4, max_staleness=1)
@@ -80,7 +83,7 @@ class Capacity:
         self.in_flight += rows
 
     def release(self, rows: int) -> None:
-        """The step that trained on `rows` has published its weights."""
+        """Frees the slots of `rows` rows, once the step that trained on them has published its weights."""
         self._take("ready", rows)
 
     def _take(self, name: str, rows: int) -> None:
@@ -172,7 +175,7 @@ class RowOrder:
         return all_steps if self.max_steps is None else min(all_steps, self.max_steps)
 
     def done(self, step: int) -> dict[str, int]:
-        """What a checkpoint keeps of the order: after `step` steps the rows before `position` are trained."""
+        """Returns the order's state for a checkpoint after `step` steps. All rows before `position` are trained."""
         done = {"rows": self.rows, "batch": self.batch, "seed": self.seed, "position": self._position(step)}
         for part in self.parts[1:]:
             done |= {f"{part.kind}_rows": part.rows, f"{part.kind}_batch": part.batch}
@@ -200,9 +203,15 @@ class RowOrder:
 
 
 def balanced_shards(tokens: list[int], ranks: int) -> list[list[int]]:
-    """Split rows over ranks so that the heaviest rank has few tokens: longest first, to the lightest rank. `tokens`:
-    tokens of each row. `ranks`: how many shards. Returns indices into `tokens`, a list for each rank (a rank may have
-    none), ascending within a rank."""
+    """Splits rows over ranks with balanced token counts, by giving the longest row to the lightest rank first.
+
+    Args:
+        tokens: each row's token count.
+        ranks: the number of shards.
+
+    Returns:
+        For each rank, an ascending list of indices into `tokens`, which may be empty.
+    """
     shards: list[list[int]] = [[] for _ in range(ranks)]
     lightest = [(0, rank) for rank in range(ranks)]
     for index in sorted(range(len(tokens)), key=lambda i: (-tokens[i], i)):
@@ -215,7 +224,7 @@ def balanced_shards(tokens: list[int], ranks: int) -> list[list[int]]:
 
 
 class Phase(StrEnum):
-    """What GPUs are used for that rollout engines and learners share in turns (`rollout.sleep_mode`)."""
+    """The current use of GPUs on which rollout engines and learners take turns (`rollout.sleep_mode`)."""
 
     sampling = "sampling"
     """Engines write a step's trajectories. Teacher actors, which never sleep, score them."""

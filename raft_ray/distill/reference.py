@@ -24,9 +24,9 @@ SAMPLE_ROWS = 24
 FIRST_TOKENS = 24
 """The teacher follows a reference if its greedy answer begins with this many of the reference's tokens, or with all."""
 ENOUGH = 0.9
-"""`auto` takes the cheapest way with at least this rate."""
+"""`teacher.reference=auto` takes the shortest prompt with which the teacher follows this share of the references."""
 LOW = 0.6
-"""A run warns of a lower rate than this."""
+"""A run warns if the teacher follows a smaller share of the references than this."""
 
 
 @dataclass(frozen=True)
@@ -34,7 +34,7 @@ class ReferenceTrial:
     """The content of `teacher.json`. A way of showing the reference is a number of earlier turns; 0 is the template."""
 
     turns: int
-    """The way that the training uses."""
+    """The number of earlier turns that was chosen for training."""
     rates: dict[int, float]
     """For each way that was tried, the share of rows in which the teacher followed the reference."""
     rows: int

@@ -48,7 +48,7 @@ from raft_ray.models.prefix_tree import PrefixTree, build_tree, merge_trees, tre
 from raft_ray.models.prompts import DOMAIN, EncodedRow
 
 SDPA_FLOAT32 = "sdpa_float32"
-"""What transformers calls it (`attn_implementation`)."""
+"""The `attn_implementation` name under which float32 attention is registered with transformers."""
 MEASURES = 4
 """The student returns this many numbers for each kind of rows: cross-entropy, KL, drift and mass."""
 
@@ -59,8 +59,17 @@ def training_dtype(config: Config) -> torch.dtype:
 
 
 def as_trained(model: Any, config: Config, adapter: str | None) -> Any:
-    """The `model` with all but its adapter frozen, a new one or that of the folder `adapter`; without
-    `learner.lora.rank` with what no text reaches frozen, such as a vision tower. Raises `ModelError`."""
+    """Prepares `model` for training in place, and returns it.
+
+    With LoRA, all but the adapter is frozen. Otherwise only the parts that text never reaches are, such as a vision
+    tower.
+
+    Args:
+        adapter: the folder of an adapter to continue, or None for a new one.
+
+    Raises:
+        ModelError: if the adapter does not fit the model.
+    """
     learner = config.learner
     if config.distill.damping.rank:
         add_damped_adapter(model, config)
@@ -93,7 +102,7 @@ def attend_in_float32(model: Any) -> None:
 def _attend(
     module: nn.Module, query: Tensor, key: Tensor, value: Tensor, attention_mask: Tensor | None, **kwargs: Any
 ) -> tuple[Tensor, None]:
-    """Of [B, H, L, D] each, [B, L, H, D] in the query's dtype."""
+    """Computes attention in float32. Takes [B, H, L, D] inputs, and returns [B, L, H, D] in the query's dtype."""
     from transformers.integrations.sdpa_attention import sdpa_attention_forward
 
     out, _ = sdpa_attention_forward(module, query.float(), key.float(), value.float(), attention_mask, **kwargs)
@@ -110,11 +119,14 @@ class Positions(NamedTuple):
     weight: Tensor
     """[n] float32; over all micro-batches and ranks of a step they make means over tokens, then over rows."""
     loss_weight: Tensor
-    """[n] float32, the same but for `front_loaded`: of the loss, where `weight` is of what is only measured."""
+    """[n] float32, `weight` scaled by `front_loaded`. The loss uses this, while diagnostics use `weight`."""
 
     @classmethod
     def of(cls, spots: Sequence[tuple[int, Sequence[int]]], total: int, front_load: float) -> Positions:
-        """Of rows, a `(sequence, columns)` each: a position weighs 1 / (tokens of the row · rows of the step)."""
+        """Builds the positions from one `(sequence, columns)` pair per row.
+
+        A position's weight is 1 / (tokens of its row · `total` rows of the step).
+        """
         weight = torch.tensor([1 / (len(columns) * total) for _, columns in spots for _ in columns]).float()
         return cls(
             torch.tensor([sequence for sequence, columns in spots for _ in columns], dtype=torch.long),
@@ -131,15 +143,15 @@ class MicroBatch:
     input_ids: Tensor
     """[B, L] int64, padded on the right."""
     answers: Positions
-    """Of the cross-entropy; n = tokens of the answers, 0 for rehearsal rows that are sampled."""
+    """The positions of the cross-entropy, one per answer token. Sampled rehearsal rows have none."""
     labels: Tensor
     """[n] int64."""
     position_ids: Tensor | None = None
     """[B, L] int64, for sequences that share their prompt; else 0, 1, 2, ..."""
     attention: Tensor | None = None
-    """[B, 1, L, L] bool, who sees whom; else plain causal attention."""
+    """[B, 1, L, L] bool attention mask, or None for plain causal attention."""
     responses: Positions | None = None
-    """Of the KL; n = tokens of the responses."""
+    """The positions of the KL, one per response token."""
     targets: tuple[Tensor, Tensor] | None = None
     """Of the responses: the teacher's ids, [n, K] int32, and its log-probabilities, [n, K] float16."""
     tree: PrefixTree | None = None
@@ -170,12 +182,17 @@ class MicroBatch:
 
 
 class Student(nn.Module):
-    """Wraps a transformers causal model: `forward(micro_batch)` is `[4]`, float32: its weighted SFT and, as of
-    `measured_kl`, KL, drift and mass.
+    """Wraps a transformers causal model so that its forward pass returns losses.
 
-    Whatever else is read off the model is a function in the micro-batch's place, since ZeRO-3 gathers parameters for
-    this call alone. `temperature`: T of the KL. `loss`: of the answers' tokens. `offloads`: what the backward pass
-    needs of the model waits in host memory.
+    `forward(micro_batch)` returns [4] float32: the weighted SFT loss, and the KL, drift and mass of `measured_kl`.
+
+    To compute anything else with the model, pass a function instead of a micro-batch: ZeRO-3 gathers parameters only
+    during `forward`.
+
+    Args:
+        temperature: T of the KL.
+        loss: the loss on answer tokens.
+        offloads: keep the tensors saved for the backward pass in host memory.
     """
 
     def __init__(self, model: Any, temperature: float, loss: Loss = Loss.ce, *, offloads: bool = False) -> None:
@@ -186,7 +203,7 @@ class Student(nn.Module):
         self.temperature = temperature
 
     def forward(self, batch: MicroBatch | Callable[[Student], Any]) -> Any:
-        """The weighted losses; or what a function makes of the student."""
+        """Returns a micro-batch's weighted losses, or `batch(self)` if `batch` is a function."""
         if not isinstance(batch, MicroBatch):
             return batch(self)
         hidden = iter(self.hidden(batch))
@@ -210,7 +227,7 @@ class Student(nn.Module):
             # A model's own attention adds its mask, and would take a bool for 0 and 1.
             lowest = torch.finfo(self.model.dtype).min
             mask = torch.zeros(mask.shape, dtype=self.model.dtype, device=mask.device).masked_fill_(~mask, lowest)
-        # Checkpointed layers save their inputs where this sees it, too.
+        # `save_on_cpu` also offloads the inputs that checkpointed layers save.
         with save_on_cpu(pin_memory=batch.input_ids.is_cuda) if self.offloads else nullcontext():
             if batch.tree is not None:
                 hidden_BLD = tree_hidden(self.model, batch.tree, batch.input_ids.device)
@@ -227,10 +244,17 @@ class Student(nn.Module):
 
 @torch.no_grad()
 def sharing_error(forward: Callable[..., Any], row: EncodedRow, response: Sequence[int], device: torch.device) -> float:
-    """How far a row's hidden states in the shared layout are from those apart: the largest relative difference of a
-    predicting position. It is rounding, or shows what the model knows of a sequence beside mask and positions (a
-    window, a bias by distance, a state). Infinite for a model that takes no mask of its rows' own. `forward`: a
-    `Student`, or the engine around one, in evaluation mode; called twice."""
+    """Measures how much sharing the prompt between answer and response changes a row's hidden states.
+
+    More than a rounding error shows that the model depends on something besides mask and position ids, such as a
+    sliding window, a distance bias or a recurrent state.
+
+    Args:
+        forward: a `Student`, or its DeepSpeed engine, in evaluation mode. It is called twice.
+
+    Returns:
+        The largest relative difference at a predicting position, or infinity if the model rejects a custom mask.
+    """
 
     def read(shared: bool) -> Tensor:
         batch = _pack([row], [list(response)], 1, shared=shared).to(device)
@@ -249,7 +273,11 @@ def sharing_error(forward: Callable[..., Any], row: EncodedRow, response: Sequen
 
 @torch.no_grad()
 def base_targets(forward: Callable[..., Any], pairs: Sequence[Pair], top_k: int) -> list[TopK]:
-    """As `targets`, by the frozen base under a student's adapter; `forward` as for `sharing_error`, called once."""
+    """Computes the teacher's top-K targets with the student's frozen base, by turning its adapter off.
+
+    Args:
+        forward: a `Student`, or its DeepSpeed engine, in evaluation mode. It is called once.
+    """
 
     def read(student: Student) -> list[TopK]:
         with adapter_off(student.model):
@@ -327,8 +355,11 @@ def join_rehearsal(batches: Sequence[MicroBatch], rehearsal: Sequence[MicroBatch
 
 
 def empty_micro_batch(*, scored: bool) -> MicroBatch:
-    """One of weight 0, for a rank that has fewer than the others: collectives need equal counts. `scored`: as those
-    with responses and a teacher's targets."""
+    """Returns a dummy micro-batch of weight 0, since collectives need equally many micro-batches on all ranks.
+
+    Args:
+        scored: include a dummy response and teacher targets.
+    """
     at = Positions(torch.zeros(1, dtype=torch.long), torch.zeros(1, dtype=torch.long), torch.zeros(1), torch.zeros(1))
     batch = MicroBatch(torch.zeros(1, 1, dtype=torch.long), at, labels=torch.zeros(1, dtype=torch.long))
     if scored:
@@ -361,8 +392,11 @@ def _pack(
     shared: bool = False,
     front_load: float = 0.0,
 ) -> MicroBatch:
-    """The rows in either layout. Nothing is predicted from a last token, so it is left out; the prompt's end predicts
-    the first token of answer and response."""
+    """Packs rows into a padded micro-batch. With `shared`, answer and response share one copy of the prompt.
+
+    Nothing is predicted from a last token, so it is left out; the prompt's end predicts the first token of answer and
+    response.
+    """
     answers: list[tuple[int, Sequence[int]]] = []
     replies: list[tuple[int, Sequence[int]]] = []
     positions = []
@@ -386,7 +420,7 @@ def _pack(
     if responses is not None:
         batch.responses = Positions.of(replies, total, front_load)
     if shared:
-        # Padding has none of its own: rotary factors may follow from the highest.
+        # Padding must not raise the highest position id, from which a model may choose its rotary factors.
         batch.position_ids = pad_right(positions)
         count, length = batch.input_ids.shape
         batch.attention = torch.ones(length, length, dtype=torch.bool).tril().repeat(count, 1, 1, 1)

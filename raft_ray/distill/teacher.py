@@ -26,7 +26,8 @@ PADDING = 256
 """Tokens of padding in a forward pass at most: a further pass costs less than more of them."""
 
 TopK = tuple[np.ndarray, np.ndarray, float]
-"""Of a response: `(ids [L, K] int32, log-probabilities at temperature 1 [L, K] float16, mean top-K mass)`."""
+"""The teacher's targets for one response: `(ids [L, K] int32, log-probabilities at temperature 1 [L, K] float16, mean
+top-K mass)`."""
 
 
 def load_teacher(config: Config, folder: str, *, on_gpu: bool) -> Any:
@@ -54,8 +55,13 @@ def forward_passes(pairs: Sequence[Pair], tokens: int, depth: int = 0) -> Iterat
 
 
 def targets(model: Any, pairs: Sequence[Pair], top_k: int) -> list[TopK]:
-    """The targets of some rows by one forward pass, without gradients only, of a causal model in evaluation mode.
-    `pairs`: what the teacher reads before each response, and the response. `top_k`: K; more than V gives all V."""
+    """Computes the teacher's top-K targets in one forward pass. Call it with gradients disabled.
+
+    Args:
+        model: a causal model in evaluation mode.
+        pairs: the teacher's prompt and the response, for each row.
+        top_k: K, which is capped at the vocabulary size.
+    """
     head, lengths = Head.of(model), [len(response) for _, response in pairs]
     top = top_logprobs(predicting_hidden(model, pairs), head, min(top_k, head.rows))
     top_ids, top_values = (each.cpu() for each in top)
@@ -74,8 +80,15 @@ def score(
     top_k: int,
     tokens: int,
 ) -> list[TopK]:
-    """The targets of responses, [L] int32 each with L ≥ 1, whose ids are read verbatim after the teacher's `prompts`.
-    `tokens`: padded tokens per forward pass. `model`, `top_k`: as for `targets`."""
+    """Computes the teacher's top-K targets for each response, in as many forward passes as needed.
+
+    Args:
+        model: a causal model in evaluation mode.
+        prompts: the teacher's prompts.
+        responses: [L] int32 token ids each, L ≥ 1, appended to the prompts verbatim.
+        top_k: K, which is capped at the vocabulary size.
+        tokens: the limit of padded tokens per forward pass.
+    """
     pairs = [(list(prompt), response.tolist()) for prompt, response in zip(prompts, responses, strict=True)]
     found: dict[int, TopK] = {}
     for group in forward_passes(pairs, tokens, tree_depth(model)):

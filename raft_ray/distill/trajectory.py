@@ -49,7 +49,7 @@ class SampleInfo:
 
     sample_id: SampleId
     version: int
-    """Weights that it was sampled with; the oldest of them, where it crossed an update."""
+    """The weight version that sampled it, or the oldest version if the weights changed during sampling."""
     length: int
     """Response tokens."""
     truncated: bool
@@ -57,7 +57,7 @@ class SampleInfo:
     rollout: str
     """The actor that sampled it."""
     target_bytes: int = 0
-    """0 before it is scored, as the next."""
+    """The size of the teacher's targets. Like `teacher_mass`, it is 0 until the sample is scored."""
     teacher_mass: float = 0.0
     """Mean over tokens of the probability that the teacher gives its own top K."""
     versions: tuple[tuple[int, int], ...] = ()
@@ -69,7 +69,7 @@ class Trajectory:
     """What the student wrote for one row (Eq. 6)."""
 
     info: SampleInfo
-    """Before it is scored."""
+    """The sample's metadata, without the fields that scoring fills in."""
     token_ids: np.ndarray
     """[L] int32, verbatim; the end-of-turn token included if it was sampled."""
 
@@ -85,13 +85,17 @@ class Sample:
     """[L, K] float16 log-probabilities at temperature 1. K = min(distill.top_k, V)."""
 
     def info(self, topk_mass: float) -> SampleInfo:
-        """What the pipeline knows of it, with the mean probability of its teacher's top K."""
+        """Returns the trajectory's metadata with the targets' size and the teacher's mean top-K probability filled
+        in."""
         nbytes = self.teacher_ids.nbytes + self.teacher_logprobs.nbytes  # 6·K per token
         return replace(self.trajectory.info, target_bytes=nbytes, teacher_mass=topk_mass)
 
 
 def given_trajectories(batch: RolloutBatch, table: Mapping[int, EncodedRow], version: int) -> list[Trajectory]:
-    """Those of answers that are there already, as of the newest weights, which have no part in them."""
+    """Builds trajectories from stored answers instead of sampling them.
+
+    They are labelled with the newest weight `version`, although they do not depend on the weights.
+    """
     made = []
     for each in batch.sample_ids:
         end = table[0].answer[-1]  # Every answer that no token limit has cut off ends with this token.
@@ -101,7 +105,9 @@ def given_trajectories(batch: RolloutBatch, table: Mapping[int, EncodedRow], ver
 
 
 def with_tokens(spans: list[tuple[int, int]], length: int) -> list[tuple[int, int]]:
-    """Those of the `(version, first token)` spans that have a token, of a response of `length` > 0 tokens. A row may
-    have ended before an update, or not have begun; a version is then not part of it."""
+    """Drops the empty `(version, first token)` spans of a response of `length` > 0 tokens.
+
+    A span is empty if the response had ended, or had not begun, while that weight version was loaded.
+    """
     ends = [start for _, start in spans[1:]] + [length]
     return [span for span, end in zip(spans, ends, strict=True) if span[1] < min(end, length)]
