@@ -52,10 +52,10 @@ from raft_ray.config.training import (
 
 @dataclass
 class Config:
-    """All of a run. `raft-ray show-config PRESET` prints it with a preset's values."""
+    """The complete configuration of a run. `raft-ray show-config PRESET` prints it with a preset's values."""
 
     __pydantic_config__: ClassVar = {"extra": "forbid", "allow_inf_nan": False}
-    """How pydantic makes one of plain values, its sections included."""
+    """Pydantic's validation settings, which apply to the sections too."""
 
     run: RunConfig = field(default_factory=RunConfig)
     model: ModelConfig = field(default_factory=ModelConfig)
@@ -104,14 +104,14 @@ class Config:
 
     @property
     def uses_given_trajectories(self) -> bool:
-        """The teacher scores answers that are there already: nobody samples."""
+        """Whether the teacher scores stored answers instead of sampled responses."""
         if self.uses_distillation:
             return self.distill.off_policy
         return self.uses_rollouts and self.distill.rehearsal.kind is RehearsalKind.replay_kl
 
     @property
     def samples(self) -> bool:
-        """Rollout actors write what the teacher scores."""
+        """Whether rollout actors sample responses for the teacher to score."""
         return self.uses_rollouts and not self.uses_given_trajectories
 
     @property
@@ -122,7 +122,7 @@ class Config:
 
     @property
     def takes_turns(self) -> bool:
-        """These engines sleep while learners train, and the other way round."""
+        """Whether rollout engines sleep while learners train, and vice versa."""
         return self.uses_engines and self.rollout.sleep_mode
 
     @property
@@ -132,7 +132,7 @@ class Config:
 
     @property
     def shares_gpus(self) -> bool:
-        """These engines are on GPUs with processes of other roles."""
+        """Whether rollout engines share their GPUs with other roles."""
         return self.uses_engines and 0 < self.rollout.num_gpus < 1
 
     @property
@@ -165,12 +165,12 @@ class Config:
 
     @property
     def swaps_adapters(self) -> bool:
-        """These engines hold the original weights and take up adapters alone."""
+        """Whether rollout engines keep the base weights and receive only adapter updates."""
         return self.uses_engines and self.sync.adapter is SyncAdapter.hot
 
     @property
     def trains_on_quantised(self) -> bool:
-        """Learners hold their frozen weights in fewer bits than the model that comes out."""
+        """Whether learners train an adapter on a quantised base. The exported model is not quantised."""
         return self.learner.lora.rank > 0 and self.learner.lora.base is not LoraBase.full
 
     @property

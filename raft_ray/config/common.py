@@ -64,9 +64,9 @@ class RunConfig:
     resume: bool = False
     """Go on with the run in `run.dir`, from its last checkpoint; begin it where there is none (`--resume`)."""
     allow_changes: bool = False
-    """Go on from a checkpoint although keys that decide the model, such as `learner.lr`, have changed since; each is
-    named, and noted in `events.jsonl`. Off: they are refused, as is always what the checkpoint's own state rests on,
-    such as `learner.beta2`."""
+    """Allow resuming although keys that affect the model, such as `learner.lr`, have changed. Each change is printed
+    and logged in `events.jsonl`. Keys on which the checkpoint's state depends, such as `learner.beta2`, can never
+    change."""
     storage: str | None = None
     """Where checkpoints go: a folder or URI (`s3://`, `gs://`, `abfs://`, `hdfs://`, `file:///`) that every learner's
     node reaches, and that runs may share; null takes the run folder."""
@@ -77,11 +77,12 @@ class RunConfig:
     baselines: list[str] = field(default_factory=list)
     """Other methods than `distill.method` that `run` trains on the same data, for the report, such as `[sft]`."""
     overrides: dict[str, Any] = field(default_factory=dict)
-    """Keys for single baselines, by method: `{sft: {learner: {lr: 1e-4}}}`. Other methods' are kept, without effect."""
+    """Config overrides for each baseline, by method: `{sft: {learner: {lr: 1e-4}}}`. Entries for other methods are kept
+    but have no effect."""
     ray_address: str | None = None
     """Cluster to join (`auto`, `HOST:6379`); null joins the job's own cluster, or starts a local Ray outside a job."""
     wait_for_nodes: bool = False
-    """Wait for nodes that the cluster lacks, where an autoscaler adds them; off: roles without room are refused."""
+    """Wait for an autoscaler to add missing nodes. If false, a run that does not fit the cluster is refused."""
     local_cpus: PositiveInt | None = None
     """Logical CPUs of a local Ray; null takes as many as training asks for, and at least the machine's cores."""
     auto: list[str] = field(default_factory=list)
@@ -96,8 +97,8 @@ class ModelConfig:
     path: str = DEFAULT_MODEL
     """A Hugging Face folder or name, or `random:tiny`, which has two random layers and needs no download."""
     revision: str | None = None
-    """Branch, tag or commit of a `model.path` on the hub, as in `model.path=owner/name@v1`; null takes main. All keys
-    with names of the hub take such ones. A run notes the commit, and a resumed one keeps it."""
+    """Branch, tag or commit of a `model.path` on the hub, as in `model.path=owner/name@v1`; null takes main. Every key
+    that takes a hub name accepts the `@` suffix. A run notes the commit, and a resumed one keeps it."""
     adapter: str | None = None
     """A peft LoRA folder on `model.path`, to continue from. Base and adapter together are then the original model, with
     the tokenizer and chat template beside the adapter, if any. With `learner.lora.rank` at the adapter's rank the same
@@ -128,7 +129,8 @@ class ColumnsConfig:
     prompt: str | None = None
     """The question, or the chat before the answer; null reads `prompt`, `question`, `instruction` or the like."""
     input: str | None = None
-    """Text or texts below the question and a blank line; null reads `context`, or the `input` of an `instruction`."""
+    """The field whose text or texts are appended to the question after a blank line; null reads `context`, or the
+    `input` of an `instruction`."""
     answer: str | None = None
     """The gold answer; null reads `answer`, `output`, `completion` or the like, or the first of `answers`."""
     answers: str = "answers"
@@ -186,7 +188,7 @@ class DataConfig:
 
     @property
     def sources(self) -> list[str]:
-        """What `train` names, one by one."""
+        """The sources in `train`, always as a list."""
         return self.train if isinstance(self.train, list) else [self.train]
 
 
@@ -218,7 +220,7 @@ class Keep(StrEnum):
 
     last = "last"
     best = "best"
-    """Those of the evaluation with the highest validation accuracy within `eval.max_drift`, the earliest of equals."""
+    """The weights with the highest validation accuracy within `eval.max_drift`. The earliest win a tie."""
 
 
 @dataclass
@@ -244,7 +246,7 @@ class EvalConfig:
     mmlu_rows: PositiveInt | None = None
     """MMLU questions (a seeded subset); null takes all."""
     mmlu_shots: list[int] = field(default_factory=lambda: [0, 5])
-    """Examples in the prompt; each number is a measurement of its own."""
+    """The numbers of few-shot examples. MMLU is measured once for each number."""
     general: str | None = None
     """Prompts for response length and drift: a file with `prompt` fields; null takes the 60 that are shipped."""
     general_rows: PositiveInt | None = None
@@ -280,7 +282,7 @@ class EvalConfig:
     validation: str | None = None
     """Validation questions: a source as `data.test` is; null holds out rows of the training set."""
     validation_rows: PositiveInt = 64
-    """Validation questions (a seeded subset). What the training set gives is not trained on, nor its repeats."""
+    """The number of validation questions (a seeded subset). Held-out rows and their duplicates are not trained on."""
     validation_ifeval_rows: NonNegativeInt = 64
     """IFEval prompts that are asked while a method trains (a seeded subset); 0 leaves them out."""
     keep: Keep = Keep.last
@@ -289,7 +291,8 @@ class EvalConfig:
     """Drift in nats per token up to which an evaluation can be the best. Where none is within it, the one with the
     least drift counts."""
     patience: PositiveInt | None = None
-    """Training ends after so many evaluations without a better one, once an answer is right; null trains to the end."""
+    """Stop early after this many evaluations without improvement, but not before the first right answer. Null trains to
+    the end."""
     entailment_model: str | None = DEFAULT_NLI_MODEL
     """The NLI model, by name or folder, that grades English sentence answers and recognises a denied answer ("not in
     Paris"). With null, responses are only matched word for word."""
@@ -311,15 +314,16 @@ class CompareConfig:
     seeds: list[Seed] = field(default_factory=lambda: [0])
     """`run.seed` of each training; stage 1 and the evaluation keep the run's own."""
     overrides: dict[str, Any] = field(default_factory=dict)
-    """Keys by row: `{sft: {learner: {lr: 1e-4}}, fixed: {distill: {method: raft, balance: fixed}}}`. A row with keys of
-    `refine` gets refined rows of its own; what models wrote before is not asked for again."""
+    """Config overrides for each row of the comparison: `{sft: {learner: {lr: 1e-4}}, fixed: {distill: {method: raft,
+    balance: fixed}}}`. A row with keys of `refine` gets refined rows of its own; what models wrote before is not asked
+    for again."""
     grid: dict[str, Any] = field(default_factory=dict)
-    """Values to train with in turn, `{learner.lr: [1e-4, 2e-4]}`, of each row that uses the key. The one that does best
-    on validation questions stands for the row; all are shown."""
+    """A hyperparameter grid, such as `{learner.lr: [1e-4, 2e-4]}`, for each row of the comparison that uses the key.
+    All points are shown, and the best on the validation questions represents the row."""
     grid_seeds: PositiveInt | None = None
     """How many of the seeds train the whole grid; the others train each row's chosen point alone. Null: all."""
     validation: OpenFraction = 0.5
-    """Share of the test questions on which the grid's values are chosen; scores are of the others."""
+    """The share of the test questions used to choose grid values. Reported scores use the remaining questions."""
     source: str = "sft"
     """The row of `compare.methods` whose model `fapm` and `wise` take. Another than `sft` is named in their points:
     `of=raft`."""

@@ -50,7 +50,7 @@ def _is_set(config: Config, key: str) -> bool:
 
 
 def _data(config: Config) -> Iterator[str]:
-    """Files, Ray, stage 1 and the evaluation's questions."""
+    """Yields conflicts in the settings for files, Ray, stage 1 and evaluation questions."""
     run, data, refine = config.run, config.data, config.refine
     validation, shots = config.eval.validation, config.eval.mmlu_shots
     trained = list(filter(has_ending, data.sources))  # Other sources have splits.
@@ -86,7 +86,7 @@ def _data(config: Config) -> Iterator[str]:
 
 
 def _evaluations(config: Config) -> Iterator[str]:
-    """Evaluations while a method trains, and what rests on them."""
+    """Yields conflicts in the settings that depend on evaluation during training."""
     asked = config.eval
     if not asked.every:
         nothing = "nothing is evaluated while a method trains; set eval.every to a number of steps, or $reset"
@@ -105,7 +105,7 @@ def _evaluations(config: Config) -> Iterator[str]:
 
 
 def _learners(config: Config) -> Iterator[str]:
-    """Batches, steps and ranks; optimizers, offloads and kernels."""
+    """Yields conflicts among the learners' batch, step, rank, optimizer, offload and kernel settings."""
     learner, stage, adamw = config.learner, config.learner.zero_stage, config.learner.optimizer is Optimizer.adamw
     states, weights, inputs = (each in learner.offload for each in Offload)
     rows, ranks, no_gpus = learner.global_batch_size, learner.num_workers, learner.num_gpus == 0
@@ -138,7 +138,7 @@ def _learners(config: Config) -> Iterator[str]:
 
 
 def _adapters(config: Config) -> Iterator[str]:
-    """Adapters (`learner.lora`), and learners as the teacher, which need one."""
+    """Yields conflicts in the LoRA settings and with `teacher.place=learner`, which needs an adapter."""
     lora, sharded = config.learner.lora, config.learner.zero_stage == 3
     no_adapter = "$learner.lora.rank trains the weights themselves; set learner.lora.rank=16, or $reset"
     for key in ("alpha", "dropout", "target_modules", "rslora", "dora", "base"):
@@ -169,7 +169,7 @@ def _adapters(config: Config) -> Iterator[str]:
 
 
 def _learners_as_teacher(config: Config) -> Iterator[str]:
-    """What learners cannot do for the teacher, or need not."""
+    """Yields a message for each setting that is impossible or pointless with `teacher.place=learner`."""
     if _is_set(config, "teacher.place") and config.learner.lora.rank == 0:
         yield (
             "$teacher.place: without an adapter ($learner.lora.rank) training changes the weights that the "
@@ -190,7 +190,7 @@ def _learners_as_teacher(config: Config) -> Iterator[str]:
 
 
 def _answers(config: Config) -> Iterator[str]:
-    """Distillation and rehearsal: whose answers are learned from."""
+    """Yields conflicts among the distillation, rehearsal and teacher settings."""
     distill, rehearsal, uses_distillation = config.distill, config.distill.rehearsal, config.uses_distillation
     rehearses, replays, kind = rehearsal.rows > 0, config.uses_replay, rehearsal.kind
     original = None if config.model.adapter else config.model.path
@@ -241,7 +241,7 @@ def _answers(config: Config) -> Iterator[str]:
 
 
 def _protections(config: Config) -> Iterator[str]:
-    """Damping and neighbours."""
+    """Yields conflicts in the damping and neighbour settings."""
     distill = config.distill
     if distill.damping.rank and not distill.rehearsal.rows:
         yield "$distill.damping.rank: protects the text that is rehearsed; set distill.rehearsal.rows=4, or $reset"
@@ -254,7 +254,10 @@ def _protections(config: Config) -> Iterator[str]:
 
 
 def _engines(config: Config) -> Iterator[str]:
-    """Rollout actors, and how they take up weights: NCCL refuses two members on one GPU, IPC works on one GPU only."""
+    """Yields conflicts in the rollout and weight sync settings.
+
+    NCCL refuses two members on one GPU, IPC works on one GPU only.
+    """
     if not config.uses_rollouts and not config.eval.every:
         return
     rollout, distill, lora, backend = config.rollout, config.distill, config.learner.lora, config.sync.backend

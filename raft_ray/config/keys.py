@@ -1,6 +1,6 @@
-"""The keys that there are, read off the sections: their types and meanings, and what a user is told of a wrong one.
+"""Reads the config keys, their types and their descriptions from the dataclasses, and words validation errors.
 
-Of what pydantic refuses that is one line, with the key, its value, what it takes, and the nearest key there is.
+A pydantic error becomes one line with the key, its value, the accepted values and the nearest valid key.
 """
 
 from __future__ import annotations
@@ -46,7 +46,7 @@ def is_section(kind: Any) -> bool:
 
 
 def entry_type(kind: Any) -> Any:
-    """The section that each name of a mapping such as `refine.models` stands for; None for every other type."""
+    """Returns the value type of a mapping of sections, such as `refine.models`, or None for any other type."""
     inner = get_args(kind)[1] if get_origin(kind) is dict else None
     return inner if is_section(inner) else None
 
@@ -132,7 +132,7 @@ _ELSEWHERE = {
     "run.trackers": "logger report_to",
     "teacher.path": "teacher_model teacher_model_name_or_path",
 }
-"""What TRL, verl and others call keys that nothing else would lead to."""
+"""For each key, its names in TRL, verl and other libraries, which fuzzy matching would not find."""
 _ALIKE = {
     "batch_size global_batch_size per_device_eval_batch_size": "eval.batch refine.batch rollout.batch_rows",
     "batch_size max_tokens_per_microbatch micro_batch_size": "teacher.tokens",
@@ -140,7 +140,7 @@ _ALIKE = {
     "num_workers workers": "refine.workers rollout.actors teacher.actors",
     "max_completion_length max_response_length response_length": "refine.max_new_tokens eval.domain_max_new_tokens",
 }
-"""Names that mean another key in each section; `_ELSEWHERE` would lead to that of another role."""
+"""Suggestions for names whose meaning depends on the section. `_ELSEWHERE` would suggest another role's key."""
 
 
 def nearest_key(key: str) -> str:
@@ -190,14 +190,14 @@ def typed(value: Any) -> str:
 
 
 def key_at(path: tuple[Any, ...]) -> tuple[Any, ...]:
-    """The path of the key, section or entry that `path` lies in: pydantic's errors name unions and items as well."""
+    """Trims a pydantic error location, which may name union members and list items, to its key, section or entry."""
     while path[-1] == "[key]" or not (is_section(type_at(path[:-1])) or get_origin(type_at(path[:-1])) is dict):
         path = path[:-1]
     return path
 
 
 def number_for_boolean(values: Any) -> tuple[Any, ...] | None:
-    """The key of a number given for true or false, or the other way round: pydantic takes either for the other."""
+    """Returns the path of a key that has a number instead of a boolean or vice versa, which pydantic would coerce."""
     for path, value in leaves(values):
         kind = without_null(type_at(path))
         if kind and isinstance(value, bool | int | float) and isinstance(value, bool) != (kind is bool):
@@ -206,8 +206,12 @@ def number_for_boolean(values: Any) -> tuple[Any, ...] | None:
 
 
 def refusal(path: tuple[Any, ...], values: Any, error: str = "") -> str:
-    """The line about the key, section or entry at `path`. `values`: what was validated, with references unresolved:
-    what they stand for may be secret. `error`: the type of pydantic's."""
+    """Returns the one-line error message for the invalid key, section or entry at `path`.
+
+    Args:
+        values: the validated input, with references unresolved because their values may be secret.
+        error: the type of the pydantic error.
+    """
     key, kind, value = ".".join(map(str, path)), type_at(path), values
     for name in path:  # A reference may stand for all that is around a key.
         value = value[name] if isinstance(value, Mapping) else value

@@ -28,4 +28,4 @@ SamplingTemperature = Annotated[float, Ge(0), Le(2), "between 0 and 2"]
 # PyTorch takes no larger one.
 Seed = Annotated[int, Ge(0), Lt(2**64), "at least 0 and less than 2⁶⁴"]
 EntryName = Annotated[str, Predicate(lambda name: name.isascii() and name.replace("-", "_").isidentifier())]
-"""A name of one's own for a section, which is part of a key."""
+"""A user-chosen name for an entry such as `refine.models.NAME`, which must be valid inside a dotted key."""

@@ -70,7 +70,7 @@ METHOD_SPECS = {
 
 
 class Loss(StrEnum):
-    """What any method takes of the answers' tokens (`distill.loss`). The weights are constants for the gradient."""
+    """The supervised loss on answer tokens (`distill.loss`). The weights are constants for the gradient."""
 
     ce = "ce"
     """Cross-entropy, `-log p_t`."""
@@ -87,7 +87,7 @@ class Balance(StrEnum):
     ema = "ema"
     """Eqs. 11-12: the ratio of the two losses' bias-corrected moving averages."""
     fixed = "fixed"
-    """`distill.fixed_lambda`."""
+    """λ is the constant `distill.fixed_lambda`."""
     budget = "budget"
     """`distill.drift_budget`: `L = L_SFT + λ (L_KL + w L_rehearsal)`, λ steered by the drift of the steps before;
     above 1 it divides the learning rate by √λ."""
@@ -113,8 +113,9 @@ class RehearsalConfig:
     """General prompts per step, beside `learner.global_batch_size`. The student answers them, and the original model,
     which reads the same, scores the answers: KL alone, with any method. 0 is off."""
     every: PositiveInt = 1
-    """Only the first of so many steps rehearses, so that the others do not wait for long general answers. It has so
-    many times the weight, of which `learner.grad_clip` takes some back; a drift budget reacts so much more slowly."""
+    """Rehearse once in this many steps, so that the other steps do not wait for long general answers. The rehearsal
+    weight is multiplied by this number, though `learner.grad_clip` undoes part of that. A drift budget reacts more
+    slowly by the same factor."""
     kind: RehearsalKind = RehearsalKind.rollout
     prompts: str = "self"
     """`self`: the original model writes them, once, into `rehearsal.jsonl` of the run folder. Else a source of the
@@ -122,7 +123,7 @@ class RehearsalConfig:
     split: str = "train"
     """The split of `prompts`, where that is a data set or a folder."""
     count: PositiveInt = 1000
-    """Prompts to have; each is answered once before any is answered again."""
+    """The number of rehearsal prompts; each is answered once before any is answered again."""
     forms: Fraction = 0.5
     """Share of the prompts that also ask for a form: a list, JSON, a title, letter case, length, a language, .."""
     max_new_tokens: PositiveInt = 128
@@ -167,7 +168,7 @@ class DistillConfig:
     target: Target = Target.auto
     loss: Loss = Loss.ce
     temperature: PositiveFloat = 1.5
-    """T of Eqs. 8-10: of teacher and student in the KL."""
+    """The softmax temperature T of teacher and student in the KL (Eqs. 8-10)."""
     top_k: PositiveInt = 512
     """K: how many of the teacher's tokens carry the target."""
     balance: Balance = Balance.ema

@@ -19,14 +19,14 @@ _SECRET_FIELD = re.compile(r"(?i)secret|token|passw|key(?!word)|sig|credential")
 
 
 class Reference(str):
-    """A text with the reference that it was resolved from. Terminals show the reference for it."""
+    """A resolved string that remembers its `${...}` reference. Terminal output shows the reference instead."""
 
     reference: str
 
     def __new__(cls, value: str, reference: str) -> Reference:
         made = super().__new__(cls, value)
         made.reference = reference
-        # Each variable by itself: what a program says may hold one of several, or part of the text around it.
+        # Mask each variable separately, since a message may contain only a part of the resolved string.
         names = [name for name in _VARIABLE.findall(reference) if os.environ.get(name)]
         for name in names:
             hide(os.environ[name], f"${{oc.env:{name}}}")
@@ -84,20 +84,24 @@ def texts(section: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[tuple[Any,
 
 
 def at_revision(name: str, revision: str) -> str:
-    """`NAME@REVISION`; a reference where the name is one."""
+    """Returns `NAME@REVISION`, as a `Reference` if `name` is one."""
     named = f"{name}@{revision}"
     return Reference(named, f"{name.reference}@{revision}") if isinstance(name, Reference) else named
 
 
 def at_commit(name: str, kind: str) -> str:
-    """A model or data set (`kind`) of the hub with the commit at which it is now; any other text as it is."""
+    """Pins a hub model or data set (`kind`) to its current commit. Other names are returned unchanged."""
     commit = commit_of(name, kind)
     return at_revision(name, commit) if commit else name
 
 
 def keep_references(config: Any, raw: Mapping[str, Any]) -> None:
-    """Make a `Reference` of every text in `config` that holds a value from the environment. `config`: resolved; its
-    sections are changed. `raw`: the same as plain containers, interpolations unresolved."""
+    """Wraps every config string that contains an environment value in a `Reference`.
+
+    Args:
+        config: the resolved config, which is changed in place.
+        raw: the same config as plain containers, with interpolations unresolved.
+    """
     values = [os.environ[name] for name in _VARIABLE.findall(str(raw)) if os.environ.get(name)]
     written = dict(leaves(raw))
     for path, owner, resolved in texts(config):
@@ -112,14 +116,23 @@ def keep_references(config: Any, raw: Mapping[str, Any]) -> None:
 
 
 def in_row(path: tuple[Any, ...]) -> tuple[Any, ...]:
-    """What follows `run.overrides.NAME` or `compare.overrides.NAME` in a key's path; nothing of other keys."""
+    """Returns the part of a key path after `run.overrides.NAME` or `compare.overrides.NAME`, or `()` for other keys."""
     return path[3:] if path[1:2] == ("overrides",) else ()
 
 
 def check_not_varied(raw: Mapping[str, Any], grid: Iterable[str], rows: Mapping[str, list[str]]) -> None:
-    """Refuse `${another.key}` where a grid or a row's overrides change that key: references are resolved once, before
-    those apply. `raw`: a config as plain containers, unresolved. `grid`: its keys. `rows`: of `run` and of
-    `compare`, those that are trained. Raises `ConfigError`."""
+    """Checks that no `${another.key}` refers to a key that a grid or a row's overrides change.
+
+    References are resolved once, before those changes apply.
+
+    Args:
+        raw: the unresolved config as plain containers.
+        grid: the keys of `compare.grid`.
+        rows: the names of the trained rows, under `run` and `compare`.
+
+    Raises:
+        ConfigError: for such a reference.
+    """
     changes: dict[tuple[Any, ...], set[str]] = {("compare", "grid"): set(grid)}
     for path, _ in leaves(raw):
         if in_row(path) and path[2] in rows[path[0]]:
@@ -167,7 +180,7 @@ def _is_variable(name: str) -> bool:
 
 
 def _secret_in(uri: str) -> str | None:
-    """What of a URI is secret, in words."""
+    """Names the part of a URI that holds credentials, or returns None if there is none."""
     if re.match(r"\w+://[^/@:\[]+:(?!\d+/)[^@]*@", uri):  # A password's / or # would end the host.
         return "a user or key before @"
     try:

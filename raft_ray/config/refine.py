@@ -66,7 +66,8 @@ class RefineModelConfig:
 
 @dataclass
 class RefineGuardsConfig:
-    """From where on stage 1 refuses a rewrite or a fused answer, whatever its cosine to the gold answer."""
+    """The thresholds beyond which stage 1 refuses a rewrite or a fused answer, whatever its cosine to the gold
+    answer."""
 
     repetition: Fraction = 0.25
     """Largest share of words in repeated passages of four words, on top of the gold answer's own share."""
@@ -170,7 +171,7 @@ class RefineConfig:
 
     @property
     def roles(self) -> list[str]:
-        """Who rewrites, fuses or judges, each name once; without stage 1 nobody."""
+        """The distinct names of the rewriter, fuser and judges. Empty if stage 1 is off."""
         names = [self.rewriter] if self.fuser == "none" else [self.rewriter, self.fuser, *self.judges]
         return list(dict.fromkeys(names)) if self.enabled else []
 

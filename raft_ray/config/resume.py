@@ -1,4 +1,4 @@
-"""What a resumed run may not change: the keys that decide what it keeps.
+"""Checks that a resumed run does not change the settings on which its stored results depend.
 
 A model that is trained and an evaluation that is made are taken as they are. With other settings they would stand in
 the report under a config that they do not follow. A model may be trained on, for more steps than were asked for before.
@@ -43,10 +43,11 @@ _FROM_FIRST_STEP = {
     *("distill.reworder", "distill.openings", "distill.neighbours.count", "distill.neighbours.general"),
     *("teacher.template", "teacher.reference", "teacher.reference_turns"),
 }
-"""A moving average is corrected for its start with the β that made it; the teacher's prompts are part of the rows."""
+"""Keys that cannot change after the first step. A moving average's bias correction needs its original β, and the
+teacher's prompts are part of the encoded rows."""
 _LOSS = ("distill.target", "distill.loss", "distill.off_policy")
 _RESOURCES = {"actors", "num_cpus", "num_gpus", "threads", "tokens", "timeout", "max_restarts", "max_failures"}
-# By section; all others of its keys decide what model comes out.
+# The keys of each section that do not affect the trained model.
 _WITHOUT_EFFECT = {
     "data": {"streaming", "on_bad_row"},
     "model": {"trust_remote_code", "allow_pickle"},
@@ -66,23 +67,25 @@ _OF_HUB = {
     **dict.fromkeys(("path", "embedder", "entailment_model"), "model"),
     **dict.fromkeys(("train", "test", "validation", "prompts"), "dataset"),
 }
-"""Last parts of keys whose texts may name something of the hub, and what."""
+"""Maps the last part of each key that may hold a hub name to the repository type."""
 _LENGTH = {"learner.epochs", "learner.max_steps"}
 _SELECTING = {"eval.keep", "eval.max_drift", "eval.patience"}
-"""Which of the weights of a training become its model, where it is evaluated meanwhile."""
+"""Keys that select which evaluated weights become the final model."""
 _SCORING = {
     *("eval.domain_metric", "eval.domain_max_new_tokens", "eval.entailment_model"),
     *("eval.general", "eval.general_rows", "eval.general_max_new_tokens"),
 }
-"""The accuracy and the drift by which they are selected."""
+"""Keys that affect the accuracy and drift by which the final weights are selected."""
 _MEASURED = {"data.test", "data.test_split", "model.context", "compare.sparsity", *_LENGTH}
-"""Beside all of section `eval`: what `eval.json` follows from and the model does not, or not alone."""
+"""Keys outside section `eval` on which `eval.json` depends. Some of them also affect the model."""
 
 
 def settle_names(config: Config, overrides: list[str]) -> None:
-    """Name models and data sets of the hub with the commit at which they are now, which all processes of a run load. A
-    run that is resumed names them, its files, and the day with which its rows were encoded, as when it was started,
-    unless `overrides` name others: `./model` may be `model`."""
+    """Pins hub models and data sets to their current commits in place, so that all processes load the same files.
+
+    A resumed run keeps its original commits, path spellings (`./model` equals `model`) and chat template date, unless
+    `overrides` change them.
+    """
     path = Path(config.run.dir) / "config.yaml"
     before: dict[Any, str] = {}
     if config.run.resume and path.is_file():
@@ -137,14 +140,20 @@ def implied_values() -> dict[str, Any]:
 
 
 def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: tuple[str, ...] = ()) -> None:
-    """Refuse to go on in `folder` with settings that what is kept there was not made with. `longer`: it may be trained
-    for more steps or, until its model is there, go on with other settings. `apart`: what keys begin with that say
-    nothing of this folder. Raises `ConfigError` naming the key, its two values, and how to have it made anew."""
+    """Checks that `config` is compatible with the results stored in `folder`.
+
+    Args:
+        longer: allow more steps and, until the model is finished, other settings.
+        apart: the prefixes of keys that do not apply to this folder.
+
+    Raises:
+        ConfigError: names the changed key, both values, and how to start afresh.
+    """
     saved_path = folder / "config.yaml"
     if not saved_path.is_file():
         raise ConfigError(f"run.dir={folder}: holds files, but no run to resume (no config.yaml); name another folder")
     trained = (folder / "model").exists() or not longer
-    # A learner that does not fit is mended after hours of stage 1, before its first step.
+    # Stage 1 may take hours, so learner settings can still be corrected until the first step.
     records = folder / "metrics.jsonl"
     begun = records.exists() and records.stat().st_size > 0
     falls = config.learner.schedule is not Schedule.constant
@@ -200,7 +209,7 @@ def check_repeated(config: Config, overrides: list[str]) -> None:
 
 
 def deciding(config: Config) -> dict[str, Any]:
-    """The values, as JSON has them, of the keys that decide what model a number of steps makes."""
+    """Returns the JSON values of the keys that determine the model after a given number of steps."""
     others = {*unused(config), "run.storage"}
     return {key: value for key, value in settings.flatten(config).items() if _trains(key, config) and key not in others}
 
@@ -208,8 +217,12 @@ def deciding(config: Config) -> dict[str, Any]:
 def changed(
     before: Mapping[str, Any], now: Mapping[str, Any], unused: Collection[str], usual: Mapping[str, Any]
 ) -> dict[str, tuple[Any, Any]]:
-    """Key -> both values, where they differ, and the same of files that keys name; without `unused` keys. `usual`: the
-    values of what either does not hold."""
+    """Returns `{key: (old, new)}` for each setting or file hash that differs between `before` and `now`.
+
+    Args:
+        unused: the keys to ignore.
+        usual: the values to assume for keys that either side lacks.
+    """
     keys = [key for key in {**before, **now} if key.removeprefix("files of ") not in unused]
     keys = [key for key in keys if key in now or key.startswith("files of ")]  # Others decide nothing now.
     both = {key: (before.get(key, usual.get(key)), now.get(key, usual.get(key))) for key in keys}
@@ -223,7 +236,7 @@ def changes(before: Mapping[str, Any], now: Mapping[str, Any], config: Config) -
 
 
 def _saved(path: Path) -> Config:
-    """The config of a run folder, also without the variables that only its `run.dir` names."""
+    """Loads a run's stored config, even if environment variables that only `run.dir` uses are unset."""
     with suppress(ConfigError):
         return settings.load(str(path))
     return settings.load(str(path), [f"run.dir={path.parent}"])
@@ -237,7 +250,7 @@ def _rehearsed(config: Config) -> set[str]:
 
 
 def _trains(key: str, config: Config) -> bool:
-    """It decides what model comes out of `config`."""
+    """Returns whether `key` affects the model that `config` trains."""
     if key in _SCORING:
         return config.eval.keep is Keep.best or config.eval.patience is not None
     if key == "teacher.place":  # Learners teach with their rounded base, actors with the original one.
@@ -249,5 +262,5 @@ def _trains(key: str, config: Config) -> bool:
 
 
 def _measures(key: str) -> bool:
-    """It decides what an evaluation says."""
+    """Returns whether `key` affects evaluation results."""
     return key in _MEASURED or (key.startswith("eval.") and key not in _CHECKPOINT | _SELECTING)

@@ -9,7 +9,8 @@ from raft_ray.config import Config
 
 
 class Scope(Flag):
-    """`raft-ray refine`, `train` and `eval` have one part each; `run` and `compare` have all."""
+    """The stages that a command runs. `raft-ray refine`, `train` and `eval` have one part each; `run` and `compare`
+    have all."""
 
     NONE = 0
     REFINE = auto()

@@ -61,7 +61,8 @@ MISSING = "???"
 _KEY = re.compile(r"[A-Za-z_][\w-]{0,63}")
 
 _RESOLVER = re.compile(r"\$\{(?!\s*oc\.env\s*:|[\w.\[\] -]+\})")
-"""OmegaConf's other resolvers make sections of texts, in which no check would see an endpoint or a secret."""
+"""Matches OmegaConf resolvers other than `oc.env`. They can build sections from strings, which would hide endpoints and
+secrets from the checks."""
 
 _MISREAD = re.compile(r"[-+]?0\d|.*:")
 """Numbers that YAML 1.1 reads otherwise than they look: `010` as 8, `1:30` as 90. As texts pydantic makes 10 of the
@@ -75,7 +76,7 @@ for _kind, _make in (("int", yaml.SafeLoader.construct_yaml_int), ("float", yaml
     )
 
 _Layer = tuple[str, dict[str, Any]]
-"""Where values come from, as it opens an error message, and the values."""
+"""One source of config values: its prefix for error messages, and the values."""
 
 
 def configs_dir() -> Path:
@@ -91,10 +92,13 @@ def presets() -> list[str]:
 
 
 def load(preset_or_path: str, overrides: list[str] | None = None) -> Config:
-    """The config of a preset, YAML file or run folder, with `key=value` overrides applied last. What came from the
-    environment (`${oc.env:NAME}`) is there resolved, as a `raft_ray.config.references.Reference`. Keys without a value
-    keep `MISSING`; `raft_ray.checks.check` refuses those that a run needs. Raises `ConfigError`: one line that
-    names file, key, what the key takes and the nearest valid name.
+    """Loads a preset, YAML file or run folder, and applies `key=value` overrides last.
+
+    Environment values (`${oc.env:NAME}`) are resolved to `raft_ray.config.references.Reference` strings. Keys without a
+    value stay `MISSING`; `raft_ray.checks.check` reports those that a run needs.
+
+    Raises:
+        ConfigError: one line with the file, the key, the accepted values and the nearest valid name.
 
     Example:
         >>> load("raft", ["learner.lr=1e-4"]).learner.lr
@@ -103,7 +107,7 @@ def load(preset_or_path: str, overrides: list[str] | None = None) -> Config:
     made = as_written(preset_or_path, overrides)
     # A preset may compare with the very method that the user trains now.
     made.run.baselines = [name for name in dict.fromkeys(made.run.baselines) if name != made.distill.method.value]
-    if made.run.dir.startswith("~"):  # Shells leave it behind `=`.
+    if made.run.dir.startswith("~"):  # Shells do not expand `~` after `=`.
         made.run.dir = str(home(made.run.dir))
     if made.model.revision:
         made.model.path, made.model.revision = at_revision(made.model.path, made.model.revision), None
@@ -131,8 +135,13 @@ def device_dtype(config: Config) -> Dtype:
 
 
 def as_written(preset_or_path: str, overrides: list[str] | None = None, *, warns: bool = True) -> Config:
-    """The same without what `load` finds out of day, machine and user: for a file that others read later, elsewhere.
-    `warns`: print a line for old spellings of keys."""
+    """Loads a config like `load`, but resolves nothing that depends on the date, the machine or the user.
+
+    Use it to write a file that is read later or elsewhere.
+
+    Args:
+        warns: print a warning for deprecated key spellings.
+    """
     files, parsed = _files(_find(preset_or_path)), [_parse(each) for each in overrides or []]
     # Overrides count as one source, in which the two spellings of a key must agree.
     for where, values in [*files, ("", reduce(_merged, parsed, {}))] if warns else ():
@@ -210,9 +219,16 @@ def flatten(config: Config) -> dict[str, Any]:
 
 
 def for_method(config: Config, method: str, overrides: dict[str, Any] | None = None) -> Config:
-    """`config` as it is for training `method` beside others: with `overrides`, or else its `run.overrides`. Another
-    method than the config's own is `as_named` but for its overrides. One that trains on gold answers has no stage 1.
-    Raises `ConfigError` if those overrides have unknown keys or wrong values.
+    """Derives the config that trains `method` as a baseline or as a row of a comparison.
+
+    A method other than the config's own starts from its plain form (`as_named`). Stage 1 is turned off if the method
+    trains on gold answers.
+
+    Args:
+        overrides: the values to apply, by default the method's entry in `run.overrides`.
+
+    Raises:
+        ConfigError: if the overrides have unknown keys or invalid values.
 
     Example:
         >>> baseline = for_method(load("raft"), "sft")
@@ -240,14 +256,17 @@ def as_named(distill: DistillConfig) -> DistillConfig:
 
 
 def make(below: Config, layers: list[_Layer]) -> Config:
-    """`below` with the values of `layers`, later ones over earlier, resolved and validated. Raises `ConfigError` for
-    the first value that pydantic refuses, with the layer that it came from."""
+    """Merges `layers` over the config `below` in order, resolves references and validates the result.
+
+    Raises:
+        ConfigError: for the first invalid value, naming the layer that set it.
+    """
     raw = shown(below)
     for _, values in layers:
         raw = _merged(raw, values)
 
     def where(path: tuple[Any, ...]) -> str:
-        """The last layer with a value at `path`, or one around or within it."""
+        """Returns the error prefix of the last layer that sets `path`, a parent of it or a child."""
         sets = (where for where, values in reversed(layers) for at, _ in leaves(values) if all(map(eq, at, path)))
         return next(sets, "")
 
@@ -287,7 +306,7 @@ def _takes_number(path: tuple[Any, ...]) -> bool:
 
 
 def _unfit(text: str) -> str | None:
-    """What of a text no path or UTF-8 file can hold, with the fix."""
+    """Returns the problem and its fix if `text` cannot be stored in a path or UTF-8 file, or else None."""
     if "\0" in text:
         return "a NUL character; write a text with backslashes in single quotes"
     encoding = sys.getfilesystemencoding()
@@ -306,8 +325,11 @@ def _adapter() -> TypeAdapter[Config]:
 
 
 def _merged(below: Any, above: Any, path: tuple[str, ...] = ()) -> Any:
-    """The values of `above` over those of `below`; a section with all its keys commented out sets nothing, any other
-    mapping without names (`compare.grid={}`) has none of those below."""
+    """Merges `above` over `below` recursively.
+
+    An empty section, as when all its keys are commented out, changes nothing. Any other empty mapping, such as
+    `compare.grid={}`, clears the value below.
+    """
     if isinstance(below, dict) and above == {} and is_section(type_at(path)):
         return below
     if not (above and isinstance(below, dict) and isinstance(above, dict)):
@@ -337,8 +359,11 @@ def _find(preset_or_path: str) -> Path:
 
 
 def _files(path: Path, inner: tuple[Path, ...] = ()) -> list[_Layer]:
-    """What is in `path` and in the files that it extends, the outermost base first. `inner`: the files that extend
-    `path`."""
+    """Reads a YAML file and the files that it extends as layers, the outermost base first.
+
+    Args:
+        inner: the files that extend `path`, for detecting cycles.
+    """
     if path.resolve() in [other.resolve() for other in inner]:
         names = " -> ".join(other.name for other in (*inner, path))
         raise ConfigError(f"{inner[0]}: extends goes round in a circle ({names})")
@@ -389,12 +414,12 @@ def read(path: Path) -> dict[str, Any]:
         )
     for key, _ in root.value if content else ():
         if not _KEY.fullmatch(str(key.value)):
-            # What it says may be the content of some other file, which is nobody's to print.
+            # Do not quote the line: this may be an unrelated, private file.
             what = f"not a config: line {key.start_mark.line + 1} is no `key:` with a value or keys below it"
             if is_section(type_at([str(key.value).partition(".")[0]])):
                 what = f"line {key.start_mark.line + 1}: a key stands inside its section, as in `learner: {{lr: 1e-4}}`"
             raise ConfigError(f"{path}: {what}")
-    # As in compose files, `x-` begins the names of what is there for its anchor.
+    # As in Compose files, keys that start with `x-` only hold YAML anchors.
     return {key: value for key, value in (content or {}).items() if not str(key).startswith("x-")}
 
 

@@ -51,7 +51,7 @@ class OnLongReference(StrEnum):
 
 
 class Graphs(StrEnum):
-    """How λ, which needs the whole batch's losses, meets gradient accumulation (`learner.graphs`)."""
+    """How gradient accumulation handles autograd graphs while λ awaits the whole batch's losses (`learner.graphs`)."""
 
     two_pass = "two_pass"
     """Forward every micro-batch without a graph for its losses, then again with one: least memory. Once is enough
@@ -68,10 +68,9 @@ class Optimizer(StrEnum):
     adamw = "adamw"
     """PyTorch's, with states in float32: 8 bytes per trained parameter."""
     adamw_8bit = "adamw_8bit"
-    """That of bitsandbytes, with quantised states: 2 bytes."""
+    """The 8-bit AdamW of bitsandbytes: 2 bytes of state per trained parameter."""
     paged = "paged"
-    """That of bitsandbytes on a GPU, with states in float32, of which the driver keeps in host memory what has no room
-    on the GPU."""
+    """The paged AdamW of bitsandbytes, for GPUs. Its float32 states spill to host memory when the GPU is full."""
 
 
 class Offload(StrEnum):
@@ -82,7 +81,7 @@ class Offload(StrEnum):
     `learner.zero_stage=2` on. That stage then adds the gradients of micro-batches up in the weights' precision: with
     hundreds of them per step in bfloat16, take stage 3."""
     parameters = "parameters"
-    """Weights, of which the GPU has those of the layer that computes. With `learner.zero_stage=3`."""
+    """The weights. Only the active layer's are on the GPU. Requires `learner.zero_stage=3`."""
     activations = "activations"
     """The layers' inputs, which are what `learner.gradient_checkpointing` keeps for the backward pass."""
 
@@ -111,7 +110,7 @@ class SyncBackend(StrEnum):
 
 
 class SyncAdapter(StrEnum):
-    """What of a LoRA adapter reaches the rollout actors (`sync.adapter`)."""
+    """The form in which LoRA updates are sent to the rollout actors (`sync.adapter`)."""
 
     merged = "merged"
     """Whole weights, `W + s B A`."""
@@ -130,7 +129,8 @@ class RolloutConfig:
     actors: PositiveInt = 1
     """Rollout actors (vLLM engines); independent of the learners. `raft-ray scale` changes it while a run goes on."""
     min_actors: PositiveInt | None = None
-    """With `max_actors`: actors are added while learners wait for them, and removed while fewer would do."""
+    """The fewest actors when autoscaling, which also needs `max_actors`. Actors are added while learners wait for them,
+    and removed while fewer would do."""
     max_actors: PositiveInt | None = None
     """The most actors of a run that scales itself; see `min_actors`."""
     batch_rows: PositiveInt | None = None
@@ -162,12 +162,12 @@ class RolloutConfig:
     """Longest wait for one rollout batch, and for an engine's start; those on one GPU start one after the other. In
     stage 1 a start has twice as long where transformers loads the original model first, to check the engine."""
     max_restarts: NonNegativeInt = 10
-    """Restarts of each actor. One that has used them up is given up; the run ends with the last actor. Also of
-    each engine, pool and worker of stage 1, which ends with the first."""
+    """The maximum number of restarts per actor. After that the actor is dropped, and the run fails when none is left.
+    The limit also applies to each engine, pool and worker of stage 1, which fails as soon as one exceeds it."""
     max_failures: PositiveInt = 2
-    """Engines that may die on a rollout batch before its rows go on one by one. A row on which another dies then is
-    quarantined (`quarantined.jsonl`), and the run continues without it. Stage 1's calls and the evaluation are
-    repeated so often after a death."""
+    """The number of engine crashes on a rollout batch after which its rows are retried one by one. A row that causes
+    another crash is quarantined (`quarantined.jsonl`), and the run continues without it. This is also the number of
+    retries after a crash in stage 1 and the evaluation."""
 
 
 @dataclass
@@ -214,7 +214,7 @@ class LoraBase(StrEnum):
     """In which precision learners hold the frozen weights beneath an adapter (`learner.lora.base`)."""
 
     full = "full"
-    """The model's own."""
+    """The model's own precision, without quantisation."""
     nf4 = "4bit"
     """QLoRA (arXiv 2305.14314): NF4 with double quantisation, of bitsandbytes."""
     int8 = "8bit"
@@ -226,9 +226,9 @@ class LoraConfig:
     """An adapter of low rank is trained instead of the weights: `W + s B A`, with frozen W (peft)."""
 
     rank: NonNegativeInt = 0
-    """Rows of A and columns of B; 0 trains all weights. An adapter wants about ten times their `learner.lr`."""
+    """The LoRA rank; 0 trains all weights. An adapter needs about ten times the `learner.lr` of full fine-tuning."""
     alpha: PositiveInt = 32
-    """s = alpha / rank."""
+    """Sets the adapter's scale: s = alpha / rank."""
     dropout: DecayRate = 0.0
     """Share of an adapter's inputs that is dropped in training; 0 takes that of `model.adapter`, if there is one. Above
     0 losses depend on how rows are packed, as with `learner.dropout`."""
@@ -236,7 +236,7 @@ class LoraConfig:
     """`all-linear`, which leaves out the output head, or ends of the names of linear layers, such as
     `[q_proj, v_proj]`. Where a model packs its experts into one tensor, they and its other MLPs have none."""
     rslora: bool = False
-    """s = alpha / √rank (arXiv 2312.03732)."""
+    """Use rank-stabilised scaling: s = alpha / √rank (arXiv 2312.03732)."""
     base: LoraBase = LoraBase.full
     """`4bit` takes about a third of a learner's memory for weights, `8bit` a good half; packed experts stay as they
     are. Engines get the weights that the learner computes with; the export has the original ones. So has a teacher
@@ -295,8 +295,8 @@ class LearnerConfig:
     checkpoint_every: NonNegativeInt = 0
     """Steps between checkpoints; 0 leaves them to `checkpoint_minutes`. The last step always has one."""
     checkpoint_minutes: PositiveFloat | None = 30.0
-    """A step that ends so long after the last checkpoint gets one too, so that a death costs little more. Null is
-    off."""
+    """Also save a checkpoint once this many minutes have passed since the last one, which bounds the work lost in a
+    crash. Null is off."""
     checkpoint_grace: NonNegativeFloat = 120.0
     """Seconds that Ctrl-C or SIGTERM waits for a checkpoint, if finished steps have none yet; 0 is off. It
     needs a living Ray, so send SIGTERM to the driver alone. `ray job stop` kills the driver after the job's
@@ -315,7 +315,8 @@ class LearnerConfig:
     threads: PositiveInt | None = None
     """Torch threads of each process; null takes all cores of its node."""
     timeout: PositiveFloat = 1800.0
-    """Longest wait for a step's data; without `run.wait_for_nodes` also for room for the learners, over a whole run."""
+    """The longest wait for a step's data. Without `run.wait_for_nodes`, it also limits the total time that a run waits
+    for the learners' resources."""
 
 
 @dataclass
@@ -332,7 +333,7 @@ class SyncConfig:
     """Rollout actors take up new weights in the middle of a batch: vLLM pauses, keeps what it is writing, goes on.
     Fresher samples for `max_staleness` of 1 and more; each trajectory records which tokens came from which version."""
     adapter: SyncAdapter = SyncAdapter.merged
-    """What of a LoRA adapter (`learner.lora`) the rollout actors are given."""
+    """Whether rollout actors receive merged weights or only the LoRA adapter (`learner.lora`)."""
     timeout: PositiveFloat = 300.0
     """Longest wait for an engine that takes up weights. Above 8 GiB of weights it grows in proportion."""
 

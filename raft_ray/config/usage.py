@@ -12,15 +12,17 @@ from raft_ray.config.keys import keys
 
 
 def unused(config: Config) -> dict[str, str]:
-    """Keys that change neither model nor evaluation, each with what it needs for that. None of them decides which these
-    are. Of the beginnings that a key has in `_parts`, the longest counts."""
+    """Maps each key that affects neither model nor evaluation to the setting that would activate it.
+
+    Changing these keys never changes the set of unused keys. A key's longest matching prefix in `_parts` decides.
+    """
     parts = {start: None if used else needs for used, needs, starts in _parts(config) for start in starts.split()}
     found = {key: parts.get(max(filter(key.startswith, parts), key=len, default="")) for key in keys()}
     return {key: needs for key, needs in found.items() if needs}
 
 
 def unread(config: Config) -> dict[str, str]:
-    """Those of `unused` that decide nothing else either, such as where an evaluation runs."""
+    """Returns the `unused` keys that have no other effect either, such as on an evaluation's resources."""
     # `raft-ray refine` refines whatever is trained on; commands that do not have turned stage 1 off.
     config = replace(config, distill=replace(config.distill, target=Target.fused))
     resources = ("num_cpus", "num_gpus", "threads", "timeout", "max_restarts", "max_failures")
@@ -35,7 +37,7 @@ def unread(config: Config) -> dict[str, str]:
 
 
 def _parts(config: Config) -> list[tuple[bool, str, str]]:
-    """Of each part of a run: whether it is on, what it needs, and what its keys begin with."""
+    """Returns `(is enabled, how to enable it, its key prefixes)` for each feature of a run."""
     distill, asked = config.distill, config.eval
     refines = config.refine.enabled and config.target is not Target.gold
     method_has_kl, uses_kl = distill.method.spec.samples, config.uses_distillation

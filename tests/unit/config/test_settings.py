@@ -172,7 +172,7 @@ def test_the_explained_config_is_the_same_config_with_a_comment_for_each_documen
     (tmp_path / "explained.yaml").write_text(text)
 
     assert settings.load(str(tmp_path / "explained.yaml")) == config
-    assert "# T of Eqs. 8-10: of teacher and student in the KL.\n  temperature: 1.5" in text
+    assert "# The softmax temperature T of teacher and student in the KL (Eqs. 8-10).\n  temperature: 1.5" in text
     assert "opd: On-policy distillation: as `raft`, but the teacher does not see the" in text
     assert "# 4bit: QLoRA (arXiv 2305.14314)" in text
     assert all(len(line) <= 80 for line in text.splitlines() if line.lstrip().startswith("#"))
