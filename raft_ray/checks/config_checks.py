@@ -28,14 +28,17 @@ SHARED = ("run", "model", "data", "refine", "eval")
 """Sections that belong to the run as a whole, so that all its methods are compared on the same ground."""
 
 _SCHEMES = ("file", "s3", "gs", "gcs", "abfs", "abfss", "hdfs", "viewfs")
-"""Of the file systems that pyarrow opens by URI."""
+"""The URI schemes that pyarrow can open."""
 
 
 def check(config: Config, scope: Scope = Scope.ALL) -> None:
-    """Refuse values that cannot work; and of the parts in `scope`, prompt files and packages that are not there, and
-    models that cannot be asked. Raises `ConfigError`."""
+    """Validates a config, and the prompt files, packages and models that the stages in `scope` need.
+
+    Raises:
+        ConfigError: for the first problem.
+    """
     check_values(config, scope)
-    # The command line starts without them.
+    # Imported here so that the command line starts quickly.
     from raft_ray.evaluate.judged import check_judges
     from raft_ray.models.prompts import load_teacher_template
     from raft_ray.refine.roles import check_model_judges, check_refine
@@ -58,7 +61,7 @@ def check(config: Config, scope: Scope = Scope.ALL) -> None:
 
 
 def check_values(config: Config, scope: Scope = Scope.ALL) -> None:
-    """Refuse values out of range and keys that contradict each other, whatever files hold. As `check`."""
+    """Raises `ConfigError` for out-of-range values and conflicting keys, regardless of any file's content."""
     make(config, [])
     rules = chain(_of_the_run(config, scope), conflicts(config), _of_baselines(config), _of_local_cpus(config, scope))
     for message in rules:
@@ -71,7 +74,10 @@ def needs_stage1(config: Config) -> bool:
 
 
 def _check_vllm(config: Config, scope: Scope) -> None:
-    """Its ordinary build finds no device in a process that has asked for no GPU; that for CPUs is another package."""
+    """Raises `ConfigError` if the installed vLLM cannot start the run's engines.
+
+    The standard build finds no device in a process without a GPU; the CPU build is a separate package.
+    """
     try:
         on_gpus = "cpu" not in version("vllm")
     except PackageNotFoundError:
@@ -91,7 +97,7 @@ def _check_vllm(config: Config, scope: Scope) -> None:
 
 
 def _check_packages(learner: LearnerConfig) -> None:
-    """What the package's extras bring."""
+    """Raises `ConfigError` if a learner setting needs an optional package that is not installed."""
     for key, value, usual, package, extra in (
         ("learner.lora.base", learner.lora.base, LoraBase.full, "bitsandbytes", "bitsandbytes"),
         ("learner.optimizer", learner.optimizer, Optimizer.adamw, "bitsandbytes", "bitsandbytes"),
@@ -106,7 +112,7 @@ def _check_packages(learner: LearnerConfig) -> None:
 
 
 def _of_the_run(config: Config, scope: Scope) -> Iterator[str]:
-    """Keys of the run as a whole, by themselves."""
+    """Yields errors in `model.date`, `data.train` and `run.storage`."""
     sources = config.data.sources
     try:
         date.fromisoformat(config.model.date or "2026-01-31")

@@ -1,4 +1,4 @@
-"""What one should know of a run before it starts, though nothing of it is refused: a line each, or none."""
+"""One-line warnings about a run that can start but may not do what the user expects."""
 
 from __future__ import annotations
 
@@ -34,12 +34,14 @@ from raft_ray.synthesis.rehearsal import GivenPrompts
 _REASONING = re.compile(r"(?<![a-z])cot(?![a-z])|reasoning|think|thought|rationale|explanation", re.IGNORECASE)
 """Matches the names of columns that lead to the answer, and so must not become a part of the question."""
 _SAMPLE = 64
-"""Rows that stand for all."""
+"""The maximum number of rows sampled for a warning."""
 
 
 def blind_filters(methods: list[Config], rows: RowTable, embedder: Callable[[str], Embed]) -> list[str]:
-    """A note on each semantic filter that would take answers to other questions for rewrites, a quarter of them or
-    more: some embedders find all texts alike, others those of a language that they do not know."""
+    """Returns a warning for each semantic filter that accepts at least a quarter of unrelated answer pairs.
+
+    Some embedders find all texts similar, and others all texts in a language that they do not know.
+    """
     answers = list(dict.fromkeys(row.answer for row in _sample(rows)))
     filters = [(each.refine.embedder, each.refine.tau) for each in methods if each.refine.enabled and each.refine.tau]
     notes = []
@@ -57,21 +59,23 @@ def blind_filters(methods: list[Config], rows: RowTable, embedder: Callable[[str
 
 
 def _short_limit(key: str, limit: int, tokens: list[int], effect: str) -> str | None:
-    """A note on a `limit` of tokens to generate that a quarter or more of answers with so many `tokens` exceed, as
-    one's own do that of a trial's preset."""
+    """Returns a warning if at least a quarter of the answer lengths in `tokens` exceed the generation `limit`.
+
+    This is common when a demo preset is used with real data.
+    """
     if not tokens or (share := np.mean(np.array(tokens) > limit)) < 0.25:
         return None
     return f"{key}={limit}: {share:.0%} of the answers have more tokens, up to {max(tokens):,}, and {effect}; raise it"
 
 
 def short_rewrites(config: Config, rows: RowTable, encode: Callable[[str], Sized]) -> str | None:
-    """A note on gold answers that stage 1 has no room to write again."""
+    """Returns a warning if many gold answers are longer than `refine.max_new_tokens`."""
     tokens = [len(encode(row.answer)) for row in _sample(rows) if config.refine.enabled]
     return _short_limit("refine.max_new_tokens", config.refine.max_new_tokens, tokens, "cut rewrites are refused")
 
 
 def short_responses(config: Config, test: RowTable, encode: Callable[[str], Sized]) -> str | None:
-    """A note on test answers that a response has no room for."""
+    """Returns a warning if many test answers are longer than `eval.domain_max_new_tokens`."""
     asked = [row for row in _sample(test) if not row.choices]
     tokens = [_response_tokens(row, encode) for row in asked]
     limit = config.eval.domain_max_new_tokens
@@ -97,8 +101,11 @@ def _sample(rows: RowTable) -> list[Row]:
 
 
 def unread_passages(name: str, rows: RowTable | GivenPrompts) -> str | None:
-    """A note on fields of most rows with texts that are neither in the questions nor in the answers. `name`: of
-    the rows' source, and its key."""
+    """Returns a warning if most rows have a text field that is used in neither question nor answer.
+
+    Args:
+        name: the config key and source of the rows, for the message.
+    """
     fields = [field for field, count in rows.unread.items() if 2 * count >= min(len(rows), LOOKED_AT)]
     if not fields:
         return None
@@ -123,8 +130,13 @@ def unreadable_calls(test: list[Row], chat: Chat) -> str | None:
 
 
 def known_questions(asked: Mapping[str, set[str]], chats: Iterable[Messages], what: str) -> Iterator[str]:
-    """A note on each source of `asked_questions` of which some are among the `chats` that are trained on, which are
-    called `what`. These are read once, and not kept."""
+    """Yields a warning for each evaluation set that overlaps with the training chats.
+
+    Args:
+        asked: the result of `asked_questions`.
+        chats: the training chats, which are read once and not kept.
+        what: the name of these chats in the message.
+    """
     every = set().union(*asked.values())
     seen = every.intersection(map(str, chats)) if every else every
     for name, questions in asked.items():
@@ -133,7 +145,7 @@ def known_questions(asked: Mapping[str, set[str]], chats: Iterable[Messages], wh
 
 
 def long_answers(config: Config, test: list[Row]) -> str | None:
-    """A note on test answers that no response has word for word."""
+    """Returns a warning if at least half of the test answers are too long to be matched word for word."""
     long = too_long_to_match(row for row in matched_literally(config.eval, test) if not row.choices)
     if 2 * long < len(test) or config.eval.domain_metric is DomainMetric.judged:
         return None
@@ -149,9 +161,11 @@ def _preset_values() -> list[dict[str, Any]]:
 
 
 def idle_keys(methods: list[Config]) -> Iterator[str]:
-    """A note on the values for each part that none of the `methods` which have them has turned on. They are not
-    refused, since rows of a comparison share them. Values that a preset has are not told: `demo distill.method=sft`
-    inherits them."""
+    """Yields warnings about keys that are set for a feature which no method with that value has enabled.
+
+    These are not errors, since the rows of a comparison share keys. Values found in a preset are not reported, because
+    a command such as `demo distill.method=sft` inherits them.
+    """
     default, each = flatten(Config()), [(flatten(method), unread(method)) for method in methods]
     given = [
         (key, values[key], needs)
@@ -177,7 +191,7 @@ def _unpinned(value: object) -> object:
 
 
 def unlike_presets(methods: list[Config]) -> Iterator[str]:
-    """Notes on what the presets `opd` and `sdft` set, and these methods lack where another preset names them."""
+    """Yields warnings if the method `opd` or `sdft` runs without the settings of its own preset."""
     for each in methods:
         uncapped = each.distill.balance is Balance.ema and each.distill.max_lambda is None
         if each.distill.method.spec.has_plain_teacher and uncapped and each.teacher.path is None:
@@ -188,8 +202,10 @@ def unlike_presets(methods: list[Config]) -> Iterator[str]:
 
 
 def few_steps(config: Config, rows: int) -> Iterator[str]:
-    """Notes on steps that few rows or epochs keep a training from reaching: the warm-up's end, a second
-    rehearsal, and `learner.max_steps`, which in transformers' trainers takes the place of the epochs."""
+    """Yields warnings if training ends before the end of warm-up, a second rehearsal or `learner.max_steps`.
+
+    Unlike in transformers' trainers, `learner.max_steps` does not override the number of epochs.
+    """
     learner = config.learner
     steps = RowOrder(rows, learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
     if config.distill.rehearsal.rows and (every := config.distill.rehearsal.every) >= steps > 1:
@@ -218,7 +234,7 @@ def unlike_measures(config: Config, test: list[Row]) -> str | None:
 
 
 def rounded_serving(config: Config) -> Iterator[str]:
-    """What is to be known of serving the trained model."""
+    """Yields a reminder to serve a float32 model in float32."""
     if config.model.dtype is Dtype.float32:
         yield "give vllm serve --dtype float32, or it rounds away a part of what was learned"
 
@@ -235,7 +251,7 @@ def rounded_models(config: Config, *tuned: str) -> Iterator[str]:
 
 
 def stretched_adapters(methods: list[Config]) -> Iterator[str]:
-    """A note on adapters that are trained with the long rotary factors, which only `model/` has a config to say."""
+    """Yields a warning for adapters trained with long-context rotary factors, which only `model/`'s config records."""
     for context in {stretched_context(each.model) for each in methods if each.learner.lora.rank} - {None}:
         yield (
             f"model.context={context}: all rows are trained with the long rotary factors, but peft gives short rows "

@@ -61,12 +61,12 @@ from raft_ray.synthesis.rehearsal import GivenPrompts, given_prompts
 __getattr__ = moved_from(__name__)
 
 MANY = 10_000
-"""Rows whose tokens take seconds to find."""
+"""The number of checked rows between progress reports. Tokenizing this many takes seconds."""
 
 
 @dataclass(frozen=True)
 class Prepared:
-    """A run's checked ingredients."""
+    """The validated model, data and warnings from which a run starts."""
 
     folder: str
     """The student's original model: a folder, a hub name, or a base with an adapter (`raft_ray.models.locations`)."""
@@ -76,7 +76,7 @@ class Prepared:
     """The training rows, and those left out of all sources (`data.on_bad_row=skip`); empty if nothing trains."""
     test: list[Row] | None
     notes: list[str] = field(default_factory=list)
-    """What one should know of the model before it trains, a line each."""
+    """One-line warnings to show before training."""
     validation: list[Row] = field(default_factory=list)
     """Questions of the evaluations while it trains, held out of `train` or of a file; empty without `eval.every`."""
     scope: Scope = Scope.ALL
@@ -111,7 +111,7 @@ def preflight(
     """
     # Test rows are read also where a later command evaluates: validation rows must be none of them.
     tests = (scope | Scope.EVALUATE).of(config).eval.enabled
-    whole = [config, *others]  # What another command reads is not without effect.
+    whole = [config, *others]  # Unscoped, so that keys which another command reads are not reported as unused.
     missing = drop_missing_nli(whole, scope)
     methods, trains = [scope.of(each) for each in whole], Scope.TRAIN in scope
     config = methods[0]
@@ -253,8 +253,11 @@ def _check_teacher(config: Config, folder: str, chat: Chat) -> None:
 
 
 def _check_stage1(methods: list[Config], embedder: Callable[[str], Embed]) -> list[Chat]:
-    """Stage 1 of every method finds its models and embedder. Returns the templates of other models here that rewrite or
-    fuse, which read a row's whole chat."""
+    """Checks that each method's stage 1 models and embedder can be loaded.
+
+    Returns:
+        The chat templates of the other local rewriters and fusers, which must accept each row's whole chat.
+    """
     rewriters = []
     # Methods mostly share their stage 1.
     for each in {str(each.refine): each for each in methods if each.refine.enabled}.values():
@@ -270,8 +273,11 @@ def _check_stage1(methods: list[Config], embedder: Callable[[str], Embed]) -> li
 def _check_rehearsal(
     methods: list[Config], chat: Chat, context: int, embedder: Callable[[str], Embed]
 ) -> dict[str, GivenPrompts]:
-    """Every method's rehearsal has prompts, or what the model needs to write them, and room for answers. Returns the
-    most that is read of each source, by its name."""
+    """Checks that each method's rehearsal prompts exist or can be generated, and leave room for answers.
+
+    Returns:
+        The largest set of prompts read from each source, by source name.
+    """
     found: dict[str, GivenPrompts] = {}
     for each in {str(each.distill.rehearsal): each for each in methods if each.distill.rehearsal.rows}.values():
         if (source := each.distill.rehearsal.prompts) != SELF:
@@ -283,7 +289,7 @@ def _check_rehearsal(
 
 
 def _check_evaluation(config: Config) -> Questions:
-    """The evaluation's judges can be loaded, and its questions; returns these, but for the domain's."""
+    """Checks that the judges can be loaded, and returns all evaluation questions except the domain's."""
     questions = load_questions(config, None)
     for name in config.eval.judges:
         if name != SELF and is_local_model(config.refine, name):
@@ -292,7 +298,7 @@ def _check_evaluation(config: Config) -> Questions:
 
 
 def _check_refine_model(config: Config, name: str) -> Chat:
-    """A local model of `refine.models` is whole and has the context asked for. Returns its chat template."""
+    """Checks the files and context length of a local model in `refine.models`, and returns its chat template."""
     model = model_config(config, name)
     with _named(f"refine.models.{name}", "path", "context", "thinking"):
         folder = models.source(model)
@@ -302,7 +308,7 @@ def _check_refine_model(config: Config, name: str) -> Chat:
 
 @contextmanager
 def _named(section: str, *keys: str) -> Iterator[None]:
-    """Errors about a model in the block name its own section of the config for the keys that it shares with `model`."""
+    """Rewrites `model.KEY` to `SECTION.KEY`, for each of `keys`, in any `ModelError` that the block raises."""
     try:
         yield
     except ModelError as error:
@@ -356,7 +362,7 @@ def _count(chat: Chat, messages: Messages, answer: str) -> tuple[int, int]:
 
 
 def _test_rows(config: Config, chat: Chat, context: int) -> RowTable:
-    """The test questions, on each of which the domain's measure can be taken, and whose choices can be read."""
+    """Reads the test rows, and checks that each supports `eval.domain_metric` and that its choices fit the context."""
     assert config.data.test is not None
     name, metric = f"data.test={config.data.test}", config.eval.domain_metric
     check = length_check(config.data, partial(_count, chat))
