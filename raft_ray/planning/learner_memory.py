@@ -1,4 +1,4 @@
-"""What one learner rank holds beside its passes: weights, gradients and optimizer states, by DeepSpeed's ZeRO stage."""
+"""Estimates a learner rank's memory for weights, gradients and optimizer states at each DeepSpeed ZeRO stage."""
 
 from __future__ import annotations
 
@@ -7,26 +7,26 @@ from dataclasses import dataclass
 from raft_ray.config import LearnerConfig, Offload, Optimizer
 
 BUCKET = 500_000_000
-"""Elements of the buffer in which DeepSpeed adds gradients up over ranks, if there are as many."""
+"""The maximum number of elements in DeepSpeed's gradient reduction bucket."""
 LIVE = 1_000_000_000
 """Parameters that ZeRO 3 keeps gathered at most (`stage3_max_live_parameters`)."""
 PACKED_BYTES = 2**30
 """Most bytes of weights that an engine takes in at once, unless a single tensor is larger."""
 
 _MOMENTS = {Optimizer.adamw: 8, Optimizer.adamw_8bit: 2, Optimizer.paged: 8}
-"""Bytes per trained parameter."""
+"""The bytes of optimizer moments per trained parameter."""
 
 
 @dataclass(frozen=True)
 class LearnerBytes:
-    """What one rank holds from its second step on."""
+    """A learner rank's memory in bytes, without activations, from its second step on."""
 
     weights: int
     gradients: int
     optimizer: int
     reduction: int
     left: int = 0
-    """Of `gradients`, those that the passes themselves leave behind, in the weights' dtype."""
+    """The part of `gradients` that the backward pass itself leaves allocated, in the weights' dtype."""
     beside: int = 0
     """What lies beside activations while passes go on: DeepSpeed's bucket, and weights that ZeRO 3 has gathered."""
     host_weights: int = 0
@@ -35,8 +35,9 @@ class LearnerBytes:
 
 
 def learner_bytes(learner: LearnerConfig, total: int, trained: int, *, largest: int, half: bool) -> LearnerBytes:
-    """Bytes of a rank of DeepSpeed 0.19. Stage 1 of ZeRO shards masters and moments, 2 gradients as well, 3 weights as
-    well.
+    """Estimates one rank's memory under DeepSpeed 0.19.
+
+    ZeRO stage 1 shards master weights and moments, stage 2 also gradients, and stage 3 also weights.
 
     Args:
         total: parameters, those that are frozen beside an adapter included.

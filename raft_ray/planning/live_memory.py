@@ -1,4 +1,4 @@
-"""How much memory the tensors of a pass take at once, found without any of them.
+"""Measures the peak tensor memory of forward and backward passes without allocating it.
 
 The learner's and the teacher's passes run on PyTorch's meta device, which computes shapes alone, and what lives at the
 same time is added up. They are made of the real model, losses and head, so that a change there changes the result. Only
@@ -70,8 +70,8 @@ class LiveTensors(TorchDispatchMode):
         return made
 
     def _result(self, func: Any, args: Any, kwargs: Any) -> Any:
-        """Of an operation. Most meta kernels are written in Python and every layer repeats them, so the layout of a new
-        tensor is found once for the same arguments."""
+        """Runs an operation and returns its result. Most meta kernels are written in Python and every layer repeats
+        them, so the layout of a new tensor is found once for the same arguments."""
         if func.is_view or func._schema.is_mutable:
             return func(*args, **kwargs)
         key = func, repr(_with_layouts((args, *kwargs.items())))
@@ -112,7 +112,7 @@ class HostTensors(saved_tensors_hooks):
 
 
 def _attend(query: Tensor, key: Tensor, value: Tensor, attn_mask: Tensor | None = None, **_: Any) -> Tensor:
-    """By the fused kernel, to whose scores PyTorch adds a mask."""
+    """Computes attention with the fused CPU kernel, which takes an additive mask."""
     mask = None if attn_mask is None else attn_mask.to(query.dtype)
     return torch.ops.aten._scaled_dot_product_flash_attention_for_cpu(query, key, value, attn_mask=mask)[0]
 
@@ -128,7 +128,7 @@ def training_bytes(
     host: HostTensors | None = None,
     chunk_size: int = CHUNK_SIZE,
 ) -> int:
-    """The most that a micro-batch's forward and backward pass hold beside the parameters.
+    """Returns the peak bytes of a micro-batch's forward and backward pass, excluding parameters.
 
     Args:
         model: a causal model on the meta device, as it is trained: adapter, dtype, gradient checkpointing.
@@ -171,14 +171,15 @@ def training_bytes(
 
 @torch.no_grad()
 def scoring_bytes(model: Any, tokens: int, *, length: int, top_k: int) -> int:
-    """The most that the teacher's pass over `tokens` tokens holds beside the parameters; raises as `training_bytes`."""
+    """Returns the peak bytes of a teacher pass over `tokens` tokens, excluding parameters. Raises like
+    `training_bytes`."""
     head = Head.of(model.eval())
     kept = min(top_k, head.rows)
     return _peak(model, lambda: top_logprobs(torch.cat([_hidden(model, tokens, length, False)]), head, kept))
 
 
 def _hidden(model: Any, tokens: int, length: int, shared: bool) -> Tensor:
-    """[n, D]."""
+    """Runs the model on dummy rows, and returns their flattened hidden states, [n, D]."""
     rows, length = max(1, tokens // length), min(length, tokens)
     ids = torch.empty(rows, length, dtype=torch.long, device="meta")
     mask = torch.empty(rows, 1, length, length, dtype=torch.bool, device="meta") if shared else None
@@ -186,7 +187,7 @@ def _hidden(model: Any, tokens: int, length: int, shared: bool) -> Tensor:
 
 
 def _peak(model: Any, work: Callable[[], object]) -> int:
-    # Replaced, since a mode would miss where a checkpointed layer is computed again.
+    # Attention is patched because a mode would miss the recomputation of checkpointed layers.
     with LiveTensors(model) as live, patch.object(functional, "scaled_dot_product_attention", _attend):
         work()
     return live.peak

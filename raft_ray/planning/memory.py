@@ -12,9 +12,9 @@ What learners on a GPU offload or page (`learner.offload`, `learner.optimizer`) 
 activations, CUDA graphs and buffers for new weights are not told apart: on a GPU they come out of what is called the KV
 cache here, on a CPU they are not counted.
 
-All but activations is certain, so that a run that cannot fit is refused; activations are found by `live_memory`. Roles
-of a device are summed though they may take turns: PyTorch keeps what a phase has freed. Only with `rollout.sleep_mode`
-does who sleeps leave a GPU, of which the fuller turn counts then.
+Everything but activations is exact, so a run that cannot fit is refused. `live_memory` estimates activations. The roles
+on a device are summed even if they take turns, because PyTorch caches freed memory. Only with `rollout.sleep_mode` does
+a sleeping role release its GPU memory, and then the larger phase counts.
 """
 
 from __future__ import annotations
@@ -48,11 +48,11 @@ from raft_ray.planning.live_memory import HostTensors, LiveTensors, scoring_byte
 from raft_ray.planning.parameter_counts import KnownCounts, ParameterCount
 
 _NEEDS_VALUES = (RuntimeError, TypeError, ValueError, AttributeError)
-"""What models raise on the meta device that look at values."""
+"""The errors raised on the meta device by models that read tensor values."""
 _PROCESS = round(0.4 * GIB)
-"""Of a process with torch and its libraries."""
+"""The baseline host memory of a process that has loaded torch, in bytes."""
 _CUDA = round(0.5 * GIB)
-"""Of a GPU, for a process's CUDA context and its libraries' workspaces."""
+"""The GPU memory of a process's CUDA context and library workspaces, in bytes."""
 _HALF = "model.dtype=bfloat16 (float16 on GPUs before Ampere)"
 
 
@@ -67,20 +67,20 @@ class Need:
     kv_cache: int = 0
     process: int = 0
     buffers: int = 0
-    """The most that is there once the passes are over: buffers in which ranks add gradients up, or which they push to
-    engines; heads in float32, by which drift is measured."""
+    """The peak size of temporary buffers after the passes: for gradient reduction, for pushing weights to engines, or
+    for the float32 heads that measure drift."""
     activations: int | None = 0
-    """Of the passes; none is unknown: the model's passes need values."""
+    """The peak activation memory, or None if the model cannot run on the meta device."""
     count: int = 1
     """Such processes on the device."""
     awake: Phase | None = None
-    """In the other phase there is only the process; none is always there."""
+    """The phase in which the process holds its memory; otherwise only `process` counts. None means all phases."""
     computes: bool = True
-    """Its passes run there; else it has only what its GPU leaves to the machine's memory."""
+    """Whether the process computes on this device. False for the host memory of a process on a GPU."""
 
     @property
     def passes(self) -> int | None:
-        """What is there for some time only, at most."""
+        """The peak temporary memory: the larger of buffers and activations, or None if unknown."""
         return None if self.activations is None else max(self.buffers, self.activations)
 
     @property
@@ -121,15 +121,22 @@ class Plan:
 
 
 Peaks = list[tuple[int, int]]
-"""Tokens and bytes of some passes, in rising order."""
+"""`(tokens, peak bytes)` of measured passes, in ascending order."""
 _LARGE = 2**15
-"""Tokens of a pass whose peak is that of the layers. A small one's is that of the logits, and tells nothing of it."""
+"""A token count at which the layers dominate peak memory. Logits dominate small passes, which do not extrapolate."""
 
 
 def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, passes: bool = True) -> Plan:
-    """The plan of a training on a machine. `folder`: of the student's original model, or its hub name; only config.json
-    is read. `teacher`: the teacher's. `passes`: count activations as well, which takes seconds; else all that is
-    counted is certain. Raises `ModelError`."""
+    """Estimates the memory that a training needs on each device of `machine`.
+
+    Args:
+        folder: the folder or hub name of the student's original model. Only config.json is read.
+        teacher: the teacher's folder or hub name.
+        passes: also estimate activations, which takes seconds. Without them, all counts are exact.
+
+    Raises:
+        ModelError: if a model cannot be built.
+    """
     model = student(config, folder, settles=passes)
     total = sum(parameter.numel() for parameter in model.parameters())
     gradients = [parameter.numel() for parameter in model.parameters() if parameter.requires_grad]
@@ -222,7 +229,7 @@ def checkpoint_bytes(config: Config, folder: str, counts: KnownCounts | None = N
 
 
 def _check_cache(config: Config, need: Need, device: str, capacity: int) -> None:
-    """Refuse an engine whose weights fill its share."""
+    """Raises `ConfigError` if a rollout engine's weights leave no GPU memory for its KV cache."""
     if need.role == "rollout engine" and need.weights and not need.kv_cache:
         raise ConfigError(
             f"rollout.gpu_memory_utilization={config.rollout.gpu_memory_utilization:g}: the rollout engine's weights "
@@ -233,7 +240,7 @@ def _check_cache(config: Config, need: Need, device: str, capacity: int) -> None
 def check_memory(
     config: Config, folder: str, teacher: str, machine: Machine, counts: KnownCounts | None = None
 ) -> None:
-    """Refuse a run that cannot fit: what is certain of its roles is more than a device has. Raises `ConfigError`.
+    """Raises `ConfigError` if the roles need more memory than a device has, even without activations.
 
     The model's parameter counts are added to `counts`, from which `object_store_bytes` and `checkpoint_bytes` take
     them instead of building the model again.
@@ -271,8 +278,11 @@ def check_memory(
 
 
 def student(config: Config, folder: str, *, settles: bool = True) -> Any:
-    """The learner's model on the meta device, as it is trained: precision, adapter, gradient checkpointing and, if it
-    `settles` on that by a pass, attention."""
+    """Builds the learner's model on the meta device, with its training dtype, adapter and gradient checkpointing.
+
+    Args:
+        settles: also choose the attention implementation, which takes a forward pass.
+    """
     dtype = training_dtype(config)
     model = models.empty_model(folder, config.model, dtype)
     if settles:
@@ -298,7 +308,7 @@ def microbatch_tokens(config: Config, length: int) -> int:
 
 
 def _keeps_graphs(config: Config) -> bool:
-    """Of whole steps: only where λ follows from their losses."""
+    """Returns whether learners always keep a whole step's graphs, which they need only if λ depends on its losses."""
     balanced = config.uses_distillation and config.distill.balance is Balance.ema
     return balanced and config.learner.graphs is Graphs.keep_graph
 
@@ -313,14 +323,17 @@ def _pushed(config: Config, model: Any) -> int:
 
 
 def _settle(model: Any) -> None:
-    """What `load_model` does on values."""
+    """Chooses a meta model's attention implementation, as `load_model` does for a real model."""
     with suppress(*_NEEDS_VALUES), LiveTensors(model):
         settle_attention(model)
 
 
 def _training(config: Config, model: Any, tokens: int, length: int, held: LearnerBytes) -> tuple[int, int]:
-    """The passes of a micro-batch and what lies beside them, without the gradients that they leave; and what of them
-    waits in host memory. Kernels of `learner.liger` take less."""
+    """Returns a micro-batch's peak bytes on the device, and the bytes offloaded to host memory.
+
+    The peak includes DeepSpeed's buffers, but not the gradients that remain afterwards. With `learner.liger`, the real
+    use is lower.
+    """
     host = HostTensors() if config.learner.num_gpus and Offload.activations in config.learner.offload else None
     shared = config.uses_distillation and config.learner.share_prompt is not False
     top_k = config.distill.top_k if config.uses_rollouts else None
@@ -332,7 +345,10 @@ def _training(config: Config, model: Any, tokens: int, length: int, held: Learne
 
 
 def _peaks(measure: Callable[[int], int], length: int, tokens: int) -> Peaks | None:
-    """Of one row, of the rows of `tokens`, and of two large passes; none where the model's passes need values."""
+    """Measures peak memory for one row, for `tokens` tokens and for two large passes.
+
+    Returns None if the model cannot run on the meta device.
+    """
     large = max(1, _LARGE // length)
     rows = sorted({1, min(-(-tokens // length), large), large, large + 1})
     try:
@@ -342,7 +358,7 @@ def _peaks(measure: Callable[[int], int], length: int, tokens: int) -> Peaks | N
 
 
 def _interpolate(points: list[tuple[int, int]], x: float) -> int:
-    """On the line between the two points around `x`; beyond the ends, on that of the nearest two."""
+    """Interpolates `points` linearly at `x`, or extrapolates from the nearest two."""
     after = next((at for at in range(1, len(points)) if points[at][0] > x), -1)
     (x0, y0), (x1, y1) = points[after - 1], points[after]
     return int(y0 + (y1 - y0) * (x - x0) / max(1, x1 - x0))
@@ -390,8 +406,11 @@ def _teacher_weights(config: Config, model: Any) -> int:
 def _devices(
     config: Config, needs: dict[str, Need], on_host: Need, machine: Machine, total: int, passes: bool
 ) -> list[Device]:
-    """Every process where it runs: in the machine's memory, or on the first GPU with room for its share. `on_host`:
-    what a learner on a GPU takes of the machine's memory."""
+    """Assigns each process to host memory, or to the first GPU with room for its share.
+
+    Args:
+        on_host: the host memory that a learner on a GPU needs.
+    """
     asked = [("learner", config.learner.num_workers, config.learner.num_gpus)]
     if config.uses_engines:
         asked.append(("rollout", config.rollout.actors, config.rollout.num_gpus))

@@ -40,7 +40,10 @@ def required_resources(stages: Iterable[list[Processes]]) -> tuple[float, float]
 
 
 def gpus_needed(stage: list[Processes]) -> int:
-    """GPUs that hold all shares of a stage, none of which lies on two: 0.6 and 0.3 on each of two leave no 0.2."""
+    """Returns the number of GPUs that a stage needs, given that a fractional share cannot span two GPUs.
+
+    For example, two GPUs that each hold shares of 0.6 and 0.3 have no room for 0.2.
+    """
     free: list[float] = []
     for one in sorted(stage, key=attrgetter("gpus"), reverse=True):
         for _ in range(one.count if one.gpus else 0):
@@ -76,7 +79,7 @@ def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]
 
 
 def _stage1(config: Config) -> list[Processes]:
-    """The engines of all local models."""
+    """Returns the processes of stage 1, which are the engines of all local models."""
     used = config.refine.local_models
     models = {name: model for name, model in config.refine.models.items() if name in used}
     found = [_processes(f"refine.models.{name}", model, model.actors) for name, model in models.items()]
@@ -84,9 +87,11 @@ def _stage1(config: Config) -> list[Processes]:
 
 
 def stage2(config: Config) -> list[Processes]:
-    """One training. Distillation and rehearsal run rollout actors, teachers (`teacher.place=own`), learners and one
-    pipeline actor side by side; `sft` and `sdft` alone run learners only, with `eval.every` rollout actors and the
-    pipeline actor as well."""
+    """Returns the processes of one training.
+
+    Distillation and rehearsal run rollout actors, teachers (`teacher.place=own`), learners and one pipeline actor side
+    by side; `sft` and `sdft` alone run learners only, with `eval.every` rollout actors and the pipeline actor as well.
+    """
     found = [_processes("learner", config.learner, config.learner.num_workers)]
     if config.uses_engines:
         found += [_processes("rollout", config.rollout, config.rollout.actors), Processes("pipeline", 1, 1, 0)]
