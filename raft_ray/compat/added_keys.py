@@ -36,4 +36,4 @@ CHANGED_IN_GPU_PRESETS: dict[str, tuple[Any, Any]] = {
 """The earlier and the present value of each key. A run that began with the earlier one keeps it in the same way."""
 
 CHANGED_IN_PRESETS = CHANGED_IN_GPU_PRESETS | {"eval.facts_rows": (None, 4)}
-"""The same for all presets."""
+"""The earlier and the present value of each key that has changed in any preset."""

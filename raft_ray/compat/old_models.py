@@ -1,4 +1,4 @@
-"""The first release's built-in model, and its way with chat templates that can think."""
+"""Supports the first release's built-in model and its default for thinking in chat templates."""
 
 from __future__ import annotations
 
