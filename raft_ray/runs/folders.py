@@ -16,15 +16,16 @@ from raft_ray.runs.lock import LOCK
 from raft_ray.runs.trained import FILE
 
 _OF_JOBS = "working_dir_files"
-"""The folder in which Ray keeps the files that came with a submitted job, among which that works, until it has no room
-for them or is ended."""
+"""The folder in which Ray unpacks and runs a submitted job. Ray deletes it when space runs out or on shutdown."""
 _TRAININGS = "methods/*/**/seed*/config.yaml"
 
 
 @contextmanager
 def saved(config: Config, folder: Path) -> Iterator[None]:
-    """Write the folder's `config.yaml`, and put the one before back where the block raises `ResumeError`: `--resume`
-    alone would be refused from then on."""
+    """Writes the folder's `config.yaml`, and restores the previous one if the block raises `ResumeError`.
+
+    Otherwise the rejected settings would make every later plain `--resume` fail.
+    """
     path = folder / "config.yaml"
     before = path.read_text(encoding="utf-8") if path.exists() else None
     settings.save(config, path)
@@ -38,13 +39,17 @@ def saved(config: Config, folder: Path) -> Iterator[None]:
 
 
 def is_new(folder: Path) -> bool:
-    """Whether nothing is there, or only what a death leaves before there is a config."""
+    """Returns whether `folder` is missing, empty, or has only leftovers of a crash before the config was written."""
     return not folder.is_dir() or all(each.name.startswith((LOCK, "config.yaml.new")) for each in folder.iterdir())
 
 
 def check_run_dir(config: Config) -> None:
-    """Refuse a run folder that cannot be written, or has something else in it than the run to resume, a local folder of
-    checkpoints that cannot be written, and either where Ray deletes it. Raises `ConfigError`."""
+    """Checks the run folder and any local checkpoint folder.
+
+    Raises:
+        ConfigError: if either is not writable or will be deleted by Ray, or if the run folder holds anything but the
+            run to resume.
+    """
     folder, named = Path(config.run.dir), config.run.storage
     places = {f"run.dir={folder}": folder} | ({f"run.storage={named}": local_storage(named)} if named else {})
     for key, place in places.items():
@@ -69,7 +74,7 @@ def check_run_dir(config: Config) -> None:
 
 
 def check_stays(place: Path, key: str) -> None:
-    """Refuse a place for results that Ray deletes after a job. `key`: `NAME=VALUE` of it. Raises `ConfigError`."""
+    """Raises `ConfigError` if Ray will delete `place` after the job. `key` is its `NAME=VALUE`, for the message."""
     if _OF_JOBS in place.absolute().parts:
         raise ConfigError(
             f"{key}: lies among the files that came with this job, which Ray deletes; name a folder that stays by "
@@ -106,11 +111,15 @@ def check_one_training(folder: Path) -> None:
 
 
 def copied_from(run_dir: Path, writer: object, file: str, mark: str) -> Path | None:
-    """The run folder of which `run_dir` is a copy; none where it is no copy, or where that run has moved here.
-    `writer`: the run folder that `file`, a path in both, says that it was written in. `mark`: what only that run's own
-    `file` and copies of it hold."""
+    """Returns the run folder from which `run_dir` was copied, or None if it is the original or was moved.
+
+    Args:
+        writer: the run folder that `file` records as its origin.
+        file: a path relative to either folder.
+        mark: a string that only the original `file` and its copies contain.
+    """
     other = Path(str(writer))
-    with suppress(OSError):  # Not there any more, or nobody's business.
+    with suppress(OSError):  # The folder is gone or unreadable.
         if not other.samefile(run_dir) and mark in (other / file).read_text():
             return other
     return None

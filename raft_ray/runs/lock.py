@@ -22,18 +22,23 @@ from raft_ray.files import writing
 
 LOCK = "run.lock"
 BEAT = 3.0
-"""Seconds between two signs of life."""
+"""Seconds between two heartbeats of the lock's holder."""
 LEASE = 90.0
-"""Seconds without a sign of life after which a holder counts as dead."""
+"""Seconds without a heartbeat after which the holder counts as dead."""
 _LONG = 3600.0
-"""Seconds after which it does by any machine's clock."""
+"""The age in seconds at which a lock is broken without waiting. It allows for clock skew between machines."""
 
 
 @contextmanager
 def locked(run_dir: Path, say: Callable[[str], object]) -> Iterator[None]:
-    """Hold the lock of a run folder for the block; the folder is made, and removed again if nothing is left in it.
-    `say`: told when a dead driver's lock is taken over. Raises `RaftError` when another driver lives in the folder, or
-    it cannot be written."""
+    """Holds a run folder's lock during the block. A missing folder is created, and removed again if it stays empty.
+
+    Args:
+        say: receives a message when waiting for a lock or taking over a dead driver's.
+
+    Raises:
+        RaftError: if a live driver holds the lock, or the folder is not writable.
+    """
     new = [path for path in (run_dir, *run_dir.parents) if not path.exists()]
     with writing(f"run.dir={run_dir}"):
         run_dir.mkdir(parents=True, exist_ok=True)
@@ -61,7 +66,7 @@ def _acquire(lock: SoftFileLease, path: Path, say: Callable[[str], object]) -> N
         """Whether the holder has given a sign of life since this was asked first."""
         if not beats:
             say(f"{path}: {who}; waits for a sign of life, at most {LEASE:g} s")
-        # Opened, since network file systems remember the times of what is not.
+        # Open the file, since network file systems cache the timestamps of unopened files.
         with suppress(FileNotFoundError), path.open() as file:
             beats.add(os.fstat(file.fileno()).st_mtime)
         return len(beats) > 1
@@ -84,5 +89,5 @@ def _acquire(lock: SoftFileLease, path: Path, say: Callable[[str], object]) -> N
 
 def _stop(lost: LeaseCompromise) -> None:
     print(f"error: {lost.lock_file}: another driver may have taken over ({lost.error or lost.reason})", file=sys.stderr)
-    # To the main thread, which may be waiting in C; not SIGINT, which shells let programs in the background ignore.
+    # Signal the main thread, which may be blocked in C. Use SIGTERM, since background jobs may ignore SIGINT.
     signal.pthread_kill(threading.main_thread().ident or 0, signal.SIGTERM)

@@ -25,12 +25,17 @@ PHASES = (
     *("rollout", "teacher", "load", "dispatch"),  # of the other roles, which may overlap the learner's
     *("wait", "forward_backward", "optimizer", "sync", "checkpoint", "total"),
 )
-"""What `seconds` of a step are taken by."""
+"""The phases into which a step's `seconds` are broken down."""
 
 
 class RunRecords:
-    """Writes the records of a run folder, which is made if it is missing; see `docs/files.md` for their fields.
-    `order`: which rows each step trains on. `trackers`: get what `metrics.jsonl` gets."""
+    """Writes a run's JSONL records. See `docs/files.md` for their fields.
+
+    Args:
+        run_dir: the run folder, which is created if it is missing.
+        order: the rows that each step trains on.
+        trackers: receive every line of `metrics.jsonl`.
+    """
 
     def __init__(self, run_dir: str | Path, order: RowOrder, trackers: Trackers | None = None) -> None:
         self._dir = Path(run_dir)
@@ -50,7 +55,7 @@ class RunRecords:
 
     def rewind(self, step: int) -> None:
         """Forget everything from `step` on: a resumed run writes it again, and each line stays unique."""
-        # An evaluation's step is the number of steps done: that of `step` is of the weights that a run goes on from.
+        # Evaluation `step` measures the weights after `step` steps, from which the run resumes, so it is kept.
         for name, end in (("metrics.jsonl", step), ("trace.jsonl", step), (EVALUATIONS, step + 1)):
             drop_steps(self._dir / name, end)
         if self._trackers:
@@ -64,13 +69,15 @@ class RunRecords:
             self._began = max((read_span(str(path), line).end for line in last), default=0.0)
 
     def span(self, span: Span) -> None:
-        """Record what an actor did; it reaches `spans.jsonl` with the records of its step, or on closing. Its times are
-        seconds since this process began the run. In a resumed run's file they go on where those of the process before
-        it end."""
+        """Buffers a span of an actor's activity until its step is written to `spans.jsonl`, or until `close`.
+
+        Its times are seconds since this process began the run. After a resume they are shifted to follow the previous
+        process's spans.
+        """
         self._spans.append(span)
 
     def quarantined(self) -> list[int]:
-        """Rows that engines died on again and again, also in what the run did before it was resumed."""
+        """Returns the rows quarantined for repeatedly crashing engines, including those from before a resume."""
         return [line["row"] for _, line in read_lines(self._dir / "quarantined.jsonl", ["row"])]
 
     def quarantine(self, row: int, step: int, cause: str) -> None:
@@ -89,9 +96,13 @@ class RunRecords:
     def add(
         self, step: int, infos: Sequence[SampleInfo], record: dict[str, Any], quarantined: Collection[SampleId] = ()
     ) -> dict[str, Any]:
-        """Write a step: `record` is the learner's part, `infos` are the step's samples (none without rollouts).
-        `quarantined`: samples of the step whose rows were quarantined, so that nothing was trained on them.
-        Returns its line of `metrics.jsonl`."""
+        """Writes a step's metrics, trace and spans, and returns its line of `metrics.jsonl`.
+
+        Args:
+            infos: the step's samples, empty without rollouts.
+            record: the learner's metrics.
+            quarantined: the step's samples that were quarantined and therefore not trained on.
+        """
         sample_ids = [sample_id for sample_id in self._order.batch_of(step) if sample_id not in quarantined]
         ages = [step - info.version for info in infos]
         own = [info for info in infos if self._order.owns(info.sample_id)]
@@ -136,8 +147,11 @@ class RunRecords:
         self._coming["evaluation"] = line
 
     def close(self, outcome: Outcome = "finished", replay: bool = False) -> None:
-        """Write the last spans and let the trackers finish. `replay`: they first get the steps of the files, which a
-        process that has died wrote."""
+        """Writes the remaining spans and closes the trackers.
+
+        Args:
+            replay: first send the trackers the steps that a crashed process wrote to the files.
+        """
         if replay:
             self.rewind(self._order.steps)
         self._write_spans(math.inf)
@@ -147,7 +161,7 @@ class RunRecords:
             self._trackers.close(self._order.steps if replay else 0, outcome)
 
     def _write_spans(self, last: float) -> None:
-        """Those of the steps up to `last`."""
+        """Appends the buffered spans of all steps up to `last` to `spans.jsonl`."""
         began, due = self._began or 0.0, [span for span in self._spans if span.step <= last]
         self._spans = [span for span in self._spans if span.step > last]
         shifted = [replace(span, start=span.start + began, end=span.end + began) for span in due]
@@ -156,7 +170,7 @@ class RunRecords:
 
 
 def _trace(step: int, sample_id: SampleId, info: SampleInfo | None, kind: str) -> dict[str, Any]:
-    """A trained row's line; nothing but the row where no model sampled for it."""
+    """Returns a trained row's line of `trace.jsonl`. The sampling fields are None if nothing was sampled for it."""
     line: dict[str, Any] = {"epoch": sample_id.epoch, "step": step, "row": sample_id.row}
     line |= {
         "version": info and info.version,
@@ -179,8 +193,13 @@ def read_evaluations(run_dir: Path) -> list[dict[str, Any]]:
 
 
 def _tracked_lines(run_dir: Path) -> list[dict[str, Any]]:
-    """What trackers get: a line per step with its metrics and, under `evaluation`, that of the weights that it begins
-    with; then one for the step that has not been made. Raises `RaftError`."""
+    """Returns the lines to send to trackers: one per finished step, and a last one for the upcoming step.
+
+    Each has the step's metrics and, under `evaluation`, any evaluation of the weights that the step starts from.
+
+    Raises:
+        RaftError: if the records cannot be read.
+    """
     metrics = [line for _, line in read_lines(run_dir / "metrics.jsonl", ["step"])]
     evaluations = {line["step"]: {"evaluation": line} for line in read_evaluations(run_dir)}
     return [line | evaluations.get(line["step"], {}) for line in [*metrics, {"step": len(metrics)}]]
@@ -189,9 +208,18 @@ def _tracked_lines(run_dir: Path) -> list[dict[str, Any]]:
 def track_evaluation(
     config: Config, folder: Path, block: Mapping[str, Any], base: Mapping[str, Any] | None
 ) -> list[str]:
-    """Put a training's evaluation into its runs in the trackers, and the steps that they lack: `eval/domain/accuracy`
-    and so on of its model's part of `eval.json`, and `eval/base/...` of the base's. Returns a line for each tracker
-    that failed. Raises `RaftError` for a `metrics.jsonl` that cannot be read."""
+    """Logs a training's final evaluation, and any steps that are missing, to its trackers.
+
+    Args:
+        block: the model's part of `eval.json`, logged as `eval/domain/accuracy` and so on.
+        base: the base model's part, logged under `eval/base/`.
+
+    Returns:
+        A message for each tracker that failed.
+
+    Raises:
+        RaftError: if `metrics.jsonl` cannot be read.
+    """
     *lines, last = _tracked_lines(folder)
     if "evaluation" in last:
         lines.append(last)
@@ -213,8 +241,14 @@ def steps_done(run_dir: str | Path) -> int:
 
 
 def missing_steps(run_dir: Path, step: int) -> dict[str, int]:
-    """By file, how many of the first `step` steps are not in a run's `metrics.jsonl` and `trace.jsonl`. Files that have
-    all are left out. Raises `RaftError` for a malformed line, also of `spans.jsonl`, which the report would meet."""
+    """Counts how many of the first `step` steps are missing from `metrics.jsonl` and from `trace.jsonl`.
+
+    Returns:
+        The counts by file name, without complete files.
+
+    Raises:
+        RaftError: for a malformed line. `spans.jsonl` is checked too, since the report would fail on it.
+    """
     found = {}
     for name in ("metrics.jsonl", "trace.jsonl"):
         there = {line["step"] for _, line in read_lines(run_dir / name, ["step"])}

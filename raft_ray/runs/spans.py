@@ -28,10 +28,10 @@ from raft_ray.errors import RaftError
 from raft_ray.json_files import read_lines
 
 ROLES = ("rollout", "teacher", "learner")
-"""In the order that data passes them."""
+"""The roles, in the order in which data flows through them."""
 
 _JITTER = 1.0
-"""Seconds by which the spans of one step may miss those of the next."""
+"""The longest gap between two learner spans, in seconds, that does not count as a pause."""
 _WHO = re.compile(rf"({'|'.join(ROLES)})(?:-(\d+))?")
 
 
@@ -50,7 +50,7 @@ class Span:
 
     @property
     def role(self) -> str:
-        """`rollout` of `rollout-3`."""
+        """The actor's role, such as `rollout` for `rollout-3`."""
         return self.who.partition("-")[0]
 
     @property
@@ -74,8 +74,7 @@ def read_spans(path: Path) -> Iterator[Span]:
 
 
 def read_span(where: str, value: dict[str, Any]) -> Span:
-    """The span of a line, whose other keys are ignored. Raises `RaftError`, which begins with `where`, for one that is
-    none."""
+    """Parses a JSON object as a span, ignoring extra keys. Raises `RaftError`, prefixed with `where`, if invalid."""
     try:
         span = _ADAPTER.validate_python(value)
         wrong: Any = None if span.start <= span.end else "end"
@@ -87,11 +86,12 @@ def read_span(where: str, value: dict[str, Any]) -> Span:
 
 
 def loads(spans: Iterable[Span], since: float, until: float) -> dict[str, Load]:
-    """The `Load` of each role that was there between `since` and `until` (seconds), in the order of `ROLES`. An actor
-    is there from its first span after its start on, and gone after its last one if its role went on to later steps
-    without it: an actor that joined late or left early is no less busy for it. The time of evaluations between
-    steps counts for nobody, nor does that between the learners' spans, when they restart or a run is resumed. Holds 16
-    bytes of each span."""
+    """Returns the utilisation of each role active between `since` and `until` (seconds), in the order of `ROLES`.
+
+    An actor counts from its first span after start-up, and only up to its last span if its role continued without it.
+    Joining late or leaving early therefore does not lower utilisation. Evaluations between steps are excluded, as are
+    gaps between learner spans from restarts and resumes. Takes 16 bytes of memory per span.
+    """
     times: defaultdict[str, defaultdict[str, array[float]]] = defaultdict(lambda: defaultdict(lambda: array("d")))
     steps: defaultdict[str, int] = defaultdict(int)
     paused, learned = array("d"), math.inf
@@ -129,9 +129,14 @@ def loads(spans: Iterable[Span], since: float, until: float) -> dict[str, Load]:
 
 
 def training_window(begun: Mapping[int, float], spans: Iterable[Span]) -> tuple[float, float]:
-    """(since, until) from where the first step's training began to where the last one's did (`step_starts`). Leaves out
-    the start-up and holds whole rounds of all roles, so that shares compare. Without two trained steps it is everything
-    but starting. `(0.0, 0.0)` without spans."""
+    """Returns the `(since, until)` window from the start of the first training step to the start of the last.
+
+    It excludes start-up and covers whole cycles of all roles, so that their utilisations are comparable. With fewer
+    than two steps it covers all spans but start-up, and without spans it is `(0.0, 0.0)`.
+
+    Args:
+        begun: the result of `step_starts`.
+    """
     if len(begun) > 1:
         return begun[min(begun)], begun[max(begun)]
     rest = [span for span in spans if span.what != "start"]
@@ -156,5 +161,5 @@ def _covered(times: array[float], since: float, until: float) -> float:
 
 
 def _share(part: float, whole: float) -> float:
-    """Sums of floats can pass the whole, or 0, by a rounding error."""
+    """Returns `part / whole`, clamped to [0, 1] against rounding errors."""
     return min(1.0, max(0.0, part / whole))

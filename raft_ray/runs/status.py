@@ -12,8 +12,12 @@ from raft_ray.printable import plain, printable
 
 
 def status_view(status: dict[str, Any]) -> RenderableType:
-    """Progress, actors, queue, rates and advice. `status`: `step, steps, version, last, error, actors, learners, ranks,
-    waits_for_room, queue, rates, advice, evaluation, evaluating`."""
+    """Renders a run's progress, actors, queue, rates and advice for the terminal.
+
+    Args:
+        status: has the keys `step`, `steps`, `version`, `last`, `error`, `actors`, `learners`, `ranks`,
+            `waits_for_room`, `queue`, `rates`, `advice`, `evaluation` and `evaluating`.
+    """
     lines: list[RenderableType] = [_progress(status)]
     if status.get("evaluation") or status.get("evaluating"):
         lines.append(_evaluation(status.get("evaluation"), status.get("evaluating")))

@@ -1,7 +1,7 @@
 """What a model folder was trained with: `raft_ray.json` beside its weights.
 
-It tells the finished model of a run from one of fewer steps, other rows or other settings. Values of settings are kept
-as hashes, since a model is passed on and its user's paths need not be.
+The file distinguishes a run's finished model from one trained for fewer steps, on other rows or with other settings.
+Settings are stored as hashes, so that sharing a model does not reveal its user's paths.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ FILE = "raft_ray.json"
 
 @dataclass(frozen=True)
 class Trained:
-    """The content of `raft_ray.json`."""
+    """The provenance saved with a model in `raft_ray.json`: steps, data hash and settings hashes."""
 
     steps: int
     """Optimizer steps."""
@@ -37,20 +37,25 @@ class Trained:
     settings: Mapping[str, str]
     """The beginning of the SHA-256 of each key's value, for the keys that decide what model comes out."""
     version: str = __version__
-    """Of raft-ray."""
+    """The version of raft-ray that trained the model."""
     weights_of: int | None = None
     """The step whose weights these are, where they need not be the last one's (`eval.keep`, `eval.patience`)."""
     why: str | None = None
-    """Why they are."""
+    """The reason why the weights of step `weights_of` were chosen."""
 
     def write(self, folder: Path) -> None:
         said = {key: value for key, value in asdict(self).items() if value is not None}
         write_whole(folder / FILE, json.dumps(said, indent=1) + "\n")
 
     def is_finished(self, model: Path, unused: Collection[str] = ()) -> bool:
-        """Whether `model` is the model that this training ends with; false where none, or one of fewer steps, is there.
-        `unused`: keys that this training has no use for. Raises `ResumeError` for a model of other rows, other settings
-        or more steps."""
+        """Returns whether `model` holds this training's final model. False if it is missing or has fewer steps.
+
+        Args:
+            unused: the keys to ignore, because this training does not use them.
+
+        Raises:
+            ResumeError: if the model was trained on other rows, with other settings or for more steps.
+        """
         found = read_trained(model)
         if found is None and (model / "config.json").exists():
             raise ResumeError(f"{model}: has no {FILE}, so a training would replace it; put that back, or move it away")
@@ -70,8 +75,11 @@ class Trained:
 
 
 def what_decides(config: Config) -> dict[str, Any]:
-    """`deciding`; a hash of the files of each model in a folder of the user's, which may hold another by now; and
-    `model.context` where it chooses the model's rotary factors (`raft_ray.models.rope`)."""
+    """Returns the settings and file hashes that determine the trained model.
+
+    These are the values of `deciding`, a hash of each local model folder (whose content may change), and
+    `model.context` if it selects the rotary factors (`raft_ray.models.rope`).
+    """
     named = {key: attrgetter(key)(config) for key in ("model.path", "model.adapter", "teacher.path")}
     folders = {key: home(name) for key, name in named.items() if name and home(name).is_dir()}
     # An adapter that is named as a model stands on the base that it names.
@@ -83,8 +91,12 @@ def what_decides(config: Config) -> dict[str, Any]:
 
 
 def check_same_base(settings: Mapping[str, str], config: Config, instead: str) -> None:
-    """Refuse a folder in `model.path` that holds another model than when a training with these `Trained.settings`
-    began. `instead`: what a user can do but put it back. Raises `ConfigError`."""
+    """Raises `ConfigError` if the folder `model.path` holds a different model than when training began.
+
+    Args:
+        settings: the training's `Trained.settings`.
+        instead: the alternative to restoring the model, for the message.
+    """
     key = "files of model.path"
     if key in settings and settings[key] != hashed(what_decides(config)).get(key):
         raise ConfigError(
@@ -94,7 +106,7 @@ def check_same_base(settings: Mapping[str, str], config: Config, instead: str) -
 
 
 def hashed(values: Mapping[str, Any]) -> dict[str, str]:
-    """`Trained.settings` of what `what_decides` says."""
+    """Hashes each value of `what_decides`, for storage in `Trained.settings`."""
     texts = {key: json.dumps(value, sort_keys=True) for key, value in values.items()}
     return {key: text_hash(text)[:12] for key, text in texts.items()}
 
