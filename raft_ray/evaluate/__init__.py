@@ -1,2 +1,4 @@
-"""What a model is measured by, each on plain data (texts, token ids, models, folders). `actors.evaluate.evaluation`
-generates the answers and joins the measurements."""
+"""Evaluation metrics on plain data: texts, token ids, models and folders.
+
+`actors.evaluate.evaluation` generates the answers and combines the measurements.
+"""

@@ -1,8 +1,8 @@
-"""What a model wrote, and how long it is: one that fine-tuning has damaged often answers everything in three words.
+"""Stores a model's answers and measures their length, which often collapses when fine-tuning damages a model.
 
-While an evaluation goes on, its answers are kept in `answers/MODEL.jsonl` of the run folder. A line has the `answers`
-of one call of the engine under `call`, the hash of everything that decides them. So an evaluation that goes on takes
-calls as they are, and no answer of another model, question or setting.
+During an evaluation, answers are cached in `answers/MODEL.jsonl` of the run folder. Each line has the `answers` of one
+engine call and, under `call`, a hash of everything that determines them. A resumed evaluation thus reuses finished
+calls, but never the answers of another model, question or setting.
 """
 
 from __future__ import annotations
@@ -35,17 +35,21 @@ class SampledTokens(NamedTuple):
 
 @dataclass(frozen=True)
 class Answer:
-    """A prompt without room in the context stays unanswered, which counts as wrong."""
+    """A model's answer to one question. If the prompt does not fit the context, it is empty and counts as wrong."""
 
     text: str = ""
     token_ids: list[int] = field(default_factory=list)
     truncated: bool = False
     correct: bool = False
-    """Where it was judged at once, as while a method trains."""
+    """Whether the answer is right. Only set if it is graded immediately, as during training."""
 
 
 def answer_lengths(answers: Sequence[Answer]) -> dict[str, float | int]:
-    """Words (`count_words`) and tokens (end-of-turn token included). Raises `ValueError` where there is no answer."""
+    """Returns the answers' length statistics in words (`count_words`) and tokens (end-of-turn token included).
+
+    Raises:
+        ValueError: if `answers` is empty.
+    """
     words = [count_words(answer.text) for answer in answers]
     return {
         "words_mean": fmean(words),
@@ -63,7 +67,7 @@ def truncated_shares(answers: Mapping[str, Sequence[Answer]]) -> dict[str, float
 
 
 Calls = dict[str, list[SampledTokens]]
-"""By call, its answers, in the order of its prompts."""
+"""Maps the hash of an engine call to its answers, in prompt order."""
 _COMPLETIONS = TypeAdapter(list[tuple[list[StrictInt], StrictBool]])
 
 
@@ -73,7 +77,7 @@ def answers_file(run_dir: Path, model: str) -> Path:
 
 
 def read_kept(run_dir: Path, model: str) -> Calls:
-    """All that is kept of a model. Raises `RaftError`, which names file and line, for what cannot be read."""
+    """Reads a model's cached answers. Raises `RaftError`, naming file and line, if they are malformed."""
     found: Calls = {}
     for where, line in read_lines(answers_file(run_dir, model)):
         try:
@@ -84,7 +88,7 @@ def read_kept(run_dir: Path, model: str) -> Calls:
 
 
 def keep(run_dir: Path, model: str, calls: Calls) -> None:
-    """Keep the answers of some calls. Raises `RaftError` for what cannot be written."""
+    """Appends the answers of `calls` to a model's cache file. Raises `RaftError` if it cannot be written."""
     path = answers_file(run_dir, model)
     with writing(path):
         path.parent.mkdir(parents=True, exist_ok=True)
@@ -92,7 +96,7 @@ def keep(run_dir: Path, model: str, calls: Calls) -> None:
 
 
 def remove_answers(run_dir: Path, models: Iterable[str]) -> None:
-    """Remove what is kept of these models, once `eval.json` says what follows from it."""
+    """Deletes these models' cached answers. Call it once their scores are in `eval.json`."""
     folder = run_dir / FOLDER
     for model in models:
         answers_file(run_dir, model).unlink(missing_ok=True)

@@ -60,8 +60,13 @@ _NO_RESULT = re.compile(r"(?:\d\. )?[A-Z][a-z]{2}|\(?[A-J]\)?$")
 
 
 def contains(response: str, answers: Sequence[str], options: Options | None = None) -> bool:
-    """Whether any of `answers` occurs in `response`, by the rules above, unless the question's `options` have a
-    grade. Raises `DataError` on a blank answer."""
+    """Returns whether any of `answers` occurs in `response`, by this module's matching rules.
+
+    If the question's `options` can grade the response, their grade takes precedence.
+
+    Raises:
+        DataError: if an answer is blank.
+    """
     occurs = any(_is_right(response, answer, alone=False) for answer in answers)
     chosen = options.grade(_NEXT_QUESTION.split(response)[0], answers) if options else None
     return occurs if chosen is None else chosen
@@ -73,10 +78,13 @@ def exact(response: str, answers: Sequence[str]) -> bool:
 
 
 def domain_scores(grades: Mapping[str, Sequence[bool]], metric: DomainMetric) -> dict[str, Any]:
-    """The `domain` part of `eval.json`: every measure that was taken, and the one that counts. `grades`: for each
-    measure (`contains`, `exact`, `choice`, `choice_norm`, `letter`, `judged`), whether each question was answered
-    right. `metric`: the measure that `accuracy` and `correct` are of; `auto` takes `choice` or `entailment` where
-    it was taken, else `contains`.
+    """Builds the `domain` part of `eval.json`, with every measure taken and the one reported as accuracy.
+
+    Args:
+        grades: for each measure (`contains`, `exact`, `choice`, `choice_norm`, `letter`, `judged`), whether each
+            question was answered right.
+        metric: the measure behind `accuracy` and `correct`. `auto` takes `choice` or `entailment` if available, and
+            otherwise `contains`.
 
     Returns `{"accuracy", "n", "correct", "metric", "metrics": {measure: {"accuracy", "correct"}}}`. Raises
     `ValueError` where the measures differ in length or nothing was asked."""
@@ -123,7 +131,10 @@ def _is_name(answer: str) -> bool:
 
 
 def _boxes(response: str) -> str:
-    """The results that `response` marks before it goes on to a question of its own, without headings and letters."""
+    """Returns the results that `response` marks, each as a LaTeX box.
+
+    Headings, option letters and anything after a further question that the model made up are ignored.
+    """
     results = (result.strip("* ") for result in marked_results(_NEXT_QUESTION.split(response)[0]))
     return " ".join(rf"\boxed{{{result}}}" for result in results if not _NO_RESULT.match(result))
 

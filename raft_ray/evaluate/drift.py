@@ -34,7 +34,7 @@ if TYPE_CHECKING:
 
 _EMBEDDING = re.compile(r"(?:embed_tokens|wte|word_embeddings|tok_embeddings|embed_in|backbone\.embeddings)\.weight$")
 _PART = 2**18
-"""Weights that are in float64 at one time: a large model's embeddings would take tens of gigabytes."""
+"""The number of weights converted to float64 at once. A large model's embeddings would take tens of gigabytes."""
 
 TRAIN_AGAIN = "train it again with a lower learner.lr, or leave it out"
 
@@ -46,20 +46,28 @@ class Drift:
     kl: float
     """KL(base ‖ tuned), nats per token."""
     kl_first: float
-    """The same at the first token of each answer."""
+    """The mean KL(base ‖ tuned) at the first token of each answer."""
     top1_agreement: float
     """Share of tokens where both models' most likely token is the same."""
     tokens: int
     """Response tokens, end-of-turn tokens included."""
     rows: int
-    """Answers."""
+    """The number of answers."""
 
 
 class DriftReference:
-    """The base model's side, computed once and compared with any number of tuned models. Holds the base's hidden states
-    at the response positions and its head; the model itself is not kept. `sequences`: `(prompt_ids, response_ids)` of
-    answers that the base wrote; every prompt has a token, and empty answers are left out. Raises `ValueError` when
-    there is no response token. `tokens`: tokens per forward pass (padded)."""
+    """Caches the base model's outputs, to measure the drift of any number of tuned models.
+
+    It keeps the base's output head and its hidden states at the response positions, but not the model.
+
+    Args:
+        sequences: `(prompt_ids, response_ids)` of the base's answers. Prompts must not be empty; empty answers are
+            skipped.
+        tokens: the limit of padded tokens per forward pass.
+
+    Raises:
+        ValueError: if there is no response token.
+    """
 
     def __init__(self, base_model: PreTrainedModel, sequences: Sequence[Pair], *, tokens: int = 4096) -> None:
         self.sequences = [pair for pair in sequences if pair[1]]
@@ -91,9 +99,15 @@ def drift_between(
     *,
     chunk_size: int = 256,
 ) -> Drift:
-    """The drift by two models' hidden states [n, D] at the same response tokens, and their heads. `lengths`: tokens of
-    each answer, which make n. `chunk_size`: positions that have logits at one time. Raises `ModelError` where the
-    tuned model's logits are not finite."""
+    """Computes the drift from two models' output heads and their hidden states [n, D] at the same response tokens.
+
+    Args:
+        lengths: each answer's token count. They sum to n.
+        chunk_size: the number of positions whose logits are computed at once.
+
+    Raises:
+        ModelError: if the tuned model's logits are not finite.
+    """
     divergences: list[torch.Tensor] = []
     agreed = 0
     for base_CD, tuned_CD in zip(base_nD.split(chunk_size), tuned_nD.split(chunk_size), strict=True):
@@ -114,11 +128,14 @@ def drift_between(
 
 
 def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
-    """`‖W - W0‖₂ / ‖W0‖₂`, where W is a layer's parameters one after the other, in float64, read tensor by tensor.
-    Returns `{"total": over all parameters, "layers": {"0": ..., "embed": ..., "other": ...}}`; `other` holds the final
-    norm and an untied head. Tied embeddings count once, also where one of the folders stores the head as well; what no
-    text passes, such as a vision tower, does not count. Raises `ModelError` where names or shapes differ, a weight is
-    not finite, or a folder has no readable safetensors file."""
+    """Computes the relative L2 distance between two models' weights, in total and per layer.
+
+    The distance is `‖W - W0‖₂ / ‖W0‖₂`, where W is a layer's parameters one after the other, in float64, read tensor by
+    tensor. Returns `{"total": over all parameters, "layers": {"0": ..., "embed": ..., "other": ...}}`; `other` holds
+    the final norm and an untied head. Tied embeddings count once, also where one of the folders stores the head as
+    well; what no text passes, such as a vision tower, does not count. Raises `ModelError` where names or shapes differ,
+    a weight is not finite, or a folder has no readable safetensors file.
+    """
     base, tuned = matched_files(base_folder, tuned_folder)
     origins = {name: name for name in sorted(base.keys() - unused_tensors(base_folder, base))}
     if not ties_head(tuned_folder):  # A head that the training has untied began as the embeddings.
@@ -151,5 +168,5 @@ def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
 
 
 def _ratio(moved: float, size: float) -> float:
-    """0/0, a layer of zeros that stayed so, is 0."""
+    """Returns `sqrt(moved / size)`. An all-zero layer gives 0 if it is unchanged, and otherwise infinity."""
     return math.sqrt(moved / size) if size else (math.inf if moved else 0.0)

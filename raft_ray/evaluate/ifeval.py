@@ -30,7 +30,7 @@ from raft_ray.stats import estimate, on_base
 PACKAGES = " ".join(WHEELS[module].requirement for module in ("eval_framework", "lm_eval", "llama_index.core"))
 
 SAMPLES_TEMPERATURE = 0.7
-"""Of several samples where `eval.temperature` is 0: greedy ones would all be the same."""
+"""The temperature for several samples per prompt if `eval.temperature` is 0, since greedy ones would be identical."""
 
 KINDS = {
     "detectable_format": "Form and layout",
@@ -46,7 +46,7 @@ KINDS = {
 """The kinds of instructions, which are the first parts of lm-eval's names, and what they are called."""
 
 Kinds = Mapping[str, Mapping[str, float]]
-"""By kind `followed` and `n`, which count instructions, and `share`."""
+"""For each kind of instruction: the number `followed`, the total `n`, and their ratio `share`."""
 
 
 @dataclass(frozen=True)
@@ -106,8 +106,11 @@ def accuracies(prompts: Sequence[IfevalPrompt], *samples: Sequence[str]) -> dict
 
 
 def _followed(follow: Callable[[IfevalPrompt, str], Any], prompt: IfevalPrompt, response: str) -> list[bool]:
-    """Whether each instruction was followed. One was not where its verifier cannot read the response to its end: a
-    model that repeats a bracket writes JSON that is nested too deeply for Python."""
+    """Returns whether the response follows each of the prompt's instructions.
+
+    An instruction fails if its verifier hits the recursion limit, as when a model repeats a bracket and so writes JSON
+    that is nested too deeply for Python.
+    """
     random.seed(prompt.key)  # So that `strict` and `loose` judge by the same random letter.
     try:
         return list(follow(prompt, response).follow_instruction_list)
@@ -125,7 +128,7 @@ def sample_seed(prompt: IfevalPrompt, sample: int, seed: int) -> int:
 
 
 def joined(several: Iterable[Kinds]) -> dict[str, dict[str, float]]:
-    """What was followed by kind, of several evaluations together."""
+    """Sums the per-kind instruction counts of several evaluations, and recomputes the shares."""
     counts: defaultdict[str, list[float]] = defaultdict(lambda: [0, 0])
     for kinds in several:
         for kind, found in kinds.items():
@@ -135,8 +138,11 @@ def joined(several: Iterable[Kinds]) -> dict[str, dict[str, float]]:
 
 
 def measure_against_base(methods: Mapping[str, Mapping[str, Any]]) -> None:
-    """Add to each model's `ifeval` part that lacks it the interval of `prompt_strict`, what is left of the base's, and
-    the test against that (`docs/files.md`)."""
+    """Adds statistics in place to each model's `ifeval` results that lack them (`docs/files.md`).
+
+    These are the confidence interval of `prompt_strict`, the share of the base's score that is retained, and a
+    significance test against the base.
+    """
     base = (methods.get("base") or {}).get("ifeval")
     for name, block in methods.items():
         if (part := block.get("ifeval")) and "low" not in part:
@@ -146,8 +152,13 @@ def measure_against_base(methods: Mapping[str, Mapping[str, Any]]) -> None:
 
 
 def verifiers() -> types.ModuleType:
-    """`lm_eval.tasks.ifeval.utils` without the task manager, which importing `lm_eval.tasks` would load. From now on
-    this process detects languages without chance. Raises `ConfigError` where a package is missing."""
+    """Imports `lm_eval.tasks.ifeval.utils` without loading lm-eval's task manager.
+
+    It also makes language detection deterministic for the whole process.
+
+    Raises:
+        ConfigError: if a package is missing.
+    """
     import nltk
     from langdetect import DetectorFactory
 

@@ -1,4 +1,4 @@
-"""What language models as judges say of answers: which of the domain's are right, how good those to open questions are.
+"""Grades answers with LLM judges: right or wrong for domain questions, and a quality score for open questions.
 
     answers of a model ──> batches ──> CachedGenerate ──> an engine here, or an endpoint
                                             └── grades that are known are not asked for again
@@ -31,9 +31,9 @@ RIGHT = 0.5
 BATCH_SIZE = 64
 """About how many answers a call of a judge gets: enough to fill an engine's batch, few enough to show progress."""
 NO_REFERENCE = "(none)"
-"""Stands where a judge reads an open question's reference and there is none."""
+"""The placeholder shown to a judge if an open question has no reference answer."""
 EMPTY = JudgeScore(score=0, reason="The answer is empty.")
-"""Of what no judge need read."""
+"""The grade of an empty answer, which is not sent to a judge."""
 
 Answered = dict[str, list[Case]]
 """A model's answers as judges read them: under `domain` one per question, under `open` one per turn."""
@@ -45,16 +45,16 @@ class JudgeResult:
 
     scores: list[float | None]
     reasons: list[str]
-    """Of each answer, why; empty where the judge gave none."""
+    """The judge's reason for each score, or an empty string if it gave none."""
     failures: dict[str, int]
     """How many answers got no score, by reason (`raft_ray.refine.judges.LlmJudge`)."""
     usage: dict[str, float]
-    """Of what was asked now rather than known: `asks`, `input_tokens`, `output_tokens`, and their `cost` at an
+    """The usage of the requests that missed the cache: `asks`, `input_tokens`, `output_tokens`, and their `cost` at an
     endpoint's price."""
 
 
 def check_judges(config: Config) -> None:
-    """Refuse judges that cannot judge, and measures that lack them, before anything starts. Raises `ConfigError`."""
+    """Raises `ConfigError` if a judge is misconfigured, or if a measure needs judges and there are none."""
     asked, nobody = config.eval, "eval.judges names nobody; name a model that"
     if not asked.judges:
         if asked.domain_metric is DomainMetric.judged:
@@ -88,7 +88,7 @@ def load_judge_prompts(asked: EvalConfig) -> dict[str, str]:
 
 
 def domain_cases(rows: Sequence[Row], answers: Sequence[str]) -> list[Case]:
-    """What judges read of the answers to the domain's questions: every answer that counts as right is named."""
+    """Builds the judges' input for each domain answer. Its reference lists every accepted answer."""
     return [
         Case(conversation(row.messages), "\n".join(dict.fromkeys([row.answer, *row.answers])), answer)
         for row, answer in zip(rows, answers, strict=True)
@@ -96,7 +96,7 @@ def domain_cases(rows: Sequence[Row], answers: Sequence[str]) -> list[Case]:
 
 
 def open_cases(questions: Sequence[OpenQuestion], answers: Sequence[Sequence[str]]) -> list[Case]:
-    """What judges read of the answers to open questions (one per turn): a case per turn, with the chat before it."""
+    """Builds the judges' input for open questions: one case per turn, with the chat that precedes the answer."""
     return [
         Case(conversation(chat_of(question, given[:turn])), question.references[turn] or NO_REFERENCE, given[turn])
         for question, given in zip(questions, answers, strict=True)
@@ -111,12 +111,19 @@ def judge_answers(
     answers: Answered,
     report: Callable[[int, int], None],
 ) -> dict[str, JudgeResult]:
-    """What a judge (`self`, or a key of `refine.models`) says of a model's answers, by kind (`domain`, `open`).
+    """Has one judge grade a model's answers, and returns the results by kind (`domain`, `open`).
 
-    `make` returns the judge's model, whose counts begin anew with each kind. Its scope is the model that answered, so
-    that a batch is known or asked for as a whole: an endpoint that fails now and then would seem to fail altogether
-    where little of a batch is left to ask. `report` is called with how many are judged, and how many there are. Raises
-    what the model raises: `RaftError` where an endpoint answered nothing, `ConfigError` where it refuses."""
+    Args:
+        judge: `self`, or a key of `refine.models`.
+        make: creates the judge's model, with fresh usage counts for each kind. Its cache scope is the model that
+            answered, so that a batch is cached or requested as a whole. With only a few requests left in a batch, a
+            flaky endpoint would seem to have failed altogether.
+        report: called with the number of judged answers and the total.
+
+    Raises:
+        RaftError: if an endpoint answered nothing.
+        ConfigError: if an endpoint refuses the requests.
+    """
     asked, price = config.eval, config.refine.models.get(judge, RefineModelConfig())
     prompts = load_judge_prompts(asked)
     total, done = sum(map(len, answers.values())), 0
@@ -126,7 +133,8 @@ def judge_answers(
         judging = LlmJudge(model, prompts[kind], asked.judge_max_new_tokens, config.run.seed)
         grades: dict[int, JudgeScore | None] = dict.fromkeys(range(len(cases)), EMPTY)
         written = [place for place, case in enumerate(cases) if visible(case.candidate)]
-        for part in equal_parts(written, BATCH_SIZE):  # For the same reason no last one of a single answer.
+        # Avoid a tiny last batch, in which one failure would look like an outage.
+        for part in equal_parts(written, BATCH_SIZE):
             report(done, total)
             grades |= zip(part, judging.grades([cases[place] for place in part]), strict=True)
             done += len(part)
@@ -141,8 +149,15 @@ def judge_answers(
 
 
 def majority(scores: Mapping[str, Sequence[float | None]]) -> tuple[list[bool], int]:
-    """Whether more than half of the judges that answered count each answer as right, and how many nobody judged, which
-    are wrong. `scores`: by judge, of the same answers."""
+    """Takes a majority vote of the judges on each answer.
+
+    Args:
+        scores: each judge's scores of the same answers, with None for a failure.
+
+    Returns:
+        Whether more than half of the responding judges found each answer right, and the number of answers that no judge
+        scored. Those count as wrong.
+    """
     votes = [[score >= RIGHT for score in given if score is not None] for given in zip(*scores.values(), strict=True)]
     return [2 * sum(one) > len(one) for one in votes], sum(not one for one in votes)
 
@@ -162,10 +177,18 @@ def open_part(
     prompt_file: str,
     prompt: str,
 ) -> tuple[list[dict[str, Any]], dict[str, Any]]:
-    """All questions with their answers, as `open_answers` of a model's block has some of them, and its `open` part
-    (`docs/files.md`). A question's score is the mean over all judges' scores of all its turns; a question of which no
-    turn was judged scores 0 and is `unjudged`. `answers`, and each judge's scores, are one per turn, question by
-    question. Raises `ValueError` where the scores are not, or nothing was asked."""
+    """Aggregates the judges' scores of open questions.
+
+    A question's score is the mean over all judges and turns. If no turn was judged, it scores 0 and counts as
+    `unjudged`. `answers` and each judge's scores have one entry per turn, question by question.
+
+    Returns:
+        All questions with their answers, in the format of `open_answers`, and the model's `open` part
+        (`docs/files.md`).
+
+    Raises:
+        ValueError: if the numbers of scores and turns differ, or there are no questions.
+    """
     count = sum(len(question.turns) for question in questions)
     if not count or any(len(result.scores) != count for result in results.values()):
         raise ValueError(f"open questions with {count} turns and other numbers of scores")
@@ -203,7 +226,10 @@ def open_part(
 def _judges(
     results: Mapping[str, JudgeResult], key: str, value: Callable[[float], float], prompt_file: str, prompt: str
 ) -> dict[str, Any]:
-    """The `prompt`; and of each judge the mean `value` of its scores, under `key`, none of none, and its work."""
+    """Summarises the judge prompt and each judge's results for `eval.json`.
+
+    A judge's entry has its counts and usage and, under `key`, the mean `value` of its scores, or None without any.
+    """
     judges = {}
     for name, result in results.items():
         values = [value(score) for score in result.scores if score is not None]

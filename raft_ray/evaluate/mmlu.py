@@ -47,10 +47,10 @@ class Mmlu:
 
     test: list[MmluQuestion]
     examples: dict[str, list[MmluQuestion]]
-    """By subject, in the files' order."""
+    """The few-shot examples of each subject, in file order."""
 
     def prompt(self, question: MmluQuestion, shots: int) -> str:
-        """What a model reads before the letter: lm-eval's `mmlu`, with the subject's first `shots` examples."""
+        """Builds lm-eval's `mmlu` prompt for a question, with its subject's first `shots` examples."""
         subject = question.subject.replace("_", " ")
         parts = [f"The following are multiple choice questions (with answers) about {subject}.\n\n"]
         parts += [f"{_asked(one)} {LETTERS[one.right]}\n\n" for one in self.examples.get(question.subject, [])[:shots]]
@@ -107,8 +107,8 @@ def _asked(question: MmluQuestion) -> str:
 
 
 def _split(root: Path, split: str) -> list[MmluQuestion]:
-    """The questions of all files of a split. What a file before has counts once: the data set that lm-eval reads has
-    each subject in a folder of its own and again in `all`."""
+    """The questions of all files of a split. Questions already seen in an earlier file are skipped: the data set that
+    lm-eval reads has each subject in a folder of its own and again in `all`."""
     found: list[MmluQuestion] = []
     known: set[str] = set()
     for file in sorted(path for kind in ("jsonl", "parquet") for path in root.rglob(f"{split}*.{kind}")):

@@ -29,18 +29,19 @@ from raft_ray.files import home
 from raft_ray.json_files import Unusable
 
 KINDS = ("ifeval", "general", "domain", "open")
-"""Of what is answered in writing: fields of `Questions`, and of `eval.KIND_max_new_tokens`."""
+"""The kinds of questions with generated answers. Each has a field in `Questions` and a key
+`eval.KIND_max_new_tokens`."""
 MOST_TURNS = 2
 
 
 @dataclass(frozen=True)
 class OpenQuestion:
-    """What a model is asked, one turn after the other in the same chat."""
+    """An open-ended question, whose turns are asked one after the other in the same chat."""
 
     turns: tuple[str, ...]
-    """One or two."""
+    """The user's one or two messages."""
     references: tuple[str | None, ...]
-    """As many: an answer that is right, where the file names one."""
+    """The reference answer for each turn, or None if the file gives none."""
     category: str | None = None
 
 
@@ -53,7 +54,7 @@ def chat_of(question: OpenQuestion, answers: Sequence[str]) -> Messages:
 
 
 class AnswerId(NamedTuple):
-    """Whose answer it is, of those to a model's questions."""
+    """Identifies one of a model's answers by question kind, question index, turn and sample."""
 
     kind: str
     question: int
@@ -77,9 +78,11 @@ class Questions:
         return bool(self.domain) and all(row.choices is not None for row in self.domain)
 
     def token_limits(self, limits: EvalConfig) -> dict[AnswerId, int]:
-        """All that is to be answered in writing, with its limit of tokens: first turns, then second ones, which need
-        the answers; samples apart, since a call of the engine has one temperature; long answers first, so that batches
-        are alike."""
+        """Returns the token limit of every answer to generate, in generation order.
+
+        First turns precede second turns, which need their answers. Sampled answers are grouped, since an engine call
+        has one temperature. Long answers come first, so that a batch has similar lengths.
+        """
         found = {
             AnswerId(kind, index, turn, sample): getattr(limits, f"{kind}_max_new_tokens")
             for kind in KINDS
@@ -117,7 +120,7 @@ def load_questions(config: Config, test_rows: list[Row] | None) -> Questions:
 
 
 def asked_questions(config: Config, questions: Questions) -> dict[str, set[str]]:
-    """The chats, as `str` writes them, that models are measured on, by the name of their source."""
+    """Returns the evaluation chats as strings, by source name, for detecting overlap with training data."""
     names = {
         "domain": f"data.test={config.data.test}",
         "general": "eval.general",
@@ -162,5 +165,5 @@ def _question(record: dict[str, Any]) -> OpenQuestion:
 
 
 def _optional(text: Any, what: str) -> str | None:
-    """A text that may be missing, or blank, which says nothing."""
+    """Validates an optional text field, and returns None if it is missing or blank."""
     return None if text is None or not str(text).strip() else checked(text, what)

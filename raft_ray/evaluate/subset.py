@@ -1,4 +1,4 @@
-"""The seeded subset that is asked of a benchmark's questions, and shown of their answers; and its parts."""
+"""Draws seeded subsets of questions or answers, and splits them into batches."""
 
 from __future__ import annotations
 
@@ -13,8 +13,11 @@ T = TypeVar("T")
 
 
 def subset(items: Sequence[T], count: int | None, seed: int, refusal: str | None = None) -> list[T]:
-    """At most `count` items (all for none), drawn with `seed`, in their own order. Raises `ConfigError`, beginning with
-    `refusal`, where one is given and there are fewer."""
+    """Draws a seeded subset of at most `count` items, in their original order. `count=None` takes all.
+
+    Raises:
+        ConfigError: if `refusal` is given and there are fewer than `count` items. The message starts with `refusal`.
+    """
     if refusal is not None and count is not None and count > len(items):
         raise ConfigError(f"{refusal}; leave the key out for all of them")
     if count is None or count >= len(items):

@@ -41,12 +41,12 @@ BATCH_SIZE = 32
 does not depend on how many engines there are."""
 
 ValidationRecord = dict[str, Any]
-"""Of `evaluations.jsonl`."""
+"""One line of `evaluations.jsonl`."""
 
 
 @dataclass(frozen=True)
 class Question:
-    """Something to answer in writing."""
+    """A tokenized validation question, with the data needed to grade its generated answer."""
 
     kind: str
     """`domain`, `general` or `ifeval`."""
@@ -55,9 +55,9 @@ class Question:
     limit: int
     """Tokens of the answer at most."""
     answers: list[str] = field(default_factory=list)
-    """That count as right, of a domain question."""
+    """The accepted answers of a domain question."""
     exact: bool = False
-    """An answer that says more than these is wrong."""
+    """Whether the response must equal an accepted answer, rather than contain one."""
     options: Options | None = None
     ifeval: ifeval.IfevalPrompt | None = None
     grader: Grader = field(default_factory=Grader)
@@ -80,7 +80,7 @@ class ValidationSet:
     context: int
 
     def parts(self) -> list[list[int]]:
-        """Indices of the questions that can be asked, in calls of an engine."""
+        """Returns the indices of the questions that fit the context, in one batch per engine call."""
         asked = [index for index, question in enumerate(self.questions) if len(question.prompt) < self.context]
         return [asked[start : start + BATCH_SIZE] for start in range(0, len(asked), BATCH_SIZE)]
 
@@ -95,7 +95,7 @@ class ValidationSet:
         return [(prompt, response) for prompt, response in pairs if response]
 
     def measure(self, answers: Mapping[int, Answer]) -> dict[str, Any]:
-        """What answers by index of question tell: keys of a line of `evaluations.jsonl`."""
+        """Computes the validation metrics for `evaluations.jsonl` from `answers`, which are keyed by question index."""
         kinds = ("domain", "ifeval", "general")
         given = {kind: [answers.get(index, Answer()) for index, _ in self._of(kind)] for kind in kinds}
         return {
@@ -116,7 +116,12 @@ class ValidationSet:
 def evaluation_line(
     step: int, figures: Mapping[str, Any], drift: Drift, base: Mapping[str, Any] | None, seconds: float
 ) -> dict[str, Any]:
-    """A line of `evaluations.jsonl`. `figures`: of `ValidationSet.measure`. `base`: the line of step 0, if not this."""
+    """Builds a line of `evaluations.jsonl`.
+
+    Args:
+        figures: the result of `ValidationSet.measure`.
+        base: the line of step 0, or None if this is step 0.
+    """
     found = {"step": step, **figures, "drift": drift.kl, "drift_first": drift.kl_first, "top1": drift.top1_agreement}
     base = base or found
     return found | {
@@ -129,8 +134,11 @@ def evaluation_line(
 
 
 def best(lines: Iterable[ValidationRecord], max_drift: float | None) -> ValidationRecord | None:
-    """The most accurate line within `max_drift` nats per token, the earliest of equals; where none is within it, the
-    one with the least drift. That of step 0, the original model's, is no candidate: none before the first step."""
+    """Returns the most accurate evaluation within `max_drift` nats per token. The earliest wins a tie.
+
+    If none is within the limit, it returns the one with the least drift. Step 0 (the original model) is never chosen,
+    so the result is None until a later step is evaluated.
+    """
     candidates = sorted((line for line in lines if line["step"] > 0), key=lambda line: line["step"])
     within = [line for line in candidates if max_drift is None or line["drift"] <= max_drift]
     if within:
@@ -161,7 +169,7 @@ def reason(chosen: ValidationRecord, max_drift: float | None) -> str:
 
 
 def kept_steps(lines: Iterable[ValidationRecord], asked: EvalConfig, checkpoints: Iterable[int]) -> set[int]:
-    """Steps whose weights a run that goes on from any of these `checkpoints` may have to take for its best."""
+    """Returns the best step as of each of `checkpoints`. These weights must be kept in case the run resumes there."""
     found = [best([line for line in lines if line["step"] <= step], asked.max_drift) for step in checkpoints]
     return {line["step"] for line in found if line is not None}
 
@@ -194,8 +202,12 @@ def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence
 
 
 def check_matchable(asked: EvalConfig, rows: Sequence[Row]) -> str | None:
-    """A note on validation answers that no response has word for word. Raises `ConfigError` where their accuracy is to
-    choose weights: it would stay at 0, and of equals the earliest, least trained ones are taken."""
+    """Returns a warning if at least half of the validation answers are too long to be matched word for word.
+
+    Raises:
+        ConfigError: instead, if validation accuracy selects the weights. It would stay at 0, and the earliest, least
+            trained weights would win the tie.
+    """
     long = too_long_to_match(matched_literally(asked, rows))
     if 2 * long < len(rows):
         return None
@@ -213,10 +225,15 @@ def check_matchable(asked: EvalConfig, rows: Sequence[Row]) -> str | None:
 def validation_rows(
     config: Config, train: RowTable, count_tokens: CountTokens, test: Iterable[Row] = ()
 ) -> tuple[RowTable, list[Row]]:
-    """The rows that are trained on, and the validation questions: those of `eval.validation`, or rows held out. The
-    rows held out are drawn with `run.seed`; all rows with their questions go, and the others are numbered anew. Raises
-    `ConfigError` or `DataError` where there are too few, one of `eval.validation` is a `test` question, or what else
-    the evaluations need is missing."""
+    """Returns the training rows and the validation rows, which come from `eval.validation` or are held out.
+
+    Held-out rows are drawn with `run.seed`. All training rows with the same questions are removed, and the rest are
+    renumbered.
+
+    Raises:
+        ConfigError, DataError: if there are too few rows, a row of `eval.validation` is a `test` question, or another
+            input of the evaluations is missing.
+    """
     asked, seed = config.eval, config.run.seed
     ifeval.load_prompts(asked.validation_ifeval_rows, seed, IFEVAL)
     general_prompts(asked.general)
