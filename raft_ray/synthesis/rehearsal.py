@@ -6,9 +6,8 @@
                     the model's own answers, for `replay` ───┘
 ```
 
-From its first step on a run only reads the file, so that its rows are the same whatever would be written now. Some
-prompts end with a wish for the answer's form: the layouts that a domain's answers never show. Their wordings are in
-`forms.yaml`.
+After its first step a run only reads the file, so that its rows stay the same when it resumes. Some prompts end with a
+format instruction (a "form"), to cover layouts that a domain's answers never show. Their wordings are in `forms.yaml`.
 """
 
 from __future__ import annotations
@@ -38,18 +37,19 @@ from raft_ray.refine.embed import unit_vectors
 
 FILE = "rehearsal.jsonl"
 LEAST_WORDS = 3
-"""Of a prompt that a model writes itself."""
+"""Generated prompts with fewer words are discarded."""
 REPETITIVE = 0.5
-"""Share of its pairs of words that must differ, from `LEAST_PAIRS` pairs on."""
+"""The minimum share of distinct word pairs in a generated prompt that has at least `LEAST_PAIRS` pairs."""
 LEAST_PAIRS = 8
 _BLOCK = 1024
-"""Prompts that are compared with others in one product."""
+"""The number of prompts per matrix product in the search for near-duplicates."""
 NEAR = 0.95
-"""Cosine from which two of them count as one."""
+"""The cosine similarity at which two generated prompts count as duplicates."""
 FIRST_TEMPERATURE = 3.0
-"""Of the first token of such a prompt."""
+"""The sampling temperature of a generated prompt's first token."""
 FIRST_TOP_K = 100
-"""Of that token: at this temperature the rest of a vocabulary would outweigh all that a prompt may begin with."""
+"""The top-K limit for a prompt's first token. At `FIRST_TEMPERATURE`, the vocabulary's tail would otherwise
+dominate."""
 
 ReplayedAnswer = tuple[str, bool]
 """A text, and whether the token limit ended it."""
@@ -57,7 +57,7 @@ ReplayedAnswer = tuple[str, bool]
 
 @dataclass
 class GivenPrompts:
-    """What was read of a source; `bad` and `unread` as of a `RowTable`."""
+    """Rehearsal prompts read from a user's source. `bad` and `unread` mean the same as in `RowTable`."""
 
     prompts: list[Messages] = field(default_factory=list)
     bad: list[BadRow] = field(default_factory=list)
@@ -68,7 +68,7 @@ class GivenPrompts:
 
 
 def room(config: Config, chat: Chat, context: int) -> Callable[[Messages], bool]:
-    """Whether a prompt leaves room for an answer in the context, and for any form that it may end with."""
+    """Returns a test of whether a prompt leaves room in the context for an answer and any format instruction."""
     rehearsal = config.distill.rehearsal
     most = context - rehearsal.max_new_tokens
     if rehearsal.forms:
@@ -130,9 +130,12 @@ def first_tokens(likeliest: Mapping[int, float], stop_ids: Collection[int], seed
 
 
 class Sieve:
-    """Keeps what is of use of the prompts that a model writes itself, in order, and counts the rest by reason. `fits`:
-    whether a text can be asked as it stands, with room for an answer. `embed`: texts to vectors [N, d], as the embedder
-    of stage 1 does."""
+    """Filters generated prompts. It keeps the usable, distinct ones in order, and counts the rest by reason.
+
+    Args:
+        fits: returns whether a text can be asked as it is, with room for an answer.
+        embed: turns texts into vectors [N, d], like the embedder of stage 1.
+    """
 
     def __init__(self, fits: Callable[[str], bool], embed: Callable[[list[str]], npt.NDArray[np.float32]]) -> None:
         self.kept: list[str] = []
@@ -195,7 +198,7 @@ class Sieve:
 
 
 def all_forms() -> list[list[str]]:
-    """All sentences that ask for a form, by form."""
+    """Returns the format instructions of `forms.yaml`, as one list of filled-in sentences per template."""
     listed = yaml.safe_load(Path(__file__).with_name("forms.yaml").read_text(encoding="utf-8"))
     values, found = listed["values"], []
     for form in listed["forms"]:
@@ -206,8 +209,11 @@ def all_forms() -> list[list[str]]:
 
 
 def with_forms(prompts: Iterable[Messages], share: float, seed: int) -> list[dict[str, Any]]:
-    """Lines of `rehearsal.jsonl`: `messages`, and the `form` with which the last of them ends, or null; round(share ·
-    count) get one, seeded."""
+    """Appends a random format instruction to `round(share · count)` of the prompts, chosen with `seed`.
+
+    Returns:
+        The lines of `rehearsal.jsonl`. Each has `messages` and the appended `form`, or None.
+    """
     lines: list[dict[str, Any]] = [{"messages": messages, "form": None} for messages in prompts]
     random, forms = np.random.default_rng([seed, len(lines)]), all_forms()
     for place in sorted(random.permutation(len(lines))[: round(share * len(lines))].tolist()):
@@ -270,10 +276,16 @@ def encode_prompts(
     answers: Sequence[ReplayedAnswer] | None = None,
     scored: bool = False,
 ) -> dict[int, EncodedRow]:
-    """Rehearsal rows by index, from `first` on: the teacher reads what the student reads, and there is no answer; or
-    the original model's, without an end of turn where the token limit ended it, and no teacher. If `scored`, it is a
-    response that the teacher scores. Raises `DataError` for a prompt that leaves no room for an answer of
-    `max_new_tokens`."""
+    """Encodes rehearsal prompts as rows, keyed by index from `first` on. The teacher reads the student's prompt.
+
+    Args:
+        answers: the original model's answers, or None if the student samples its own. A truncated answer gets no
+            end-of-turn token.
+        scored: treat `answers` as responses for the teacher to score, instead of as cross-entropy targets.
+
+    Raises:
+        DataError: if a prompt leaves no room for an answer of `max_new_tokens`.
+    """
     rows = {}
     for index, messages in enumerate(prompts, start=first):
         ids = chat.prompt(messages)
@@ -290,7 +302,7 @@ def encode_prompts(
             turn = chat.turn(messages, text)
         except DataError as error:
             raise DataError(f"{FILE}: prompt {index - first}: {error}") from error
-        # Encoded anew, a text may have a token more; one cut before its first word has its end alone.
+        # Re-encoding may add a token. An answer truncated before its first word keeps only the end-of-turn token.
         answer = ((truncated and turn[:-1]) or turn)[:max_new_tokens]
         if scored:
             rows[index] = EncodedRow(index, ids, [], ids, response=tuple(answer))
