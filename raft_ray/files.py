@@ -1,4 +1,4 @@
-"""Files that are there whole or not at all, disks that are full, and paths as users write them."""
+"""Atomic file writes, readable errors for failed writes, and the expansion of users' paths."""
 
 from __future__ import annotations
 
@@ -15,8 +15,9 @@ from raft_ray.errors import ConfigError, RaftError, first_line
 
 @contextmanager
 def replacing(path: Path, prefix: str = "") -> Iterator[Path]:
-    """A new file for the block to write, `PREFIX + NAME.new` beside `path`, which then takes its place: who reads it
-    meanwhile, or after a death in between, finds the file before.
+    """Yields a temporary path that atomically replaces `path` when the block succeeds.
+
+    The temporary file is `PREFIX + NAME.new` beside `path`. Until then, and after a crash, readers see the old file.
 
     Example:
         >>> with replacing(Path("notes.txt")) as new:
@@ -33,15 +34,24 @@ def replacing(path: Path, prefix: str = "") -> Iterator[Path]:
 
 
 def write_whole(path: Path, text: str | bytes, *, errors: str = "strict") -> None:
-    """Write bytes, or a text in UTF-8, as `replacing` does. `errors` is for lone surrogates, which JSON carries and
-    UTF-8 cannot; as for `str.encode`. Raises `RaftError` where the file system does not take it."""
+    """Atomically writes bytes, or text as UTF-8, to `path`.
+
+    Args:
+        errors: as for `str.encode`. It handles lone surrogates, which JSON can carry and UTF-8 cannot.
+
+    Raises:
+        RaftError: if the write fails.
+    """
     with writing(path), replacing(path) as new:
         new.write_bytes(text.encode("utf-8", errors) if isinstance(text, str) else text)
 
 
 def not_linked(path: Path) -> Path:
-    """`path`, of a file that is added to or changed in place. Raises `RaftError` for a link: in another person's run
-    folder it may lead to any file of this user."""
+    """Returns `path` after checking that it is not a symlink. Call it before changing a file in place.
+
+    Raises:
+        RaftError: for a symlink. In another person's run folder, it could point to any file of this user.
+    """
     if path.is_symlink():
         raise RaftError(f"{path}: is a link to {path.readlink()}; a run writes through none, so put a copy there")
     return path
@@ -51,7 +61,7 @@ def package_folder(name: str) -> Path | None:
     """The folder of an installed package, which is not imported for that; none where it is missing."""
     try:
         spec = importlib.util.find_spec(name)
-    except ModuleNotFoundError:  # of the package around it
+    except ModuleNotFoundError:  # Its parent package is missing.
         return None
     return next(map(Path, (spec and spec.submodule_search_locations) or ()), None)
 
@@ -67,8 +77,11 @@ def check_writable(place: Path, where: str) -> None:
 
 
 def home(path: str) -> Path:
-    """`path` with `~` for the folder that it means; as it stands where that is nobody's, and nothing is there. Raises
-    `RaftError` for a user without a home folder, as containers with a number for a user may have it."""
+    """Expands a leading `~` in `path`. A `~name` of an unknown user is left unchanged.
+
+    Raises:
+        RaftError: if the user has no home folder, as can happen in containers with a numeric user id.
+    """
     found = os.path.expanduser(path)
     if found.startswith("~/"):
         raise RaftError(f"{path}: this user has no home folder; set HOME to a folder that you may write to")
@@ -81,7 +94,7 @@ def cached_models() -> Path:
 
 
 def split_uri(text: str) -> SplitResult | None:
-    """The parts of a URI or path; none where its host or port is none, as in `http://[HOST]:PORT`."""
+    """Parses a URI or path, or returns None if its host or port is invalid, as in `http://[HOST]:PORT`."""
     try:
         uri = urlsplit(text)
         _ = uri.port
@@ -92,7 +105,7 @@ def split_uri(text: str) -> SplitResult | None:
 
 @contextmanager
 def writing(path: Path | str) -> Iterator[None]:
-    """Raise `RaftError`, which names `path` and the fix, for what the file system refuses in the block."""
+    """Converts file system errors in the block into a `RaftError` that names `path` and the fix."""
     try:
         yield
     except Exception as error:
