@@ -1,4 +1,4 @@
-"""The general prompts: what a model is asked to see whether it still answers as it did before.
+"""Loads the general prompts, which measure whether a fine-tuned model still answers as it did before.
 
 Response length and drift are measured on them, so they are about everyday matters and about none of the shipped
 domains. Sixty lie in `general_prompts.jsonl` beside this module; `eval.general` names a file to use instead.
