@@ -1,4 +1,4 @@
-"""A LoRA adapter inside a causal model, by peft: which layers have one, and what base and adapter are together.
+"""Adds, loads, merges and exports a causal model's LoRA adapter, using peft.
 
     y = W x + s B A dropout(x)              W [out, in] frozen; A [rank, in] and B [out, rank] trained, B from zeros
     W' = W + s B A                          merged; s = alpha / rank, or alpha / √rank (rsLoRA, arXiv 2312.03732)
@@ -37,7 +37,7 @@ FIELDS = {
     "rslora": "use_rslora",
     "dora": "use_dora",
 }
-"""What peft and vLLM call the keys of `learner.lora` that make an adapter what it is."""
+"""Maps the `learner.lora` keys that define an adapter to their names in peft and vLLM."""
 _KEY = "learner.lora.target_modules"
 _NAME = "default"
 """What peft calls the one adapter."""
@@ -49,7 +49,7 @@ _OF_MAMBA = ("x_proj", "dt_proj", "out_proj")
 
 
 def packs_experts(model: Any) -> bool:
-    """The experts of a layer are one tensor."""
+    """Returns whether the model stores all experts of a mixture-of-experts layer in one tensor."""
     return any(parameter.ndim == 3 and ".experts." in name for name, parameter in model.named_parameters())
 
 
@@ -83,9 +83,15 @@ def mlp_outputs(model: Any) -> list[str]:
 
 
 def target_modules(model: Any, wanted: str | list[str]) -> tuple[list[str], list[str]]:
-    """What peft shall look for in a model without an adapter, ends of the names of linear layers, and what it shall
-    leave out: others that are called so, too. `wanted`: `learner.lora.target_modules`. Raises `ModelError` for a name
-    that no such layer has."""
+    """Resolves `learner.lora.target_modules` (`wanted`) for a model that has no adapter yet.
+
+    Returns:
+        The name suffixes that peft should target, and the modules to exclude because they match a suffix but cannot be
+        adapted.
+
+    Raises:
+        ModelError: if a name matches no adaptable linear layer.
+    """
     linear = _adaptable(model)
     there = sorted({name.rpartition(".")[2] for name in linear})
     if not there:
@@ -129,10 +135,18 @@ def add_adapter(model: Any, lora: LoraConfig, seed: int) -> None:
 
 
 def load_adapter(model: Any, folder: str, *, allow_pickle: bool, lora: LoraConfig | None = None) -> None:
-    """Put the adapter of a peft folder into the model that it was trained on, and freeze all else. Without values (a
-    model on the meta device) it is only seen whether it fits. `lora`: it is trained on, as these settings have it, in
-    the precision of the model; else it keeps the precision of its file. Raises `ModelError` for an adapter that does
-    not fit the model or contradicts `lora`, or that `read_settings` or `read_tensors` refuses."""
+    """Loads a peft folder's adapter into its base model, and freezes everything else.
+
+    On the meta device it only checks that the adapter fits.
+
+    Args:
+        lora: the settings for training the adapter further, in the model's precision. With None, the adapter keeps the
+            precision of its file.
+
+    Raises:
+        ModelError: if the adapter does not fit the model, contradicts `lora`, or is rejected by `read_settings` or
+            `read_tensors`.
+    """
     settings = adapter_folder.read_settings(folder)
     if lora is not None:
         agree(settings, lora, folder)
@@ -160,9 +174,14 @@ def lora_fields(settings: Any) -> str:
 
 
 def agree(settings: Any, lora: LoraConfig, folder: str) -> None:
-    """Refuse keys of `learner.lora` that say something else than a given adapter's settings (`peft.LoraConfig`). Keys
-    that were left at their default are the adapter's. Dropout changes no weights: that of `lora` is put into the
-    settings. Raises `ModelError` naming both."""
+    """Checks that `learner.lora` matches an existing adapter's `peft.LoraConfig`.
+
+    Keys left at their defaults take the adapter's values. Dropout changes no weights, so a nonzero `lora.dropout` is
+    copied into `settings`.
+
+    Raises:
+        ModelError: on a mismatch, naming both values.
+    """
     settings.lora_dropout = lora.dropout or settings.lora_dropout
     default = LoraConfig()
     for key, name in FIELDS.items():
@@ -180,8 +199,11 @@ def _sorted(value: Any) -> Any:
 
 
 def _inject(settings: Any, model: Any, seed: int, where: str) -> None:
-    """Let peft put its layers into a model; what it draws is drawn from `seed` alone. Raises `ModelError`, which
-    `where` opens, for layers that cannot be adapted."""
+    """Injects peft's LoRA layers into `model`, initialised from `seed` alone.
+
+    Raises:
+        ModelError: if a layer cannot be adapted. The message starts with `where`.
+    """
     import peft
     import torch
 
@@ -229,8 +251,10 @@ def adapter_off(model: Any) -> Iterator[None]:
 
 
 def base_parameters(model: Any) -> Iterator[tuple[str, nn.Parameter, Any]]:
-    """`(name, parameter, layer)` of the model without its adapter, under the names that it has then; `layer` is peft's
-    for a weight that has an adapter, else none."""
+    """Yields `(name, parameter, layer)` for each base parameter, under the name that it has without an adapter.
+
+    `layer` is peft's LoRA layer if the parameter is an adapted weight, and otherwise None.
+    """
     layers = adapted_layers(model)
     adapters = {id(parameter) for layer in layers.values() for parameter in adapter_parameters(layer)}
     for name, parameter in model.named_parameters():
@@ -250,14 +274,17 @@ def persistent_buffers(model: nn.Module) -> Iterator[tuple[str, Tensor]]:
 
 
 def adapter_parameters(layer: Any) -> list[nn.Parameter]:
-    """Those of an adapted layer that are trained: A, B and, for DoRA, m."""
+    """Returns the trainable parameters of a LoRA layer: A, B and, for DoRA, the magnitude m."""
     base = {id(parameter) for parameter in layer.base_layer.parameters()}
     return [parameter for parameter in layer.parameters() if id(parameter) not in base]
 
 
 def merged(layer: Any, dtype: torch.dtype) -> Tensor:
-    """[out, in], W' of an adapted layer whose tensors are whole (gathered); a new tensor. It is computed in float32 and
-    rounded to `dtype` without bias, unlike peft's, which in half precision loses much of a small adapter."""
+    """Returns a LoRA layer's merged weight W' as a new [out, in] tensor. Its parameters must be gathered.
+
+    The weight is computed in float32 and rounded to `dtype` without bias. peft's own merge loses much of a small
+    adapter in half precision.
+    """
     import torch
 
     from raft_ray.models.quantised import dense
@@ -268,14 +295,14 @@ def merged(layer: Any, dtype: torch.dtype) -> Tensor:
     whole: Tensor = dense(layer.base_layer).float() + layer.scaling[_NAME] * (b @ a)
     if _NAME in layer.lora_magnitude_vector:
         magnitude = layer.lora_magnitude_vector[_NAME].weight.detach()
-        # In the dtype in which the adapter was trained: both roundings must meet.
+        # Take the norm in the training dtype, so that it is rounded as it was in training.
         norm = torch.linalg.norm(whole.to(magnitude.dtype), dim=1).float()
         whole *= (magnitude / norm)[:, None]
     return dither(whole, dtype, Noise.merging).to(dtype)
 
 
 def peft_names(model: Any, tensors: Mapping[str, Tensor]) -> dict[str, Tensor]:
-    """An adapter's tensors by their names in the model -> by those in peft's files, which vLLM reads too."""
+    """Renames an adapter's tensors from their names in the model to those in peft's files, which vLLM also reads."""
     from peft import get_peft_model_state_dict
 
     named = get_peft_model_state_dict(model, dict(tensors), adapter_name=_NAME, save_embedding_layers=False)
@@ -283,8 +310,12 @@ def peft_names(model: Any, tensors: Mapping[str, Tensor]) -> dict[str, Tensor]:
 
 
 def adapter_files(model: Any, tensors: Mapping[str, Tensor], base: str) -> dict[str, bytes]:
-    """Name -> content of the files from which peft and vLLM load the adapter. `tensors`: its whole tensors by their
-    names in the model. `base`: folder or hub name of the original model."""
+    """Serialises the adapter for peft and vLLM, and returns each file's content by name.
+
+    Args:
+        tensors: the adapter's gathered tensors, by their names in the model.
+        base: the folder or hub name of the original model.
+    """
     from safetensors.torch import save
 
     state = {name: tensor.detach().cpu().contiguous() for name, tensor in peft_names(model, tensors).items()}
@@ -299,8 +330,10 @@ def adapter_files(model: Any, tensors: Mapping[str, Tensor], base: str) -> dict[
 
 
 def _check_called(model: Any, layers: Mapping[str, Any]) -> None:
-    """Refuse layers whose weight the model reads without calling them, which would leave their adapter out. By kind: a
-    few tokens do not call every expert. Raises `ModelError`."""
+    """Raises `ModelError` if the model reads an adapted layer's weight directly, which would bypass the adapter.
+
+    Layers are checked by kind, since a few probe tokens do not reach every expert.
+    """
     from raft_ray.models.head import probe
 
     called: set[int] = set()

@@ -32,28 +32,39 @@ if TYPE_CHECKING:
 
 
 def resolve(name: str, config: ModelConfig | None = None) -> str:
-    """A local folder with the weights of `name`, or the hub name itself. Built-in models, and bases merged with their
-    adapter, are made in this node's cache where they are missing, safe among processes. `config`: what a base that is
-    merged is trusted with. Raises `ModelError` for a name without a model, and for an adapter that does not fit."""
+    """Resolves a model name to a local folder, or returns a hub name unchanged.
+
+    Built-in models and bases merged with an adapter are created in this node's cache if they are missing. This is safe
+    across processes.
+
+    Args:
+        config: the trust settings for loading a base to merge.
+
+    Raises:
+        ModelError: if there is no such model, or the adapter does not fit.
+    """
     base, adapter = locations.split(name)
     if adapter is None:
         return locations.base_folder(base)
     config = config or ModelConfig()
     original = weights_folder(base, config)
-    # With the rounding: no node may keep what was merged in another way.
+    # The cache key includes the rounding method, so that no node reuses a model merged in another way.
     made_of = f"{locations.model_identity(locations.adapted(original, adapter))}, dithered"
     name = MERGED + text_hash(made_of)[:16]
     return cached(name, partial(write_merged, original, adapter, config))
 
 
 def weights_folder(name: str, config: ModelConfig, told: Callable[[int, int], None] = lambda *_: None) -> str:
-    """The local folder with the weights of `name`: as `resolve`, and fetched where it is a hub name. `told`: called
-    with the bytes that are here, and all of them."""
+    """Returns the local folder with the weights of `name`, like `resolve`, but downloads a hub model.
+
+    Args:
+        told: a progress callback, called with the downloaded and the total bytes.
+    """
     return _here(resolve(name, config), [*FILES, ".safetensors", *[".bin"] * config.allow_pickle], told)
 
 
 def _here(name: str, endings: Iterable[str] = FILES, told: Callable[[int, int], None] = lambda *_: None) -> str:
-    """The folder `name`, or that of a hub name's commit, with its files of these `endings`, by default all but
+    """Returns a local folder for `name`. For a hub name it downloads the files with `endings`, by default no
     weights."""
     if os.path.isdir(name):
         return name
@@ -70,23 +81,30 @@ def _here(name: str, endings: Iterable[str] = FILES, told: Callable[[int, int], 
 
 
 def adapted_model(folder: str, adapter: str, config: ModelConfig) -> Any:
-    """The model of a folder, in its own precision, with the adapter of another, to be merged: nothing is computed.
-    Raises `ModelError`."""
+    """Loads a model in its stored precision and adds an adapter for merging, without a forward pass.
+
+    Raises:
+        ModelError: if either cannot be loaded.
+    """
     model = _from_checkpoint(folder, config, dtype="auto")
     adapters.load_adapter(model, adapter, allow_pickle=config.allow_pickle)
     return model
 
 
 def write_merged(original: str, adapter: str, config: ModelConfig, folder: Path) -> None:
-    """Write a new `folder`: the model in the folder `original` with the adapter of a folder merged, in its own
-    precision, all else as it is there, but for a tokenizer of the adapter's own. Raises `ModelError` as `resolve`
-    does."""
+    """Merges `adapter` into the model in `original`, and saves it in its stored precision to a new `folder`.
+
+    The original's other files are copied, but the adapter's tokenizer is used if it has one.
+
+    Raises:
+        ModelError: as `resolve` does.
+    """
     from huggingface_hub import save_torch_state_dict
 
     model = adapted_model(original, adapter, config)
     state = dict(adapters.persistent_buffers(model))
     for name, parameter, layer in adapters.base_parameters(model):
-        if layer:  # In its place: a second model may not fit.
+        if layer:  # Merge in place, since a second copy of the model may not fit in memory.
             parameter.data = adapters.merged(layer, parameter.dtype)
         state[name] = parameter.detach()
     folder.mkdir(parents=True)
@@ -105,11 +123,11 @@ def load_tokenizer(folder: str, config: ModelConfig) -> PreTrainedTokenizerBase:
     files = _here(folder := locations.tokenizer_folder(folder))
     load_checks.check_own_tokenizer(folder, Path(files), config)
     with _foreign(folder, "no tokenizer could be loaded", "; save the whole tokenizer there with save_pretrained"):
-        # Instead of it transformers would take Mistral's own beside it, which has no template and cuts words otherwise.
+        # Otherwise transformers picks Mistral's own tokenizer, which has no chat template and splits differently.
         mistrals = Path(files, "tekken.json").is_file() and is_mistral_common_available()
         beside = {"fix_mistral_regex": True} if mistrals else {}
         tokenizer = AutoTokenizer.from_pretrained(files, trust_remote_code=config.trust_remote_code, **beside)
-        # Llama's class, which DeepSeek's byte-level models name, is not theirs.
+        # DeepSeek's byte-level models wrongly name Llama's tokenizer class.
         if not load_checks.keeps_spaces(tokenizer):
             tokenizer = PreTrainedTokenizerFast.from_pretrained(files)
     if not tokenizer.chat_template and (own := Path(files, "chat_template.json")).is_file():  # a processor's
@@ -146,12 +164,20 @@ def load_model(
     base: LoraBase = LoraBase.full,
     checked: bool = True,
 ) -> PreTrainedModel:
-    """The causal language model on the CPU, in `dtype` (default: `model.dtype`). What comes back computes what the run
-    assumes: every tensor is the checkpoint's, rotary factors are those of `model.context` for every row, attention
-    leaves nothing out, and `Head` makes its logits. `dropout`: of a model that is trained: whether it keeps what its
-    config drops at random; all else must be the same each time. `base`: how its linear layers are held; quantised ones
-    are on the GPU, if there is one. Only from safetensors, unless `model.allow_pickle`. `checked`: false leaves
-    `check_model` to the caller. Raises `ModelError`."""
+    """Loads a causal language model on the CPU, and verifies that it computes what the run assumes.
+
+    Every tensor comes from the checkpoint, all rows use the rotary factors of `model.context`, attention omits nothing,
+    and `Head` reproduces the logits. Only safetensors are read, unless `model.allow_pickle` is set.
+
+    Args:
+        dtype: defaults to `model.dtype`.
+        dropout: for a model that is trained, whether to keep its config's dropout. All else must be deterministic.
+        base: the quantisation of linear layers. Quantised layers go to the GPU, if there is one.
+        checked: if false, the caller must call `check_model`.
+
+    Raises:
+        ModelError: if loading or a check fails.
+    """
     import torch
 
     from raft_ray.models import quantised
@@ -243,9 +269,12 @@ def check_weights(name: str, config: ModelConfig) -> None:
 
 
 def check_adapter(name: str, config: Config) -> str | None:
-    """Refuse `learner.lora` for layers that the model does not have, or whose adapters its engines cannot swap, and
-    where it contradicts the adapter that is trained on. Returns what is to be known of the adapter. Raises
-    `ModelError`."""
+    """Checks `learner.lora` against the model, and returns a notice about the adapter, if there is one.
+
+    Raises:
+        ModelError: if it names layers that the model lacks or whose adapters engines cannot swap, or contradicts the
+            adapter whose training continues.
+    """
     adapter, lora = locations.split(name)[1], config.learner.lora
     if config.trains_on_quantised:
         from raft_ray.models.quantised import check_quantisable
@@ -301,8 +330,7 @@ def swapped_layers(folder: str, config: ModelConfig, lora: LoraConfig, *, on_gpu
 
 
 def check_trainable(folder: str, config: ModelConfig, *, engines: bool = False) -> None:
-    """Refuse quantised weights and, for a run with `engines`, an architecture whose engines cannot follow a learner.
-    Raises `ModelError`."""
+    """Raises `ModelError` if the weights are quantised or, with `engines`, if vLLM cannot update this architecture."""
     settings = load_config(folder, config)
     load_checks.check_unquantised(folder, settings.to_dict())
     kind = settings.get_text_config().model_type
@@ -317,13 +345,18 @@ def check_trainable(folder: str, config: ModelConfig, *, engines: bool = False) 
 def checkpoint_tensors(
     folder: str, config: ModelConfig, state: dict[str, torch.Tensor], *, with_others: bool = True
 ) -> dict[str, torch.Tensor]:
-    """A model's tensors under the names and in the form in which checkpoints of its architecture hold them, and beside
-    them, as they are, those of the original that transformers passes over. transformers packs the experts of a layer
-    into one tensor when it loads them, for instance. `folder`: of the original model. `state`: by their names in the
-    model, `named_parameters` and persistent buffers. `with_others`: false leaves the original's tensors out."""
+    """Converts a model's tensors back to the names and layout of its architecture's checkpoints.
+
+    This undoes the conversions that transformers applies on loading, such as packing a layer's experts into one tensor.
+
+    Args:
+        folder: the original model.
+        state: the parameters and persistent buffers, by their names in the model.
+        with_others: also include, unchanged, the original checkpoint's tensors that transformers ignores.
+    """
     from transformers.core_model_loading import revert_weight_conversion
 
-    # A checkpoint tells more of its form than its architecture.
+    # Load the checkpoint, since the architecture alone does not determine the stored layout.
     model = _from_checkpoint(folder := locations.base_folder(folder), config, device_map="meta")
     files = weights_folder(folder, config)
     others = passed_over(files, model) if with_others else {}
@@ -358,7 +391,7 @@ def model_context(folder: str, config: ModelConfig) -> int:
 
 
 def stretched_context(model: ModelConfig) -> int | None:
-    """`model.context`, where it is above the length up to which the short rotary factors hold."""
+    """Returns `model.context` if it is long enough to select the long-context rotary factors, or else None."""
     if model.context is None:
         return None
     short = rope.original_length(load_config(locations.source(model), model).get_text_config())
@@ -371,8 +404,13 @@ def vocabulary_size(folder: str, config: ModelConfig) -> int:
 
 
 def vocabulary_difference(folder: str, original: str, config: ModelConfig) -> str | None:
-    """What keeps token ids of two models from meaning the same, in words; none if they do. One may have tokens that the
-    other lacks, such as one for padding. Raises `ModelError`."""
+    """Describes how two models' vocabularies conflict, or returns None if their token ids mean the same.
+
+    One may have extra tokens, such as a padding token.
+
+    Raises:
+        ModelError: if a tokenizer or config cannot be loaded.
+    """
     ours, theirs = (load_tokenizer(path, config).get_vocab() for path in (original, folder))
     own, other = (vocabulary_size(path, config) for path in (original, folder))
     both = ours.items() | theirs.items()
@@ -383,7 +421,7 @@ def vocabulary_difference(folder: str, original: str, config: ModelConfig) -> st
 
 
 def _from_checkpoint(folder: str, config: ModelConfig, *, dropout: bool = False, **arguments: Any) -> Any:
-    """The model with the folder's tensors, all of them and no others. Raises `ModelError`."""
+    """Loads a model from its checkpoint. Raises `ModelError` if tensors are missing, unexpected or unreadable."""
     from transformers.utils.logging import disable_progress_bar, set_verbosity_error
 
     disable_progress_bar()  # drawn by every process of a run, over the run's own bars
@@ -392,7 +430,7 @@ def _from_checkpoint(folder: str, config: ModelConfig, *, dropout: bool = False,
     load_checks.check_unquantised(folder, settings.to_dict())
     if not dropout:
         load_checks.remove_randomness(settings.get_text_config())
-    # By a hub's name transformers would go on to the base of an adapter there, and to other files than vLLM.
+    # Given a hub name, transformers would follow an adapter to its base, and might read other files than vLLM.
     folder = weights_folder(folder, config)
     if not config.allow_pickle or any(Path(folder).glob("*.safetensors")):
         try:
@@ -430,8 +468,10 @@ def load_config(folder: str, config: ModelConfig) -> Any:
 
 @contextmanager
 def _foreign(folder: str, what: str, fix: str = "") -> Iterator[None]:
-    """Of a damaged or foreign folder transformers, safetensors and the model's own code may raise anything in the
-    block: it becomes a `ModelError` of one line."""
+    """Converts any exception in the block into a one-line `ModelError`.
+
+    For a damaged or unfamiliar folder, transformers, safetensors and the model's own code may raise anything.
+    """
     try:
         yield
     except ModelError:

@@ -50,7 +50,7 @@ class EncodedRow:
     replayed: bool = False
     """A rehearsal row whose answer is the original model's."""
     response: tuple[int, ...] = ()
-    """What the teacher scores of a rehearsal row where nobody samples it (`distill.rehearsal.kind=replay_kl`)."""
+    """A rehearsal row's stored response, which the teacher scores (`distill.rehearsal.kind=replay_kl`)."""
     kind: str = ""
     """A key of `raft_ray.distill.row_kinds.ROW_KINDS`. If it is omitted, a row with an answer of its own is `domain`,
     and any other `rehearsal`."""
@@ -66,14 +66,17 @@ class EncodedRow:
 
 
 class EncodedRows(Mapping[int, EncodedRow]):
-    """Rows by index, which follow each other. Their ids lie in flat arrays of 4 bytes per token, which all actors of a
-    node read where Ray's object store has them; lists would take each actor 36 bytes per token of its own."""
+    """A compact table of encoded rows with consecutive indices.
+
+    Token ids are stored in flat arrays at 4 bytes each, which all actors of a node share through Ray's object store.
+    Python lists would cost each actor 36 bytes per token.
+    """
 
     def __init__(self, rows: Iterable[EncodedRow] = ()) -> None:
         self._first = 0
         self._ids: Any = array("i")
         self._ends: Any = array("q", [0])
-        """In `_ids`, of four parts of each row: prompt, answer, teacher's prompt and response."""
+        """The end offsets in `_ids` of each row's four parts: prompt, answer, teacher's prompt and response."""
         self._prefixes: Any = array("i")
         """The beginnings that prompts share with the prompt before them. A chat's turns all extend the same one."""
         self._shared: Any = array("q")
@@ -107,7 +110,7 @@ class EncodedRows(Mapping[int, EncodedRow]):
         return wordings[(epoch + row) % len(wordings) if epoch else 0]
 
     def extend(self, rows: Iterable[EncodedRow]) -> None:
-        """Add rows after the others; not to what was pickled."""
+        """Appends rows with the next indices. An unpickled table cannot be extended."""
         for row in rows:
             if not self:
                 self._first = row.row
@@ -141,8 +144,10 @@ class EncodedRows(Mapping[int, EncodedRow]):
         return shared, of_teacher
 
     def nearest(self, tokens: int, response: int = 0) -> EncodedRow:
-        """Of the rows that do not rehearse, that whose prompt and answer, or a longer `response`, have the number of
-        tokens nearest to this."""
+        """Returns the domain row whose length is closest to `tokens`.
+
+        A row's length is its prompt plus the longer of its answer and `response` tokens.
+        """
         prompt, answer, *_ = np.diff(self._ends).reshape(-1, 4).T
         prompt = prompt + np.asarray(self._shared[1::3])
         rehearses = np.asarray(self._kinds) != 0
@@ -150,7 +155,7 @@ class EncodedRows(Mapping[int, EncodedRow]):
         return self[self._first + int(distance.argmin())]
 
     def __getstate__(self) -> dict[str, Any]:
-        # Of arrays of numpy, pickle leaves the content where it is.
+        # numpy arrays are unpickled without a copy.
         return {key: np.asarray(value) if isinstance(value, array) else value for key, value in vars(self).items()}
 
     def __getitem__(self, row: int) -> EncodedRow:
@@ -183,7 +188,7 @@ def load_teacher_template(teacher: TeacherConfig) -> str:
 
 
 def rows_digest(table: Mapping[int, EncodedRow]) -> str:
-    """A hash of a training set as student and teacher meet it, in its order: equal for equal sets only."""
+    """Returns a hash of all token ids that student and teacher read in `table`, in row order."""
     digest = hashlib.sha256()
     for row in table.values():
         for ids in (row.prompt, row.answer, row.teacher_prompt, *([row.response] if row.response else [])):
@@ -213,7 +218,7 @@ class PromptEncoder:
     """Text with `{prompt}` and `{answer}`; none for a teacher that reads what the student reads."""
     on_long_reference: OnLongReference = OnLongReference.error
     teacher: Chat | None = None
-    """Of a teacher that is another model, with the same tokens; none reads chats as the student does."""
+    """The chat template of a separate teacher model with the same vocabulary, or None to use the student's."""
     reference_turns: int = 0
     """How many earlier turns show the reference, as far as they fit; 0 puts it into `teacher_template`."""
 
@@ -255,8 +260,11 @@ class PromptEncoder:
         return ids
 
     def row(self, row: int, messages: Messages, target: str) -> EncodedRow:
-        """A whole row, whose target the teacher is shown if there are responses. Raises `DataError` if it does not
-        fit."""
+        """Encodes a row's prompt and target, and the teacher's prompt if responses are scored.
+
+        Raises:
+            DataError: if the row does not fit the context.
+        """
         prompt, answer = self.chat.prompt(messages), self.chat.turn(messages, target)
         longest = max(len(answer), self.max_new_tokens)
         if len(prompt) + longest > self.context:
