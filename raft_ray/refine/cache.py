@@ -1,9 +1,10 @@
-"""What models wrote, kept under the hash of everything that decides it, and what it took.
+"""Caches generated texts under a hash of everything that determines them, and counts their token usage.
 
     requests ── keys ──> store: known texts
                     └──> the missing ones, in one call ──> model ──> store, in one transaction ──> texts
 
-So a run that goes on generates nothing again, and a changed setting only what it decides. One SQLite file, one writer.
+A resumed run thus regenerates nothing, and a changed setting regenerates only the texts that it affects. The cache is
+one SQLite file with one writer.
 """
 
 from __future__ import annotations
@@ -28,7 +29,7 @@ from raft_ray.hashing import text_hash
 from raft_ray.refine.generation import Completion, Generate, Request, Sampling
 
 Counts = dict[tuple[str, str], float]
-"""(whose, what) -> how much: `rewriter self` and `misses`, for example."""
+"""Usage counters by `(owner, name)`, such as `("rewriter self", "misses")`."""
 
 _TABLES = """
 CREATE TABLE IF NOT EXISTS generations (key BLOB PRIMARY KEY, generation TEXT NOT NULL) WITHOUT ROWID;
@@ -41,16 +42,20 @@ class Store(Protocol):
     """Where completions are kept; `CompletionStore`, or an actor that has one."""
 
     def get(self, keys: Sequence[bytes]) -> dict[bytes, Completion]:
-        """Those of `keys` that are known."""
+        """Returns the cached completions for `keys`, omitting misses."""
 
     def put(self, completions: Mapping[bytes, Completion], counts: Counts) -> None:
-        """Keep all of them, or none if the process dies meanwhile; add to the counts."""
+        """Stores the completions and increments the usage counters, in one atomic transaction."""
 
 
 class CompletionStore:
-    """Completions in a SQLite file, which survives the death of its process at any moment. Every method raises
-    `RaftError`, which names the file, where it is damaged or its disk is full. `path`: of the file; made at the first
-    use if it is not there. One process may have it open."""
+    """A crash-safe store of completions in a SQLite file.
+
+    Every method raises `RaftError`, naming the file, if it is damaged or its disk is full.
+
+    Args:
+        path: the file, which is created on first use. Only one process may have it open.
+    """
 
     def __init__(self, path: Path) -> None:
         self._path = path
@@ -79,7 +84,11 @@ class CompletionStore:
             return {key: Completion(**json.loads(row[0])) for key, row in rows.items() if row}
 
     def put(self, completions: Mapping[bytes, Completion], counts: Counts, call: bytes | None = None) -> None:
-        """`call`: the id of a call that may be repeated, and counts once."""
+        """Stores the completions and increments the usage counters, in one atomic transaction.
+
+        Args:
+            call: an idempotency key. A retry with the same key has no effect.
+        """
         rows = [(key, json.dumps(asdict(one))) for key, one in completions.items()]
         with self._named(), self._base:
             if call and not self._base.execute("INSERT OR IGNORE INTO calls VALUES (?)", [call]).rowcount:
@@ -96,7 +105,7 @@ class CompletionStore:
             return {(whose, what): amount for whose, what, amount in self._base.execute("SELECT * FROM counts")}
 
     def close(self) -> None:
-        """Write what is in the log into the file itself, which then stands alone."""
+        """Flushes the write-ahead log into the database file, which is then self-contained, and closes it."""
         with self._named():
             self._base.execute("PRAGMA wal_checkpoint(TRUNCATE)")
             self._base.close()
@@ -114,11 +123,11 @@ class CompletionStore:
 
 @dataclass
 class CachedGenerate:
-    """A model that is asked only for what the store does not know.
+    """Wraps a `Generate` function with a persistent cache.
 
-    What is missing of a call is generated in one call. A text comes from its own request, scope and seed: who asks for
-    it, when, and for what else does not matter. Equal requests of a call are one. What failed is not kept, and so tried
-    again another time.
+    All cache misses of a call are generated together. A text depends only on its own request, scope and seed, not on
+    the caller, the time or other requests. Duplicate requests in a call are generated once. Failures are not cached, so
+    they are retried next time.
     """
 
     generate: Generate
@@ -126,16 +135,16 @@ class CachedGenerate:
     """Which model it is, weights and precision included, but no secrets: part of the key of its texts."""
     store: Store
     whose: str
-    """For the counts: `hits`, `misses`, `failed`, `truncated` and `too_long` (requests), `input_tokens`,
-    `output_tokens` (of what was generated), `seconds` (waited for the model)."""
+    """The owner under which usage is counted. The counters are `hits`, `misses`, `failed`, `truncated` and `too_long`
+    (requests), `input_tokens`, `output_tokens` (of what was generated), `seconds` (waited for the model)."""
     scope: str
-    """Requests of different scopes are independent: a text of one never turns up in another, whose result would then
-    depend on which was first."""
+    """The cache namespace. Requests of different scopes are independent: a text of one never turns up in another, whose
+    result would then depend on which was first."""
     spent: defaultdict[str, float] = field(default_factory=lambda: defaultdict(float))
     """The counts of this object alone."""
 
     def __call__(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
-        """As `Generate`; `seed` is the run's."""
+        """Returns one completion per request, from the cache if possible. `seed` is the run's seed."""
         options = (sampling["temperature"], sampling["max_new_tokens"], sampling["seed"], sampling.get("schema"))
         common = [self.identity, self.scope, *options]
 
@@ -179,19 +188,28 @@ class CachedGenerate:
 
 
 def usage(spent: Mapping[str, float], price: RefineModelConfig) -> dict[str, float]:
-    """`asks`, `input_tokens`, `output_tokens` and their `cost`, of counts as `CachedGenerate` has them."""
+    """Summarises the counters of `CachedGenerate` as `asks`, `input_tokens`, `output_tokens` and `cost`."""
     cost = (spent["input_tokens"] * price.input_cost + spent["output_tokens"] * price.output_cost) / 1e6
     tokens = {what: int(spent[what]) for what in ("input_tokens", "output_tokens")}
     return {"asks": int(spent["misses"]), **tokens, "cost": round(cost, 6)}
 
 
 def spending(counts: Counts, before: Counts, refine: RefineConfig) -> dict[str, Any]:
-    """What the rows took, from the cache's counts. `counts`: since the run folder was made, runs that were killed
-    included. `before`: the counts when this run began. Returns `cache`: `hits` and `misses` of this run, in requests.
-    `stages`: of this run, `rows`, `seconds` of its workers (waiting for models included) and `rows_per_second` per
-    worker. `models`: in all runs, by model `asks`, `failed`, `truncated`, `input_tokens`, `output_tokens`, `seconds`
-    of waiting, `cost`; and the same by role in `roles`. `mostly`: the roles most of whose requests were `truncated`,
-    `too_long` or `failed`; in this run if they had any, since the cause may have been mended."""
+    """Summarises the requests, time and cost of stage 1 from the cache's counters.
+
+    For this run, `cache` has the requests' `hits` and `misses`, and `stages` has each stage's `rows`, its workers'
+    `seconds` (waiting for models included) and `rows_per_second` per worker.
+
+    For all runs together, `models` and `roles` have `asks`, `failed`, `truncated`, `input_tokens`, `output_tokens`,
+    `seconds` of waiting and `cost`.
+
+    `mostly` names the roles whose requests were mostly `truncated`, `too_long` or `failed`. Only this run counts if the
+    role made requests in it, since the cause may have been fixed.
+
+    Args:
+        counts: the counters since the run folder was created, killed runs included.
+        before: the counters when this run began.
+    """
     now = defaultdict(float, {key: amount - before.get(key, 0.0) for key, amount in counts.items()})
     stages = {}
     for stage in ("rewrite", "fuse"):

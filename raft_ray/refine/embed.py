@@ -1,7 +1,7 @@
 """Sentence embeddings φ (the static vectors that a package ships, or any sentence-transformers model), and the filter
 on their cosine: does a rewrite still mean what the gold answer means?
 
-Of a long text nothing is left out. The libraries are imported when an embedder is made.
+Long texts are never truncated. The libraries are imported when an embedder is made.
 """
 
 from __future__ import annotations
@@ -24,7 +24,7 @@ WORDLLAMA = "wordllama"
 
 # Cosines of parallel vectors come out a few ulp below 1; rounding keeps τ=1 meaning "the same direction".
 _DECIMALS = 12
-_SPARE = 2  # tokens that a window may have more than its part of the text had: it may begin within a word
+_SPARE = 2  # Spare tokens per window: one that starts inside a word may tokenize to more tokens.
 
 
 Embed = Callable[[list[str]], npt.NDArray[np.float32]]
@@ -48,7 +48,7 @@ def _word_llama() -> Embed:
         raise ConfigError(
             f"refine.embedder={WORDLLAMA}: cannot be imported ({error}); pip install wordllama toml"
         ) from error
-    # The package lets all libraries tell of all that they do, such as each request to a hub.
+    # Importing the package makes the root logger verbose, which would log every hub request.
     log.setLevel(level)
     log.handlers[:] = handlers
     # By itself the package looks for its tokenizer under a wrong folder name, then downloads it.
@@ -77,11 +77,11 @@ class _SentenceTransformer:
             # By itself it takes memory of the first GPU in sight, in the driver for as long as that lives.
             self._model = sentence_transformers.SentenceTransformer(str(folder), revision=revision, device="cpu")
             limit, tokenizer = self._model.max_seq_length, self._model.tokenizer
-            if limit not in (None, math.inf):  # as of static vectors, whose tokenizer is of another kind
+            if limit not in (None, math.inf):  # Static embeddings have no limit, and another kind of tokenizer.
                 instruction = self._model.prompts.get(self._model.default_prompt_name or "", "")
                 own = tokenizer.num_special_tokens_to_add() + len(tokenizer.tokenize(instruction))
                 self._limit = max(1, int(limit) - own - _SPARE)
-            self(["A text."])  # Some that are no embedders fail here, and some whose tokenizer knows no places.
+            self(["A text."])  # Fails early for models that are not embedders, or whose tokenizer has no offsets.
         except Exception as error:  # The hub's client, and a damaged or foreign folder, raise anything.
             what = f"no such model could be loaded; name one of sentence-transformers, or {WORDLLAMA}"
             raise ConfigError(f"refine.embedder={name}: {what} ({first_line(error)})") from error
@@ -98,7 +98,7 @@ class _SentenceTransformer:
         return np.asarray(means, dtype=np.float32)
 
     def _windows(self, text: str) -> list[tuple[str, int]]:
-        """Parts of `text`, each with its number of tokens, of which it shares a quarter with the part before it."""
+        """Splits `text` into windows that fit the model and overlap by a quarter, each with its token count."""
         if self._limit is None:
             return [(text, 1)]
         encoded = self._model.tokenizer(
@@ -118,9 +118,16 @@ class _SentenceTransformer:
 def semantic_filter(
     gold: npt.ArrayLike, rewrite: npt.ArrayLike, tau: float
 ) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.bool_]]:
-    """Eqs. 2-3: `s = cos(φ(y), φ(ỹ))`, and which rows have `s ≥ τ`. `gold`, `rewrite`: φ(y) and φ(ỹ), `[N, d]`. Returns
-    similarity `[N]` float64 in [-1, 1], 0 where either vector is zero; accepted `[N]` bool. Raises `ValueError` for
-    shapes that differ or are not `[N, d]`, for embeddings that are not finite, and for a τ that is NaN.
+    """Accepts the rewrites whose cosine similarity to the gold answer, `s = cos(φ(y), φ(ỹ))`, is at least τ (Eqs. 2-3).
+
+    Args:
+        gold, rewrite: the embeddings φ(y) and φ(ỹ), [N, d].
+
+    Returns:
+        The similarities, [N] float64 in [-1, 1] and 0 if either vector is zero, and the accepted rows, [N] bool.
+
+    Raises:
+        ValueError: if the shapes differ or are not [N, d], an embedding is not finite, or τ is NaN.
 
     Example:
         >>> semantic_filter([[1, 0], [1, 0]], [[4, 3], [3, 4]], tau=0.8)

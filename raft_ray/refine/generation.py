@@ -1,4 +1,4 @@
-"""What stage 1 requests of a model, and what it gets back; whoever generates (an engine, an endpoint) keeps to this."""
+"""The text generation interface of stage 1, which both local engines and endpoints implement."""
 
 from __future__ import annotations
 
@@ -11,15 +11,15 @@ from typing import Any, NotRequired, Protocol, TypedDict, Unpack
 from raft_ray.hashing import text_seed
 
 Message = dict[str, str]
-"""`role` and `content`."""
+"""A chat message, with the keys `role` and `content`."""
 
 
 @dataclass(frozen=True)
 class Request:
-    """One text that is wanted."""
+    """A request to generate one text."""
 
     chat: list[Message]
-    """What is to be answered; an empty one asks an engine for a user's first turn."""
+    """The chat to answer. An empty chat asks an engine to write a user's first turn."""
     sample_index: int = 0
     """Tells apart independent samples for the same chat: attempt, or round and candidate."""
     text: str = ""
@@ -68,7 +68,7 @@ class Completion:
 
 
 def request_seed(seed: int, request: Request) -> int:
-    """The seed of a request's own text, in [0, 2³¹): what else is asked for with it, or before, changes nothing."""
+    """Derives a request's sampling seed in [0, 2³¹), independent of other requests and of their order."""
     asked = json.dumps([seed, *request.key], ensure_ascii=False)
     return text_seed(asked)
 
@@ -84,6 +84,9 @@ class Sampling(TypedDict):
 
 
 class Generate(Protocol):
-    """A model: one text for each request, in order; the same for the same request and seed, where the model can."""
+    """A text generator that returns one completion per request, in order.
+
+    The same request and seed give the same text, if the model supports that.
+    """
 
     def __call__(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]: ...

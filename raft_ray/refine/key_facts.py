@@ -35,10 +35,10 @@ from raft_ray.matching.normalise import (
 from raft_ray.matching.number_words import UNITS
 
 LETTER = regex.compile(UNSPACED)
-"""Of a script without spaces."""
+"""Matches a letter of a script that is written without spaces."""
 TERSE_WORDS = 6
-"""An answer of at most so many words, without numbers among more than three, is a fact as a whole. Of scripts without
-spaces two letters count as a word."""
+"""The most words in a terse answer, which counts as a fact as a whole. With a number in it, the limit is three words.
+In scripts without spaces, two letters count as a word."""
 
 _LINE_END = re.compile(r"(?<![ \t\r])[ \t\r]*\n")
 _CLAUSE = re.compile(r"(?i)[.,](?!\d)|[;:!?()\n]|\b(?:but|because|although)\b")
@@ -87,7 +87,7 @@ _FUNCTION_WORDS = ARTICLES.union(
         """,
     )
 )
-# Say nothing new after a number that was given.
+# Tokens that add no new fact when they follow a known number.
 _IDLE = _FUNCTION_WORDS.union(("st", "nd", "rd", "th", ":"), filter(str.isalpha, UNITS))
 # Between capitalised words they belong to the name: `University of Vienna`, `Carl Wilhelm von Scheele`.
 _LINKS = frozenset({"of", "the", "de", "del", "della", "der", "den", "di", "du", "da", "le", "van", "von", "zu"})
@@ -139,7 +139,10 @@ def missing_facts(answer: str, text: str, right: Sequence[str] = ()) -> list[str
 
 
 def _changed_amounts(answer: str, text: str) -> list[str]:
-    """Those that `text` gives with another number or unit, in scripts of which `UNITS` has none; both are folded."""
+    """Returns the amounts in `answer` that `text` gives with another number or unit.
+
+    This covers the scripts that `UNITS` lacks. Both texts must be normalised with `fold`.
+    """
     given, said = ({(canonical(n), unit) for n, unit in _AMOUNT.findall(each)} for each in (answer, text))
     new = {part for amount in said - given for part in amount} - {"一"}  # It is the article, too.
     return sorted("".join(amount) for amount in given - said if new.intersection(amount))
@@ -171,7 +174,7 @@ def contradicts(answer: str, text: str) -> bool:
 
 
 def _drops_negation(text: str, other: str) -> bool:
-    """Whether `other` has fewer negations, and side by side what stands around one of `text`."""
+    """Returns whether `other` drops a negation of `text`: it has fewer, and joins the words on either side of one."""
     parts, other_parts = (_OTHER_NEGATION.split(fold(each)) for each in (text, other))
     seams = (
         [*_canonical(before)[-1:], *_canonical(after)[: 2 if LETTER.match(after) else 1]]
@@ -183,7 +186,7 @@ def _drops_negation(text: str, other: str) -> bool:
 
 
 def _bounds(text: str) -> set[tuple[str, bool]]:
-    """Numbers that are limits, and whether upper ones; none of clauses with a negation (`no more than 5`)."""
+    """Returns `(number, is upper bound)` for each bound in `text`, skipping negated clauses (`no more than 5`)."""
     clauses = (clause for clause in _CLAUSE.split(text) if not _NEGATION.search(clause))
     return {(found["number"], bool(found["less"])) for clause in clauses for found in _BOUND.finditer(clause)}
 
@@ -247,7 +250,7 @@ def canonical(text: str) -> str:
 
 @lru_cache(maxsize=16)
 def _passage(text: str, *, cased: bool) -> Passage:
-    """Kept, since one text is asked for every fact of an answer."""
+    """Tokenizes `text` for searching. It is cached, since one text is searched for every fact of an answer."""
     return Passage([token.text for token in tokens(text)] if cased else _canonical(text))
 
 
@@ -264,7 +267,10 @@ def _singular(word: str) -> str:
 
 
 def _take(pattern: re.Pattern[str], text: str, found: list[tuple[int, str]]) -> str:
-    """Add the pattern's groups to `found` with their places; the text with gaps, as long as they, for the matches."""
+    """Appends the offset and content of each match to `found`, and returns `text` with the matches masked.
+
+    A mask is as long as its match, so that offsets stay valid.
+    """
 
     def gap(match: re.Match[str]) -> str:
         content = next(group for group in match.groups() if group is not None).strip()
@@ -276,14 +282,14 @@ def _take(pattern: re.Pattern[str], text: str, found: list[tuple[int, str]]) -> 
 
 
 class _Word(NamedTuple):
-    """Tokens without a space between them, and what belongs to a number."""
+    """A word: adjacent tokens without a space between them, or a number with its unit."""
 
     tokens: tuple[Token, ...]
     said: str
     opens: bool
-    """The first of a sentence or line, where a capital says nothing."""
+    """Whether the word starts a sentence or line, where a capital does not indicate a name."""
     follows: bool
-    """No mark that ends a name stands before it."""
+    """Whether the word can continue a name, because no separating punctuation precedes it."""
 
 
 def _words(text: str) -> Iterator[_Word]:
@@ -309,14 +315,16 @@ def _words(text: str) -> Iterator[_Word]:
 
 
 def _is_unit(token: Token) -> bool:
-    """It belongs to the number before it; the `mM` of `5 mM` is a name."""
+    """Returns whether `token` is a unit. Short tokens with a capital, such as the `mM` of `5 mM`, count as names."""
     return token.key in UNITS and not (len(token.text) < 3 and any(map(str.isupper, token.text)))
 
 
 def _numbers_and_names(text: str) -> list[tuple[int, str]]:
-    """Numbers, words with digits in them (`3d6`, `Au-198`), dates and names, each with its place. Of a script without
-    spaces no words can be told: its letters are gaps. The numbers before a list's items say nothing. In German, where
-    every noun has a capital, only several side by side are a name."""
+    """Returns the offset and text of each number, word with digits (`3d6`, `Au-198`), date and name.
+
+    Scripts without spaces are masked, since their words cannot be separated. List numbering is ignored. In German,
+    which capitalises every noun, only several capitalised words in a row count as a name.
+    """
     german = likelihoods(text).get("de", 0.0) >= 0.5
     plain, items = _NUMBERING.subn(r"\1", text)
     text = fold(LETTER.sub(_GAP, fold(plain if items > 1 else text)))
@@ -348,7 +356,7 @@ def _numbers_and_names(text: str) -> list[tuple[int, str]]:
 
 
 def _name(run: list[_Word], text: str, german: bool) -> list[tuple[int, str]]:
-    """The name that a run of capitalised words is: none or one."""
+    """Returns `[(offset, name)]` if a run of capitalised words forms a name, or else an empty list."""
     while run and run[-1].said.casefold().partition("'")[0] in _FUNCTION_WORDS | _LINKS:
         run = run[:-1]
     while run and run[0].opens and (german or run[0].said.casefold() in _FUNCTION_WORDS):
