@@ -53,7 +53,7 @@ def not_linked(path: Path) -> Path:
         RaftError: for a symlink. In another person's run folder, it could point to any file of this user.
     """
     if path.is_symlink():
-        raise RaftError(f"{path}: is a link to {path.readlink()}; a run writes through none, so put a copy there")
+        raise RaftError(f"{path}: is a link to {path.readlink()}; a run never writes to links, so put a copy there")
     return path
 
 

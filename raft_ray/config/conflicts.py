@@ -124,7 +124,7 @@ def _learners(config: Config) -> Iterator[str]:
         yield "$learner.liger: its kernels are for GPUs, and $learner.num_gpus; $reset"
     if states and (not adamw):
         yield (
-            "$learner.offload: the CPU takes no steps of $learner.optimizer; set learner.optimizer=adamw, or "
+            "$learner.offload: the CPU cannot run $learner.optimizer; set learner.optimizer=adamw, or "
             "leave optimizer out"
         )
     if weights and stage < 3:
@@ -132,7 +132,7 @@ def _learners(config: Config) -> Iterator[str]:
     if states and stage < 2:
         yield "$learner.offload: $learner.zero_stage keeps all gradients on the GPU as well; set learner.zero_stage=2"
     if inputs and (not learner.gradient_checkpointing):
-        yield "$learner.offload: would take every layer's weights along; set learner.gradient_checkpointing=true"
+        yield "$learner.offload: would offload each layer's weights too; set learner.gradient_checkpointing=true"
     if weights and (not states):
         yield "$learner.offload: weights lie in host memory only where their optimizer does; add optimizer"
 
@@ -156,7 +156,7 @@ def _adapters(config: Config) -> Iterator[str]:
         )
     if _is_set(config, "learner.lora.base") and sharded:
         yield (
-            "$learner.lora.base: $learner.zero_stage cannot take such weights apart; set learner.zero_stage=2, or "
+            "$learner.lora.base: $learner.zero_stage cannot shard quantised weights; set learner.zero_stage=2, or "
             "$reset"
         )
     if config.distill.balance is Balance.budget and config.trains_on_quantised and config.uses_teachers:

@@ -163,7 +163,7 @@ def check_no_credentials(values: Mapping[str, Any]) -> None:
         if path[-1] == "api_key_env" and isinstance(value, str) and not _is_variable(value):
             raise ConfigError(
                 f"{'.'.join(map(str, path))}: takes the name of an environment variable, such as STRONG_API_KEY, and "
-                "what it has is none; if that is the API key itself, export it under such a name"
+                "this value is not one; if it is the API key itself, export it under such a name"
             )
         if isinstance(value, str) and "://" in value and (secret := _secret_in(value)):
             raise ConfigError(

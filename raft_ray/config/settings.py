@@ -409,7 +409,7 @@ def read(path: Path) -> dict[str, Any]:
         raise ConfigError(f"{path}: cannot be read ({error.strerror or error})") from error
     if not isinstance(content, dict | None):
         raise ConfigError(
-            f"{path}: must hold sections such as `learner:` with keys in them; rows are named behind a config, as in "
+            f"{path}: must hold sections such as `learner:` with keys in them; pass a data file after a preset, as in "
             f"raft data.train={path}"
         )
     for key, _ in root.value if content else ():
