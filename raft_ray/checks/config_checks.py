@@ -63,7 +63,9 @@ def check(config: Config, scope: Scope = Scope.ALL) -> None:
 def check_values(config: Config, scope: Scope = Scope.ALL) -> None:
     """Raises `ConfigError` for out-of-range values and conflicting keys, regardless of any file's content."""
     make(config, [])
-    rules = chain(_of_the_run(config, scope), conflicts(config), _of_baselines(config), _of_local_cpus(config, scope))
+    rules = chain(
+        _run_errors(config, scope), conflicts(config), _baseline_errors(config), _local_cpu_errors(config, scope)
+    )
     for message in rules:
         raise ConfigError(message)
 
@@ -111,7 +113,7 @@ def _check_packages(learner: LearnerConfig) -> None:
             )
 
 
-def _of_the_run(config: Config, scope: Scope) -> Iterator[str]:
+def _run_errors(config: Config, scope: Scope) -> Iterator[str]:
     """Yields errors in `model.date`, `data.train` and `run.storage`."""
     sources = config.data.sources
     try:
@@ -136,7 +138,7 @@ def _of_the_run(config: Config, scope: Scope) -> Iterator[str]:
         yield f"{where}: names no bucket; write {uri.scheme}://BUCKET/FOLDER"
 
 
-def _of_baselines(config: Config) -> Iterator[str]:
+def _baseline_errors(config: Config) -> Iterator[str]:
     """Baselines and overrides that name no method, change what is shared, or contradict themselves."""
     methods = [method.value for method in Method]
     for name in config.run.baselines:
@@ -163,7 +165,7 @@ def _of_baselines(config: Config) -> Iterator[str]:
             yield from (f"baseline {name}: {message}" for message in conflicts(made))
 
 
-def _of_local_cpus(config: Config, scope: Scope) -> Iterator[str]:
+def _local_cpu_errors(config: Config, scope: Scope) -> Iterator[str]:
     """Why a local Ray (`run.local_cpus`) is too small for the run."""
     cpus = config.run.local_cpus
     if cpus is not None and (needed := required_resources(stages(config, scope))[0]) > cpus:

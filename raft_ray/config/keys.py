@@ -106,7 +106,7 @@ def nearest(word: str, possible: Iterable[str]) -> str:
     return f"; did you mean {match[0]}?" if match else ""
 
 
-_ELSEWHERE = {
+_FOREIGN_NAMES = {
     "data.train": "dataset dataset_name train_file train_files",
     "distill.fixed_lambda": "kl_coef kl_loss_coef",
     "distill.rehearsal.rows": "share",
@@ -133,14 +133,14 @@ _ELSEWHERE = {
     "teacher.path": "teacher_model teacher_model_name_or_path",
 }
 """For each key, its names in TRL, verl and other libraries, which fuzzy matching would not find."""
-_ALIKE = {
+_AMBIGUOUS_NAMES = {
     "batch_size global_batch_size per_device_eval_batch_size": "eval.batch refine.batch rollout.batch_rows",
     "batch_size max_tokens_per_microbatch micro_batch_size": "teacher.tokens",
     "model_name model_name_or_path": "teacher.path",
     "num_workers workers": "refine.workers rollout.actors teacher.actors",
     "max_completion_length max_response_length response_length": "refine.max_new_tokens eval.domain_max_new_tokens",
 }
-"""Suggestions for names whose meaning depends on the section. `_ELSEWHERE` would suggest another role's key."""
+"""Suggestions for names whose meaning depends on the section. `_FOREIGN_NAMES` would suggest another role's key."""
 
 
 def nearest_key(key: str) -> str:
@@ -157,8 +157,14 @@ def nearest_key(key: str) -> str:
     near = difflib.get_close_matches(section, sections, cutoff=0.8)
     longer = [known for known in keys() if known.rpartition(".")[0] in near and len(name) > 2 and name in last[known]]
     found = (
-        [known for names, meant in _ALIKE.items() if name in names.split() for known in meant.split() if known in own]
-        or [known for known, names in _ELSEWHERE.items() if name in names.split()][:1]
+        [
+            known
+            for names, meant in _AMBIGUOUS_NAMES.items()
+            if name in names.split()
+            for known in meant.split()
+            if known in own
+        ]
+        or [known for known, names in _FOREIGN_NAMES.items() if name in names.split()][:1]
         or sorted(deeper, key=len, reverse=True)[:1]
         or (difflib.get_close_matches(key, alike, n=1, cutoff=0.8) if section else [])
         or sorted(longer, key=len)[:1]

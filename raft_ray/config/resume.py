@@ -63,7 +63,7 @@ _WITHOUT_EFFECT = {
     },
     "sync": {"backend", "checksum"},
 }
-_OF_HUB = {
+_HUB_REPO_TYPES = {
     **dict.fromkeys(("path", "embedder", "entailment_model"), "model"),
     **dict.fromkeys(("train", "test", "validation", "prompts"), "dataset"),
 }
@@ -99,8 +99,8 @@ def settle_names(config: Config, overrides: list[str]) -> None:
             owner[key[-1]] = before[key]
             continue
         name = "path" if key[:2] == ("compare", "models") else [part for part in key if isinstance(part, str)][-1]
-        if name in _OF_HUB:
-            owner[key[-1]] = at_commit(text, _OF_HUB[name])
+        if name in _HUB_REPO_TYPES:
+            owner[key[-1]] = at_commit(text, _HUB_REPO_TYPES[name])
 
 
 def keep_earlier_values(config: Config, overrides: list[str]) -> None:
@@ -171,14 +171,14 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     for key, (was, value) in changed(saved, now, unused(config), {}).items():
         if key.startswith(apart):
             continue
-        if trained and (_trains(key, config) or (key in _LENGTH and not longer)):
+        if trained and (_affects_model(key, config) or (key in _LENGTH and not longer)):
             what, anew = f"the model in {folder} was trained", retrain
         elif key in fixed:
             what, anew = f"the run in {folder} was started", another
         elif key in _LENGTH and begun and falls and not config.run.allow_changes:
             what = f"learner.schedule={config.learner.schedule.value} of the run in {folder} began"
             anew = "let the learning rate jump with run.allow_changes=true"
-        elif (folder / "eval.json").exists() and _measures(key):
+        elif (folder / "eval.json").exists() and _affects_scores(key):
             what, anew = f"{folder / 'eval.json'} was measured", "remove that file to measure all models anew"
         else:
             continue
@@ -201,7 +201,9 @@ def check_repeated(config: Config, overrides: list[str]) -> None:
         return
     saved = _saved(answers.with_name("config.yaml"))
     found = changed(settings.flatten(saved), settings.flatten(config), {*unused(saved), *_LENGTH}, {})
-    if keys := [assigned(key, was) for key, (was, _) in found.items() if _measures(key) and not names(overrides, key)]:
+    if keys := [
+        assigned(key, was) for key, (was, _) in found.items() if _affects_scores(key) and not names(overrides, key)
+    ]:
         raise ConfigError(
             f"--resume: the evaluation in {answers.parent} was begun with {' '.join(keys)}; repeat that, or measure "
             "with the new values by run.allow_changes=true"
@@ -211,7 +213,11 @@ def check_repeated(config: Config, overrides: list[str]) -> None:
 def deciding(config: Config) -> dict[str, Any]:
     """Returns the JSON values of the keys that determine the model after a given number of steps."""
     others = {*unused(config), "run.storage"}
-    return {key: value for key, value in settings.flatten(config).items() if _trains(key, config) and key not in others}
+    return {
+        key: value
+        for key, value in settings.flatten(config).items()
+        if _affects_model(key, config) and key not in others
+    }
 
 
 def changed(
@@ -249,18 +255,18 @@ def _rehearsed(config: Config) -> set[str]:
     return prompts | answers if config.keeps_answers else prompts
 
 
-def _trains(key: str, config: Config) -> bool:
+def _affects_model(key: str, config: Config) -> bool:
     """Returns whether `key` affects the model that `config` trains."""
     if key in _SCORING:
         return config.eval.keep is Keep.best or config.eval.patience is not None
     if key == "teacher.place":  # Learners teach with their rounded base, actors with the original one.
         return config.trains_on_quantised
     section, _, name = key.partition(".")
-    if key in _CHECKPOINT | _SELECTING or section in ("run", "compare") or _measures(key):
+    if key in _CHECKPOINT | _SELECTING or section in ("run", "compare") or _affects_scores(key):
         return key in _CHECKPOINT | _SELECTING
     return name not in _RESOURCES | _WITHOUT_EFFECT.get(section, set())
 
 
-def _measures(key: str) -> bool:
+def _affects_scores(key: str) -> bool:
     """Returns whether `key` affects evaluation results."""
     return key in _MEASURED or (key.startswith("eval.") and key not in _CHECKPOINT | _SELECTING)

@@ -396,7 +396,7 @@ def read(path: Path) -> dict[str, Any]:
     if path.name == "config.yaml":
         named_format(path.parent)
     try:
-        with _understood(str(path)):
+        with _as_config_error(str(path)):
             loader = _Loader(path.read_text(encoding="utf-8"))
             root = loader.get_single_node()
             if root:
@@ -456,7 +456,7 @@ def _parse(override: str) -> dict[str, Any]:
     # reads 2026_12_20 as a number, *.jsonl as an alias, and of `run #2` the first word.
     opens_yaml = {str: "'\"", str | list[str]: "'\"["}.get(without_null(type_at(key.split("."))))
     is_text = opens_yaml and value.lower() not in ("", "~", "null") and value[0] not in opens_yaml
-    with _understood(override if len(override) < 200 else f"{override[:40]}..."):
+    with _as_config_error(override if len(override) < 200 else f"{override[:40]}..."):
         made = OmegaConf.create()
         OmegaConf.update(made, key, value if is_text else yaml.load(value, Loader=_Loader))
         parsed: Any = OmegaConf.to_container(made, resolve=False)
@@ -464,7 +464,7 @@ def _parse(override: str) -> dict[str, Any]:
 
 
 @contextmanager
-def _understood(where: str) -> Iterator[None]:
+def _as_config_error(where: str) -> Iterator[None]:
     """Raise `ConfigError`, which begins with `where`, for what YAML or OmegaConf refuse in the block."""
     try:
         yield

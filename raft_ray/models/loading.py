@@ -60,10 +60,10 @@ def weights_folder(name: str, config: ModelConfig, told: Callable[[int, int], No
     Args:
         told: a progress callback, called with the downloaded and the total bytes.
     """
-    return _here(resolve(name, config), [*FILES, ".safetensors", *[".bin"] * config.allow_pickle], told)
+    return _local_folder(resolve(name, config), [*FILES, ".safetensors", *[".bin"] * config.allow_pickle], told)
 
 
-def _here(name: str, endings: Iterable[str] = FILES, told: Callable[[int, int], None] = lambda *_: None) -> str:
+def _local_folder(name: str, endings: Iterable[str] = FILES, told: Callable[[int, int], None] = lambda *_: None) -> str:
     """Returns a local folder for `name`. For a hub name it downloads the files with `endings`, by default no
     weights."""
     if os.path.isdir(name):
@@ -120,9 +120,11 @@ def load_tokenizer(folder: str, config: ModelConfig) -> PreTrainedTokenizerBase:
     from transformers.utils import is_mistral_common_available
 
     load_config(folder, config)  # which checks what else is there
-    files = _here(folder := locations.tokenizer_folder(folder))
+    files = _local_folder(folder := locations.tokenizer_folder(folder))
     load_checks.check_own_tokenizer(folder, Path(files), config)
-    with _foreign(folder, "no tokenizer could be loaded", "; save the whole tokenizer there with save_pretrained"):
+    with _as_model_error(
+        folder, "no tokenizer could be loaded", "; save the whole tokenizer there with save_pretrained"
+    ):
         # Otherwise transformers picks Mistral's own tokenizer, which has no chat template and splits differently.
         mistrals = Path(files, "tekken.json").is_file() and is_mistral_common_available()
         beside = {"fix_mistral_regex": True} if mistrals else {}
@@ -142,7 +144,7 @@ def load_tokenizer(folder: str, config: ModelConfig) -> PreTrainedTokenizerBase:
 def load_chat(folder: str, config: ModelConfig) -> Chat:
     """The tokenizer with its chat template, checked, as this run uses it. Raises `ModelError`."""
     text = load_config(folder, config).get_text_config()
-    generation = Path(_here(locations.base_folder(folder)), "generation_config.json")
+    generation = Path(_local_folder(locations.base_folder(folder)), "generation_config.json")
     eos = read_json(generation).get("eos_token_id") if generation.is_file() else text.eos_token_id
     stops = eos if isinstance(eos, list) else [] if eos is None else [eos]
     if not all(isinstance(stop, int) and stop < text.vocab_size for stop in stops):
@@ -189,7 +191,7 @@ def load_model(
     model = _from_checkpoint(resolve(folder, config), config, dropout=bool(dropout), **arguments)
     quantised.settle_layers(model, dtype)
     quantised.check_reads(model)
-    with _foreign(folder, "its forward pass failed"):
+    with _as_model_error(folder, "its forward pass failed"):
         load_checks.settle_attention(model)
     if checked:
         check_model(model, folder, dropout)
@@ -204,7 +206,7 @@ def check_model(model: Any, folder: str, dropout: bool | None = None) -> None:
     from raft_ray.models.head import check_head
 
     gpus = [model.device] if model.device.type == "cuda" else []
-    with _foreign(folder, "its forward pass failed"), torch.random.fork_rng(gpus):
+    with _as_model_error(folder, "its forward pass failed"), torch.random.fork_rng(gpus):
         check_head(model)
         load_checks.check_causal(model)
         if dropout is not None:
@@ -245,8 +247,10 @@ def empty_model(folder: str, config: ModelConfig, dtype: torch.dtype | None = No
 
     folder, trust = locations.base_folder(folder), config.trust_remote_code
     dtype = dtype if dtype is not None else getattr(torch, config.dtype.value)
-    with _foreign(folder, "no model could be made of its config"):
-        settings = settle_tie(AutoConfig.from_pretrained(files := _here(folder), trust_remote_code=trust), files)
+    with _as_model_error(folder, "no model could be made of its config"):
+        settings = settle_tie(
+            AutoConfig.from_pretrained(files := _local_folder(folder), trust_remote_code=trust), files
+        )
         rope.freeze(settings, config.context)
         with torch.device("meta"), meta_device_safe_creation_ops():
             return auto_class(settings).from_config(settings, dtype=dtype, trust_remote_code=trust)
@@ -437,7 +441,7 @@ def _from_checkpoint(folder: str, config: ModelConfig, *, dropout: bool = False,
             weight_files(folder)
         except ModelError as error:
             raise ModelError(f"model.path={error}") from error
-    with _foreign(folder, "the model could not be loaded"), load_checks.exact_routing_biases():
+    with _as_model_error(folder, "the model could not be loaded"), load_checks.exact_routing_biases():
         model, found = auto_class(settings).from_pretrained(
             folder,
             config=settings,
@@ -457,9 +461,9 @@ def load_config(folder: str, config: ModelConfig) -> Any:
     """The folder's whole config, made anew at each call."""
     from transformers import AutoConfig
 
-    files = _here(folder := locations.base_folder(folder))
+    files = _local_folder(folder := locations.base_folder(folder))
     load_checks.check_folder(folder, files, config)
-    with _foreign(folder, "no model config could be loaded"):
+    with _as_model_error(folder, "no model config could be loaded"):
         settings = AutoConfig.from_pretrained(files, trust_remote_code=config.trust_remote_code)
     if getattr(settings, "is_encoder_decoder", False):
         raise model_error(folder, f"{settings.model_type} is an encoder-decoder; name a causal language model")
@@ -467,7 +471,7 @@ def load_config(folder: str, config: ModelConfig) -> Any:
 
 
 @contextmanager
-def _foreign(folder: str, what: str, fix: str = "") -> Iterator[None]:
+def _as_model_error(folder: str, what: str, fix: str = "") -> Iterator[None]:
     """Converts any exception in the block into a one-line `ModelError`.
 
     For a damaged or unfamiliar folder, transformers, safetensors and the model's own code may raise anything.

@@ -152,7 +152,7 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
     # With evaluations the original's head stays in host memory.
     head = 4 * Head.of(model).weight.numel() if config.eval.every else 0
     heads = head * ((config.learner.num_gpus > 0) + half)
-    buffers = max(held.reduction, heads, _pushed(config, model))
+    buffers = max(held.reduction, heads, _push_buffer_bytes(config, model))
     held = replace(held, host_weights=held.host_weights + head, reduction=buffers)
     tokens = {"learner": microbatch_tokens(config, length), "teacher": max(config.teacher.tokens, length)}
     lines: dict[str, Peaks | None] = {}
@@ -195,7 +195,7 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
         line = lines.get(role)
         if line is None or (role == "learner" and _keeps_graphs(config)):
             continue  # Its passes are not known, or whole steps are kept, whatever the micro-batches.
-        most = _most(plan.devices, needs["learner" if config.learners_score else role].role, line)
+        most = _max_tokens(plan.devices, needs["learner" if config.learners_score else role].role, line)
         if most is not None:
             plan.most[key] = most
     return plan
@@ -313,7 +313,7 @@ def _keeps_graphs(config: Config) -> bool:
     return balanced and config.learner.graphs is Graphs.keep_graph
 
 
-def _pushed(config: Config, model: Any) -> int:
+def _push_buffer_bytes(config: Config, model: Any) -> int:
     """Bytes that are on their way from a learner to engines at once: of two parts by NCCL, of one by IPC."""
     if not config.samples:  # What evaluates comes by the object store.
         return 0
@@ -422,7 +422,7 @@ def _devices(
             memory.append(replace(needs[role], count=count))
             continue
         beside = on_host if role == "learner" else Need(needs[role].role, process=_PROCESS, computes=False)
-        memory.append(replace(beside, process=beside.process + _asleep(config, needs[role]), count=count))
+        memory.append(replace(beside, process=beside.process + _host_bytes_asleep(config, needs[role]), count=count))
         for _ in range(count):
             for at in take_gpus(free, share):
                 gpus[at].append(needs[role])
@@ -436,7 +436,7 @@ def _devices(
     return [*devices, Device("memory", machine.memory, memory)]
 
 
-def _asleep(config: Config, need: Need) -> int:
+def _host_bytes_asleep(config: Config, need: Need) -> int:
     """What a process on a GPU keeps in the machine's memory while it sleeps."""
     if need.awake is Phase.training:
         return need.weights + need.gradients + need.optimizer
@@ -444,7 +444,7 @@ def _asleep(config: Config, need: Need) -> int:
     return need.weights if need.awake and config.swaps_adapters else 0
 
 
-def _most(devices: list[Device], role: str, line: Peaks) -> int | None:
+def _max_tokens(devices: list[Device], role: str, line: Peaks) -> int | None:
     """The most tokens with which a role's processes fit at each of their devices; none if no size is known."""
     found = []
     for device in devices:

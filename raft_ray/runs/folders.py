@@ -15,7 +15,7 @@ from raft_ray.files import check_writable, home, write_whole
 from raft_ray.runs.lock import LOCK
 from raft_ray.runs.trained import FILE
 
-_OF_JOBS = "working_dir_files"
+_RAY_JOB_FOLDER = "working_dir_files"
 """The folder in which Ray unpacks and runs a submitted job. Ray deletes it when space runs out or on shutdown."""
 _TRAININGS = "methods/*/**/seed*/config.yaml"
 
@@ -75,7 +75,7 @@ def check_run_dir(config: Config) -> None:
 
 def check_stays(place: Path, key: str) -> None:
     """Raises `ConfigError` if Ray will delete `place` after the job. `key` is its `NAME=VALUE`, for the message."""
-    if _OF_JOBS in place.absolute().parts:
+    if _RAY_JOB_FOLDER in place.absolute().parts:
         raise ConfigError(
             f"{key}: lies among the files that came with this job, which Ray deletes; name a folder that stays by "
             f"its whole path, such as {key.partition('=')[0]}=/mnt/shared/{place.name}"

@@ -25,7 +25,7 @@ BEAT = 3.0
 """Seconds between two heartbeats of the lock's holder."""
 LEASE = 90.0
 """Seconds without a heartbeat after which the holder counts as dead."""
-_LONG = 3600.0
+_STALE_SECONDS = 3600.0
 """The age in seconds at which a lock is broken without waiting. It allows for clock skew between machines."""
 
 
@@ -72,7 +72,7 @@ def _acquire(lock: SoftFileLease, path: Path, say: Callable[[str], object]) -> N
         return len(beats) > 1
 
     with suppress(FileNotFoundError):
-        if time.time() - path.stat().st_mtime > _LONG:
+        if time.time() - path.stat().st_mtime > _STALE_SECONDS:
             lock.force_break()
     try:
         lock.acquire(timeout=LEASE + BEAT, poll_interval=BEAT / 10, cancel_check=lives)

@@ -36,19 +36,25 @@ from raft_ray.models.prompts import EncodedRow
 from raft_ray.refine.embed import unit_vectors
 
 FILE = "rehearsal.jsonl"
-LEAST_WORDS = 3
+MIN_PROMPT_WORDS = 3
 """Generated prompts with fewer words are discarded."""
-REPETITIVE = 0.5
-"""The minimum share of distinct word pairs in a generated prompt that has at least `LEAST_PAIRS` pairs."""
-LEAST_PAIRS = 8
+MIN_DISTINCT_SHARE = 0.5
+"""The minimum share of distinct word pairs in a generated prompt that has at least `MIN_WORD_PAIRS` pairs."""
+MIN_WORD_PAIRS = 8
 _BLOCK = 1024
 """The number of prompts per matrix product in the search for near-duplicates."""
-NEAR = 0.95
+DUPLICATE_COSINE = 0.95
 """The cosine similarity at which two generated prompts count as duplicates."""
 FIRST_TEMPERATURE = 3.0
 """The sampling temperature of a generated prompt's first token."""
 FIRST_TOP_K = 100
 """The top-K limit for a prompt's first token. At `FIRST_TEMPERATURE`, the vocabulary's tail would otherwise
+
+# The names of earlier releases.
+LEAST_WORDS = MIN_PROMPT_WORDS
+LEAST_PAIRS = MIN_WORD_PAIRS
+REPETITIVE = MIN_DISTINCT_SHARE
+NEAR = DUPLICATE_COSINE
 dominate."""
 
 ReplayedAnswer = tuple[str, bool]
@@ -161,13 +167,13 @@ class Sieve:
         vectors_ND = unit_vectors(self._embed, texts)
         near_N = np.zeros(len(texts), dtype=bool)
         for kept_MD in self._directions:
-            near_N |= (vectors_ND @ kept_MD.T >= NEAR).any(axis=1)
+            near_N |= (vectors_ND @ kept_MD.T >= DUPLICATE_COSINE).any(axis=1)
         for place, text in enumerate(texts):
             if near_N[place]:
                 self.refused["like another"] += 1
             else:
                 self.kept.append(text)
-                near_N[place + 1 :] |= vectors_ND[place + 1 :] @ vectors_ND[place] >= NEAR
+                near_N[place + 1 :] |= vectors_ND[place + 1 :] @ vectors_ND[place] >= DUPLICATE_COSINE
         self._directions.append(vectors_ND[~near_N])
 
     def summary(self) -> str:
@@ -185,10 +191,10 @@ class Sieve:
         except Unusable:
             return "unreadable"
         words = token_keys(text)
-        if len(words) < LEAST_WORDS:
+        if len(words) < MIN_PROMPT_WORDS:
             return "too short"
         pairs = list(pairwise(words))
-        if len(pairs) >= LEAST_PAIRS and len(set(pairs)) < REPETITIVE * len(pairs):
+        if len(pairs) >= MIN_WORD_PAIRS and len(set(pairs)) < MIN_DISTINCT_SHARE * len(pairs):
             return "repetitive"
         if tuple(words) in self._seen:
             return "written before"
