@@ -48,14 +48,13 @@ DUPLICATE_COSINE = 0.95
 FIRST_TEMPERATURE = 3.0
 """The sampling temperature of a generated prompt's first token."""
 FIRST_TOP_K = 100
-"""The top-K limit for a prompt's first token. At `FIRST_TEMPERATURE`, the vocabulary's tail would otherwise
+"""The top-K limit for a prompt's first token. At `FIRST_TEMPERATURE`, the vocabulary's tail would dominate."""
 
 # The names of earlier releases.
 LEAST_WORDS = MIN_PROMPT_WORDS
 LEAST_PAIRS = MIN_WORD_PAIRS
 REPETITIVE = MIN_DISTINCT_SHARE
 NEAR = DUPLICATE_COSINE
-dominate."""
 
 ReplayedAnswer = tuple[str, bool]
 """A text, and whether the token limit ended it."""
