@@ -14,7 +14,7 @@ from raft_ray.synthesis.rehearsal import FIRST_TOP_K, first_tokens
 
 @dataclass(frozen=True)
 class Completer:
-    """A `Generate` on an engine in this process. Its texts have neither special tokens nor thinking.
+    """Implements `Generate` with a vLLM engine in this process. Special tokens and thinking are stripped from texts.
 
     The requests of a call are all of one sort: chats, plain texts, or user's turns.
     """
@@ -23,7 +23,7 @@ class Completer:
     chat: Chat
     context: int
     own_seeds: bool = True
-    """The engine takes a seed for each request. Otherwise a text depends on the other requests of its call."""
+    """Whether the vLLM engine takes a seed per request. Otherwise a text depends on the other requests of its call."""
 
     def __call__(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
         if not any(request.chat or request.text for request in requests):

@@ -1,4 +1,4 @@
-"""What vLLM's back end for the CPU needs to compute what a learner does, and to start soon."""
+"""Patches to vLLM's CPU back end that make it match the learner's results and start faster."""
 
 from __future__ import annotations
 
@@ -8,8 +8,11 @@ from typing import Any
 
 @cache
 def heed_routing_biases() -> None:
-    """Make the routers of this process's later engines heed the biases by which they choose experts. vLLM 0.32 does so
-    only where experts are in groups: it drops ERNIE's biases, and fails on MiniMax's. So all become one group."""
+    """Patches vLLM's CPU mixture-of-experts router to apply its expert-selection biases, in engines created later.
+
+    vLLM 0.32 applies them only to grouped experts: it drops ERNIE's biases and fails on MiniMax's. The patch puts all
+    experts in one group.
+    """
     from vllm.model_executor.layers.fused_moe.router.cpu_router import CPURouter
 
     make = CPURouter.__init__
@@ -49,16 +52,21 @@ def _suit_kernel(x: Any, residual: Any, weight: Any) -> bool:
 
 
 def inspect_models_here() -> None:
-    """Let vLLM look at a model's class in this process. To keep CUDA from starting too early it would import itself
-    anew in another one, at a node's first engine of each architecture, and in a container at every run."""
+    """Makes vLLM inspect model classes in this process instead of a subprocess.
+
+    The subprocess avoids initialising CUDA early, but imports vLLM again: once per node and architecture, and in a
+    container at every run.
+    """
     from vllm.model_executor.models import registry
 
     setattr(registry, "_run_in_subprocess", lambda inspect: inspect())  # noqa: B010
 
 
 def unpack_experts(worker: Any) -> None:
-    """Let a vLLM worker pack its experts for the CPU with the next weights too; elsewhere nothing happens. vLLM packs
-    them with the kernel's first weights only; later ones would be read as if they were packed."""
+    """Resets a vLLM worker's CPU expert kernels, so that the next weights are packed too. Does nothing on a GPU.
+
+    vLLM packs only a kernel's first weights, and would read later ones as if they were packed.
+    """
     from vllm.platforms import current_platform
 
     if current_platform.is_cpu():
@@ -67,9 +75,14 @@ def unpack_experts(worker: Any) -> None:
 
 
 def repack(worker: Any) -> bool:
-    """Pack a vLLM worker's output head for the CPU anew; elsewhere nothing is packed and nothing happens. vLLM's reload
-    packs the layers that it loads. A head tied to the embeddings is not loaded by itself, so it would go on computing
-    logits from the packed copy of the old weights. Returns whether all experts have been packed again."""
+    """Repacks a vLLM worker's output head for the CPU after a weight update. Other devices pack nothing.
+
+    vLLM repacks only the layers that it loads. A head tied to the embeddings is not loaded separately, so it would keep
+    computing logits from the old weights.
+
+    Returns:
+        Whether all experts have been repacked.
+    """
     from vllm.model_executor.layers.vocab_parallel_embedding import ParallelLMHead
 
     for module in worker.model_runner.get_model().modules():

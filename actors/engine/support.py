@@ -1,4 +1,4 @@
-"""What vLLM supports of a model, asked before an engine starts."""
+"""Checks that vLLM can serve a model, before a vLLM engine starts."""
 
 from __future__ import annotations
 
@@ -13,8 +13,10 @@ from raft_ray.errors import ModelError
 
 
 def check_packages(name: str, model: ModelConfig) -> None:
-    """Refuse a model for whose engine a package is missing: code of those that also see or hear imports more than text
-    needs, and vLLM says no more than that it failed. Raises `ModelError`."""
+    """Raises `ModelError` if vLLM's code for a multimodal model needs a package that is not installed.
+
+    Such code imports more than text generation needs, and vLLM's own error does not name the package.
+    """
     config = models.load_config(name, model)
     if config.get_text_config() is config:
         return

@@ -39,28 +39,28 @@ if TYPE_CHECKING:
 
 
 ADAPTER = ("learner", 1)
-"""vLLM's name and number of the one adapter."""
+"""The name and id under which vLLM holds the single LoRA adapter."""
 FREE_SHARE = 0.97
-"""The most of a GPU's free memory that an engine outside training takes."""
+"""The largest fraction of a GPU's free memory that a vLLM engine takes outside training."""
 CPU_BLOCK_SIZE = 32
 """The fewest tokens in a block of the KV cache that vLLM's attention on the CPU supports."""
 
 
 class FairLock:
-    """A lock for threads. Who lets go of it and asks again gets it after one that has waited."""
+    """A thread lock that goes to a waiting thread before the releasing thread can acquire it again."""
 
     def __init__(self) -> None:
         self._held, self._next = threading.Lock(), threading.Lock()
 
     def __enter__(self) -> None:
-        with self._next:  # One waits in here for the holder, and all others out there for that one.
+        with self._next:  # One thread waits here for the holder; all others queue on `_next`.
             self._held.acquire()
 
     def __exit__(self, *error: object) -> None:
         self._held.release()
 
     def give_way(self) -> None:
-        """Called by the holder: whoever waits has the lock first, then the caller again."""
+        """Releases the lock to a waiting thread, if any, and acquires it again."""
         self.__exit__()
         self.__enter__()
 
@@ -73,15 +73,15 @@ class Engine:
     draws for each, so the same seed would not be the same tokens.
 
     Args:
-        folder: the model's, or another of its names (`raft_ray.models.locations`).
-        resources: section `rollout`, of which it takes threads, GPUs and memory.
+        folder: the model's folder, or another of its names (`raft_ray.models.locations`).
+        resources: the `rollout` config section, which sets threads, GPUs and memory.
         context: longest prompt + response in tokens.
-        own_seeds: prompts may have seeds of their own. On the CPU vLLM then must not read a prompt in parts: its
-            generators there cannot go back, which it asks of those of prompts that are not read yet.
+        own_seeds: prompts may have seeds of their own. On the CPU vLLM then must not use chunked prefill: its
+            random generators there cannot rewind, which a partly prefilled prompt requires.
         weight_sync: how the weights will be replaced before the first use, if they will. The engine then starts with
-            random ones: what an update does not bring cannot pass for what it should bring.
-        adapter: of what is swapped by `swap_adapter`, before the first use too; none serves whole weights.
-        in_flight: weights come while it generates: vLLM then must not have begun the next tokens already.
+            random ones: a weight that an update omits then cannot pass for a correct one.
+        adapter: the config of the LoRA adapter that `swap_adapter` must load before use; None serves full weights.
+        in_flight: weights may arrive during generation, so vLLM must not schedule the next tokens in advance.
 
     Example:
         engine = Engine(folder, config.model, config.rollout, context=2048)
@@ -107,7 +107,7 @@ class Engine:
         # It would compile these kernels, and fail on a machine without the CUDA toolkit.
         os.environ.setdefault("VLLM_USE_FLASHINFER_SAMPLER", "0")
         os.environ.setdefault("VLLM_ALLREDUCE_USE_FLASHINFER", "0")
-        # By these it would take a name for another model than learners do.
+        # With these set, vLLM could resolve a name to a different model than the learners do.
         for name in ("VLLM_USE_MODELSCOPE", "VLLM_MODEL_REDIRECT_PATH"):
             os.environ.pop(name, None)
         if resources.threads is not None:
@@ -124,7 +124,7 @@ class Engine:
             import torch._dynamo.config
 
             torch._dynamo.config.disable = os.environ["TORCH_COMPILE_DISABLE"] == "1"
-        # What is imported is no garbage: to look for some takes a seventh of the import. vLLM does it five times more.
+        # Garbage collection finds nothing during the import but takes a seventh of its time. vLLM runs five more.
         gc.disable()
         from vllm import LLM
         from vllm.config.lora import MaxLoRARanks
@@ -138,9 +138,9 @@ class Engine:
         gc.enable()
         tokenizer, self._stop_ids = tokenizer_folder(folder), models.load_chat(folder, model).stop_ids
         text = models.load_config(folder, model).get_text_config()
-        # vLLM overwrites this key of Llama 4 by the length of the context. It tells from token 8,192 on.
+        # vLLM overwrites this Llama 4 key according to the context length. It affects tokens from 8,192 on.
         kept = {key: value for key, value in vars(text).items() if key == "attn_temperature_tuning"}
-        # By a hub's name vLLM would ask there at every start, for as many engines as there are.
+        # Pass a local folder: given a hub name, every vLLM engine would query the hub at each start.
         folder = models.weights_folder(models.base_folder(folder) if weight_sync else folder, model)
         tokenizer = tokenizer if os.path.isdir(tokenizer) else folder
         self._folder = folder
@@ -148,9 +148,9 @@ class Engine:
         self._adapter = adapter
         self._keeps_backups = on_gpu and resources.sleep_mode and adapter is not None
         layers = models.swapped_layers(folder, model, adapter, on_gpu=on_gpu) if adapter else []
-        # Names the adapter that the workers have: they find nothing at this path, and need not look.
+        # Refers to the adapter that the workers have already loaded. The path is a placeholder and is never read.
         self._lora_request = LoRARequest(*ADAPTER, "swapped") if adapter else None
-        # While it starts, vLLM takes for its own what others fill of its GPU.
+        # Start one vLLM engine per GPU at a time: it counts others' allocations during start-up as its own.
         gpus = os.environ.get("CUDA_VISIBLE_DEVICES", "").replace("/", "-")
         alone = FileLock(Path(tempfile.gettempdir(), f"raft-ray-gpu-{gpus}.lock"))
         if on_gpu:
@@ -182,7 +182,7 @@ class Engine:
                 trust_remote_code=model.trust_remote_code,
                 load_format="dummy" if weight_sync else "hf" if model.allow_pickle else "safetensors",
                 hf_overrides=partial(_settled, folder=folder, context=model.context, trained=weight_sync is not None),
-                # Of models that also see, neither tower nor image processor is needed.
+                # A multimodal model's vision tower and image processor are not needed.
                 language_model_only=True,
                 generation_config="vllm",
                 override_generation_config=kept,
@@ -202,7 +202,7 @@ class Engine:
         except ValueError as error:
             if adapter and "LoRA" in str(error):
                 raise RaftError(f"sync.adapter=hot: {first_line(error)}; set sync.adapter=merged") from error
-            if isinstance(error, ValidationError):  # whose last line is an address
+            if isinstance(error, ValidationError):  # Its last line is only a URL.
                 raise RaftError(f"vLLM refuses its settings: {error.errors()[0]['msg']}") from error
             if not any(words in str(error) for words in ("KV cache", "cache blocks")):
                 raise
@@ -227,17 +227,17 @@ class Engine:
         before_step: Callable[[list[int]], None] | None = None,
         logprobs: list[list[float]] | None = None,
     ) -> list[SampledTokens]:
-        """One completion for each prompt (a list of token ids), in the prompts' order.
+        """Generates one completion for each prompt (a list of token ids), in the prompts' order.
 
         Args:
             max_new_tokens: one limit for all, or a limit for each prompt.
             temperature: 0 is greedy.
-            seed: of the whole call, so a prompt's tokens depend on the list it is in.
-            seeds: of each prompt, so that its tokens depend on no other; only of an engine with `own_seeds`.
+            seed: one seed for the whole call, so a prompt's tokens depend on the other prompts.
+            seeds: a seed per prompt, making its tokens independent of the others. Requires `own_seeds`.
             schema: a JSON schema that every completion follows, unless it is cut off.
-            stop_ids: tokens that end a completion; none takes those that end an assistant's turn.
-            before_step: called before every forward pass with the number of tokens that each prompt has got so far.
-                With it another thread's `paused` begins between two passes, without it after the call.
+            stop_ids: tokens that end a completion; by default those that end an assistant's turn.
+            before_step: called before every forward pass with the number of tokens generated for each prompt. With it,
+                another thread's `paused` can begin between two passes; without it, only after the call.
             logprobs: a list that receives the log-probabilities of each completion's tokens.
         """
         from vllm import SamplingParams, TokensPrompt
@@ -261,8 +261,8 @@ class Engine:
         ]
         inputs = [TokensPrompt(prompt_token_ids=ids) for ids in prompts]
         with self._turns:
-            # What earlier calls have read may be of other weights, and a prompt that is read in part gives other last
-            # bits: an actor that has taken over another's work, or does its own again, would sample other tokens.
+            # Cached prefixes may come from older weights, and a cache hit changes rounding. A batch that is repeated,
+            # here or on another actor, would then sample different tokens.
             self.llm.reset_prefix_cache()
             # In every worker process: with tensor parallelism none of them is this one.
             self.llm.collective_rpc(seed_worker, args=(seed,))
@@ -282,7 +282,7 @@ class Engine:
     def _generate_in_steps(
         self, prompts: list[TokensPrompt], params: list[SamplingParams], before_step: Callable[[list[int]], None]
     ) -> list[RequestOutput]:
-        """What `LLM.generate` does, with a chance for other threads between two steps."""
+        """Generates like `LLM.generate`, but lets other threads use the vLLM engine between two forward passes."""
         from vllm import RequestOutput
         from vllm.sampling_params import RequestOutputKind
 
@@ -326,7 +326,7 @@ class Engine:
 
     @contextmanager
     def paused(self) -> Iterator[None]:
-        """During the block vLLM computes nothing, and keeps what it is writing with its keys and values."""
+        """Pauses generation during the block. Unfinished requests and their KV cache are kept."""
         with self._turns:
             self.llm.sleep(level=0, mode="keep")
             try:
@@ -337,8 +337,10 @@ class Engine:
                 self.llm.wake_up(tags=["scheduling"])
 
     def sleep(self) -> None:
-        """Free the GPU's memory. The next weights replace those that the engine has, unless they are an adapter's: then
-        it keeps its own in host memory. On a CPU vLLM frees nothing."""
+        """Frees the vLLM engine's GPU memory. On a CPU vLLM frees nothing.
+
+        The weights are discarded, since the next update replaces them. With a hot adapter they go to host memory.
+        """
         with self._turns:
             if self._keeps_backups:
                 self.llm.collective_rpc(frozen_backups.before_sleep)
@@ -357,31 +359,37 @@ class Engine:
             self.wake_up()
 
     def wake_up(self) -> None:
-        """Take the memory again; weights that were not kept must be loaded."""
+        """Reallocates the GPU memory after `sleep`. Discarded weights must be loaded again."""
         with self._turns:
             self.llm.wake_up()
 
     def load_weights(self, folder: str) -> None:
-        """Go on with the weights of `folder`, a model of the same architecture, without starting anew."""
+        """Loads the weights of `folder`, a model of the same architecture, without restarting the vLLM engine."""
         self.weights_change()
         self.llm.collective_rpc("reload_weights", kwargs={"weights_path": folder})
         self.weights_changed()
 
     def swap_adapter(self, packed: PackedWeights) -> list[tuple[int, list[str]]]:
-        """Go on with a packed adapter of rank and layers of `adapter`, on the same base; returns for each worker what
-        `WorkerExtension.swap_adapter` does."""
+        """Replaces the LoRA adapter with one of the same rank, layers and base model.
+
+        Returns:
+            Each vLLM worker's result of `WorkerExtension.swap_adapter`.
+        """
         settings = {name: getattr(self._adapter, key) for key, name in FIELDS.items()}
         return self.llm.collective_rpc("swap_adapter", args=(packed, settings))
 
     def weights_change(self) -> None:
-        """Call before every way of replacing the weights."""
+        """Prepares the vLLM workers for new weights. Call it before any kind of weight update."""
         self.llm.collective_rpc(frozen_backups.forget_backups)
         self.llm.collective_rpc(name_loaders)
         self.llm.collective_rpc(unpack_experts)
 
     def weights_changed(self) -> None:
-        """Derive anew what vLLM has derived from the old weights; call after every way of replacing them. Raises
-        `RaftError` for a model whose experts vLLM has not taken up."""
+        """Rebuilds the packed tensors that vLLM derives from weights. Call it after any kind of weight update.
+
+        Raises:
+            RaftError: if vLLM has not reloaded the model's experts.
+        """
         if not all(self.llm.collective_rpc(repack)):
             raise RaftError(
                 f"{self._folder}: vLLM does not take up new weights for the experts of this architecture while it "
@@ -390,14 +398,18 @@ class Engine:
 
 
 def _settled(config: Any, folder: str, context: int | None, trained: bool) -> Any:
-    """The config by which vLLM makes a model: where learners send its weights, that of what they train."""
+    """Adjusts the Hugging Face config from which vLLM builds a model.
+
+    Args:
+        trained: the learners send the weights, so only the part of the model that they train is built.
+    """
     settle_tie(config, folder)  # vLLM finds that out only from weights that it reads itself.
     vars(config).pop("dual_chunk_attention_config", None)  # Of Qwen's 1M models: transformers has no such attention.
     return rope.freeze(trained_part(config) if trained else config, context)
 
 
 def name_loaders(worker: Any) -> None:
-    """Give the weight loaders of a vLLM worker's model the name that a reload asks for: MiniMax's norms have none."""
+    """Gives each weight loader in a vLLM worker the `__name__` that a reload needs. MiniMax's norms have none."""
     for parameter in worker.model_runner.get_model().parameters():
         if (loader := getattr(parameter, "weight_loader", None)) and not hasattr(loader, "__name__"):
             loader.__name__ = "weight_loader"

@@ -28,10 +28,12 @@ from raft_ray.models.weight_files import in_checkpoints
 
 
 class Recording:
-    """Mixed into a weight-transfer engine of vLLM: takes packed versions too, notes what the model is given, and ends a
-    broken update."""
+    """A mixin for vLLM's weight-transfer engines that records an update's checksum and missing parameters.
 
-    # Of vLLM's class beside this one.
+    It also accepts `PackedWeights`, and closes an update that fails half-way.
+    """
+
+    # Provided by the vLLM class that this is mixed into.
     model: Any
     model_config: Any
     device: torch.device
@@ -45,13 +47,14 @@ class Recording:
         self._ids = {name.replace(".base_layer.", "."): id(parameter) for name, parameter in named.items()}
         self.missing = {key: name for name, key in reversed(self._ids.items())}
         """Names of the parameters that no part of the update has covered so far, by their `id`."""
-        configs = self.model_config.hf_text_config, self.model_config.hf_config  # Qwen2-VL says it of the whole alone.
+        # Qwen2-VL declares tied embeddings only in its top-level config.
+        configs = self.model_config.hf_text_config, self.model_config.hf_config
         if next((each.tie_word_embeddings for each in configs if hasattr(each, "tie_word_embeddings")), False):
             # One tensor under two names; during a reload the tie is open.
             self.missing = {key: name for key, name in self.missing.items() if not re.search(TIED_HEADS, name)}
 
     def update_weights(self, update_info: dict[str, Any]) -> None:
-        # vLLM's engines call `load_weights` of what they take for the model.
+        # Stand in for the model, to intercept the transfer engine's calls to `load_weights`.
         self._loading, self.model = self.model, self
         try:
             if "packed" in update_info:
@@ -84,17 +87,17 @@ class Recording:
 
 
 class NcclEngine(Recording, NCCLWeightTransferEngine):
-    """vLLM's broadcast from the learner's rank 0; for `object_store` the same engine, which then joins no group."""
+    """Receives weights by NCCL broadcast from learner rank 0. Also serves `object_store`, without joining a group."""
 
 
 class IpcEngine(Recording, IPCWeightTransferEngine):
-    """vLLM's reading of memory that a learner on the same GPU exports."""
+    """Receives weights through GPU memory that a learner on the same GPU shares (CUDA IPC)."""
 
 
 class WorkerExtension:
-    """What we add to vLLM's workers; to be named to the engine as `worker_extension_cls`."""
+    """Adds weight-sync methods to vLLM's workers. Passed to the vLLM engine as `worker_extension_cls`."""
 
-    # Of vLLM's worker.
+    # Provided by vLLM's worker.
     weight_transfer_engine: Any
     model_runner: Any
     add_lora: Any
@@ -105,9 +108,15 @@ class WorkerExtension:
         return engine.checksum.value(), sorted(engine.missing.values())
 
     def swap_adapter(self, packed: PackedWeights, settings: dict[str, Any]) -> tuple[int, list[str]]:
-        """Put a packed adapter, under peft's names, in the place of the one before. vLLM reads it as files, from a
-        folder of this process that goes at once. `settings`: of its `adapter_config.json`. Returns the checksum of what
-        vLLM was given, and its adapted layers that this model lacks."""
+        """Replaces this worker's LoRA adapter. vLLM reads it from a temporary folder that is deleted at once.
+
+        Args:
+            packed: the adapter's tensors under peft's names.
+            settings: the content of its `adapter_config.json`.
+
+        Returns:
+            The checksum of the tensors, and the adapter's layers that this model lacks.
+        """
         checksum = Checksum()
         tensors = dict(checksum.over(packed))
         with tempfile.TemporaryDirectory(prefix="raft-adapter-") as folder:

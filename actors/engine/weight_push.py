@@ -41,7 +41,7 @@ from raft_ray.planning.learner_memory import PACKED_BYTES
 
 
 class WeightPush(WeightSource):
-    """Sends versions into the engines: every rank of the learners calls `send`, rank 0 talks to the actors.
+    """Pushes weight versions into the vLLM engines. Every learner rank calls `send`; rank 0 talks to the actors.
 
     `nccl` has one group of rank 0, which broadcasts, and all engines' workers. It cannot grow or shrink: when `hold`
     names other handles than before, the group is built anew. With `ipc` every rank copies the weights into memory that
@@ -56,10 +56,11 @@ class WeightPush(WeightSource):
         self.members: Mapping[str, Any] = {}
         """Handles of the group's `RolloutActor`s by name; none on other ranks than 0."""
         self.version = 0
-        """That is sent."""
+        """The weight version being sent."""
         self.failed: Future[None] = Future()
-        """Gets the group's first failure, in the thread that met it: the trainer may wait in NCCL for the one that
-        failed."""
+        """Holds the sync group's first failure. The thread that sees it sets it, since the sender may be blocked in
+        NCCL waiting for the failed member.
+        """
         self._config, self._model, self._rank, self._hold = config, model, rank, hold
         self._backend = config.sync.backend
         self._dtype = getattr(torch, config.model.dtype.value)
@@ -67,7 +68,7 @@ class WeightPush(WeightSource):
         self._checksum = Checksum()
         self._declared: list[ParamMeta] = []
         self._trainer: Any = None
-        """vLLM's, of this group."""
+        """vLLM's weight-transfer trainer (the sender) for the current group."""
 
     def send(self, version: int) -> tuple[int, int]:
         """Push the weights into every rollout actor. Returns checksum and bytes. Raises `RaftError` on rank 0."""
@@ -88,7 +89,7 @@ class WeightPush(WeightSource):
             raise
         return self._checksum.value(), sum(self.sizes())
 
-    # The source. Under ZeRO-3 every rank must iterate, in step with the others.
+    # vLLM's `WeightSource` interface. Under ZeRO-3 every rank must iterate, in step with the others.
 
     def __iter__(self) -> Iterator[tuple[str, torch.Tensor]]:
         """Full tensors under their names in the model, as they are now."""
@@ -97,7 +98,7 @@ class WeightPush(WeightSource):
         return self._checksum.over(tensors) if self._config.sync.checksum and self._rank == 0 else tensors
 
     def metadata(self) -> list[ParamMeta]:
-        """Name, dtype and full shape of all that a pass yields; the first call is such a pass."""
+        """Returns the name, dtype and full shape of every tensor. The first call iterates over all weights."""
         self._declared = self._declared or [ParamMeta(name, each.dtype, tuple(each.shape)) for name, each in self]
         return self._declared
 
@@ -105,7 +106,7 @@ class WeightPush(WeightSource):
         """Bytes of each tensor."""
         return [meta.dtype.itemsize * torch.Size(meta.shape).numel() for meta in self.metadata()]
 
-    # The client, on rank 0.
+    # vLLM's `VLLMWeightSyncClient` interface, used on rank 0.
 
     @property
     def world_size(self) -> int:
@@ -113,7 +114,8 @@ class WeightPush(WeightSource):
         return 1 + self._config.rollout.tensor_parallel * len(self.members)
 
     def init_weight_transfer_engine(self, init_info: dict[str, Any]) -> None:
-        """Every actor joins the group, at its own ranks where the back end has ranks."""
+        """Makes every rollout actor join the weight-sync group, each at its own rank offset if the back end has
+        ranks."""
 
         def join(index: int, actor: Any) -> ray.ObjectRef:
             info = dict(init_info)
@@ -124,7 +126,7 @@ class WeightPush(WeightSource):
         self._call("joining the weight-sync group", join)
 
     def start_weight_update(self) -> None:
-        """Every actor opens an update."""
+        """Starts a weight update on every rollout actor."""
         self._call(self._receiving, lambda _, actor: actor.start_update.remote())
 
     def update_weights(self, update_info: Any) -> None:
@@ -160,7 +162,7 @@ class WeightPush(WeightSource):
     # The group
 
     def _connect(self, members: Mapping[str, Any]) -> None:
-        """Build the group of these rollout actors, in place of the one before; other ranks than 0 join none."""
+        """Replaces the weight-sync group with one of these rollout actors. Of the learners only rank 0 joins."""
         self._close()
         self.members, self.failed = members, Future()
         sizes = self.sizes()
@@ -177,7 +179,8 @@ class WeightPush(WeightSource):
         self.failed.add_done_callback(lambda _: trainer.shutdown())
 
     def _entered(self, info: TrainerInitInfo) -> Any:
-        """The trainer in its group; in a thread, since NCCL waits for ever for a member that does not come."""
+        """Creates vLLM's weight sender and joins the group, in a thread since NCCL waits for ever for a missing
+        member."""
         # The current device is a thread's own.
         device = torch.accelerator.current_device_index() if torch.accelerator.is_available() else None
 

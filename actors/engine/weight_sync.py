@@ -41,16 +41,16 @@ if TYPE_CHECKING:
 
 @dataclass(frozen=True)
 class WeightVersion:
-    """A version of the weights: what a learner publishes, the pipeline carries and an engine takes up."""
+    """One version of the student's weights, passed from the learners through the pipeline to the vLLM engines."""
 
     version: int
     packed: Any = None
-    """The reference of its first `PackedWeights` in Ray's object store. None if they were pushed, or are for nobody."""
+    """The object reference of the first `PackedWeights` part. None if the weights were pushed or are not needed."""
     checksum: int = 0
-    """Of all tensors in order; like `nbytes` known on rank 0 alone."""
+    """The checksum of all tensors in order. Like `nbytes`, it is known only on rank 0."""
     nbytes: int = 0
     probe: Probe | None = None
-    """With a run's first weights: what an engine that holds them must find likely."""
+    """Log-probabilities that a vLLM engine with these weights must reproduce. Sent with a run's first versions."""
     base: WeightVersion | None = None
     """The original weights, where `packed` is an adapter of theirs (`sync.adapter=hot`)."""
     further_parts: tuple[Any, ...] = ()
@@ -62,7 +62,7 @@ class WeightVersion:
 
     @property
     def bytes_to_load(self) -> int:
-        """The bytes that a new engine takes up."""
+        """The bytes that a newly started vLLM engine must load, including an adapter's base."""
         return self.nbytes + (self.base.nbytes if self.base else 0)
 
 
@@ -87,7 +87,7 @@ def pack(
 
 
 class Publisher:
-    """The learners' side, the same for every `sync.backend`. All methods are collective: every rank calls them.
+    """Sends the learners' weights to the vLLM engines, with any `sync.backend`. Every rank must call every method.
 
     Args:
         model: the causal model, sharded by DeepSpeed under ZeRO-3.
@@ -125,8 +125,10 @@ class Publisher:
         return WeightVersion(version, None, checksum, nbytes)
 
     def offer(self, version: int) -> WeightVersion:
-        """Put what engines pull into the object store: the weights or, for `sync.adapter=hot`, the adapter and, once,
-        what it stands on."""
+        """Puts the weights into the object store for vLLM engines to pull.
+
+        With `sync.adapter=hot` it puts only the adapter and, the first time, the base weights.
+        """
         if not self._config.swaps_adapters:
             return self.pack(version, part_bytes=PACKED_BYTES)
         from actors.engine.weights import adapter_tensors
@@ -138,7 +140,7 @@ class Publisher:
         return replace(pack(version, adapter, self._rank), base=self._base)
 
     def pack(self, version: int, *, merge: bool = True, part_bytes: int = sys.maxsize) -> WeightVersion:
-        """Put the whole weights into the object store. `merge`: with the adapter, if there is one."""
+        """Puts the full weights into the object store, with any adapter merged in if `merge` is true."""
         return pack(version, self._tensors(merge=merge), self._rank, part_bytes)
 
     def shards(self, version: int) -> Iterator[WeightVersion]:
@@ -159,9 +161,14 @@ class Publisher:
 
 
 class WeightReceiver:
-    """An engine, built for `sync.backend`, that takes up weights between two rollout batches, and by `load_weights`
-    also in the middle of one. From the first part of an update to its verified end it holds no version, and serves
-    nothing. `name`: of the actor, for errors."""
+    """Loads and verifies weight updates in a vLLM engine that was built for `sync.backend`.
+
+    Updates arrive between rollout batches or, through `load_weights`, also during one. From an update's start until it
+    is verified, the receiver holds no version and serves nothing.
+
+    Args:
+        name: the actor's name, for error messages.
+    """
 
     def __init__(self, name: str, engine: Engine, sync: SyncConfig) -> None:
         self.name = name
@@ -171,24 +178,28 @@ class WeightReceiver:
         self._open = False
         self._asleep = False
         self._base: int | None = None
-        """Checksum of the last whole weights that were packed, on which adapters may stand."""
+        """The checksum of the last full weights loaded from the object store, which adapters may use as their base."""
 
     def held(self) -> int:
-        """The version of the engine's weights. Raises `ActorLost` where it holds none: an update has failed in the
-        middle of a rollout batch (`sync.in_flight`), which another actor may do."""
+        """Returns the weight version that the vLLM engine holds.
+
+        Raises:
+            ActorLost: if it holds none, as after a failed in-flight update. Another actor can redo the batch.
+        """
         if self.version is None:
             raise ActorLost(f"{self._where}: asked to generate before it was given a weight version")
         return self.version
 
     def load_weights(self, weights: WeightVersion) -> None:
-        """Take up a packed version, with every back end.
+        """Loads a weight version from the object store. Works with every back end.
 
-        Raises `RaftError` where other weights arrive than were sent, a parameter was not covered, or the engine
-        computes something else with them than the probe says.
+        Raises:
+            RaftError: if the checksum differs, a parameter is missing, or vLLM does not reproduce the probe's
+                log-probabilities.
         """
         base = weights.base
         updates = [base, weights] if base and base.checksum != self._base else [weights]
-        # Fetched before anything stops: generation goes on meanwhile, and what is lost costs nothing.
+        # Fetch before pausing: generation continues meanwhile, and a lost object leaves the old weights intact.
         packed = [ray.get(update.parts, timeout=for_bytes(self._sync.timeout, update.nbytes)) for update in updates]
         waking = self._engine.waking() if self._asleep else nullcontext()
         self._asleep = False
@@ -229,8 +240,11 @@ class WeightReceiver:
     # What the learner calls while the pipeline keeps this actor at a batch's boundary (`nccl` and `ipc`).
 
     def join(self, info: dict[str, Any]) -> None:
-        """Leave the learner's group of before, if any, and enter its new one. `info`: vLLM's init info of the back end.
-        With `nccl` the call returns when every member has entered."""
+        """Leaves the previous weight-sync group, if any, and joins the new one. With `nccl` it waits for all members.
+
+        Args:
+            info: vLLM's init info for the back end.
+        """
         self._end_update()
         self._engine.llm.shutdown_weight_transfer_engine()
         self._engine.llm.init_weight_transfer_engine({"init_info": info})
@@ -244,7 +258,8 @@ class WeightReceiver:
         self._open = True
 
     def _end_update(self) -> None:
-        """Of a learner that died half-way: vLLM begins no other, and leaves no group, before its end."""
+        """Closes an update left open by a dead learner. Until then vLLM can neither start another nor leave its
+        group."""
         if self._open:
             self._engine.llm.finish_weight_update()
         self._open = False
@@ -270,7 +285,12 @@ class WeightReceiver:
         self._verify(version, checksum, reports, f"version {version} lacks weights for {{}}")
 
     def _verify(self, version: int, sent: int, reports: Iterable[tuple[int, list[str]]], lacks: str) -> None:
-        """Hold `version` if each worker reports the checksum `sent` and no names, which the message `lacks` takes."""
+        """Accepts `version` if every vLLM worker reports the checksum `sent` and no missing names, or raises
+        `RaftError`.
+
+        Args:
+            lacks: the error message for missing names, with a `{}` for them.
+        """
         for arrived, names in reports:
             if self._sync.checksum and arrived != sent:
                 sums = f"(checksum {arrived:08x}) arrived, checksum {sent:08x} was sent"
@@ -280,7 +300,8 @@ class WeightReceiver:
         self.version = version
 
     def _compare(self, probe: Probe, *, or_adapter: bool) -> None:
-        """The engine finds likely what the learner does: weights can arrive whole and be left out by a kernel."""
+        """Checks that vLLM reproduces the learner's log-probabilities: a kernel may ignore weights that arrived
+        intact."""
         if by := probe.difference(self._engine.logprobs(probe.prompt, probe.answer)):
             raise RaftError(
                 f"{self._where}: with the learner's weights its engine gives other log-probabilities than the learner, "

@@ -21,20 +21,19 @@ _BITS = {1: torch.uint8, 2: torch.int16, 4: torch.int32, 8: torch.int64}
 
 
 class Checksum:
-    """Pass tensors on `over` it in their order, then read `value()` once the device has done its work."""
+    """A checksum of named tensors. Stream them through `over`, then read `value()` once the device has finished."""
 
     def __init__(self) -> None:
         self._rows: list[tuple[str, torch.Tensor]] = []
 
     def over(self, tensors: Iterable[tuple[str, torch.Tensor]]) -> Iterator[tuple[str, torch.Tensor]]:
-        """Take in each of `tensors`, of any shape and dtype, as it is passed on; its bits are hashed row by row, in the
-        current stream."""
+        """Yields `tensors` unchanged, hashing each row by row in the current stream. Takes any shape and dtype."""
         for name, tensor in tensors:
             bits = tensor.detach().view(_BITS[tensor.element_size()])
             header = f"{name} {tensor.dtype} {list(tensor.shape)}"
             # Kept as a tensor: reading it here would make the host wait for the device at every parameter.
             self._rows.append((header, torch.hash_tensor(_as_words(bits), dim=-1) if bits.numel() else bits))
-            # That hash is an XOR, to which a norm's ones are as zeros, and columns the same in any order.
+            # That hash is an XOR, so it cannot tell all ones from all zeros, or see reordered columns.
             self._rows.append(("first row", bits[(slice(1),) * (bits.ndim - 1)].clone()))
             yield name, tensor
 
@@ -57,8 +56,10 @@ def _as_words(bits: torch.Tensor) -> torch.Tensor:
 
 
 class PackedWeights(list[tuple[str, torch.Tensor]]):
-    """Names in the model and full tensors on the CPU, in order; pickled as memory that all readers on a node share, and
-    must not write to. Where the parameters are on the CPU it holds these themselves until then."""
+    """An ordered list of (name, full CPU tensor), pickled so that readers on a node share its memory.
+
+    Readers must not write to the tensors. Until it is pickled, it holds CPU parameters themselves, not copies.
+    """
 
     @classmethod
     def of(cls, tensors: Iterable[tuple[str, torch.Tensor]]) -> PackedWeights:
@@ -75,7 +76,7 @@ class PackedWeights(list[tuple[str, torch.Tensor]]):
         return sum(tensor.nbytes for _, tensor in self)
 
     def split(self, size: int = PACKED_BYTES) -> Iterator[PackedWeights]:
-        """The same in parts of up to `size` bytes, or of one tensor."""
+        """Yields the weights in parts of at most `size` bytes. A larger tensor is a part by itself."""
         return host_parts(self, size)
 
 
@@ -132,8 +133,8 @@ def full_tensors(
     once. Names are those in the model without an adapter, which is merged into what it yields, a tensor at a time.
 
     Args:
-        dtype, device: of what is yielded; none leaves it as it is. Buffers, which nothing trains, keep their dtype.
-        merge: with the adapter; else the frozen weights as they are. Quantised ones come as what they stand for, which
+        dtype, device: the tensors are converted to these, unless None. Buffers, which nothing trains, keep their dtype.
+        merge: merge the adapter in; otherwise yield the frozen weights. Quantised weights are dequantised, which
             needs a `dtype`.
 
     Under ZeRO-3 each step is a collective: all ranks must iterate to the end. What is yielded there is a copy, since
@@ -156,7 +157,7 @@ def full_tensors(
 
 
 def adapter_tensors(model: Any, zero_stage: int) -> Iterator[tuple[str, torch.Tensor]]:
-    """`(name, full tensor)` of all that is trained beside frozen weights; collective as `full_tensors`."""
+    """Yields `(name, full tensor)` for the adapter's parameters. Under ZeRO-3 all ranks must iterate to the end."""
     for name, parameter in model.named_parameters():
         if parameter.requires_grad:
             with gathered([parameter], zero_stage):
@@ -165,7 +166,7 @@ def adapter_tensors(model: Any, zero_stage: int) -> Iterator[tuple[str, torch.Te
 
 
 def gathered(parameters: Sequence[torch.Tensor], zero_stage: int) -> Any:
-    """In its block the parameters are whole; under ZeRO-3 a collective, after which they are taken apart again."""
+    """Returns a context in which `parameters` are unsharded. Under ZeRO-3 all ranks must enter it."""
     if zero_stage < 3:
         return nullcontext()
     import deepspeed
