@@ -1,6 +1,6 @@
-"""The evaluation's engine: one vLLM engine that answers the same questions as one model after the other.
+"""Generates the evaluation's answers with one vLLM engine, which loads each model's weights in turn.
 
-What is read off probabilities instead is `actors.evaluate.score_actor`'s.
+Measures computed from probabilities are in `actors.evaluate.score_actor`.
 """
 
 from __future__ import annotations
@@ -34,11 +34,11 @@ from raft_ray.refine.generation import Completion, Request, Sampling
 from raft_ray.user_cache import reused
 
 _TEMPLATE = 128
-"""Tokens that other models' chat templates may write beyond the first one's."""
+"""Spare context tokens, since later models' chat templates may be longer than the first model's."""
 
 
 class EvalActor:
-    """One engine that answers `questions` for one model after the other, and scores the answers."""
+    """Answers the evaluation's questions with each model in turn on one vLLM engine, and scores the answers."""
 
     def __init__(self, folder: str, config: Config, asked: Questions) -> None:
         self.folder, self.config, self.asked = folder, config, asked
@@ -77,7 +77,12 @@ class EvalActor:
         return key.turn, sampled(key, self.config.eval), key.kind == "domain"
 
     def load(self, folder: str, known: Calls, is_base: bool = False) -> None:
-        """Go on as the model in `folder`, of which answers are `known`. A base model's go into the user's cache."""
+        """Switches the vLLM engine to the model in `folder`.
+
+        Args:
+            known: answers saved by an earlier, interrupted evaluation.
+            is_base: this is the base model, whose answers go into the user's cache.
+        """
         self.is_base = is_base
         if folder != self.loaded:
             self.engine.load_weights(sources.weights_folder(folder, self.config.model))
@@ -89,7 +94,7 @@ class EvalActor:
         self.grades = {name: [False] * len(self.asked.domain) for name in self.graders}
 
     def answer(self, batch: int) -> Calls:
-        """Answer one batch of the questions; batches are in order. Returns what was not known."""
+        """Answers one batch of questions, and returns the newly generated answers. Batches must be run in order."""
         announce("evaluate", "answering", batch)
         prompts = {key: self._prompt(key) for key in self.batches[batch]}
         prompts = {key: ids for key, ids in prompts.items() if len(ids) < self.context}
@@ -107,7 +112,7 @@ class EvalActor:
             "seeds": seeds,
             "stop_ids": self.chat.stop_ids,
         }
-        # Only a whole call is taken as known: which prompts it has decides how floating-point numbers are rounded.
+        # Saved answers are reused only for an identical call, since a batch's composition affects rounding.
         model = [self.identity, self.context, shown(self.config.model), VLLM]
         call = text_hash(json.dumps([model, list(prompts), asked]))
         new = {} if call in self.known else {call: self._generate(asked)}
@@ -122,7 +127,7 @@ class EvalActor:
         generate = partial(self.engine.generate, **asked)
         if not self.is_base:
             return generate()
-        decisive = asked if asked["temperature"] else asked | {"seed": 0}  # Greedy answers are those of every seed.
+        decisive = asked if asked["temperature"] else asked | {"seed": 0}  # Greedy answers do not depend on the seed.
         return reused(["answers", *self.cache_key(), decisive], list[SampledTokens], generate)
 
     def cache_key(self) -> list[Any]:
@@ -147,7 +152,7 @@ class EvalActor:
         self.prompts = {key: self.chat.prompt(self.asked.chat(key, [""] * key.turn)) for key in self.token_limits}
 
     def unused(self) -> int:
-        """Answers that were kept of the model and not taken: of other weights, questions, settings or vLLM."""
+        """Returns the number of saved answers not reused, because weights, questions, settings or vLLM have changed."""
         return sum(map(len, self.known.values()))
 
     def _prompt(self, key: AnswerId) -> list[int]:
@@ -157,12 +162,14 @@ class EvalActor:
         return self.chat.prompt(self.asked.chat(key, before))
 
     def measure(self) -> dict[str, Any]:
-        """The model's part of `eval.json` that its answers tell, but for what judges say of them, who come later;
-        `domain` holds a grade on each question, by measure."""
+        """Returns the model's scores for `eval.json` that follow from its answers. Judges add theirs later.
+
+        `domain` holds a grade for each question, by measure.
+        """
         asked = self.asked
         written = {kind: [one for key, one in self.answers.items() if key.kind == kind] for kind in KINDS}
         result: dict[str, Any] = {
-            # Whatever answered wrote a token at least.
+            # An answer without tokens means that its prompt did not fit the context.
             "too_long": {kind: sum(not self.answers[key].token_ids for key in self._of(kind)) for kind in KINDS},
             "truncated": truncated_shares(written),
         }
@@ -190,7 +197,7 @@ class EvalActor:
         return [(prompt, response) for prompt, response in pairs if response]
 
     def probe(self) -> Probe | None:
-        """What the engine makes of the beginning of a long answer of its model; none where it has answered nothing."""
+        """Returns vLLM's log-probabilities for the start of a long answer, or None if there are no answers."""
         pairs = [
             (prompt, self.answers[key].token_ids[: min(PROBE_TOKENS, max(0, self.context - len(prompt) - 1))])
             for key, prompt in self.prompts.items()
@@ -214,9 +221,9 @@ class EvalActor:
         return [self.answers[key].text for key in self._of(kind, sample)]
 
     def _of(self, kind: str, sample: int = 0) -> list[AnswerId]:
-        """A kind's turns, in the kind's own order."""
+        """Returns the sorted ids of the answers to one kind of question, one for each turn."""
         return sorted(key for key in self.token_limits if (key.kind, key.sample) == (kind, sample))
 
     def _shown(self, answers: Iterable[Any]) -> list[Any]:
-        """Those that the report shows: the same questions for every model."""
+        """Selects the example answers for the report, from the same questions for every model."""
         return subset(list(answers), self.config.eval.samples, self.config.run.seed)

@@ -73,9 +73,17 @@ def measure(
     bars: Bars,
     train: RowTable | None = None,
 ) -> dict[str, str]:
-    """Add to `known`, the `methods` part of `eval.json`, the models in `folders` that it lacks: all with one start of
-    the engines, and one at a time where one of them cannot be evaluated. Returns why, by model. A base that is known is
-    not asked again. Raises `RaftError` where the base cannot be evaluated, which the others are measured against."""
+    """Evaluates the models in `folders` that `known`, the `methods` part of `eval.json`, lacks, and adds them to it.
+
+    They share one start of the vLLM engines. If that fails, they are evaluated one at a time. A base model in `known`
+    is not evaluated again.
+
+    Returns:
+        The reason for each model that failed.
+
+    Raises:
+        RaftError: if the base model, which the others are measured against, cannot be evaluated.
+    """
     failed: dict[str, str] = {}
     answers = Path(config.run.dir, "base_answers.json")
 
@@ -113,7 +121,7 @@ def measure(
 
 @contextmanager
 def recorded(name: str, failed: dict[str, str], bars: Bars, *fatal: type[Exception]) -> Iterator[None]:
-    """Record under `name` why the block failed, and go on, unless the error is of a `fatal` kind."""
+    """Catches and prints an error in the block, and stores its message in `failed[name]`. `fatal` types propagate."""
     try:
         yield
     # Whatever stops one model must not lose the hours that went into the others.
@@ -133,19 +141,21 @@ def evaluate_models(
     base_answers: Path | None = None,
     train: RowTable | None = None,
 ) -> dict[str, dict[str, Any]]:
-    """The `methods` part of `eval.json` (see `docs/files.md`): a block of measurements for each model.
+    """Evaluates models, and returns the `methods` part of `eval.json` (see `docs/files.md`). Ray must be running.
+
+    Answers are saved in the run folder until `write_evaluation`, so that an interrupted evaluation can resume.
 
     Args:
-        models: folder (or hub name) by method; drift and weight distance are measured against `base`, if there.
-        test_rows: the domain's test questions; none leaves domain accuracy out.
-        progress: called with a stage, what of it is done, and its total.
-        base_answers: file of the token ids of the base's answers to general prompts. Where it is not there, it is
-            written; where it is, an evaluation with the same questions has measured the base, which then has no block.
+        models: folder or hub name by method. Drift and weight distance are measured against `base`, if present.
+        test_rows: the domain's test questions; None skips domain accuracy.
+        progress: called with a stage's name, its completed count and its total.
+        base_answers: the file for the token ids of the base's answers to general prompts, written if missing. If it
+            exists, the base was already evaluated on these questions and is left out of the result.
         train: the training rows, from which the near facts are written. Without them only far facts are measured.
 
-    What models write is kept in the run folder, for an evaluation that was interrupted, until `write_evaluation`. Needs
-    a started Ray. Raises `RaftError` naming actor and node when an actor dies or does not answer in time,
-    `ModelError` when a model does not fit its base, or vLLM and transformers compute it differently.
+    Raises:
+        RaftError: if an actor dies or times out. The message names the actor and its node.
+        ModelError: if a model does not fit its base, or vLLM and transformers compute it differently.
     """
     asked = load_questions(config, test_rows)
     models = {name: models[name] for name in sorted(models, key=lambda name: name != "base")}
@@ -181,20 +191,20 @@ def evaluate_models(
 
 @dataclass(frozen=True)
 class Evaluation:
-    """One evaluation: each step fills in its part of every model's block."""
+    """An evaluation of several models. Each method adds its measures to their results in `measured`."""
 
     models: dict[str, str]
     config: Config
     asked: Questions
     measured: dict[str, dict[str, Any]]
-    """Blocks of `models`, but for a base that was measured before."""
+    """The results by model name, without a base model that was evaluated earlier."""
     report: StageProgress
     probes: dict[str, Probe | None] = field(default_factory=dict)
-    """What the engine made of an answer of each model, which `score` holds against transformers."""
+    """vLLM's log-probabilities for one answer of each model, which `score` checks against transformers."""
     facts: FactProbe | None = None
 
     def weigh(self) -> None:
-        """Weight distances from the base."""
+        """Measures each model's weight distance from the base model, if there is one."""
         if "base" not in self.models:
             return
         teacher, timeout = self.config.teacher, timeout_of(self.config, "teacher")
@@ -206,8 +216,11 @@ class Evaluation:
         self.report("weight distance", len(self.measured), len(self.measured))
 
     def answer(self) -> tuple[list[Pair] | None, dict[str, Answered]]:
-        """Let every model answer, and fill in what its answers tell. Returns the base's general answers and, by model,
-        the answers that judges read (none without judges)."""
+        """Generates and scores every model's answers.
+
+        Returns:
+            The base model's answers to general prompts, and each model's answers for the judges, if there are judges.
+        """
         rollout = self.config.lone_engine
         longest = max(self.asked.token_limits(self.config.eval).values())
         options, run_dir = sized_by(rollout), Path(self.config.run.dir).absolute()
@@ -242,8 +255,10 @@ class Evaluation:
         return pairs, answered
 
     def _by_engine(self) -> list[list[str]]:
-        """The models that one engine can answer for: it takes other weights, and keeps the config of its first model,
-        such as the base of its rotary embeddings."""
+        """Groups the models that can share a vLLM engine.
+
+        It can swap weights but keeps its first model's config, such as the base of the rotary embeddings.
+        """
         groups: list[tuple[dict[str, Any], list[str]]] = []
         for name in self.measured:
             config = sources.load_config(self.models[name], self.config.model).to_dict()
@@ -254,8 +269,11 @@ class Evaluation:
         return [names for _, names in groups]
 
     def score(self, pairs: list[Pair] | None) -> None:
-        """What every model's probabilities tell: whether its engine computed it right, drift on the base's answers
-        `pairs`, and its choices."""
+        """Checks each model's vLLM results against transformers, and measures drift and multiple-choice accuracy.
+
+        Args:
+            pairs: the base model's prompts and answers, on which drift is measured.
+        """
         only_checks = pairs is None and not self.asked.choices and self.asked.mmlu is None
         if only_checks and self.config.rollout.tensor_parallel > 1:
             _log.warning("rollout.tensor_parallel: vLLM is not compared with transformers, which has one GPU only")
@@ -266,7 +284,7 @@ class Evaluation:
             sizes, limits = actor.call("start"), Limits()
             # Drift is one call, however many general prompts there are.
             actor.timeout *= max(1.0, len(pairs or ()) / self.config.eval.batch)
-            # A base that is known is here for the others' drift alone.
+            # An already evaluated base is loaded only as the reference for drift.
             for done, name in enumerate(models if pairs is not None else self.measured):
                 block = self.measured.get(name, {"seconds": {}})
                 with _timed(block, "choices" if pairs is None else "drift"):
@@ -289,7 +307,7 @@ class Evaluation:
                 self.report("drift", len(models), len(models))
 
     def judge(self, answered: dict[str, Answered]) -> None:
-        """What the judges say of every model's answers: `open`, and a grade on each of the domain's questions."""
+        """Has the judges grade every model's answers to the open-ended and the domain questions."""
         prompts, asked = load_judge_prompts(self.config.eval), self.config.eval
         with cache_actor(Path(self.config.run.dir).absolute(), "judge") as cache:
             said = {judge: self.judged_by(judge, cache, answered) for judge in asked.judges}
@@ -307,7 +325,7 @@ class Evaluation:
                 block["open_answers"] = subset(samples, asked.samples, self.config.run.seed)
 
     def judged_by(self, judge: str, store: Store, answered: dict[str, Answered]) -> dict[str, dict[str, JudgeResult]]:
-        """What one judge says, by model and kind of answer."""
+        """Runs one judge, and returns its grades by model and kind of question."""
         config, found = self.config, {}
         with single_model(config, judge, str(Path(config.run.dir).absolute())) as model:
             who = identity(config, judge)
@@ -320,8 +338,11 @@ class Evaluation:
 
 
 def _distance(base: str, tuned: str, config: ModelConfig, threads: int | None) -> dict[str, Any] | None:
-    """The weight distance; none for pickled weights, which are allowed but cannot be read tensor by tensor. Raises
-    `ModelError` also for another vocabulary: of the base's token ids, which drift reads, it would make other words."""
+    """Returns the weight distance of two models, or None for pickled weights, which cannot be read tensor by tensor.
+
+    Raises:
+        ModelError: if the models do not match. That includes vocabularies, since drift uses the base's token ids.
+    """
     enter_folder()
     use_threads(threads)
     if differs := sources.vocabulary_difference(tuned, base, config):
@@ -338,7 +359,7 @@ def _summarise(block: dict[str, Any], config: Config) -> None:
         return
     judged = {"judged": block.pop("judged")} if "judged" in grades else {}
     block["domain"] = domain.domain_scores(grades, config.eval.domain_metric) | judged
-    if (measure := block["domain"]["metric"]) in ("choice", "letter"):  # which say nothing of the texts shown
+    if (measure := block["domain"]["metric"]) in ("choice", "letter"):  # These measures do not grade the texts shown.
         measure = "contains"
     marks = subset(grades[measure], config.eval.samples, config.run.seed)
     for answer, correct in zip(block["answers"], marks, strict=True):
@@ -347,7 +368,7 @@ def _summarise(block: dict[str, Any], config: Config) -> None:
 
 @contextmanager
 def _timed(block: dict[str, Any], what: str) -> Iterator[None]:
-    """Add the seconds that the block takes to what a model has taken for `what`."""
+    """Adds the duration of the `with` block to `block["seconds"][what]`."""
     start = time.perf_counter()
     yield
     block["seconds"][what] = block["seconds"].get(what, 0.0) + time.perf_counter() - start

@@ -1,4 +1,4 @@
-"""Asks the evaluation's engine the questions of `raft_ray.evaluate.facts_kept`, as one model after the other."""
+"""Measures fact retention (`raft_ray.evaluate.facts_kept`) for each model on the evaluation's vLLM engine."""
 
 from __future__ import annotations
 
@@ -38,7 +38,7 @@ class FactProbe:
     facts: dict[str, FactSet] | None = None
 
     def measure(self, actor: Process, name: str, folder: str) -> dict[str, Any] | None:
-        """Returns `facts` of the block of the model that `actor` has loaded, or None if the base's are not known."""
+        """Returns the fact-retention scores of the model that `actor` has loaded, or None without the base's facts."""
 
         def generate(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
             return list(actor.call("complete", requests, sampling))

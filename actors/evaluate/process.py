@@ -27,14 +27,18 @@ class Process:
         self.actor, self.who, self.timeout = actor, who, timeout
 
     def call(self, method: str, *arguments: Any) -> Any:
-        """What a method returns. Raises as `actors.runtime.remote.get`."""
+        """Calls an actor method and returns its result. Raises as `actors.runtime.remote.get` does."""
         return get(getattr(self.actor, method).remote(*arguments), self.timeout, self.who)
 
     def work(
         self, method: str, sizes: list[int], report: Callable[[int, int], None], limits: Limits | None = None
     ) -> Iterator[Any]:
-        """What a method returns for each of the batches of these sizes, in order; reports how much of them is done.
-        `limits`: what calls for the same batches have taken so far, where all models take about as long."""
+        """Calls an actor method with each batch index in order, yields the results, and reports progress.
+
+        Args:
+            sizes: the number of items in each batch.
+            limits: timeouts learned from the same batches of earlier models, if all models take about as long.
+        """
         for batch in range(len(sizes)):
             report(sum(sizes[:batch]), sum(sizes))
             ref = getattr(self.actor, method).remote(batch)
@@ -47,9 +51,16 @@ class Process:
 def process(
     name: str, kind: type, arguments: tuple[Any, ...], options: dict[str, Any], timeout: float
 ) -> Iterator[Process]:
-    """An actor that lives as long as the block. `name`: for messages, which add its node and process. `options`: its
-    resources and environment (`actors.runtime.cluster.actor_options`). `timeout`: seconds for its start and for every
-    call that has no limit of its own. Raises `RaftError` with what it needs where it finds no place in time."""
+    """Starts an actor of class `kind`, yields it, and ends it after the block.
+
+    Args:
+        name: its name in messages, which add its node and process id.
+        options: its resources and environment (`actors.runtime.cluster.actor_options`).
+        timeout: seconds for its start, and for every call that has no limit of its own.
+
+    Raises:
+        RaftError: if it cannot be scheduled in time. The message names the resources that it needs.
+    """
     remote: Any = ray.remote(kind)
     actor = remote.options(**options).remote(*arguments)
     wants = f"{options['num_cpus']:g} CPUs and {options['num_gpus']:g} GPUs"
@@ -64,11 +75,11 @@ def process(
             if interrupts.received is None:
                 ray.get(actor.__ray_terminate__.remote(), timeout=min(timeout, 30.0))
         except ray.exceptions.RayError:
-            pass  # What an exit looks like from outside; whatever is left of a hanging process is killed.
+            pass  # A normal exit also raises this. A hung process is killed below.
         finally:
             ray.kill(actor, no_restart=True)
 
 
 def _place(_: Any) -> str:
-    """Of the actor that calls it, for messages."""
+    """Returns the calling actor's host and process id, for messages."""
     return f"node {here()} (pid {os.getpid()})"

@@ -1,4 +1,4 @@
-"""Writes `eval.json`, and tells a resumed run what of it still holds."""
+"""Writes `eval.json`, and finds which of its results a resumed run can reuse."""
 
 from __future__ import annotations
 
@@ -24,8 +24,8 @@ from raft_ray.runs.trained import read_trained
 
 
 def measured_before(run_dir: Path, folders: dict[str, str]) -> Blocks:
-    """What `eval.json` says of models, but for those that failed or are others in `folders` now; nothing where the base
-    is another."""
+    """Returns the reusable results in `eval.json`, omitting failed and changed models; empty if the base has
+    changed."""
     path = run_dir / "eval.json"
     blocks = read_evaluation(path)["methods"] if path.exists() else {}
     if unknown := [name for name in folders if name in blocks and not blocks[name].keys() & {"identity", "failed"}]:
@@ -40,7 +40,7 @@ def measured_before(run_dir: Path, folders: dict[str, str]) -> Blocks:
 
 
 def described(folder: str) -> dict[str, Any]:
-    """How a model's block begins: which model it is and, where an evaluation chose them, which step's weights."""
+    """Returns the fields that identify a model in `eval.json`, including its step if an evaluation selected it."""
     made = read_trained(Path(folder))
     chosen = {"weights_of": made.weights_of, "why": made.why} if made and made.weights_of is not None else {}
     return {"model": shown(folder), "identity": sources.model_identity(folder), "scorer": SCORER, **chosen}
@@ -49,8 +49,10 @@ def described(folder: str) -> dict[str, Any]:
 def write_evaluation(
     run_dir: Path, config: Config, test_rows: list[Row] | None, methods: dict[str, dict[str, Any]], **facts: Any
 ) -> dict[str, Any]:
-    """Write `eval.json` of these models, each measured against the base, and return its content. What they wrote is
-    not kept any longer; what others wrote, whose evaluation was interrupted or failed, is."""
+    """Compares each model with the base, writes `eval.json`, and returns its content.
+
+    Deletes these models' saved answers. Those of interrupted or failed evaluations are kept.
+    """
     measure_against_base(methods)
     result = {**facts, "inputs": inputs(config, test_rows), "methods": methods}
     write_whole(run_dir / "eval.json", json.dumps(result, indent=1, ensure_ascii=False), errors="replace")
@@ -59,8 +61,10 @@ def write_evaluation(
 
 
 def inputs(config: Config, test_rows: list[Row] | None) -> dict[str, str]:
-    """What an evaluation follows from beside its settings, which stands in files: by key of the config, a hash of what
-    it names. By these a resumed run knows whether `eval.json` still holds."""
+    """Hashes the evaluation's questions, judge prompts and judges, by the config key that names them.
+
+    A resumed run compares the hashes to decide whether `eval.json` is still valid.
+    """
     asked = load_questions(config, test_rows)
     found: dict[str, Any] = {
         "data.test": [(row.messages, row.answers, row.choices) for row in asked.domain],
@@ -76,8 +80,7 @@ def inputs(config: Config, test_rows: list[Row] | None) -> dict[str, str]:
 
 
 def check_same_models(run_dir: Path, folders: dict[str, str]) -> None:
-    """Refuse to go on with a `raft-ray eval` that has measured other models than those in `folders`, or was begun with
-    one more. Raises `ConfigError`."""
+    """Raises `ConfigError` if a resumed `raft-ray eval` names different or fewer models than it began with."""
     path, anew = run_dir / "eval.json", "choose another folder with --run-dir"
     if path.exists():
         ours = {name: shown(folder) for name, folder in folders.items()}
@@ -95,7 +98,7 @@ def check_same_models(run_dir: Path, folders: dict[str, str]) -> None:
 
 
 def check_inputs(config: Config, test_rows: list[Row] | None) -> None:
-    """Refuse to go on with an evaluation that was made of other questions, prompts or judges. Raises `ConfigError`."""
+    """Raises `ConfigError` if a resumed evaluation's questions, prompts or judges have changed."""
     path = Path(config.run.dir) / "eval.json"
     if not (config.run.resume and path.exists()):
         return

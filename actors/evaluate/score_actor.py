@@ -1,5 +1,4 @@
-"""What the evaluation reads off a model's probabilities: drift, MMLU, and which of a domain question's choices it holds
-most likely.
+"""Measures computed from a model's probabilities: drift, MMLU, and the domain's multiple-choice accuracy.
 
 One transformers model after the other; the base's hidden states on its own answers stay, to be compared with. A plain
 forward is exact and, on the CPU, three times as fast as vLLM's `prompt_logprobs`.
@@ -35,18 +34,18 @@ _BY_LETTER = "Answer with the letter of the right choice."
 
 
 class ScoreActor:
-    """Forwards one model after the other over the base's answers and the questions that have choices."""
+    """Measures drift and multiple-choice accuracy with transformers forward passes, for each model in turn."""
 
     def __init__(self, folder: str, config: Config, asked: Questions) -> None:
         self.folder, self.config, self.asked = folder, config, asked
         self.reference: DriftReference | None = None
 
     def start(self) -> list[int]:
-        """Returns how many questions each batch has."""
+        """Tokenises the multiple-choice questions, and returns the number in each batch."""
         log_to_file(Path(self.config.run.dir), "evaluate")
         use_threads(self.config.teacher.threads)
         folder, model = self.folder, self.config.model
-        # model.context bounds an engine's memory, which this is not; benchmarks are asked within the model's own limit.
+        # model.context only bounds a vLLM engine's memory; benchmarks use the model's own limit.
         self.limit = sources.model_context(folder, model)
         with contextlib.suppress(ModelError):  # Not every model states one.
             self.limit = max(self.limit, sources.model_context(folder, replace(model, context=None)))
@@ -64,7 +63,7 @@ class ScoreActor:
         self.batches = [(name, some) for name, part in self.parts.items() for some in equal_parts(part, BATCH_SIZE)]
 
     def load(self, folder: str, probe: Probe | None = None) -> None:
-        """Go on as the model in `folder`. Raises `ModelError` where the engine that made `probe` is another model."""
+        """Loads the model in `folder`. Raises `ModelError` if its log-probabilities differ from vLLM's in `probe`."""
         # Before the next is loaded: two models need not fit at a time.
         self.model: Any = None
         gpus = self.config.teacher.num_gpus if torch.cuda.is_available() else 0
@@ -86,13 +85,16 @@ class ScoreActor:
         return asdict(self.reference.compare(self.model))
 
     def choose(self, batch: int) -> None:
-        """Let the loaded model choose in one batch of the questions."""
+        """Records the loaded model's most likely choices for one batch of multiple-choice questions."""
         name, questions = self.batches[batch]
         self.chosen[name] += choose(self.model, questions, limit=self.limit, tokens=self.config.teacher.tokens)
 
     def measure(self) -> dict[str, Any]:
-        """What the loaded model chose: `domain`, a grade on each question by measure, `too_long`, how many of these
-        it could not read whole where accuracy is taken by choices, and `mmlu`, by shots."""
+        """Returns the loaded model's multiple-choice results.
+
+        `domain` has a grade for each question, by measure. `too_long` counts truncated domain questions, if accuracy is
+        measured by choices. `mmlu` has the scores by number of shots.
+        """
         measures = {
             "choice": ("choice", "by_sum"),
             "choice_norm": ("choice", "by_length"),
@@ -122,8 +124,11 @@ class ScoreActor:
         }
 
     def _domain(self) -> dict[str, list[Choices]]:
-        """The domain's questions with their choices as answers, and, where there are letters for all of them, with
-        lettered choices and letters as answers."""
+        """Tokenises the domain's multiple-choice questions in two formats.
+
+        In `choice` the answers are the choices' texts. In `letter` they are letters; it needs a letter for every
+        choice.
+        """
         parts: dict[str, list[Choices]] = {"choice": [], "letter": []}
         if any(len(row.choices or []) > len(LETTERS) for row in self.asked.domain):
             del parts["letter"]
@@ -137,7 +142,8 @@ class ScoreActor:
             for part, questions in parts.items():
                 messages, texts = read[part]
                 turns = [self.chat.turn(messages, text) for text in texts]
-                # As lm-eval, without the end of the turn; but without it `10` could never be more likely than `1`.
+                # Like lm-eval, drop the end-of-turn token, unless a choice is a prefix of another: `10` could then
+                # never be more likely than `1`.
                 ids = [turn[:-1] for turn in turns]
                 nested = any(len(one) < len(other) and one == other[: len(one)] for one, other in pairwise(sorted(ids)))
                 questions.append(Choices(self.chat.prompt(messages), turns if nested else ids, [*map(len, texts)]))
