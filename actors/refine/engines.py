@@ -33,37 +33,40 @@ from raft_ray.refine.generation import Completion, Generate, Request, Sampling
 from raft_ray.refine.roles import SELF, is_local_model, model_config
 
 PING = 60.0
-"""Seconds within which a pool answers, while its engines may take hours."""
+"""Seconds within which a pool must answer a ping, although its vLLM engines' work may take hours."""
 USED = 0.9
-"""Of the memory of its share of a GPU, what an engine takes."""
+"""The fraction of its share of a GPU's memory that a vLLM engine takes."""
 
 
 @dataclass(frozen=True)
 class PoolPlan:
-    """What the engines of one local model are, and what they take."""
+    """Describes a pool of vLLM engines: the local model, the number of engines, and their resources."""
 
     name: str
     """`self`, or a key of `refine.models`."""
     model: ModelConfig
     folder: str
-    """As the driver understands its name: other nodes have another `~`, and other caches."""
+    """The model's location as resolved by the driver, since other nodes have a different `~` and other caches."""
     engines: int
     resources: RolloutConfig
-    """Section `rollout`, with what this model's engines ask for."""
+    """The `rollout` config section, with the resources of this model's vLLM engines."""
 
     @property
     def checked(self) -> bool:
-        """The first engine is held against transformers on the CPU, for which a model that spans GPUs is too much."""
+        """Whether the first vLLM engine is checked against transformers on the CPU.
+
+        Only the original model is, and only if it does not span GPUs, which would be too large for the check.
+        """
         return self.name == SELF and self.resources.tensor_parallel == 1
 
     @property
     def restarts(self) -> dict[str, int]:
-        """Ray's options for each engine, and for the pool, whose engines end with it."""
+        """Ray's restart and retry options for each vLLM engine, and for the pool, whose engines end with it."""
         return {"max_restarts": self.resources.max_restarts, "max_task_retries": self.resources.max_failures}
 
 
 def plan_pool(config: Config, name: str) -> PoolPlan:
-    """The engines of a local model as the config describes them."""
+    """Returns the plan of the vLLM engine pool for the local model `name`."""
     model, own = model_config(config, name), config.rollout
     if name == SELF:
         own = config.refining_engine
@@ -79,13 +82,14 @@ def plan_pool(config: Config, name: str) -> PoolPlan:
 
 
 def light() -> dict[str, Any]:
-    """Options of an actor or task that holds no model: no CPU of its own, since engines may hold all."""
+    """Returns Ray options for an actor or task without a model. It reserves no CPU, since vLLM engines may hold all."""
     return actor_options(num_cpus=0, num_gpus=0, threads=1)
 
 
 @contextmanager
 def engine_pools(plans: Sequence[PoolPlan], run_dir: str) -> Iterator[dict[str, Any]]:
-    """By name, each model's pool; pools end with the block, and their engines with them."""
+    """Starts an `EnginePool` per plan and yields the handles by model name. Pools and vLLM engines end with the
+    block."""
     overlapped = sum(plan.engines for plan in plans) > 1
     pools = {}
     for plan in plans:
@@ -99,8 +103,11 @@ def engine_pools(plans: Sequence[PoolPlan], run_dir: str) -> Iterator[dict[str, 
 
 
 class RefineEngine:
-    """An actor: one engine, with the tokenizer and chat template of its model. `checked`: its start raises `ModelError`
-    where transformers computes the model otherwise."""
+    """An actor that runs one vLLM engine, with its model's tokenizer and chat template.
+
+    Args:
+        checked: compare vLLM with transformers at start-up, and raise `ModelError` if they disagree.
+    """
 
     def __init__(self, plan: PoolPlan, name: str, run_dir: str, checked: bool = False) -> None:
         log_to_file(Path(run_dir), name)
@@ -121,7 +128,7 @@ class RefineEngine:
             )
 
     def ready(self) -> str:
-        """Its host."""
+        """Returns the actor's host name once its vLLM engine has started."""
         return here()
 
     def generate(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
@@ -136,19 +143,22 @@ class _Handle:
     """Name and node, for messages."""
     handle: Any
     start: float
-    """Seconds that its start took."""
+    """The vLLM engine's start-up time in seconds."""
 
 
 class EnginePool:
-    """An asyncio actor: hands calls to whichever engine is free. `options`: of each engine's actor, made where the
-    run's environment is known."""
+    """An asyncio actor that routes each call to a free vLLM engine.
+
+    Args:
+        options: Ray options for each engine's actor, built by the caller, which knows the run's environment.
+    """
 
     def __init__(self, plan: PoolPlan, options: dict[str, Any], run_dir: str) -> None:
         self._plan = plan
         self._options = options
         self._run_dir = run_dir
         self._free: asyncio.Queue[_Handle | RaftError] = asyncio.Queue()
-        """In place of an engine that never started is the reason."""
+        """The idle vLLM engines. One that failed to start is represented by its error."""
         self._starting: list[asyncio.Task[RaftError | None]] = []
         self._limits = Limits()
 
@@ -158,7 +168,8 @@ class EnginePool:
             self._starting = [asyncio.create_task(self._start(number)) for number in range(self._plan.engines)]
 
     async def generate(self, requests: Sequence[Request], **options: Any) -> list[Completion]:
-        """As `RefineEngine.generate`. Raises `RaftError` naming engine, node and cause when no retry helped."""
+        """Generates completions on a free vLLM engine. If retries fail, raises `RaftError` with engine, node and
+        cause."""
         await self.start()
         engine = await self._free.get()
         try:
@@ -171,7 +182,8 @@ class EnginePool:
     async def _generated(
         self, engine: _Handle, requests: Sequence[Request], options: dict[str, Any]
     ) -> list[Completion]:
-        """An engine's answer. One that hangs is killed; Ray starts it again, and repeats the call by itself."""
+        """Generates completions on one vLLM engine. If it hangs it is killed, and Ray restarts it and repeats the
+        call."""
         own = self._plan.resources
         call = engine.handle.generate.remote(requests, **options)
         # `rollout.timeout` is meant for answers of `rollout.max_new_tokens`. Votes say nothing of how long texts take.
@@ -190,7 +202,7 @@ class EnginePool:
                     raise RaftError(
                         f"{hung}; it was killed and started again {attempt} times; if it is slow, raise rollout.timeout"
                     ) from None
-                limit = most + own.timeout * self._plan.checked  # now it starts anew first
+                limit = most + own.timeout * self._plan.checked  # Allow time for the restart.
         self._limits.took(kind, time.monotonic() - begun, len(requests))
         return completions
 
@@ -198,7 +210,7 @@ class EnginePool:
         """Says that this process lives, while engines work or wait."""
 
     async def _start(self, number: int) -> RaftError | None:
-        """Free an engine once it has started, or put the reason in its place and return that."""
+        """Starts a vLLM engine and adds it to the idle queue. On failure, queues and returns the error instead."""
         own, checked = self._plan.resources, self._plan.checked
         name = f"refine-{self._plan.name}-{number}"
         options = self._plan.restarts | self._options
@@ -207,7 +219,7 @@ class EnginePool:
         try:
             handle = actor.options(name=name, **options).remote(*arguments)
         except ValueError:
-            # An engine of before has the name until it has ended.
+            # An earlier vLLM engine keeps the name until it has exited.
             handle = actor.options(**options).remote(*arguments)
         who, begun = f"RefineEngine {name} on ", time.monotonic()
         try:
@@ -223,7 +235,8 @@ class EnginePool:
 
 
 def model_of(config: Config, name: str, pools: dict[str, Any]) -> Generate:
-    """A model (`self`, or a key of `refine.models`): its pool of engines, or its endpoint."""
+    """Returns the generate function of a model (`self`, or a key of `refine.models`), using its pool or its
+    endpoint."""
     if name not in pools:
         from raft_ray.refine.endpoint import Endpoint
 
@@ -240,15 +253,17 @@ def model_of(config: Config, name: str, pools: dict[str, Any]) -> Generate:
 
 @contextmanager
 def single_model(config: Config, name: str, run_dir: str) -> Iterator[Generate]:
-    """The same for the time of a block, on one engine if it is local."""
+    """Yields the generate function of the model `name`. A local model runs on one vLLM engine until the block ends."""
     plans = [replace(plan_pool(config, name), engines=1)] if is_local_model(config.refine, name) else []
     with engine_pools(plans, run_dir) as pools:
         yield model_of(config, name, pools)
 
 
 def identity(config: Config, name: str) -> str:
-    """What the texts of a model (`self`, or a key of `refine.models`) depend on. Another server may call another model
-    by the same name, so its address is part of it."""
+    """Returns a string that identifies a model (`self`, or a key of `refine.models`) and its settings in cache keys.
+
+    It includes an endpoint's address, since two servers may use one name for different models.
+    """
     if is_local_model(config.refine, name):
         model = model_config(config, name)
         folder = source(model)

@@ -74,7 +74,7 @@ def measure_gap(config: Config, folder: Path, progress: Progress = lambda done, 
 
 
 class GapActor:
-    """A worker of Ray Data: the original model."""
+    """A Ray Data worker that measures the compatibility gap of refined rows with the original model."""
 
     def __init__(self, config: Config, folder: str, run_dir: str, template: str | None) -> None:
         from raft_ray.models.head import Head
@@ -93,18 +93,22 @@ class GapActor:
         self._score = partial(mean_log_likelihoods, model, tokens=config.teacher.tokens, head=head)
 
     def __call__(self, batch: pa.Table) -> pa.Table:
-        """Refined rows (`COLUMNS`) to `VALUES_SCHEMA`, in order."""
+        """Scores a batch of refined rows (`COLUMNS`), and returns their gap values (`VALUES_SCHEMA`) in order."""
         return pa.Table.from_pylist(measure_rows(batch.to_pylist(), self._encoder, self._score), schema=VALUES_SCHEMA)
 
 
 def _values(config: Config, folder: Path, files: list[Path], most: int, template: str | None) -> Iterator[pa.Table]:
-    """Tables of `VALUES_SCHEMA`, in the order of the rows. `most`: rows of the largest file."""
+    """Runs the `GapActor`s, and yields tables of gap values (`VALUES_SCHEMA`) in row order.
+
+    Args:
+        most: the number of rows in the largest file.
+    """
     teacher = config.teacher
     options = sized_by(teacher, overlapped=teacher.actors > 1)
     logs = f"{folder.parent / 'logs'}/gap-*.log"
     with quiet_data("compatibility gap", logs, start_timeout=teacher.timeout) as context:
         context.execution_options.preserve_order = True
-        # It fails where nothing moves any more; what moves is a whole file, which grows with the data set.
+        # Ray Data sees progress only per file, and files grow with the data set, so scale the timeout.
         batches = math.ceil(most / config.refine.batch)
         context.execution_no_progress_timeout_s = int((1 + batches) * teacher.timeout)
         rows = read_here(partial(pq.read_table, columns=COLUMNS, partitioning=None), files, teacher.actors)
@@ -123,7 +127,7 @@ def _values(config: Config, folder: Path, files: list[Path], most: int, template
 
 
 def gap_fingerprint(config: Config, files: list[Path], template: str | None) -> str:
-    """Tells whether a gap on record is that of these files, this model and this template."""
+    """Returns a hash of the files, model and template, which shows whether a stored gap is still valid."""
     facts = [(file.name, file.stat().st_size, file.stat().st_mtime_ns) for file in files]
     own = config.model
     model = (model_identity(source(own)), own.dtype.value, own.context, own.thinking)

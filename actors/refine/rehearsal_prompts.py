@@ -29,7 +29,7 @@ def rehearsal_prompts(
     track: Callable[[str], Progress],
     original: Callable[[], Generate] | None = None,
 ) -> tuple[list[Messages], str]:
-    """Returns the prompts of the training in `run_dir`, and the line of `provide_texts`. Raises `RaftError`.
+    """Returns the rehearsal prompts of the training in `run_dir`, and a summary line to print. Raises `RaftError`.
 
     Args:
         root: the run folder that holds the cache.

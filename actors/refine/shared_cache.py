@@ -31,18 +31,21 @@ from raft_ray.refine.generation import Completion
 LIMIT = 120.0
 """Seconds for reading or writing the texts of a batch of rows."""
 BEAT = 5.0
-"""Seconds between two signs of life of a worker."""
+"""Seconds between a worker's heartbeats."""
 SILENCE = 60.0
-"""Seconds without one after which a worker hangs."""
+"""A worker counts as hung after this many seconds without a heartbeat."""
 _TIMEOUT = 300.0
-"""Seconds for the actor's start, and for writing its log into the file."""
+"""The timeout in seconds for starting the cache actor, and for flushing SQLite's log when it closes."""
 
 _log = logging.getLogger(__name__)
 
 
 class CacheActor(CompletionStore):
-    """An actor on the node of the run folder; its first call says what is wrong with the file. `role`: of the models:
-    `refine`, `judge`. Names the file and the log."""
+    """Serves the completion cache from the run folder's node. A damaged file is reported by the first call.
+
+    Args:
+        role: `refine` or `judge`; names the cache file and the log.
+    """
 
     def __init__(self, run_dir: str, role: str) -> None:
         super().__init__(Path(run_dir) / f"{role}_cache.sqlite")
@@ -55,7 +58,7 @@ class CacheActor(CompletionStore):
         super().put(completions, counts, call)
 
     def beat(self, name: str, worker: list[Any]) -> None:
-        """A worker of this name (its handle, in a list) is alive."""
+        """Records a heartbeat of the worker `name`. `worker` is a list that holds its handle."""
         self._beats[name] = worker
 
     def heard(self) -> dict[str, list[Any]]:
@@ -65,8 +68,11 @@ class CacheActor(CompletionStore):
 
 
 class RemoteStore:
-    """The actor as a `Store`. One that hangs is killed, which Ray starts again, and asked once more. `who`: names it in
-    messages."""
+    """A `Store` that forwards to a `CacheActor`. A hung actor is killed, restarted by Ray, and asked once more.
+
+    Args:
+        who: the actor's name in error messages.
+    """
 
     def __init__(self, actor: Any, who: str) -> None:
         self.actor, self._who = actor, who
@@ -94,8 +100,10 @@ class RemoteStore:
 
 @contextmanager
 def cache_actor(run_dir: Path, role: str) -> Iterator[RemoteStore]:
-    """A `CacheActor` on this node, where the run folder is; it ends with the block. It takes no CPU of its own, since
-    those for whom it keeps may hold all. Raises `RaftError` for a damaged file."""
+    """Runs a `CacheActor` on this node, which has the run folder, for the duration of the block.
+
+    It reserves no CPU, since its clients may hold all. Raises `RaftError` for a damaged cache file.
+    """
     who = f"{role}-cache on {here()}"
     actor: Any = ray.remote(CacheActor).options(max_restarts=-1, max_task_retries=-1, **light(), **on_node())
     handle = actor.remote(str(run_dir), role)
@@ -108,7 +116,7 @@ def cache_actor(run_dir: Path, role: str) -> Iterator[RemoteStore]:
 
 
 def keep_beating(actor: Any, name: str) -> None:
-    """Tell the `CacheActor`, as long as this process lives, that the worker in it does."""
+    """Starts a thread that sends this worker's heartbeats to the `CacheActor` until the process ends."""
     handle = [ray.get_runtime_context().current_actor]
 
     def beat() -> None:
@@ -122,8 +130,11 @@ def keep_beating(actor: Any, name: str) -> None:
 
 @contextmanager
 def hung_workers_killed(cache: Any) -> Iterator[None]:
-    """For the block a worker that has not been heard of for `SILENCE` seconds is killed, with a warning that names it.
-    `cache`: handle of the `CacheActor` that they tell."""
+    """Kills, with a warning, any worker that sends no heartbeat for `SILENCE` seconds during the block.
+
+    Args:
+        cache: the handle of the `CacheActor` that receives the heartbeats.
+    """
     # Name, and seconds of silence while the actor listened. Kept here: the actor forgets when it is started again.
     # By handle, since a worker that starts again on another host has another name.
     known: dict[Any, tuple[str, float]] = {}
@@ -147,7 +158,12 @@ def hung_workers_killed(cache: Any) -> Iterator[None]:
 
 
 def texts_counted(cache: Any, say: Callable[[str], None]) -> AbstractContextManager[None]:
-    """For the block `say` gets `120 texts` now and then: a batch of rows takes minutes. `cache`: the actor's handle."""
+    """Reports the number of generated texts periodically during the block, since a batch of rows takes minutes.
+
+    Args:
+        cache: the handle of the `CacheActor`.
+        say: called with a text such as `120 texts`.
+    """
 
     def look() -> None:
         with suppress(ray.exceptions.RayError):  # Those who need the cache meet the same error.

@@ -79,13 +79,20 @@ def refine_rows(
     progress: Progress = lambda done, rows: None,
     meanwhile: Callable[[str], None] = lambda text: None,
 ) -> Path:
-    """Refine the training set's rows into the folder `out` (`RUN/refined`), made here; Ray must be running.
-    Writes part files, whose names sort in the order of the rows, and the counts of `_summary.json`. With
-    `refine.enabled=false` the rows pass as they are. With `run.resume` part files of the same rows and settings are
-    kept, and whatever else models wrote before is taken from the cache. `progress` is called with (rows done, rows) as
-    files are finished, and `meanwhile` with how many texts models have written. Returns `out`. Raises `ConfigError` for
-    settings that cannot work or a folder already used, `RaftError` when a model fails or nothing moves for the time
-    limit."""
+    """Refines the training rows into the folder `out` (`RUN/refined`), which it creates and returns.
+
+    Ray must be running. Writes part files, whose names sort in row order, and the counts in `_summary.json`. With
+    `refine.enabled=false` the rows pass unchanged. With `run.resume`, part files of the same rows and settings are
+    kept, and other earlier completions come from the cache.
+
+    Args:
+        progress: called with (rows done, total rows) as files are finished.
+        meanwhile: called with a note on the number of texts generated so far.
+
+    Raises:
+        ConfigError: if the settings cannot work, or the folder is already used.
+        RaftError: if a model fails, or there is no progress within the time limit.
+    """
     out = out.absolute()
     if part_files(out) and not config.run.resume:
         raise ConfigError(
@@ -97,7 +104,7 @@ def refine_rows(
     hashes = {name: text_hash(text) for name, text in prompts.items()}
     settings = fingerprint(config, hashes, names)
     out.mkdir(parents=True, exist_ok=True)
-    progress(0, len(rows))  # What is there takes a while to compare.
+    progress(0, len(rows))  # Checking the existing files takes a while.
     there = part_files(out)
     pending = sort_out(out, rows.slices(config.refine.batch), settings, used=_trained_on(out))
     if part_files(out) != there:
@@ -105,8 +112,8 @@ def refine_rows(
         logging.getLogger(__name__).warning("%s: %s, so rows are refined again", out, changed)
     if not pending and (out / SUMMARY).exists():
         progress(len(rows), len(rows))
-        return out  # What the rows took is on record.
-    for name in (SUMMARY, GAP, VALUES):  # They tell of other rows.
+        return out  # Keep the existing summary, with its time and cost.
+    for name in (SUMMARY, GAP, VALUES):  # These files describe the previous rows.
         (out / name).unlink(missing_ok=True)
     started = time.monotonic()
     plans = [plan_pool(config, name) for name in local_models(config.refine)]
@@ -178,7 +185,7 @@ def _kept(table: RowTable, pending: list[Slice], reason: str, settings: str, out
 
 
 def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str, out: Path) -> Iterator[int]:
-    """Refine the slices `pending` into part files; yields the rows of each when it is written."""
+    """Refines the slices `pending` into part files, and yields each slice's row count once it is written."""
     config = setup.config
     # No more than there is work for: a worker imports for seconds.
     least = min(config.refine.workers, len(pending))
@@ -201,7 +208,8 @@ def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str,
                 **whole,
                 **light(),
             )
-        for refined in data.iter_batches(prefetch_batches=0, **whole):  # else each would wait for the next
+        # With prefetching, each slice would wait for the next.
+        for refined in data.iter_batches(prefetch_batches=0, **whole):
             part = slices[refined["row"][0].as_py()]
             write_part(refined, part, settings, out)
             yield part.count
@@ -209,10 +217,16 @@ def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str,
 
 @contextmanager
 def quiet_data(what: str, logs: str, *, start_timeout: float) -> Iterator[DataContext]:
-    """Ray Data without bars and notices for the block. Yields its settings, for those that the caller adds. `what`:
-    opens the message of a failure, which ends with where the workers' `logs` are. `start_timeout`: longest wait for the
-    first workers, seconds. Raises a worker's own error if that was written for the user, else `RaftError` with the
-    reason."""
+    """Silences Ray Data's progress bars and notices in the block, and yields its `DataContext` for further settings.
+
+    Args:
+        what: the beginning of a failure's message.
+        logs: the location of the workers' logs, named in that message.
+        start_timeout: seconds to wait for the first workers.
+
+    Raises:
+        RaftError: a worker's own user-facing error, or else a new one with the reason.
+    """
     context = DataContext.get_current().copy()
     context.enable_progress_bars = False
     context.print_on_execution_start = False
@@ -222,7 +236,7 @@ def quiet_data(what: str, logs: str, *, start_timeout: float) -> Iterator[DataCo
     logger.setLevel(logging.ERROR)  # it warns that its progress bars are off, among the like
     try:
         with DataContext.current(context), warnings.catch_warnings():
-            # Where there are fewer slices than it may take at a time.
+            # Ray Data warns if there are fewer slices than its concurrency.
             warnings.filterwarnings("ignore", "The (minimum|maximum) number of concurrent", UserWarning)
             # Ray Data has no other way yet to limit restarts and retries.
             warnings.filterwarnings("ignore", "`ray_remote_args` is deprecated", DeprecationWarning)
@@ -238,14 +252,14 @@ def quiet_data(what: str, logs: str, *, start_timeout: float) -> Iterator[DataCo
 
 @dataclass(frozen=True)
 class Setup:
-    """What a worker is given."""
+    """The settings and actor handles that every stage 1 worker receives."""
 
     config: Config
     prompts: dict[str, str]
     identities: dict[str, str]
-    """By name, of the models that have a role."""
+    """The cache identity of each model that stage 1 uses, by name."""
     pools: dict[str, Any]
-    """By name, of the local models: handles of their `EnginePool`s."""
+    """The `EnginePool` handle of each local model, by name."""
     store: RemoteStore
     run_dir: str
 
@@ -259,22 +273,22 @@ class Setup:
 
 
 class _Worker:
-    """Refines slices as `Refiner` does."""
+    """A Ray Data worker that applies one stage of `Refiner` to slices of rows."""
 
     stage: str
-    """Which of its methods."""
+    """The name of the `Refiner` method to call."""
 
     def __init__(self, setup: Setup) -> None:
         actor = str(ray.get_runtime_context().get_actor_id())[:8]
         log_to_file(Path(setup.run_dir), f"refine-{self.stage}-{actor}")
         self._setup = setup
         self._embed = make_embedder(setup.config.refine.embedder)
-        # Kept, since an endpoint remembers what its server does not take.
+        # Cached, since an endpoint remembers which options its server rejects.
         self._model = cache(lambda name: model_of(setup.config, name, setup.pools))
         keep_beating(setup.store.actor, f"{type(self).__name__} {actor} on {here()}")
 
     def __call__(self, table: pa.Table) -> pa.Table:
-        """A slice, batch by batch."""
+        """Applies this worker's stage to a slice of rows, batch by batch, and returns the updated rows."""
         start, size, rows = time.monotonic(), self._setup.config.refine.batch, table.to_pylist()
         for _, some in groupby(rows, key=lambda row: row["row"] // size):
             batch = list(some)
@@ -286,13 +300,13 @@ class _Worker:
 
 
 class RewriteWorker(_Worker):
-    """Rewrites and filters."""
+    """The stage 1 worker that rewrites answers and filters the rewrites."""
 
     stage = "rewrite"
 
 
 class FuseWorker(_Worker):
-    """Fuses and judges what was rewritten."""
+    """The stage 1 worker that fuses rewrites with gold answers and judges the results."""
 
     stage = "fuse"
 
@@ -303,12 +317,17 @@ def read_slice(rows: RowTable, part: Slice, reason: str = OFF) -> pa.Table:
 
 
 def read_here(read: Callable[[Any], pa.Table], parts: Sequence[Any], workers: int) -> Any:
-    """A data set of one block per part, for so many `workers`, read on this node, where the files are.
-    `ray.data.read_parquet` would start 32 actors, on any node."""
+    """Returns a Ray dataset with one block per part, read on this node, which has the files.
+
+    `ray.data.read_parquet` would start 32 actors, on any node.
+
+    Args:
+        workers: the number of workers that consume the dataset.
+    """
     return ray.data.from_items(list(range(len(parts))), override_num_blocks=len(parts)).map_batches(
         lambda numbers: read(parts[numbers["item"][0]]),
         batch_size=None,
-        # With as many as workers, Ray Data reads inside the workers.
+        # With equal concurrency, Ray Data would fuse the read into the workers.
         concurrency=workers + 1,
         max_retries=3,
         label_selector={"ray.io/node-id": ray.get_runtime_context().get_node_id()},

@@ -50,7 +50,7 @@ def writer_key(config: Config, chat: Chat) -> list[object]:
 
 
 def provide_texts(kind: TextKind, synthesis: Synthesis, root: Path, run_dir: Path) -> str:
-    """Makes sure that the training in `run_dir` has a kind's file, and returns a line for the terminal, or "".
+    """Generates and stores a training's texts of one `kind` if necessary, and returns a line to print, or "".
 
     Raises:
         RaftError: as `store_texts` does, and if the source of a comparison's rehearsal prompts has changed.
