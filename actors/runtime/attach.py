@@ -36,7 +36,7 @@ def actor_name(run_dir: Path) -> str:
 
 @contextmanager
 def reachable(run_dir: Path) -> Iterator[None]:
-    """`cluster.json` stands in the run folder for the time of the block."""
+    """Keeps `cluster.json` in the run folder during the block, so that `status` and `scale` can find the run."""
     import ray
 
     address = ray.get_runtime_context().gcs_address
@@ -59,13 +59,16 @@ def note_scale(run_dir: Path, rollouts: int) -> None:
 
 
 def noted_scale(run_dir: Path) -> int | None:
-    """What `note_scale` has kept during this training, if anything."""
+    """Returns the number of rollout actors last requested by `raft-ray scale` in this training, or None."""
     return read_json(path).get("rollouts") if (path := run_dir / _FILE).exists() else None
 
 
 def find(run: Path) -> Path:
-    """The record of what trains in a run folder: itself, a baseline or a training of a comparison. Raises `RaftError`
-    when nothing does."""
+    """Returns the `cluster.json` of the active training in a run folder, which may be a baseline's or a comparison's.
+
+    Raises:
+        RaftError: if nothing is training there.
+    """
     found = next((path for path in (run / _FILE, *sorted(run.glob(f"methods/**/{_FILE}"))) if path.exists()), None)
     if found is None:
         raise RaftError(f"{run}: nothing trains in this run folder at the moment; stage 2 alone can be asked")
@@ -73,16 +76,22 @@ def find(run: Path) -> Path:
 
 
 def is_known(address: str) -> bool:
-    """Whether the user has named this address of a cluster, or a Ray of theirs on this machine belongs to it."""
+    """Returns whether a cluster address is trusted: it is `RAY_ADDRESS`, or a local Ray process of this user uses
+    it."""
     ours = (process.info for process in psutil.process_iter(["uids", "cmdline"]) if process.info["uids"])
     own = (" ".join(info["cmdline"] or []).split() for info in ours if info["uids"].real == os.getuid())
     return address == os.environ.get("RAY_ADDRESS") or any(f"--gcs-address={address}" in command for command in own)
 
 
 def ask(run: Path, method: str, *arguments: Any, address: str | None = None) -> dict[str, Any]:
-    """What `PipelineActor.status` or `scale` answers for what trains in a run folder; joins the cluster meanwhile.
-    `address`: of the cluster, if not the one on record (another network's view of it). Raises `RaftError` when nothing
-    trains there, its cluster is not known or does not answer, and what the pipeline raised."""
+    """Joins a running training's cluster, calls `PipelineActor.status` or `scale`, and returns the result.
+
+    Args:
+        address: overrides the recorded cluster address, for example from another network.
+
+    Raises:
+        RaftError: if nothing is training, the cluster is unknown or does not answer, or the pipeline raises it.
+    """
     found = find(run)
     record = read_json(found)
     if "ray" not in sys.modules:

@@ -44,21 +44,30 @@ from raft_ray.user_cache import REUSE_VARIABLE
 _TMP = "RAFT_RAY_TMP"
 """Names the temporary folder of a run's actors, in their environment."""
 _FOLDER = "RAFT_RAY_FOLDER"
-"""Names the folder that the driver works in."""
+"""The environment variable that holds the driver's working directory."""
 CONNECT = 30.0
 """Seconds to reach a cluster's port."""
 DEFAULT_STORE_SHARE = 0.3
 """The share of the free memory that Ray gives its object store."""
 STARTS = 3
-"""Of a local Ray, until it is up."""
+"""The maximum number of attempts to start a local Ray."""
 
 
 @contextmanager
 def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes: int = 0) -> Iterator[None]:
-    """Ray for the time of the block. A local one is started and ended; a given one is joined and left; one that this
-    process has joined already is used and kept. `others`: of what trains there, one at a time, beside `config`'s own.
-    `scope`: what there must be room for. Raises `ConfigError` when the cluster lacks CPUs or GPUs for the roles, or any
-    node those of a process, naming what asks for how much. `store_bytes`: the least size of a local object store."""
+    """Connects to Ray for the duration of the block.
+
+    A local Ray is started and stopped, and a given cluster is joined and left. An existing connection is kept.
+
+    Args:
+        others: the configs of further trainings, which run one at a time.
+        scope: the stages that the cluster must have resources for.
+        store_bytes: the minimum size of a local object store.
+
+    Raises:
+        ConfigError: if the cluster lacks CPUs or GPUs for the roles, or no node fits one of the processes. The message
+            names the keys and amounts.
+    """
     ours = not ray.is_initialized()
     fork_server.start_for(config, *others)
     try:
@@ -76,7 +85,7 @@ def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL, store_byt
             fork_server.stop()
         elif claim:
             remove_placement_group(claim)
-    if session:  # Ray's logs, of a run that has ended well: each of our own actors has its log in the run folder.
+    if session:  # Ray's logs are not needed after a successful run: our actors log to the run folder.
         shutil.rmtree(session, ignore_errors=True)
         if (latest := session.with_name("session_latest")).is_symlink() and not latest.exists():
             latest.unlink()
@@ -85,7 +94,7 @@ def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL, store_byt
 def address_of(config: Config) -> str | None:
     """The address of the cluster that a run joins; none where it starts a local Ray."""
     named = config.run.ray_address
-    # As Ray has it, the variable goes before `auto`.
+    # As in Ray, the variable takes precedence over `auto`.
     return (os.environ.get("RAY_ADDRESS") or named) if named in (None, "auto") else named
 
 
@@ -95,7 +104,7 @@ def is_on_cluster(config: Config) -> bool:
 
 
 def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes: int = 0) -> PlacementGroup | None:
-    """Join or start Ray; see `cluster`. Returns what `take_room` does."""
+    """Joins or starts Ray (see `cluster`). Returns the run's resource claim on a shared cluster, otherwise None."""
     address = address_of(config)
     key = "run.ray_address" if address == config.run.ray_address else "RAY_ADDRESS"
     if address and address.startswith("ray://"):
@@ -118,7 +127,7 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes
         import torch
 
         check_room(needs, [{"CPU": cpus, "GPU": torch.cuda.device_count()}])
-        if users := gpu_users(max(map(gpus_needed, needs))):  # Of which this Ray knows nothing.
+        if users := gpu_users(max(map(gpus_needed, needs))):  # Ray does not know about these processes.
             fix = "where the memory is too little for both, name free GPUs in CUDA_VISIBLE_DEVICES"
             print(f"GPUs of this run are in use by {', '.join(users)}; {fix}", file=sys.stderr)
     # Ray's and Ray Data's notices would break up the progress bars; errors reach us as exceptions.
@@ -132,9 +141,9 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes
                 fix = "start it with RAY_AUTH_MODE=token"
                 print(f"{key}={address}: asks for no token, so whoever reaches it can run code; {fix}", file=sys.stderr)
         else:
-            # Each training would have a process that waits for nodes to be taken away; this one ends with us.
+            # Saves a process per training that watches for preempted nodes; a local node ends with the run.
             os.environ.setdefault("RAY_TRAIN_ENABLE_PREEMPTION_WATCHER", "0")
-            # Ray would wait for a worker per core first, none with the environment that each of our actors has.
+            # Ray would first start a worker per core, none of which has the environment that our actors need.
             os.environ.setdefault("RAY_prestart_worker_first_driver", "0")
             # Ray would measure every process again and again for a dashboard that a local run does not have.
             os.environ.setdefault("REPORTER_UPDATE_INTERVAL_MS", "600000")
@@ -150,7 +159,7 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes
                     num_cpus=logical, include_dashboard=False, object_store_memory=store_size(store_bytes), **common
                 )
             private_token()
-    except (ConnectionError, RuntimeError, ValueError) as error:  # of other versions, or no address
+    except (ConnectionError, RuntimeError, ValueError) as error:  # A version mismatch, or an invalid address.
         own = "for a Ray of this machine's own set run.ray_address=null, and unset RAY_ADDRESS"
         raise RaftError(f"{key}={address}: cannot be joined ({error}); {own}") from error
     except SystemExit:
@@ -183,7 +192,7 @@ def _start_local(**options: Any) -> None:
     ours = set(psutil.Process().children(recursive=True))
 
     def clear(failed: RetryCallState) -> None:
-        ray.shutdown()  # which knows nothing of the processes of a start that has failed
+        ray.shutdown()  # This misses the processes of a failed start.
         left = set(psutil.Process().children(recursive=True)) - ours
         for process in left:
             with suppress(psutil.NoSuchProcess):
@@ -195,7 +204,7 @@ def _start_local(**options: Any) -> None:
     try:
         # `local`: also where another cluster runs on this machine, which Ray would otherwise join.
         Retrying(stop=stop_after_attempt(STARTS), after=clear, reraise=True)(ray.init, address="local", **options)
-    except Exception as error:  # Ray raises the class itself where its processes do not come up in time.
+    except Exception as error:  # Ray raises a bare `Exception` if its processes do not start in time.
         reason = " ".join(str(error).split()) or type(error).__name__
         folder = os.environ.get("RAY_TMPDIR") or tempfile.gettempdir()
         fix = f"try again when the machine is less busy, or look into {folder}/ray"
@@ -217,7 +226,7 @@ def loopback() -> Iterator[None]:
 
 def is_local() -> bool:
     """Whether the Ray that this process has joined is one that listens on the loopback interface alone."""
-    address: str = ray.get_runtime_context().gcs_address  # which no other machine could join
+    address: str = ray.get_runtime_context().gcs_address  # No other machine can join a loopback address.
     return address.startswith("127.0.0.1:")
 
 
@@ -251,9 +260,15 @@ def private_token() -> None:
 
 
 def check_address(address: str, key: str) -> None:
-    """Refuse what is no address of a Ray cluster, and one at which nobody listens: Ray itself would wait for minutes.
-    `key`: the config key, variable or option that names it. Raises `ConfigError`, and `RaftError` after at most
-    `CONNECT` seconds."""
+    """Checks that something listens at a Ray cluster's address. Ray itself would wait for minutes.
+
+    Args:
+        key: the config key, variable or option that gave the address, for messages.
+
+    Raises:
+        ConfigError: if it is a dashboard's address.
+        RaftError: if nothing answers within `CONNECT` seconds.
+    """
     if address.startswith(("http://", "https://")):
         raise ConfigError(
             f"{key}={address}: that is a dashboard, for `ray job submit`; a run joins a cluster at HOST:6379, or "
@@ -276,13 +291,12 @@ def actor_options(
     overlapped: bool = False,
     keep_memory: bool = False,
 ) -> dict[str, Any]:
-    """Keyword arguments for `.options(...)` or `ray_remote_args`: resources and the process environment.
+    """Returns the resources and environment of an actor or task, for `.options(...)` or `ray_remote_args`.
 
     Args:
-        threads: of torch on the CPU; none takes all cores.
+        threads: the number of torch's CPU threads; None uses all cores.
         overlapped: other roles compute at the same time on the same cores.
-        keep_memory: freed memory stays with the process on the CPU, for torch models that allocate the same anew at
-            every step.
+        keep_memory: a CPU process keeps freed memory, for models that make the same allocations at every step.
     """
     env = {
         "OMP_NUM_THREADS": str(threads or cores()),
@@ -303,13 +317,14 @@ def actor_options(
 
 
 def sized_by(section: Any, **how: bool) -> dict[str, Any]:
-    """`actor_options` by a section of the config (`rollout`, `teacher`, `learner`)."""
+    """Returns Ray actor options with the CPUs, GPUs and threads of a config section (`rollout`, `teacher`,
+    `learner`)."""
     how = {"keep_memory": True} | how
     return actor_options(num_cpus=section.num_cpus, num_gpus=section.num_gpus, threads=section.threads, **how)
 
 
 def role_options(config: Config, role: str) -> dict[str, Any]:
-    """`actor_options` of a role of stage 2, by the section of its name."""
+    """Returns Ray actor options for a stage 2 role: `rollout`, `teacher` or `learner`."""
     return sized_by(getattr(config, role), overlapped=config.sync.max_staleness > 0 and not samples_in_bursts(config))
 
 
@@ -322,14 +337,16 @@ def samples_in_bursts(config: Config) -> bool:
 
 
 def enter_folder() -> None:
-    """Work in the driver's folder, from which paths in the config count, where this node has it: the processes of a
-    cluster begin in the one where somebody started it."""
+    """Changes to the driver's working directory, if this node has it, so that the config's relative paths work.
+
+    A cluster's processes otherwise run in the directory where it was started.
+    """
     with suppress(KeyError, OSError):
         os.chdir(os.environ[_FOLDER])
 
 
 def use_threads(threads: int | None) -> None:
-    """Let torch compute with so many threads; none takes all cores of this node, which need not be the driver's."""
+    """Sets torch's CPU thread count. None uses all cores of this node, which need not be the driver's."""
     import torch
 
     torch.set_num_threads(threads or cores())
@@ -376,8 +393,8 @@ def notices_logged(run_dir: Path) -> Iterator[None]:
     folder.mkdir(exist_ok=True)
     path = not_linked(folder / "driver.log")
     before, terminal = os.dup(2), sys.stderr
-    with suppress(OSError):  # of a stream that is no file
-        if terminal.fileno() == 2:  # Never closed: whoever logs from the block on has it.
+    with suppress(OSError):  # The stream may have no file descriptor.
+        if terminal.fileno() == 2:  # Never closed: loggers created in the block keep using it.
             terminal = os.fdopen(os.dup(2), "w", buffering=1, errors="backslashreplace")
     with path.open("a") as log, redirect_stderr(terminal):
         os.dup2(log.fileno(), 2)
@@ -390,9 +407,11 @@ def notices_logged(run_dir: Path) -> Iterator[None]:
 
 @contextmanager
 def own_tmp(run_dir: Path) -> Iterator[None]:
-    """Actors of the run that log to a file have a temporary folder of the run's own on their node; when the block ends,
-    it is removed here and, if it ends well, on all other nodes. What vLLM and multiprocessing put there would stay:
-    actors end by a signal."""
+    """Gives actors that call `log_to_file` a per-run temporary folder on their node, and removes it after the block.
+
+    Other nodes are cleaned only on success. Actors end by a signal, so the temporary files of vLLM and multiprocessing
+    would otherwise stay.
+    """
     os.environ[_TMP] = f"raft-ray-tmp-{text_hash(f'{os.getuid()} {run_dir}')[:12]}"
     try:
         yield
@@ -410,7 +429,7 @@ def _remove_tmp(name: str) -> None:
 
 
 def on_node(node: str | None = None) -> dict[str, Any]:
-    """Options that put an actor or task on a node, by its id, and nowhere else; none is this process's own."""
+    """Returns Ray options that pin an actor or task to the node with this id, by default the current node."""
     place = NodeAffinitySchedulingStrategy(node or ray.get_runtime_context().get_node_id(), soft=False)
     return {"scheduling_strategy": place}
 

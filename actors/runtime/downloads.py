@@ -17,12 +17,14 @@ from raft_ray.hub import split_revision
 from raft_ray.refine.roles import is_local_model, local_models, model_config
 
 LONGEST = 86400.0
-"""Seconds that a download may take; the hub's client itself gives up sooner on one that stands still."""
+"""The timeout of a download in seconds. The hub's client gives up sooner on a stalled one."""
 
 
 def models_of(config: Config, scope: Scope) -> Iterator[tuple[str, ModelConfig]]:
-    """Those that the parts of a run in `scope` load, each name with its settings: the original one, another teacher,
-    those of stage 1 and of judges, and those compared."""
+    """Yields the name and settings of every model that the stages in `scope` load.
+
+    These are the original model, a separate teacher, stage 1's models, the reworder, judges and compared models.
+    """
     config = scope.of(config)
     yield models.source(config.model), config.model
     others = [path for paths in config.compare.models.values() for path in paths if config.eval.enabled]
@@ -37,8 +39,11 @@ def models_of(config: Config, scope: Scope) -> Iterator[tuple[str, ModelConfig]]
 
 
 def fetch_weights(wanted: Iterable[tuple[str, ModelConfig]], bars: Bars) -> None:
-    """Returns when every node with CPUs, and this one, where trained models are written, has the weights of those that
-    are names of a hub. Raises `ModelError`."""
+    """Downloads hub models to every node with CPUs, and to this one, which writes trained models.
+
+    Raises:
+        ModelError: if a download fails.
+    """
     named = {models.base_folder(name): model for name, model in wanted}
     for name, model in named.items():
         if not os.path.isdir(name):

@@ -1,4 +1,4 @@
-"""Background loops of an asyncio actor, of which the first failure is everybody's.
+"""Runs the background loops of an asyncio actor, and passes their first failure on to every waiting caller.
 
 Whoever waits here is woken by `notify` and by a failure, which they then raise.
 """
@@ -14,18 +14,21 @@ from raft_ray.errors import RaftError
 
 
 class Loops:
-    """Tasks, those who wait for what the tasks do, and the error that ended them. `timeout`: `learner.timeout`, seconds
-    that a learner's wait may take."""
+    """A group of background tasks, with condition waits that fail as soon as any task fails.
+
+    Args:
+        timeout: the longest that a learner may wait, in seconds (`learner.timeout`).
+    """
 
     def __init__(self, timeout: float) -> None:
         self.timeout = timeout
         self.error: RaftError | None = None
-        """The first one; what fails later is mostly its consequence."""
+        """The first error. Later ones are mostly its consequences."""
         self._tasks: set[asyncio.Task[None]] = set()
         self._changed = asyncio.Event()
-        """Set once, by the next change; then another takes its place."""
+        """The event that wakes waiters. `notify` sets it and replaces it with a new one."""
         self.ended = False
-        """Others have taken their place."""
+        """Whether `end` was called, for example because new loops replace these."""
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
         """Run a loop; its failure wakes everybody who waits."""
@@ -45,13 +48,13 @@ class Loops:
         task.add_done_callback(self._tasks.discard)
 
     def fail(self, error: RaftError) -> RaftError:
-        """Everything ends with this error, unless it has ended with one before. Returns the one it ends with."""
+        """Records `error` unless there is an earlier one, wakes all waiters, and returns the recorded error."""
         self.error = self.error or error
         self.notify()
         return self.error
 
     async def end(self) -> None:
-        """End all loops, and the waits of callers that are gone; none begins any more."""
+        """Cancels all loops and pending waits, and prevents new loops from starting."""
         self.ended = True
         self.notify()
         for task in self._tasks:
@@ -59,13 +62,20 @@ class Loops:
         await asyncio.gather(*self._tasks, return_exceptions=True)
 
     def notify(self) -> None:
-        """Something has changed that somebody may wait for: they look again."""
+        """Wakes all waiters so that they check their conditions again."""
         self._changed.set()
         self._changed = asyncio.Event()
 
     async def wait_for(self, condition: Callable[[], bool], what: Callable[[], str] | None = None) -> None:
-        """Wait until `condition` holds. Raises `RaftError`: that of a loop, or of `learner.timeout`. `what`: says for
-        what it was, for the message; none is a loop's wait for the learners, which takes as long as they do."""
+        """Waits until `condition` holds.
+
+        Args:
+            what: describes the awaited event for the timeout's message. With None there is no timeout, as when a loop
+                waits for the learners.
+
+        Raises:
+            RaftError: if a loop fails, or after `learner.timeout`.
+        """
         try:
             async with asyncio.timeout(self.timeout if what else None):
                 while not (self.error or self.ended or condition()):

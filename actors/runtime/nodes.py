@@ -1,4 +1,4 @@
-"""What is done once on each node of a cluster that may get work."""
+"""Runs a function or check once on each cluster node that may get work."""
 
 from __future__ import annotations
 
@@ -23,9 +23,11 @@ NFS_DELAY = 60.0
 def on_each_node(
     work: Callable[[], object], timeout: float, results: list[Any] | None = None
 ) -> Iterator[tuple[int, int]]:
-    """Do `work` on the nodes with CPUs and on this one; yields how many are done, and of how many. A node that is lost
-    meanwhile counts as done. Raises what `work` raises, and Ray's error where none ends for `timeout` seconds.
-    The values that `work` returns are appended to `results`."""
+    """Runs `work` on this node and every node with CPUs, and yields (nodes done, total nodes).
+
+    Return values are appended to `results`. A node that is lost meanwhile counts as done. Errors of `work` propagate,
+    and Ray's error is raised if no node finishes for `timeout` seconds.
+    """
     nodes = {node["NodeID"] for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU")}
     nodes.add(ray.get_runtime_context().get_node_id())
     task = ray.remote(num_cpus=0)(lambda: work())  # Ray takes no `partial`.

@@ -1,7 +1,7 @@
-"""How learners enter and leave their process group.
+"""Sets up and shuts down the learners' torch process group.
 
-Those of a local Ray meet over a file. Ray Train has them meet over PyTorch's TCP store, which listens on all interfaces
-of the machine and asks nobody for a token.
+On a local Ray the rendezvous uses a file. Ray Train's default, PyTorch's TCP store, listens on all interfaces without
+authentication.
 """
 
 from __future__ import annotations
@@ -19,10 +19,10 @@ from actors.runtime.ray_internals import TorchBackend, set_torch_distributed_env
 
 @dataclass
 class ProcessGroupConfig(TorchConfig):
-    """As `TorchConfig`; `backend` must be named."""
+    """A `TorchConfig` that also supports rendezvous through a file. `backend` is required."""
 
     folder: str | None = None
-    """Where workers of one machine meet: a folder there that nobody else can read. None on a cluster."""
+    """A private folder for the rendezvous file of workers on one machine. None on a cluster."""
 
     @property
     def backend_cls(self) -> Any:
@@ -30,11 +30,13 @@ class ProcessGroupConfig(TorchConfig):
 
 
 class ProcessGroupBackend(TorchBackend):
-    """Runs in Ray Train's controller, which in a local Ray is on the machine of the workers."""
+    """Manages the learners' process group from Ray Train's controller, which on a local Ray shares their machine."""
 
     def on_shutdown(self, worker_group: Any, backend_config: Any) -> None:
-        """Let the workers leave their group. Ray Train passes over those that have died, but not over one that was
-        killed for memory: it would end the training instead of starting the learners again."""
+        """Shuts down the process group, ignoring workers that were killed for lack of memory.
+
+        Ray Train ignores other dead workers, but for these would end the training instead of restarting the learners.
+        """
         with suppress(ray.exceptions.OutOfMemoryError):
             super().on_shutdown(worker_group, backend_config)
 
@@ -42,7 +44,7 @@ class ProcessGroupBackend(TorchBackend):
         """Let the workers enter a process group."""
         if backend_config.folder is None:
             return super().on_start(worker_group, backend_config)
-        # Anew for each group: a file that was used before would be believed.
+        # A new file for each group, since torch would trust an old file's stale content.
         store = f"file://{backend_config.folder}/{uuid.uuid4().hex}"
         worker_group.execute(set_torch_distributed_env_vars)
         entered = [

@@ -30,13 +30,13 @@ from raft_ray.printable import plain
 T = TypeVar("T")
 
 LINE_SECONDS, LINE_SHARE = 10.0, 0.05
-"""Off a terminal a phase has a line at most so often, and only when so much more of it is done, or less."""
+"""Without a terminal, the minimum seconds and the minimum change in progress between two lines of a phase."""
 QUIET_SECONDS = 120.0
-"""And the phase at work has one after so long in any case: a silent log looks like a hang, and some CI ends it."""
+"""The active phase prints a line at least this often: a silent log looks like a hang, and some CI systems end it."""
 
 
 class _Phase(ProgressColumn):
-    """The description; where the terminal is too narrow for all columns, this one is shortened."""
+    """The column with the phase's name, which is shortened if the terminal is too narrow for all columns."""
 
     def render(self, task: Task) -> Text:
         return Text(task.description, no_wrap=True, overflow="ellipsis")
@@ -56,7 +56,7 @@ class _Bars(Progress):
 
     def __init__(self, console: Console, clock: Callable[[], float]) -> None:
         fixed = Column(no_wrap=True)
-        # Each with the width of a terminal from which on it is there.
+        # Each column with the minimum terminal width at which it is shown.
         self._by_width = (
             (72, SpinnerColumn(table_column=fixed)),
             (0, _Phase(table_column=Column())),
@@ -77,8 +77,15 @@ class _Bars(Progress):
 
 
 class Bars:
-    """The progress of a run; a context manager. `console`: where to draw. Off a terminal (a job's log) each phase
-    prints a line when it starts and ends, and in between now and then, sooner if work was done. `clock`: seconds."""
+    """A context manager that shows a progress bar for each phase of a run.
+
+    Without a terminal, each phase prints a line at its start and end, and occasionally in between, sooner if it
+    advances.
+
+    Args:
+        console: where to draw.
+        clock: returns the time in seconds.
+    """
 
     def __init__(self, console: Console, clock: Callable[[], float] = time.monotonic) -> None:
         self.console = console
@@ -86,7 +93,7 @@ class Bars:
         self._progress = _Bars(console, clock)
         self._tasks: dict[str, TaskID] = {}
         self._said: dict[str, tuple[float, int]] = {}
-        """Of each phase's last line: when it was printed, and what was done then."""
+        """The time and the completed count of each phase's last printed line."""
         self._last: tuple[str, int, int, str] | None = None
         self._ended = threading.Event()
         self._saying = threading.Lock()
@@ -103,8 +110,9 @@ class Bars:
         self._progress.stop()
 
     def update(self, phase: str, done: int, total: int, note: str = "") -> None:
-        """`done` of `total` units of `phase`, which appears with its first update, and anew when it has ended and the
-        next model or training begins it."""
+        """Sets a phase's progress to `done` of `total`. The first update adds its bar; `done=0` restarts a finished
+        one.
+        """
         if phase in self._tasks and done == 0 and self._progress.tasks[self._tasks[phase]].finished:
             self._progress.reset(self._tasks[phase], visible=True)
             self._said.pop(phase, None)
@@ -118,8 +126,8 @@ class Bars:
                 self._last = phase, done, total, note
 
     def meanwhile(self, phase: str, text: str) -> None:
-        """A few words on what moves within the long units of a phase that has begun: in its lines, and in the place of
-        its rate until there is one."""
+        """Shows a short status for a started phase with slow units: in log lines, and in place of a rate not yet
+        known."""
         self._progress.update(self._tasks[phase], meanwhile=text)
 
     def _remind(self) -> None:
@@ -153,12 +161,14 @@ class Bars:
             self._progress.update(task.id, visible=False)
 
     def over(self, phase: str, items: Iterable[T], total: int, every: int) -> Iterator[T]:
-        """The `total` items, with a bar that moves after `every` so many; without one where there are fewer."""
+        """Yields `items`, updating the phase's bar after each `every` of them. Shows no bar if `total` is below
+        `every`.
+        """
         for done, item in enumerate(items, start=1):
             yield item
             if total >= every and (done % every == 0 or done == total):
                 self.update(phase, done, total)
 
     def track(self, phase: str) -> Callable[[int, int], None]:
-        """`update` for one phase."""
+        """Returns a `(done, total)` callback that updates the progress bar of `phase`."""
         return lambda done, total: self.update(phase, done, total)

@@ -1,6 +1,6 @@
 """Calls to actors within a time limit, and what their failures mean for the caller.
 
-Of `within`, whose caller can start another actor:
+Errors of `within`, whose caller can start another actor:
 
 | error | meaning | what helps |
 |---|---|---|
@@ -9,9 +9,9 @@ Of `within`, whose caller can start another actor:
 | `DataLost` | an object that it needed is gone with its node or its owner | make the object again |
 | `RaftError` | it refused, with a message for the user | nothing: the run stops |
 
-Of `get`, whose caller cannot: a `RaftError`, or a defect as the actor raised it.
+Errors of `get`, whose caller cannot: a `RaftError`, or a defect as the actor raised it.
 
-`understood` says in one line what is left of an error of Ray's own that nobody has caught.
+`understood` summarises an uncaught Ray error in one line.
 """
 
 from __future__ import annotations
@@ -35,12 +35,12 @@ BYTES_PER_LIMIT = 8 * 2**30
 """A time limit for moving weights or checkpoints holds for this many bytes, and grows in proportion above them."""
 FACTOR = 10.0
 FLOOR = 60.0
-"""Seconds that every call may take: a busy machine, a page fault, a pause of the garbage collector."""
+"""The minimum adaptive timeout in seconds, allowing for a busy machine, page faults and garbage collection."""
 
 _FIELD = re.compile(r"^\t(class_name|actor_id|pid|name|namespace|ip): (.*)$", re.MULTILINE)
-"""What Ray lists of a dead actor before it says why it died."""
+"""Matches the fields that Ray lists about a dead actor before the cause of death."""
 _SUDDEN = re.compile(r"\.? (?:Owner Id|Worker exit type): .*(?:exits with a connection error|has crashed).*")
-"""Ray's five sentences of guesses about a process that ended without a word."""
+"""Matches Ray's five sentences of guesses about a process that died without an error message."""
 _ID = re.compile(r"(?: \w+ Id:)? [0-9a-f]{32,}\b")
 
 
@@ -57,15 +57,15 @@ class Hung(ActorLost):
 
 
 class StartFailed(ActorLost):
-    """The actor's start raised something that was not written for the user: a broken import, no memory left, ..."""
+    """The actor's constructor raised an unexpected error, such as a failed import or lack of memory."""
 
 
 class DataLost(RaftError):
-    """An object is gone; whoever makes it may make it again."""
+    """An object was lost from Ray's object store, and can be produced again."""
 
 
 class Timeout(float):
-    """Seconds that follow from a key of the config, which the message of a late call names. Multiples keep the key."""
+    """A timeout in seconds that remembers its config key for error messages, also after multiplication."""
 
     key: str
 
@@ -79,7 +79,7 @@ class Timeout(float):
 
 
 def timeout_of(config: Config, section: str) -> Timeout:
-    """The key `timeout` of a section, such as `rollout`."""
+    """Returns the timeout configured in a section, such as `rollout.timeout` for `rollout`."""
     return Timeout(getattr(config, section).timeout, f"{section}.timeout")
 
 
@@ -89,25 +89,31 @@ def for_bytes(seconds: float, nbytes: int) -> float:
 
 
 def waited(timeout: float) -> str:
-    """A time limit for the message of `Hung`, with the key that raises it, if one does."""
+    """Formats a timeout for an error message, naming the config key that raises it, if any."""
     return f"{timeout:g} s" + (f"; if it is slow, raise {timeout.key}" if isinstance(timeout, Timeout) else "")
 
 
 class Limits:
-    """How long a call may take before it counts as hung: ten times the longest of its kind that has come back, so that
-    a process that hangs in the middle of a run costs minutes. The first has the configured limit, hours long where a
-    model may be large."""
+    """Adaptive timeouts: a call counts as hung after ten times the longest completed call of its kind.
+
+    A hang in the middle of a run thus costs minutes. The first call gets the configured limit, which may be hours for a
+    large model.
+    """
 
     def __init__(self) -> None:
         self._longest: dict[str, tuple[float, int]] = defaultdict(lambda: (0.0, 1))
 
     def took(self, kind: str, seconds: float, size: int = 1) -> None:
-        """A call has come back. `size`: its rows or tokens, whichever the time of its kind grows with."""
+        """Records the duration of a completed call.
+
+        Args:
+            size: its number of rows or tokens, whichever the duration grows with.
+        """
         if seconds > self._longest[kind][0]:
             self._longest[kind] = (seconds, size)
 
     def of(self, kind: str, most: float, size: int = 1) -> float:
-        """Seconds that a call of this size may take. `most`: the configured limit, which is never exceeded."""
+        """Returns the timeout in seconds for a call of this kind and size, capped at the configured limit `most`."""
         if kind not in self._longest:
             return most
         seconds, known = self._longest[kind]
@@ -116,8 +122,17 @@ class Limits:
 
 
 async def within(ref: Any, timeout: float, who: str, doing: str) -> Any:
-    """The value of a call to an actor. `timeout`: seconds. `who`, `doing`: name the actor, with its node, and what it
-    does, for the message. Raises `ActorLost`, `DataLost` or `RaftError`, see above."""
+    """Awaits an actor call for at most `timeout` seconds, and returns its value.
+
+    Args:
+        who: the actor and its node, for error messages.
+        doing: the actor's activity, for error messages.
+
+    Raises:
+        ActorLost: if the actor dies, hangs or fails.
+        DataLost: if an object that it needs is lost.
+        RaftError: if the actor raises a user-facing error.
+    """
     # The call goes on when this wait is cancelled; nobody asks for its value then.
     call = asyncio.ensure_future(ref)
     call.add_done_callback(lambda done: done.cancelled() or done.exception())
@@ -131,10 +146,18 @@ async def within(ref: Any, timeout: float, who: str, doing: str) -> Any:
 
 
 def get(ref: Any, timeout: float, who: str) -> Any:
-    """The value of a call, for a caller that waits and has no other actor to ask. Unlike `within` it does not count a
-    defect as a death: what the actor raised is raised here, with its traceback. `timeout`: seconds. `who`: names the
-    actor, with its node, for the message. Raises `RaftError` with which the actor refused, or that names `who` if it
-    dies (`Died`) or is late (`Hung`)."""
+    """Blocks on an actor call for at most `timeout` seconds, and returns its value.
+
+    It is for callers with no other actor to turn to. Unlike `within`, it re-raises any exception of the actor with its
+    traceback, instead of treating a bug as a death.
+
+    Args:
+        who: the actor and its node, for error messages.
+
+    Raises:
+        Died: if the actor's process dies.
+        Hung: if the call times out.
+    """
     try:
         return ray.get(ref, timeout=timeout)
     except ray.exceptions.GetTimeoutError as error:
@@ -146,7 +169,7 @@ def get(ref: Any, timeout: float, who: str) -> Any:
 
 
 def get_task(ref: Any, timeout: float, who: str) -> Any:
-    """As `get`, of a Ray task. One that is late is ended: the caller may go on, and need its place and its files."""
+    """Returns a Ray task's value, like `get`. A task that times out is cancelled, to free its resources and files."""
     try:
         return get(ref, timeout, who)
     except Hung:
@@ -162,20 +185,25 @@ def run_task(
     retries: int = 3,
     own_process: bool = False,
 ) -> Any:
-    """As `get_task`, of `work` in a new task with Ray's `options`; it is repeated if its process dies. Ray's own
-    `max_retries` does not count kills for memory, so that what is too large would be tried until its time is over.
-    With `own_process`, the task's process ends with it and gives its memory back."""
+    """Runs `work` as a Ray task with `options` and returns its value, retrying if its process dies.
+
+    Ray's `max_retries` does not count out-of-memory kills, so it would retry an oversized task until the timeout.
+    Errors are as for `get_task`.
+
+    Args:
+        own_process: end the worker process after the task, which frees its memory.
+    """
     remote: Any = ray.remote(max_calls=1) if own_process else ray.remote
     try:
         return get_task(remote(lambda: work()).options(**options, max_retries=0).remote(), timeout, who)
     except Died as error:
-        if not retries:  # Of another class, so that no caller repeats the repetitions.
+        if not retries:  # Not `Died`, so that callers do not retry again.
             raise ActorLost(str(error)) from error
     return run_task(work, options, timeout, who, retries - 1, own_process)
 
 
 def paced(limits: Limits, kind: str, ref: Any, most: float, who: str) -> Any:
-    """As `get`, within the limit of the calls of this kind so far, at most `most` seconds."""
+    """Returns a call's value, like `get`, with the adaptive timeout for its `kind`, capped at `most` seconds."""
     begun = time.monotonic()
     value = get(ref, limits.of(kind, most), who)
     limits.took(kind, time.monotonic() - begun)
@@ -183,7 +211,7 @@ def paced(limits: Limits, kind: str, ref: Any, most: float, who: str) -> Any:
 
 
 def patiently(ref: Any, ping: Callable[[], Any], limit: float, who: str) -> Any:
-    """As `get`, of a call that may take any time, as long as the actor answers a ping within `limit` seconds."""
+    """Returns a call's value, like `get`, waiting as long as the actor answers pings within `limit` seconds."""
     while True:
         ready, _ = ray.wait([ref], timeout=limit)
         if ready:
@@ -192,8 +220,11 @@ def patiently(ref: Any, ping: Callable[[], Any], limit: float, who: str) -> Any:
 
 
 def across_restarts(call: Callable[[], Any], timeout: float) -> Any:
-    """The value of a call that may be repeated, to an actor that Ray may be starting again. Ray's `max_task_retries`
-    would print a line per try. `timeout`: seconds. Raises Ray's error if the actor is late, or dead for good."""
+    """Makes a repeatable actor call and returns its value, retrying while Ray restarts the actor.
+
+    Ray's `max_task_retries` would print a line per attempt. Raises Ray's error after `timeout` seconds, or if the actor
+    is permanently dead.
+    """
     deadline, died = time.monotonic() + timeout, False
     while True:
         try:
@@ -213,7 +244,7 @@ def is_restarted() -> bool:
 
 
 def failure(error: ray.exceptions.RayError, who: str, doing: str) -> RaftError:
-    """What an error of a call means: `ActorLost`, `DataLost`, or the `RaftError` with which the actor refused."""
+    """Converts a call's Ray error into `ActorLost`, `DataLost`, or the `RaftError` that the actor raised."""
     cause = root_cause(error)
     if isinstance(cause, RaftError):
         return cause
@@ -227,8 +258,10 @@ def failure(error: ray.exceptions.RayError, who: str, doing: str) -> RaftError:
 
 
 def root_cause(error: BaseException) -> BaseException:
-    """What was raised first, out of what Ray wraps around it for each call that it passed and Ray Train for its ranks.
-    Ray Data keeps its text only, and so does Ray of what an actor's start raised: see `written`."""
+    """Returns the original exception inside the wrappers of Ray and Ray Train.
+
+    Errors from Ray Data and from actor constructors survive only as text: see `written`.
+    """
     if isinstance(error, ray.exceptions.RayTaskError):
         return root_cause(error.cause)
     if failures := getattr(error, "worker_failures", None):
@@ -238,13 +271,13 @@ def root_cause(error: BaseException) -> BaseException:
 
 
 def written(text: str) -> RaftError | None:
-    """The error for the user that a traceback tells of, if there is one."""
+    """Rebuilds the `RaftError` named in a traceback's text, or returns None if there is none."""
     found = re.search(r"^.*\b(?:raft_ray\.errors|actors\.runtime\.remote)\.(\w+): (.*)$", text, re.MULTILINE)
     return getattr(errors, found.group(1), RaftError)(found.group(2)) if found else None
 
 
 def understood(error: BaseException) -> RaftError | None:
-    """One line about an error of Ray or Ray Train; none for what an actor's own code raised, which is a defect."""
+    """Converts an error of Ray or Ray Train into a one-line `RaftError`. Returns None for a bug in an actor's code."""
     cause = root_cause(error)
     if isinstance(cause, RaftError):
         return cause
@@ -262,8 +295,10 @@ def understood(error: BaseException) -> RaftError | None:
 
 
 def first_failure(failures: dict[int, Exception]) -> str | None:
-    """One line about the errors that Ray Train has of learners, by rank. A death counts before what others raised,
-    who mostly miss the dead one. None where they only know that an actor is lost."""
+    """Summarises the learners' errors, given by rank, in one line. Returns None if they only report a lost actor.
+
+    A dead rank takes precedence, since the other ranks' errors mostly follow from it.
+    """
     dead = {rank: error for rank, error in failures.items() if type(error).__name__.startswith("WorkerHealthCheck")}
     rank, error = next(iter((dead or failures).items()))
     if killed := _killed_for_memory(str(error)):
@@ -282,7 +317,7 @@ def last_line(error: BaseException) -> str:
 
 
 def gist(error: BaseException) -> str:
-    """What is worth reading of a message of Ray's own, which tells of a death in several lines."""
+    """Shortens Ray's multi-line message about a dead process or lost object to one line."""
     text = str(error)
     if killed := _killed_for_memory(text):
         return killed
@@ -294,12 +329,15 @@ def gist(error: BaseException) -> str:
 
 
 def _killed_for_memory(text: str) -> str | None:
-    """What Ray's memory monitor says in a page: whom it killed, on how full a node, and what to lower."""
+    """Summarises Ray's out-of-memory report: the killed workers, the node's memory, and the keys to lower.
+
+    Returns None if `text` is not such a report.
+    """
     if "running low on memory" not in text:
         return None
     selected = r"Selected to kill: (?:.*name=(?:\S*:)?([\w.]+))?.*pid=(\d+), actual memory used=([\d.]+)"
     killed = re.findall(selected, text)
-    # It takes small actors of Ray's own along.
+    # Name only the two largest, since Ray also kills small actors of its own.
     workers = [
         f"{name.removesuffix('.__init__') or 'a worker'} (pid {pid}, {used} GB)"
         for name, pid, used in sorted(killed, key=lambda each: -float(each[2]))[:2]

@@ -1,4 +1,4 @@
-"""Room on a cluster: what it cannot hold is refused, and what others hold or an autoscaler may add is waited for.
+"""Checks that a run fits on the cluster, and waits for resources that other runs hold or an autoscaler may add.
 
 Between its stages a run frees what the next one takes. So it claims the most that it needs for as long as it lasts:
 
@@ -30,17 +30,26 @@ from raft_ray.errors import ConfigError
 from raft_ray.planning.resources import Processes, gpus_needed, required_resources, stage2
 
 CLAIM = "raft-ray claims"
-"""Begins the name of a claim, which ends with Ray's id of the run's driver, and the CPUs and GPUs that it is for."""
+"""The prefix of the placement group names that record a run's claim. They end with its job id, CPUs and GPUs."""
 PLENTY = 10**6
-"""Slots on a node for processes that ask for nothing."""
+"""Stands for an unlimited number of slots on a node, for processes that request no resources."""
 ASKED = 30.0
-"""Seconds that an autoscaler is shown what is missing; it looks every five."""
+"""Seconds for which a resource request stays visible to an autoscaler, which polls every five."""
 
 
 def take_room(needs: list[list[Processes]], *, shared: bool, grows: bool) -> PlacementGroup | None:
-    """Refuse stages that the cluster cannot hold. In one that is `shared`, wait until others have left room, since
-    processes that found none would count as hung, and return the run's claim. Where it `grows`, nodes that are missing
-    are waited for, too. Raises `ConfigError`."""
+    """Checks that each stage in `needs` fits on the cluster, and claims the resources if it is shared.
+
+    Args:
+        shared: wait until other runs leave enough free, since unscheduled processes would count as hung.
+        grows: also wait for an autoscaler to add missing nodes.
+
+    Returns:
+        The placement group that records the claim, or None if the cluster is not shared.
+
+    Raises:
+        ConfigError: if a stage cannot fit.
+    """
     if not (shared and grows):  # A node that is just joining counts.
         Retrying(stop=stop_after_delay(5 * shared), wait=wait_fixed(0.25), reraise=True)(check_room, needs)
     cpus, gpus = required_resources(needs)
@@ -50,7 +59,7 @@ def take_room(needs: list[list[Processes]], *, shared: bool, grows: bool) -> Pla
             free = available_resources_per_node().values()
             fits = all(slots(free, one.cpus, one.gpus) >= one.count for stage in needs for one in stage)
             if fits and _holds(ray.available_resources(), cpus, gpus):
-                # Takes next to nothing, on the node that no autoscaler removes. Ray has each name once.
+                # The claim reserves almost nothing, on the head node, which is never removed. Names must be unique.
                 name = f"{CLAIM} {random.random()} {ray.get_runtime_context().get_job_id()} {cpus} {gpus}"
                 claim = placement_group([{"node:__internal_head__": 0.001}], name=name)
                 if _holds(ray.cluster_resources(), *claimed()):
@@ -64,7 +73,7 @@ def take_room(needs: list[list[Processes]], *, shared: bool, grows: bool) -> Pla
 
 
 def slots(nodes: Iterable[Mapping[str, float]], cpus: float, gpus: float) -> int:
-    """For how many processes that take so much, each on one node, the nodes have room."""
+    """Returns how many processes, each needing `cpus` and `gpus` on a single node, fit on `nodes`."""
     needs = [(unit, need) for unit, need in (("CPU", cpus), ("GPU", gpus)) if need > 0]
     return sum(
         min((math.floor(node.get(unit, 0.0) / need + 1e-9) for unit, need in needs), default=PLENTY) for node in nodes
@@ -72,7 +81,7 @@ def slots(nodes: Iterable[Mapping[str, float]], cpus: float, gpus: float) -> int
 
 
 def claimed(*, by_others: bool = False) -> tuple[float, float]:
-    """CPUs and GPUs that runs on the cluster claim together. `by_others`: without this process's run."""
+    """Returns the total CPUs and GPUs that runs on the cluster claim, excluding this run if `by_others` is true."""
     own = ray.get_runtime_context().get_job_id() if by_others else None
     groups = [each["name"] for each in placement_group_table().values() if each["state"] != "REMOVED"]
     claims = [each.split()[-3:] for each in groups if each.startswith(CLAIM)]
@@ -85,8 +94,10 @@ def _holds(have: Mapping[str, float], cpus: float, gpus: float) -> bool:
 
 
 def ask_for(bundles: list[dict[str, float]]) -> None:
-    """Show an autoscaler what is missing, until there has been room for all of it or `ASKED` seconds are over. What
-    `request_resources` asks for would stay when this process is killed, and replace what others ask for."""
+    """Requests `bundles` from an autoscaler with a placement group, until it is placed or `ASKED` seconds pass.
+
+    A `request_resources` call would outlive a killed process, and overwrite other runs' requests.
+    """
     if wanted := [bundle for bundle in bundles if any(bundle.values())]:
         asked = placement_group(wanted)
         try:
@@ -96,7 +107,7 @@ def ask_for(bundles: list[dict[str, float]]) -> None:
 
 
 def placements() -> set[str]:
-    """The ids of this job's placement groups, which end with the job's; also of those that were given up."""
+    """Returns the ids of this job's placement groups, including removed ones. Their ids end with the job id."""
     job = ray.get_runtime_context().get_job_id()
     return {group for group in placement_group_table() if group.endswith(job)}
 
@@ -116,8 +127,13 @@ def lacks_nodes(config: Config) -> bool:
 
 
 def check_room(needs: list[list[Processes]], nodes: list[dict[str, float]] | None = None) -> None:
-    """Refuse stages that are more than all nodes have, and processes that find no node for each: they wait in vain.
-    `nodes`: what each has; by default those of the cluster. Raises `ConfigError`."""
+    """Raises `ConfigError` if a stage needs more than the cluster has, or its processes do not fit on the nodes.
+
+    Such processes would wait for ever.
+
+    Args:
+        nodes: each node's resources; by default those of the cluster's live nodes.
+    """
     nodes = nodes or [node["Resources"] for node in ray.nodes() if node["Alive"]]
     for stage in needs:
         for unit, need, how in (

@@ -9,11 +9,12 @@ from rich.console import Console
 from raft_ray.printable import plain
 
 console = Console(soft_wrap=True, emoji=False, force_jupyter=False)
-"""It wraps no line, so that a job's log can be searched, and leaves `:100:` in a name as it is. A notebook gets plain
-lines, since live displays there need ipywidgets."""
+"""The driver's console. It wraps no line, so that logs can be searched, and does not turn `:100:` into an emoji.
+Notebooks get plain lines, since live displays there need ipywidgets.
+"""
 
 
 def tell(notices: Iterable[str]) -> None:
-    """Show lines that one should know of."""
+    """Prints each notice to the console in yellow."""
     for text in notices:
         console.print(f"[yellow]{plain(text)}[/]", highlight=False)

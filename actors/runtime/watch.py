@@ -1,4 +1,4 @@
-"""What the driver does while the learners run: draws the progress, and looks after who looks after the others.
+"""Shows training progress in the driver, and monitors the pipeline actor and Ray Train's controller.
 
 ```
 driver ── progress ──> PipelineActor        within limits of its own: rollout actors, teachers
@@ -29,15 +29,17 @@ from raft_ray.interrupts import interrupts
 from raft_ray.printable import plain
 
 SILENCE = 60.0
-"""Seconds without an answer after which the pipeline actor hangs; at most `learner.timeout`."""
+"""The pipeline actor counts as hung after this many seconds without an answer, or `learner.timeout` if lower."""
 CONTROLLER_SILENCE = 300.0
-"""The same of Ray Train's controller, which answers nothing while it places and starts the learners. Where there is
-no room it stays silent over all its tries, each of which is a sign of life."""
+"""Ray Train's controller counts as hung after this many seconds without an answer.
+
+It is silent while it schedules and starts the learners, so each new scheduling attempt counts as a sign of life.
+"""
 
 
 @contextmanager
 def repeated(look: Callable[[], None], every: float, name: str) -> Iterator[None]:
-    """During the block a thread of this name calls `look` every so many seconds."""
+    """Calls `look` at intervals of `every` seconds during the block, in a thread called `name`."""
     done = threading.Event()
 
     def repeat() -> None:
@@ -50,17 +52,20 @@ def repeated(look: Callable[[], None], every: float, name: str) -> Iterator[None
         yield
     finally:
         done.set()
-        # Ray must not be ended under a call of its.
+        # Ray must not shut down while the thread is in a Ray call.
         thread.join(timeout=10)
 
 
 class Watch:
-    """Looks at a method's pipeline actor and at the controller of its learners, which run on this host. `limit`:
-    `learner.timeout`."""
+    """Draws a training's progress, and kills its pipeline actor or Ray Train controller, both on this host, if hung.
+
+    Args:
+        limit: `learner.timeout`, in seconds.
+    """
 
     def __init__(self, pipeline: Any, bars: Bars, phase: str, limit: float) -> None:
         self.trouble: list[str] = []
-        """What was killed since it did not answer, for the message of a training that fails."""
+        """A message for each process killed as hung, to include in the error if training fails."""
         self._pipeline, self._bars, self._phase = pipeline, bars, phase
         self._limit = self._patience = min(limit, SILENCE)
         self.step = 0
@@ -68,23 +73,26 @@ class Watch:
         self._controller: Any = None
         self._evaluating: dict[str, int] | None = None
         self._told: Counter[int] = Counter()
-        """Notices that were printed, by process: a restarted pipeline actor begins a new list."""
+        """The number of notices printed, by process id: a restarted pipeline actor begins a new list."""
 
     def controlled_by(self, controller: Any) -> None:
-        """Ray Train's controller has started."""
+        """Registers Ray Train's controller for monitoring, once it has started."""
         self._controller = controller
 
     @contextmanager
     def going_on(self) -> Iterator[None]:
-        """Watches from threads of its own during the block."""
+        """Monitors the training and draws its progress from background threads during the block."""
         with repeated(self._look, 0.4, "watch"), repeated(self._look_at_controller, 5.0, "watch-controller"):
             yield
         if interrupts.received is None:
             self._draw(across_restarts(self._pipeline.progress.remote, SILENCE))
 
     def await_checkpoint(self, saved: Callable[[], list[int]], seconds: float) -> None:
-        """After an interrupt, have the learners save the steps that no checkpoint has yet, and wait at most `seconds`
-        for that. `saved`: gives the steps of all checkpoints."""
+        """Asks the learners to checkpoint unsaved steps after an interrupt, and waits at most `seconds` for that.
+
+        Args:
+            saved: returns the steps of all checkpoints.
+        """
         deadline = time.monotonic() + seconds
 
         def unsaved(in_doubt: bool) -> bool:
@@ -106,7 +114,7 @@ class Watch:
         self._say(f"{why}--resume goes on from step {max(saved(), default=0)}")
 
     def _say(self, line: str) -> None:
-        with suppress(SystemExit):  # Rich's answer to a closed pipe: Ctrl-C ends `tee` as well.
+        with suppress(SystemExit):  # Rich raises it on a closed pipe, and Ctrl-C ends `tee` as well.
             self._bars.console.print(f"[yellow]{plain(line)}[/]", highlight=False)
 
     def _look(self) -> None:
@@ -125,8 +133,15 @@ class Watch:
     def _ask(
         self, actor: Any, method: str, limit: float, who: str, *, no_restart: bool, tries: set[str] | None = None
     ) -> Any:
-        """What an actor answers; none where that is an error, which others mend, or where it is silent for `limit`
-        seconds. It is killed then, unless it has added to its `tries` of placing learners."""
+        """Calls an actor method, and kills the actor if it does not answer within `limit` seconds.
+
+        Args:
+            tries: the placement groups seen so far. A new one shows that the controller is still scheduling learners,
+                so it is not killed.
+
+        Returns:
+            The result, or None on a timeout or an error. Errors are handled elsewhere.
+        """
         since = time.strftime("%H:%M:%S")
         try:
             return ray.get(getattr(actor, method).remote(), timeout=limit)
@@ -150,7 +165,7 @@ class Watch:
             self.step = max(self.step, progress["step"])
             self._bars.update(self._phase, progress["step"], progress["steps"], _note(progress["last"]))
         before, going, phase = self._evaluating, progress.get("evaluating"), f"{self._phase}: evaluation"
-        if (before or {}).get("step") != (going or {}).get("step"):  # Their ends mostly lie between two looks.
+        if (before or {}).get("step") != (going or {}).get("step"):  # Evaluations mostly end between two polls.
             if before:
                 self._bars.update(phase, before["total"], before["total"], f"step {before['step']}")
             if going:

@@ -83,7 +83,7 @@ def import_libraries() -> None:
 
 
 def _fill_tables() -> None:
-    """What transformers builds when it loads its first model, and torch when vLLM samples its first token."""
+    """Builds the lookup tables that transformers and torch would otherwise build on first use in every worker."""
     from torch._dynamo.trace_rules import get_torch_obj_rule_map
     from transformers.conversion_mapping import get_checkpoint_conversion_mapping
 
@@ -92,8 +92,10 @@ def _fill_tables() -> None:
 
 
 def quicken_engines() -> None:
-    """Do once what each vLLM engine of this process and its forks would do, for seconds: look for kernels in all
-    modules, set up the log, and, at its end, search all for garbage."""
+    """Does slow vLLM set-up once, saving seconds for each vLLM engine in this process and its forks.
+
+    It registers kernels, configures logging, and exempts existing objects from the garbage collection at shutdown.
+    """
     from vllm.config.logging import LoggingConfig
     from vllm.logger import configure_logging_if_needed
     from vllm.platforms import current_platform
@@ -106,7 +108,7 @@ def quicken_engines() -> None:
 
 
 def import_ray() -> None:
-    """Ray, and the classes of our actors.
+    """Imports Ray and our actor classes in a way that is safe to fork.
 
     Ray's core draws ids with a generator that is seeded at its first use, so it must not be used before the fork: two
     workers would give different objects the same ids. Only classes of actors are given one when they are imported.
@@ -125,7 +127,7 @@ def import_ray() -> None:
 
 
 def quicken_exports() -> None:
-    """Do not disassemble each class of actors to see whether it was exported before, which Ray would only warn of."""
+    """Disables Ray's check for actor classes exported twice, which disassembles each class only to print a warning."""
     from actors.runtime.ray_internals import FunctionActorManager
 
     usual = FunctionActorManager.compute_collision_identifier

@@ -97,7 +97,7 @@ def _received(client: socket.socket) -> tuple[dict[str, Any], list[int]]:
 
 
 def _become_template(listener: socket.socket, parent: int, environment: dict[str, str]) -> None:
-    """Runs in the forked process, to its end."""
+    """Turns this fork into a template, which imports Ray and forks workers on request. Never returns."""
     try:
         os.environ.clear()
         os.environ.update(IMPORT_ENVIRONMENT | environment)
@@ -108,7 +108,7 @@ def _become_template(listener: socket.socket, parent: int, environment: dict[str
 
 
 def _become_worker(request: dict[str, Any], files: list[int]) -> None:
-    """Runs in the forked process, to its end."""
+    """Turns this fork into the Ray worker that `request` describes. Never returns."""
     code = 1
     try:
         # Raylet kills the process group of a worker that ends.
@@ -142,8 +142,8 @@ def _become_worker(request: dict[str, Any], files: list[int]) -> None:
 
 
 if __name__ == "__main__":
-    gc.disable()  # What is imported is no garbage.
+    gc.disable()  # Imports create no garbage worth collecting.
     import_libraries()
     _serve(_listen(Path(sys.argv[1])), int(sys.argv[2]))
-    shutil.rmtree(Path(sys.argv[1]).parent, ignore_errors=True)  # The driver was killed before it could.
+    shutil.rmtree(Path(sys.argv[1]).parent, ignore_errors=True)  # The driver was killed before it could clean up.
     os._exit(0)
