@@ -68,8 +68,9 @@ from raft_ray.report.model_card import add_card_scores
 from raft_ray.report.words import in_order, method_label
 from raft_ray.runs.records import has_begun, read_evaluations
 
-TOGETHER = 8
+MODELS_PER_EVALUATION = 8
 """The number of models that are evaluated with one start of the vLLM engine."""
+TOGETHER = MODELS_PER_EVALUATION  # Alias for the released name.
 
 
 def compare(config: Config) -> Path:
@@ -239,8 +240,8 @@ class _Work:
             self._write()
         if len(self.folders) == 1:  # The base alone is no comparison, and may take an hour.
             return
-        for start in range(0, len(missing), TOGETHER):
-            some = {name: self.folders[name] for name in (BASE, *missing[start : start + TOGETHER])}
+        for start in range(0, len(missing), MODELS_PER_EVALUATION):
+            some = {name: self.folders[name] for name in (BASE, *missing[start : start + MODELS_PER_EVALUATION])}
             self.failed |= measure(some, self.known, self.config, self.prepared.test, self.bars, self.prepared.train)
             self._write()
 

@@ -176,7 +176,7 @@ class ActorGroup:
             RaftError: if the group's last actor is given up.
         """
         kill(actor)
-        if (final := self._final(actor, error)) is None:
+        if (final := self._reason_to_give_up(actor, error)) is None:
             actor.handle, actor.version, actor.ready = self._make(actor.name), None, False
             actor.restarts += 1
             return None
@@ -187,7 +187,7 @@ class ActorGroup:
         self.wanted -= 1
         return final
 
-    def _final(self, actor: ActorState, error: ActorLost) -> RaftError | None:
+    def _reason_to_give_up(self, actor: ActorState, error: ActorLost) -> RaftError | None:
         """Returns the reason to give up on a lost actor, or None if it should be restarted."""
         if not actor.ready:
             if isinstance(error, StartFailed) and str(error) in actor.failed_starts:

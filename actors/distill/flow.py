@@ -175,9 +175,9 @@ class Flow:
     def _begin(self, group: ActorGroup, actor: ActorState) -> None:
         # After a learner restart, the actor's batch is obsolete and its weights may be from rolled-back steps.
         actor.batch = actor.version = None
-        self.loops.spawn(self._live(group, actor))
+        self.loops.spawn(self._run_actor(group, actor))
 
-    async def _live(self, group: ActorGroup, actor: ActorState) -> None:
+    async def _run_actor(self, group: ActorGroup, actor: ActorState) -> None:
         """Runs one actor's loop: waits for its start, feeds it batches until it leaves, and restarts it if it dies."""
         while True:
             try:
@@ -195,7 +195,7 @@ class Flow:
                 actor.now(Activity.LOST)
                 if group is self._rollouts:
                     await self.loops.wait_for(lambda: self._phase is not Phase.training)
-                if not self._replaced(group, actor, error):
+                if not self._replace_actor(group, actor, error):
                     return
 
     async def _serve(self, actor: ActorState) -> None:
@@ -223,9 +223,9 @@ class Flow:
             whole = self._config.longest_rollout / max(1, *(info.length for info in infos))
             self._limits.took("generate", clock() * whole, rows)
         actor.rows += rows
-        self._made(batch, infos, trajectories)
+        self._record_generated(batch, infos, trajectories)
 
-    def _made(self, batch: RolloutBatch, infos: list[SampleInfo], trajectories: ray.ObjectRef) -> None:
+    def _record_generated(self, batch: RolloutBatch, infos: list[SampleInfo], trajectories: ray.ObjectRef) -> None:
         rows = [(self._table[each.row], info.length) for each, info in zip(batch.sample_ids, infos, strict=True)]
         self.ledger.generated(batch, (len(row.prompt) + len(row.answer) + length for row, length in rows))
         if self._config.learners_score:  # Each rank picks its rows out of their rollout batch.
@@ -346,7 +346,7 @@ class Flow:
             actor.called.set()
         while self._config.uses_given_trajectories and (given := self.ledger.take(self._config.teacher.actors)):
             made = given_trajectories(given, self._table, self.published.version)
-            self._made(given, [each.info for each in made], ray.put(made))
+            self._record_generated(given, [each.info for each in made], ray.put(made))
         if self.ledger.capacity.ready != ready:
             # Rows quarantined before were passed over, which may have completed a learner's shard.
             self.loops.notify()
@@ -390,7 +390,7 @@ class Flow:
         self._dispatch()
         self.loops.notify()
 
-    def _replaced(self, group: ActorGroup, actor: ActorState, error: ActorLost) -> bool:
+    def _replace_actor(self, group: ActorGroup, actor: ActorState, error: ActorLost) -> bool:
         """Restarts a lost actor. Returns False if it was leaving anyway or is given up.
 
         Raises:

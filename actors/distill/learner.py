@@ -64,8 +64,9 @@ PATIENCE = 1.5
 """A rank's timeout for calls to the pipeline actor, as a multiple of `learner.timeout`."""
 BACKGROUND_BYTES = 2**28
 """Checkpoints above this size are signed and uploaded in the background while training continues."""
-PASSED_OVER = 3
+MAX_NONFINITE_STEPS = 3
 """Training fails after this many consecutive steps with non-finite gradients."""
+PASSED_OVER = MAX_NONFINITE_STEPS  # Alias for the released name.
 
 
 class Interrupted(Exception):
@@ -124,17 +125,17 @@ class Rank:
         checked = rank == 0 and not self._call(task.pipeline.has_begun.remote())
         with starting_threads(config.learner.threads) if config.uses_rollouts else nullcontext():
             bases = ray.get(task.bases, timeout=config.learner.timeout) if task.bases else None
-            self.engine = make_engine(config, task.folder, self.checkpoints.universal, checked, bases)
-        self.student: Student = self.engine.module
-        self.device = self.engine.device
+            self.deepspeed_engine = make_engine(config, task.folder, self.checkpoints.universal, checked, bases)
+        self.student: Student = self.deepspeed_engine.module
+        self.device = self.deepspeed_engine.device
         self.share_prompt = config.uses_distillation and self._may_share()
         self.trained = task.trained
         """The provenance that is saved with the model, updated by each evaluation."""
         pairs = self._call(task.pipeline.known_base.remote()) if config.eval.every else None
         # Must precede `restore`, while the DeepSpeed engine still has the original weights.
-        self.drift = DriftMeter(self.engine, config, pairs) if pairs else None
+        self.drift = DriftMeter(self.deepspeed_engine, config, pairs) if pairs else None
         self.probes_left = probed_versions(config)
-        self.passed_over = 0
+        self.nonfinite_steps = 0
         """The number of consecutive steps skipped for non-finite gradients."""
         self.publisher = Publisher(
             config, self.student.model, rank, lambda version: self._call(task.pipeline.hold.remote(version))
@@ -162,14 +163,19 @@ class Rank:
         for step in range(start, steps):
             if ends:
                 break
-            with self.turns.of_engines(self.engine, Phase.sampling):
+            with self.turns.of_engines(self.deepspeed_engine, Phase.sampling):
                 batch = self._next_batch(step)
             batch = self._unless_interrupted(batch, step)
             clock.lap("wait")
             if self.config.learners_score:
                 announce(self.name, "scoring", step)
                 batch = score_with_base(
-                    self.engine, self.config, self.table, batch, self.most, tree_depth(self.student.model)
+                    self.deepspeed_engine,
+                    self.config,
+                    self.table,
+                    batch,
+                    self.all_reduce_max,
+                    tree_depth(self.student.model),
                 )
                 self._call(self.task.pipeline.scored.remote(step, self.rank, [info for info, _ in batch]))
                 clock.lap("teacher")
@@ -181,21 +187,23 @@ class Rank:
             rehearsal = [each for kind in self.weights for each in self._micro_batches(rows, kind)]
             if rehearsal:
                 joined = join_rehearsal(batches, rehearsal, learner.max_tokens_per_microbatch)
-                if not self.most(int(joined is None)) and joined is not None:  # All ranks join them, or none does.
+                if (
+                    not self.all_reduce_max(int(joined is None)) and joined is not None
+                ):  # All ranks join them, or none does.
                     batches, rehearsal = [joined], []
             lr = learning_rate(learner, step, steps) * self.balancer.lr_factor
-            for group in self.engine.optimizer.param_groups:
+            for group in self.deepspeed_engine.optimizer.param_groups:
                 group["lr"] = lr
             announce(self.name, "forward", step)
             losses = train_step(
-                self.engine,
+                self.deepspeed_engine,
                 [each.to(self.device) for each in batches],
                 balancer=self.balancer,
                 rehearsal=[each.to(self.device) for each in rehearsal],
                 weights=self.weights,
                 ranks=self.ranks,
                 keep_graph=self._keeps_graphs(batches),
-                reduce=partial(self._reduced, step),
+                reduce=partial(self._reduce_losses, step),
                 on_gradients=partial(clock.lap, "forward_backward"),
             )
             clock.lap("optimizer")
@@ -203,7 +211,7 @@ class Rank:
             weights = self._weights(step + 1)
             metrics = self._metrics(losses, [*batches, *rehearsal]) | {"lr": lr}
             self._check_update(step, metrics["grad_norm"])
-            if self.passed_over:
+            if self.nonfinite_steps:
                 metrics["grad_norm"] = None  # JSON has no infinity.
             clock.lap("sync")
             metrics["seconds"] = clock.step_done()
@@ -216,7 +224,9 @@ class Rank:
             self.checkpoints.wait(0)
             if ends or step + 1 == steps or self._checkpoint_due(step + 1, monotonic() - saved):
                 is_large = self.task.checkpoint_bytes > BACKGROUND_BYTES
-                self.checkpoints.save(self.engine, step + 1, self.balancer.state_dict(), in_background=is_large)
+                self.checkpoints.save(
+                    self.deepspeed_engine, step + 1, self.balancer.state_dict(), in_background=is_large
+                )
                 saved = monotonic()
                 clock.lap("checkpoint")
         if self.rank == 0 and isinstance(self.balancer, BudgetBalancer) and (text := self.balancer.overrun()):
@@ -232,8 +242,8 @@ class Rank:
 
         The ranks must agree, since some may have asked the pipeline before the interrupt.
         """
-        if self.most(int(answer is None)) or answer is None:
-            self.checkpoints.save(self.engine, step, self.balancer.state_dict())
+        if self.all_reduce_max(int(answer is None)) or answer is None:
+            self.checkpoints.save(self.deepspeed_engine, step, self.balancer.state_dict())
             raise Interrupted
         return answer
 
@@ -242,14 +252,14 @@ class Rank:
         differ.
         """
         every, minutes = self.config.learner.checkpoint_every, self.config.learner.checkpoint_minutes
-        return bool((every and step % every == 0) or (minutes and self.most(int(seconds >= 60 * minutes))))
+        return bool((every and step % every == 0) or (minutes and self.all_reduce_max(int(seconds >= 60 * minutes))))
 
     def _begin(self) -> int:
         """Restores the last checkpoint, if any, starts the pipeline at its step, and returns that step.
 
         Weights are published even at step 0: a vLLM engine that survived a restart may hold later ones.
         """
-        state = self.checkpoints.restore(self.engine)
+        state = self.checkpoints.restore(self.deepspeed_engine)
         # If the kind of balancer has changed (`run.allow_changes`), the new one starts from scratch.
         if state and state.balancer.keys() == self.balancer.state_dict().keys():
             self.balancer.load_state_dict(state.balancer)
@@ -261,7 +271,7 @@ class Rank:
         return step
 
     def _with_probe(self, weights: WeightVersion) -> WeightVersion:
-        return replace(weights, probe=make_probe(self.engine, self.config, self.task.folder, self.table))
+        return replace(weights, probe=make_probe(self.deepspeed_engine, self.config, self.task.folder, self.table))
 
     def _next_batch(self, step: int) -> list[tuple[SampleInfo, Any]] | None:
         """Fetches this rank's samples for `step`, or returns None on an interrupt. Lost samples are generated again."""
@@ -305,14 +315,14 @@ class Rank:
         batches = make_micro_batches(
             [row for row, _ in mine],
             [sample for _, sample in mine] if scored else None,
-            total=int(self._sum([float(len(mine))])[0]),
+            total=int(self._all_reduce_sum([float(len(mine))])[0]),
             tokens=self.config.learner.max_tokens_per_microbatch,
             share_prompt=self.share_prompt,
             front_load=self.kinds[kind].front_load,
             tree_depth=tree_depth(self.student.model),
         )
         empty = replace(empty_micro_batch(scored=scored), kind=kind)
-        return batches + [empty] * (self.most(len(batches)) - len(batches))
+        return batches + [empty] * (self.all_reduce_max(len(batches)) - len(batches))
 
     def _keeps_graphs(self, batches: list[MicroBatch]) -> bool:
         """Returns whether the step's graphs are kept until λ is known. All ranks decide alike."""
@@ -322,7 +332,7 @@ class Rank:
         if learner.graphs is not Graphs.auto or not waits or len(batches) == 1 or learner.offload:
             return learner.graphs is Graphs.keep_graph
         fits = self._graph_room.holds([batch.input_ids.numel() for batch in batches])
-        return not self.most(int(not fits))
+        return not self.all_reduce_max(int(not fits))
 
     @cached_property
     def _graph_room(self) -> GraphRoom:
@@ -333,10 +343,10 @@ class Rank:
         teacher = teacher_folder(self.config, self.task.folder)
         return plan_graph_room(self.config, self.task.folder, teacher, this_machine())
 
-    def _reduced(self, step: int, sums: list[float]) -> list[float]:
+    def _reduce_losses(self, step: int, sums: list[float]) -> list[float]:
         """Sums the losses over all ranks. Called between the forward and the backward pass."""
         announce(self.name, "backward", step)
-        return self._sum(sums)
+        return self._all_reduce_sum(sums)
 
     def _weights(self, version: int) -> WeightVersion:
         """Publishes the weights if rollouts or an evaluation need them; otherwise returns only the version number."""
@@ -365,7 +375,7 @@ class Rank:
 
     def _metrics(self, losses: StepLosses, batches: list[MicroBatch]) -> dict[str, Any]:
         counts = sum(batch.tokens for batch in batches), sum(batch.input_ids.numel() for batch in batches)
-        tokens, input_tokens = self._sum([float(count) for count in counts])
+        tokens, input_tokens = self._all_reduce_sum([float(count) for count in counts])
         rehearsal = {
             f"{kind}_{'kl' if self.kinds[kind].scored else 'ce'}": losses.by_kind.get(kind) for kind in self.weights
         }
@@ -382,7 +392,7 @@ class Rank:
             "student_mass": losses.topk_mass,
             "tokens": int(tokens),
             "input_tokens": int(input_tokens),
-            "grad_norm": float(self.engine.get_global_grad_norm()),
+            "grad_norm": float(self.deepspeed_engine.get_global_grad_norm()),
             "temperature": self.config.distill.temperature if self.config.uses_rollouts else None,
             **rehearsal,
         }
@@ -391,15 +401,16 @@ class Rank:
         """Warns about a step skipped for non-finite gradients, which the losses would not reveal.
 
         Raises:
-            RaftError: after `PASSED_OVER` such steps in a row.
+            RaftError: after `MAX_NONFINITE_STEPS` such steps in a row.
         """
-        self.passed_over = 0 if math.isfinite(grad_norm) else self.passed_over + 1
-        if self.passed_over == PASSED_OVER:
+        self.nonfinite_steps = 0 if math.isfinite(grad_norm) else self.nonfinite_steps + 1
+        if self.nonfinite_steps == MAX_NONFINITE_STEPS:
             raise RaftError(
-                f"the gradients of {PASSED_OVER} steps in a row, up to step {step}, are not finite, so that nothing is "
-                "learned; lower learner.lr or, where it begins so, start a new run with another model.dtype"
+                f"the gradients of {MAX_NONFINITE_STEPS} steps in a row, up to step {step}, are not finite, "
+                "so that nothing is learned; lower learner.lr or, where it begins so, start a new run with another "
+                "model.dtype"
             )
-        if self.passed_over and self.rank == 0:
+        if self.nonfinite_steps and self.rank == 0:
             text = f"step {step} has changed nothing: its gradients are not finite"
             self._call(partial(self.task.pipeline.notice.remote, text))
 
@@ -412,11 +423,11 @@ class Rank:
         pipeline = self.task.pipeline
         if not self.config.evaluates(version, self.task.order.steps):
             return False
-        with self.turns.of_engines(self.engine, Phase.evaluating):
+        with self.turns.of_engines(self.deepspeed_engine, Phase.evaluating):
             answered = (self.config.takes_turns or self.drift is None) and self._wait_for_answers(version)
         self._unless_interrupted(answered, version)
         if self.drift is None:  # This is the evaluation of the original model.
-            self.drift = DriftMeter(self.engine, self.config, self._call(pipeline.known_base.remote()))
+            self.drift = DriftMeter(self.deepspeed_engine, self.config, self._call(pipeline.known_base.remote()))
         drift = self.drift.measure()
         self._unless_interrupted(self._wait_for_answers(version), version)
         decision: Decision = self._call(pipeline.evaluated.remote(version, self.rank, None if self.rank else drift))
@@ -464,7 +475,7 @@ class Rank:
 
     def _may_share(self) -> bool:
         may, notice = may_share_prompts(
-            self.engine, self.config, self.table, lambda error: self._sum([error])[0] / self.ranks
+            self.deepspeed_engine, self.config, self.table, lambda error: self._all_reduce_sum([error])[0] / self.ranks
         )
         if notice and self.rank == 0:
             self._call(partial(self.task.pipeline.notice.remote, notice))
@@ -485,12 +496,15 @@ class Rank:
         except ray.exceptions.GetTimeoutError as error:
             raise Hung(f"{self.name} on {here()}: {what} has not answered for {waited(limit)}") from error
 
-    def most(self, count: int) -> int:
+    def all_reduce_max(self, count: int) -> int:
+        """Returns the maximum of `count` over all ranks. Every rank must call it."""
         found = torch.tensor(count, device=self.device)
         torch.distributed.all_reduce(found, op=torch.distributed.ReduceOp.MAX)
         return int(found)
 
-    def _sum(self, values: list[float]) -> list[float]:
+    most = all_reduce_max  # Alias for the released name.
+
+    def _all_reduce_sum(self, values: list[float]) -> list[float]:
         total = torch.tensor(values, dtype=torch.float64, device=self.device)
         torch.distributed.all_reduce(total)
         return [float(v) for v in total]

@@ -22,8 +22,9 @@ from raft_ray.runs.records import RunRecords
 from raft_ray.runs.spans import Span, loads
 from raft_ray.runs.trackers import scalars_of
 
-RECENT = 20
+RECENT_STEPS = 20
 """The number of recent steps used for throughput and bottleneck advice."""
+RECENT = RECENT_STEPS  # Alias for the released name.
 WORK = ("scores", "trains")
 """Prefixes of the states in which a learner rank computes, rather than waits for the pipeline."""
 
@@ -39,7 +40,7 @@ class Metrics:
         self._records = records
         self._zero = time.perf_counter()
         self._spans: deque[Span] = deque(maxlen=20_000)
-        self._steps: deque[tuple[float, dict[str, Any]]] = deque(maxlen=RECENT)
+        self._steps: deque[tuple[float, dict[str, Any]]] = deque(maxlen=RECENT_STEPS)
         self.work: dict[int, dict[str, dict[str, float]]] = defaultdict(lambda: defaultdict(lambda: defaultdict(float)))
         """Seconds for steps that are not done, by step, phase and actor."""
 

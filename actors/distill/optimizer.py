@@ -17,7 +17,7 @@ from raft_ray.errors import ModelError
 
 _GROUP = 2**28
 """The maximum number of elements in a group of several parameters, since bitsandbytes pages whole tensors."""
-_MOST = 2**31 - 1
+_MAX_PARAMETER_ELEMENTS = 2**31 - 1
 """The maximum number of elements in one parameter: bitsandbytes counts them in 32 bits."""
 
 
@@ -41,10 +41,10 @@ def _groups(parameters: list[nn.Parameter]) -> list[dict[str, Any]]:
     groups: list[list[nn.Parameter]] = []
     free = 0
     for parameter in parameters:
-        if (count := parameter.numel()) > _MOST:
+        if (count := parameter.numel()) > _MAX_PARAMETER_ELEMENTS:
             raise ModelError(
-                f"learner.optimizer: bitsandbytes takes parameters of up to {_MOST:,} elements, and this model has one "
-                f"of {count:,}; set learner.optimizer=adamw"
+                f"learner.optimizer: bitsandbytes takes parameters of up to {_MAX_PARAMETER_ELEMENTS:,} elements, "
+                f"and this model has one of {count:,}; set learner.optimizer=adamw"
             )
         if count > free:
             groups.append([])

@@ -84,8 +84,8 @@ class PipelineActor:
         self._preparing = asyncio.Lock()
         self._metrics = Metrics(self._records)
         self._gauges = Gauges(self._run_dir)
-        self._going: Flow | None = None
-        self._looked = 0.0
+        self._current_flow: Flow | None = None
+        self._last_resize_time = 0.0
         """When the number of rollout actors was last changed, or the run began."""
         self._has_begun = is_restarted()
         self._cause = "the pipeline actor was lost" if self._has_begun else None
@@ -113,7 +113,7 @@ class PipelineActor:
             works = step < self._order.steps or self._config.eval.every > 0  # else the model is exported alone
             if works and self._config.uses_engines:
                 self._rollouts.fill(self._config.rollout.actors)
-            self._going = self._new_flow(WeightVersion(0))
+            self._current_flow = self._new_flow(WeightVersion(0))
             if self._config.shares_gpus:  # During start-up, vLLM counts other processes' GPU allocations as its own.
                 await self._rollouts.started()
             if works and self._config.uses_teachers:
@@ -128,8 +128,8 @@ class PipelineActor:
     async def stop(self, error: str) -> None:
         """Ends the run with `error`. A learner calls it for a failure that a restart cannot fix."""
         self._stopped = self._stopped or error
-        if self._going is not None:
-            self._going.loops.fail(RaftError(error))
+        if self._current_flow is not None:
+            self._current_flow.loops.fail(RaftError(error))
 
     def has_begun(self) -> bool:
         """Returns whether earlier learners of this training have started, and so have checked the model."""
@@ -165,9 +165,9 @@ class PipelineActor:
         self._has_begun, self._cause = True, None
         self._validation.begin()
         self._metrics.work.clear()
-        self._looked = self._metrics.now()
+        self._last_resize_time = self._metrics.now()
         self._metrics.ranks.clear()
-        self._going = self._new_flow(weights)
+        self._current_flow = self._new_flow(weights)
         self._flow.evaluation = self._validation.evaluation_of(step)
         self._flow.start()
         if rollouts := attach.noted_scale(self._run_dir):  # Reapply a `scale` request made before this actor restarted.
@@ -329,9 +329,9 @@ class PipelineActor:
 
     def progress(self) -> dict[str, Any]:
         """Returns the completed steps (if known), the total steps, the last metrics, any fatal error, and notices."""
-        error = self._going and self._going.loops.error
+        error = self._current_flow and self._current_flow.loops.error
         return {
-            "step": self._going.published.version if self._going else None,
+            "step": self._current_flow.published.version if self._current_flow else None,
             "steps": self._order.steps,
             "last": self._records.last,
             "error": self._stopped or (str(error) if error else None),
@@ -343,7 +343,7 @@ class PipelineActor:
     def status(self) -> dict[str, Any]:
         """Returns the state of actors, ranks and queue for `raft_ray.runs.status`. Raises `RaftError` during a
         restart."""
-        if self._going is None:
+        if self._current_flow is None:
             raise RaftError(attach.STARTING_AGAIN)
         capacity = self._flow.ledger.capacity
         return {
@@ -379,7 +379,7 @@ class PipelineActor:
         Raises:
             RaftError: if the run cannot have that number, or the pipeline actor is restarting.
         """
-        if self._going is None:
+        if self._current_flow is None:
             raise RaftError(attach.STARTING_AGAIN)
         if not self._config.uses_engines:
             raise RaftError(f"distill.method={self._config.distill.method.value} has no rollout actors to scale")
@@ -398,18 +398,20 @@ class PipelineActor:
     async def interrupt(self) -> int:
         """Give the learners no further batch, so that they write a checkpoint and end. Returns the steps done."""
         announce("pipeline", "interrupt")
-        if self._going is None or self._going.loops.error:
+        if self._current_flow is None or self._current_flow.loops.error:
             return 0
-        self._going.interrupted = True
-        self._going.loops.notify()
-        return self._going.published.version
+        self._current_flow.interrupted = True
+        self._current_flow.loops.notify()
+        return self._current_flow.published.version
 
     async def finish(self, outcome: Outcome) -> None:
         """Flush the records and stop the loops. Trackers may take their time; the driver's calls are answered."""
-        if self._going is not None:
-            await self._going.loops.end()
+        if self._current_flow is not None:
+            await self._current_flow.loops.end()
         # Without a flow it has started again after the last step.
-        await asyncio.to_thread(self._records.close, outcome, replay=self._going is None and outcome == "finished")
+        await asyncio.to_thread(
+            self._records.close, outcome, replay=self._current_flow is None and outcome == "finished"
+        )
         self._tell_failures()
 
     def _tell_failures(self) -> None:
@@ -421,17 +423,17 @@ class PipelineActor:
         if self._elastic.fixed or any(not actor.ready for actor in self._rollouts):
             return
         have, overlap = len(self._rollouts), self._config.sync.max_staleness > 0
-        wanted = self._elastic.target(have, self._metrics.loads(self._looked), overlap=overlap)
+        wanted = self._elastic.target(have, self._metrics.loads(self._last_resize_time), overlap=overlap)
         # One that finds no room is waited for; meanwhile others may turn out to be too many.
         if wanted < have or (wanted > have and not self._flow.growth.missing):
-            self._looked = self._metrics.now()
+            self._last_resize_time = self._metrics.now()
             await self._flow.resize(wanted)
 
     @property
     def _flow(self) -> Flow:
-        if self._going is None:
+        if self._current_flow is None:
             raise BeginAnewError("the pipeline actor has been started again; the learners have to begin anew")
-        return self._going
+        return self._current_flow
 
     def _new_flow(self, published: WeightVersion) -> Flow:
         order, actors = self._sampled or self._order, (self._rollouts, self._teachers)

@@ -120,7 +120,7 @@ def seal(folder: Path, key: bytes, rank: int, state: dict[str, Any]) -> None:
             return (folder / name).stat().st_size, _copy(file, key)
 
     names = [str(path.relative_to(folder)) for path in folder.rglob("*") if path.is_file()]
-    (folder / f"part-{rank}.json").write_text(RankManifest(rank, state, _at_once(measure, names)).pack(key))
+    (folder / f"part-{rank}.json").write_text(RankManifest(rank, state, _map_in_threads(measure, names)).pack(key))
 
 
 @dataclass(frozen=True)
@@ -147,7 +147,7 @@ class Storage:
         Raises:
             RaftError: if checkpoints were registered but none is intact.
         """
-        with self._reached():
+        with self._storage_errors():
             whole, registered = self._whole(key), self._registered()
             names = sorted({*whole, *registered})
             while names and (bad := self._changed(names[-1], key)):
@@ -171,7 +171,7 @@ class Storage:
 
     def register(self, name: str | None, keep: int) -> None:
         """Marks checkpoint `name` as complete, and deletes all but the `keep` newest marked ones. Called on rank 0."""
-        with self._reached():
+        with self._storage_errors():
             if name is not None:
                 with self._files.open_output_stream(f"{name}/{_REGISTERED}"):
                     pass
@@ -182,7 +182,7 @@ class Storage:
 
         Otherwise the first checkpoint would fail, and the steps before it be lost.
         """
-        with self._reached():
+        with self._storage_errors():
             if not self._listed():
                 raise RaftError(
                     f"{self}: {gethostname()}, where a learner is, does not see this folder of checkpoints; name one "
@@ -191,17 +191,17 @@ class Storage:
 
     def steps(self) -> list[int]:
         """The steps of the registered checkpoints, from any of which a run may have to go on."""
-        with self._reached():
+        with self._storage_errors():
             return [int(name.split("_")[1]) for name in self._registered()]
 
     def has_any(self) -> bool:
         """Whether any checkpoint, whole or not, is there."""
-        with self._reached():
+        with self._storage_errors():
             return bool(self._folders())
 
     def foreign(self) -> list[str]:
         """Returns the folders that hold a checkpoint under a name that this release does not give."""
-        with self._reached():
+        with self._storage_errors():
             others = (
                 info.base_name for info in self._listed() if not (info.is_file or _NAME.fullmatch(info.base_name))
             )
@@ -210,20 +210,20 @@ class Storage:
 
     def newest(self, key: bytes, step: int | None = None) -> str | None:
         """The newest whole checkpoint, or that of a `step`; changes nothing, and reads no weights."""
-        with self._reached():
+        with self._storage_errors():
             names = [name for name in self._whole(key) if step is None or name.startswith(f"checkpoint_{step:08d}_")]
         return names[-1] if names else None
 
     def clear(self) -> None:
         """Delete the folder, if there is one, with all its checkpoints: its run has ended. A linked folder stays."""
-        with self._reached(), suppress(FileNotFoundError):
+        with self._storage_errors(), suppress(FileNotFoundError):
             self._delete_all_but(())
             if not Path(str(self)).is_symlink():
                 self._files.base_fs.delete_dir(self._files.base_path)
 
     def state(self, name: str, key: bytes) -> dict[str, Any]:
         """Returns the training state in a checkpoint's manifest. Raises `RaftError` if its signature is invalid."""
-        with self._reached(name):
+        with self._storage_errors(name):
             part = RankManifest.unpack(self._bytes(name, "part-0.json"), key)
         if part is None:
             raise RaftError(f"checkpoint {self}/{name}: part-0.json is not what was written; put it back")
@@ -235,7 +235,7 @@ class Storage:
         Raises:
             RaftError: if a file is missing or has changed.
         """
-        with self._reached(name):
+        with self._storage_errors(name):
             bad = self._changed(name, key, folder)
         if bad:
             raise RaftError(
@@ -262,7 +262,7 @@ class Storage:
         return SubTreeFileSystem(f"{path.rstrip('/')}/{self.name}", filesystem)
 
     @contextmanager
-    def _reached(self, name: str | None = None) -> Iterator[None]:
+    def _storage_errors(self, name: str | None = None) -> Iterator[None]:
         """Turns an `OSError` in the block into a `RaftError` that names the storage or checkpoint."""
         try:
             yield
@@ -287,7 +287,7 @@ class Storage:
                 with writing(to / file), (to / file).open("wb") as target:
                     return _copy(source, key, target)
 
-        macs = _at_once(read, files)
+        macs = _map_in_threads(read, files)
         return ", ".join(file for file in sorted(files) if not hmac.compare_digest(macs[file], files[file][1])) or None
 
     def _bytes(self, name: str, file: str) -> bytes:
@@ -381,7 +381,7 @@ def _copy(source: BinaryIO, key: bytes, target: BinaryIO | None = None) -> str:
     return mac.hexdigest()
 
 
-def _at_once(work: Callable[[str], Any], names: Collection[str]) -> dict[str, Any]:
+def _map_in_threads(work: Callable[[str], Any], names: Collection[str]) -> dict[str, Any]:
     """Runs `work` on each name in threads, and returns the results by name. Hashing and reading release the GIL."""
     with ThreadPoolExecutor(min(8, os.cpu_count() or 1)) as pool:
         return dict(zip(names, pool.map(work, names), strict=True))

@@ -34,8 +34,9 @@ from raft_ray.refine.roles import SELF, is_local_model, model_config
 
 PING = 60.0
 """Seconds within which a pool must answer a ping, although its vLLM engines' work may take hours."""
-USED = 0.9
+GPU_MEMORY_FRACTION = 0.9
 """The fraction of its share of a GPU's memory that a vLLM engine takes."""
+USED = GPU_MEMORY_FRACTION  # Alias for the released name.
 
 
 @dataclass(frozen=True)
@@ -72,12 +73,14 @@ def plan_pool(config: Config, name: str) -> PoolPlan:
         own = config.refining_engine
         # `rollout.gpu_memory_utilization` may count on a GPU that other engines do not share.
         if own.num_gpus and (config.refine.actors > 1 or len(config.refine.local_models) > 1):
-            own = replace(own, gpu_memory_utilization=min(own.gpu_memory_utilization, USED * own.num_gpus))
+            own = replace(
+                own, gpu_memory_utilization=min(own.gpu_memory_utilization, GPU_MEMORY_FRACTION * own.num_gpus)
+            )
         return PoolPlan(name, model, settled(source(model)), config.refine.actors, own)
     section = config.refine.models[name]
     own = replace(own, num_cpus=section.num_cpus, num_gpus=section.num_gpus, tensor_parallel=section.tensor_parallel)
     if section.num_gpus:
-        own = replace(own, gpu_memory_utilization=USED * min(1.0, section.num_gpus))
+        own = replace(own, gpu_memory_utilization=GPU_MEMORY_FRACTION * min(1.0, section.num_gpus))
     return PoolPlan(name, model, settled(source(model)), section.actors, own)
 
 

@@ -49,8 +49,9 @@ CONNECT = 30.0
 """Seconds to reach a cluster's port."""
 DEFAULT_STORE_SHARE = 0.3
 """The share of the free memory that Ray gives its object store."""
-STARTS = 3
+MAX_START_ATTEMPTS = 3
 """The maximum number of attempts to start a local Ray."""
+STARTS = MAX_START_ATTEMPTS  # Alias for the released name.
 
 
 @contextmanager
@@ -188,7 +189,7 @@ def store_size(needed: int) -> int | None:
 
 def _start_local(**options: Any) -> None:
     """Start a local Ray, which gives its processes 30 seconds to come up: on a busy machine they may need several
-    starts. Raises `RaftError` after `STARTS`."""
+    starts. Raises `RaftError` after `MAX_START_ATTEMPTS`."""
     ours = set(psutil.Process().children(recursive=True))
 
     def clear(failed: RetryCallState) -> None:
@@ -198,12 +199,17 @@ def _start_local(**options: Any) -> None:
             with suppress(psutil.NoSuchProcess):
                 process.kill()
         psutil.wait_procs(left, timeout=10)
-        if failed.attempt_number < STARTS:
-            print(f"Ray has not started; trying again ({failed.attempt_number + 1} of {STARTS})", file=sys.stderr)
+        if failed.attempt_number < MAX_START_ATTEMPTS:
+            print(
+                f"Ray has not started; trying again ({failed.attempt_number + 1} of {MAX_START_ATTEMPTS})",
+                file=sys.stderr,
+            )
 
     try:
         # `local`: also where another cluster runs on this machine, which Ray would otherwise join.
-        Retrying(stop=stop_after_attempt(STARTS), after=clear, reraise=True)(ray.init, address="local", **options)
+        Retrying(stop=stop_after_attempt(MAX_START_ATTEMPTS), after=clear, reraise=True)(
+            ray.init, address="local", **options
+        )
     except Exception as error:  # Ray raises a bare `Exception` if its processes do not start in time.
         reason = " ".join(str(error).split()) or type(error).__name__
         folder = os.environ.get("RAY_TMPDIR") or tempfile.gettempdir()

@@ -16,8 +16,9 @@ from raft_ray.config.scope import Scope
 from raft_ray.hub import split_revision
 from raft_ray.refine.roles import is_local_model, local_models, model_config
 
-LONGEST = 86400.0
+DOWNLOAD_TIMEOUT = 86400.0
 """The timeout of a download in seconds. The hub's client gives up sooner on a stalled one."""
+LONGEST = DOWNLOAD_TIMEOUT  # Alias for the released name.
 
 
 def models_of(config: Config, scope: Scope) -> Iterator[tuple[str, ModelConfig]]:
@@ -56,5 +57,5 @@ def _fetch(name: str, model: ModelConfig, bars: Bars) -> None:
     if local:
         models.weights_folder(name, model, lambda done, total: told(done >> 20, total >> 20))
         return
-    for done, nodes in on_each_node(partial(models.weights_folder, name, model), LONGEST):
+    for done, nodes in on_each_node(partial(models.weights_folder, name, model), DOWNLOAD_TIMEOUT):
         told(done, nodes)

@@ -31,10 +31,12 @@ from raft_ray.planning.resources import Processes, gpus_needed, required_resourc
 
 CLAIM = "raft-ray claims"
 """The prefix of the placement group names that record a run's claim. They end with its job id, CPUs and GPUs."""
-PLENTY = 10**6
+UNLIMITED_SLOTS = 10**6
 """Stands for an unlimited number of slots on a node, for processes that request no resources."""
-ASKED = 30.0
+PLENTY = UNLIMITED_SLOTS  # Alias for the released name.
+AUTOSCALER_REQUEST_SECONDS = 30.0
 """Seconds for which a resource request stays visible to an autoscaler, which polls every five."""
+ASKED = AUTOSCALER_REQUEST_SECONDS  # Alias for the released name.
 
 
 def take_room(needs: list[list[Processes]], *, shared: bool, grows: bool) -> PlacementGroup | None:
@@ -76,7 +78,8 @@ def slots(nodes: Iterable[Mapping[str, float]], cpus: float, gpus: float) -> int
     """Returns how many processes, each needing `cpus` and `gpus` on a single node, fit on `nodes`."""
     needs = [(unit, need) for unit, need in (("CPU", cpus), ("GPU", gpus)) if need > 0]
     return sum(
-        min((math.floor(node.get(unit, 0.0) / need + 1e-9) for unit, need in needs), default=PLENTY) for node in nodes
+        min((math.floor(node.get(unit, 0.0) / need + 1e-9) for unit, need in needs), default=UNLIMITED_SLOTS)
+        for node in nodes
     )
 
 
@@ -94,14 +97,14 @@ def _holds(have: Mapping[str, float], cpus: float, gpus: float) -> bool:
 
 
 def ask_for(bundles: list[dict[str, float]]) -> None:
-    """Requests `bundles` from an autoscaler with a placement group, until it is placed or `ASKED` seconds pass.
+    """Requests `bundles` from an autoscaler with a placement group, for at most `AUTOSCALER_REQUEST_SECONDS`.
 
     A `request_resources` call would outlive a killed process, and overwrite other runs' requests.
     """
     if wanted := [bundle for bundle in bundles if any(bundle.values())]:
         asked = placement_group(wanted)
         try:
-            ray.wait([asked.ready()], timeout=ASKED)
+            ray.wait([asked.ready()], timeout=AUTOSCALER_REQUEST_SECONDS)
         finally:
             remove_placement_group(asked)
 

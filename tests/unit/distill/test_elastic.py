@@ -17,7 +17,7 @@ from actors.distill import slots as slots_module
 from actors.distill.metrics import Metrics
 from actors.distill.slots import Growth, free_slots
 from actors.runtime.loops import Loops
-from actors.runtime.room import PLENTY
+from actors.runtime.room import UNLIMITED_SLOTS
 from raft_ray.config import settings
 from raft_ray.distill.elastic import SCARCE, ElasticPolicy, Load, bottleneck
 
@@ -215,7 +215,7 @@ CPU, GPU = "rollout.num_cpus", "rollout.num_gpus"
         ({"CPU": 8}, {"CPU": 8}, [f"{CPU}=2"], 0, 2, 2),
         ({"CPU": 64, "GPU": 2}, {"CPU": 60, "GPU": 2}, [f"{CPU}=1", f"{GPU}=0.5"], 1, 3, 1),
         ({"CPU": 2}, {}, [f"{CPU}=1"], 1, 0, 0),
-        ({"CPU": 8}, {"CPU": 8}, [f"{CPU}=0"], 3, PLENTY, 0),
+        ({"CPU": 8}, {"CPU": 8}, [f"{CPU}=0"], 3, UNLIMITED_SLOTS, 0),
         ({"CPU": 8}, {"CPU": 8}, ["teacher.place=learner", "learner.lora.rank=4"], 0, 6, 2),
         # An actor lies on one node.
         ({"CPU": 8}, [{"CPU": 1}, {"CPU": 3}], [f"{CPU}=2"], 1, 1, 0),
