@@ -195,7 +195,7 @@ class ActorGroup:
             actor.failed_starts.append(str(error))
         if (deaths := len(actor.failed_starts)) >= MAX_FAILED_STARTS:
             first = actor.failed_starts[0]
-            return RaftError(f"{first} (so it began; it died {deaths} times in a row while it started)")
+            return RaftError(f"{first} (first error; the actor died {deaths} times in a row while it started)")
         if actor.restarts >= self._max_restarts:
             key = f"{self.role}.max_restarts={self._max_restarts}"
             return RaftError(f"{error} (restarted {actor.restarts} times, {key})")

@@ -116,7 +116,7 @@ class TrainingState:
         if ranks != self.ranks and zero_stage and optimizer != Optimizer.adamw:
             raise ResumeError(
                 f"learner.num_workers={ranks}: the run's checkpoint of step {self.step} holds states of "
-                f"learner.optimizer={optimizer}, which DeepSpeed cannot cut anew; resume with "
+                f"learner.optimizer={optimizer}, which DeepSpeed cannot reshard; resume with "
                 f"learner.num_workers={self.ranks}"
             )
         if zero_stage != self.zero_stage:

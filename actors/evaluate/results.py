@@ -89,7 +89,7 @@ def check_same_models(run_dir: Path, folders: dict[str, str]) -> None:
         identities = {name: sources.model_identity(folder) for name, folder in folders.items()}
         if ours != theirs and identities != {name: block.get("identity") for name, block in known.items()}:
             raise ConfigError(
-                f"{path}: was measured of {', '.join(map(str, theirs.values()))}, not of {', '.join(ours.values())}; "
+                f"{path}: has results for {', '.join(map(str, theirs.values()))}, not for {', '.join(ours.values())}; "
                 f"remove that file to measure anew, or {anew}"
             )
     for name in {"base", "model"} - folders.keys():
@@ -105,6 +105,6 @@ def check_inputs(config: Config, test_rows: list[Row] | None) -> None:
     known, ours = read_evaluation(path).get("inputs", {}), inputs(config, test_rows)
     if changed := [key for key, value in known.items() if ours.get(key) != value]:
         raise ConfigError(
-            f"{', '.join(changed)}: changed behind the name since {path} was measured; put the old content back, or "
+            f"{', '.join(changed)}: the content has changed since {path} was measured; put the old content back, or "
             "remove that file to measure all models anew"
         )

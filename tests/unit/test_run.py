@@ -181,7 +181,7 @@ def test_an_evaluation_of_another_model_is_not_taken_for_this_ones(
     monkeypatch.setattr(run, "settled", lambda path: path)
     monkeypatch.setattr(run, "summary_table", lambda result: "")
     with_cluster(monkeypatch)
-    with pytest.raises(ConfigError, match=r"eval\.json: was measured of b, one, not of b, other; remove that file"):
+    with pytest.raises(ConfigError, match=r"eval\.json: has results for b, one, not for b, other; remove that file"):
         run.evaluate_model(config, "other", base="b")
     monkeypatch.setattr(models, "model_identity", lambda path: path.removeprefix("./"))
     for name in ("one", "./one"):

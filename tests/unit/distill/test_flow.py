@@ -149,7 +149,7 @@ async def test_an_actor_that_dies_at_every_start_is_given_up_with_the_cause_of_i
         raise ActorLost(f"rollout-0 died while starting: cause {deaths}")
 
     running = start(8, "rollout.max_restarts=50", ready=ready)
-    with pytest.raises(RaftError, match=r"cause 1 \(so it began; it died 3 times in a row while it started\)"):
+    with pytest.raises(RaftError, match=r"cause 1 \(first error; the actor died 3 times in a row while it started\)"):
         await running.shard(0)
     assert deaths == MAX_FAILED_STARTS
 

@@ -336,7 +336,7 @@ def test_other_questions_prompts_and_judges_behind_the_same_keys_are_refused_by_
     with pytest.raises(ConfigError) as refused:
         check_inputs(config, [_question("steel")])
     assert str(refused.value) == (
-        f"data.test, eval.general, eval.open, eval.judge_prompt, eval.judges: changed behind the name since "
+        f"data.test, eval.general, eval.open, eval.judge_prompt, eval.judges: the content has changed since "
         f"{tmp_path}/eval.json was measured; put the old content back, or remove that file to measure all models anew"
     )
 
