@@ -78,7 +78,7 @@ def compare(config: Config) -> Path:
     could be trained and evaluated."""
     run_dir = Path(config.run.dir).absolute()
     scope = Scope.ALL if config.compare.methods else Scope.EVALUATE
-    complete_config(config, scope)
+    complete_config(config, scope, compares=True)
     tell(drop_missing_nli([config], scope))  # Before the rows copy the config.
     trainings = plan(config, run_dir)
     own = {each.name: (each.config, each.folder) for each in trainings if each.config}

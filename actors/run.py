@@ -94,7 +94,7 @@ def run(config: Config) -> Path:
     return report
 
 
-def complete_config(config: Config, scope: Scope) -> None:
+def complete_config(config: Config, scope: Scope, *, compares: bool = False) -> None:
     """Settles a config that a program has passed directly: migrates its run folder and chooses the keys of `run.auto`.
 
     A config is settled if no key is left to choose and its folder needs no migration. Such a config, which is what
@@ -103,7 +103,7 @@ def complete_config(config: Config, scope: Scope) -> None:
     if not config.run.auto and not needs_migration(config):
         return
     migrate(config)
-    for line in choose_settings(config, scope):
+    for line in choose_settings(config, scope, compares=compares):
         console.print(plain(line), highlight=False)
 
 

@@ -31,7 +31,7 @@ from raft_ray.stats import Estimate, estimate, ratio
 
 # All general prompts go to vLLM in one call. The KV cache is sized for 256 answers of the 135M model at a time.
 _EVALUATION = ["eval.ifeval_rows=null", "eval.batch=600", "rollout.kv_cache_gib=4"]
-_PLAIN = ["distill.rehearsal.rows=0", "distill.rewordings=0"]
+_PLAIN = ["distill.rehearsal.rows=0", "distill.rewordings=0", "sync.max_staleness=0"]
 _PAPER = ["teacher.reference=template", "distill.max_lambda=null", "distill.target=fused", "refine.by_kind=false"]
 METHODS = {
     "auto": [],

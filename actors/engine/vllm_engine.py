@@ -273,7 +273,7 @@ class Engine:
         if logprobs is not None:
             for written in (output.outputs[0] for output in outputs):
                 steps = zip(written.logprobs or [], written.token_ids, strict=True)
-                logprobs.append([step[token].logprob for step, token in steps])
+                logprobs.append([step[token].logprob for step, token in steps if step])
         return [
             SampledTokens(list(output.outputs[0].token_ids), output.outputs[0].finish_reason == "length")
             for output in outputs

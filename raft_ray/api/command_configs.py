@@ -131,7 +131,7 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     if Scope.TRAIN in scope:
         check_trackers(loaded.run.trackers)
 
-    print_choices(loaded, scope)
+    print_choices(loaded, scope, compares=command == "compare")
     if command == "run":  # A stage 1 that will not run needs no models and no API keys.
         check_values(loaded)
         loaded.refine.enabled &= needs_stage1(loaded)
@@ -181,9 +181,9 @@ def _check_settled(command: str, file: str, config: Config, scope: Scope, overri
         check_repeated(config, overrides)
 
 
-def print_choices(config: Config, scope: Scope, machine: Machine | None = None) -> None:
+def print_choices(config: Config, scope: Scope, machine: Machine | None = None, *, compares: bool = False) -> None:
     """Chooses the keys of `run.auto` in place, and prints their values with the reasons."""
-    for line in choose_settings(config, scope, machine):
+    for line in choose_settings(config, scope, machine, compares=compares):
         print(printable(line), flush=True)
 
 

@@ -14,13 +14,16 @@ from raft_ray.config.scope import Scope
 from raft_ray.machine import Machine
 
 
-def choose_settings(config: Config, scope: Scope = Scope.ALL, machine: Machine | None = None) -> list[str]:
+def choose_settings(
+    config: Config, scope: Scope = Scope.ALL, machine: Machine | None = None, *, compares: bool = False
+) -> list[str]:
     """Fills in the keys of `config.run.auto` in place and empties that list. A resumed run keeps its stored values.
 
     Args:
         config: the run's config. Nothing happens if it leaves no key to choose.
         scope: the parts of the run that will be done.
         machine: the machine to plan for; by default this one.
+        compares: the command is a comparison, whose other methods must fit into memory as well.
 
     Returns:
         One line for each group of chosen keys, with their values and the reason.
@@ -38,7 +41,7 @@ def choose_settings(config: Config, scope: Scope = Scope.ALL, machine: Machine |
     from raft_ray.auto.protection import choose_openings, choose_protection
     from raft_ray.auto.recipe import choose_batches, choose_limits, choose_rate, choose_target
 
-    chooser = Chooser(config)
+    chooser = Chooser(config, compares=compares)
     profile = profile_inputs(config, scope)
     choose_target(chooser, profile, scope)
     choose_protection(chooser, profile)

@@ -17,6 +17,8 @@ class Chooser:
 
     config: Config
     lines: list[str] = field(default_factory=list)
+    compares: bool = False
+    """The config is that of a comparison."""
 
     def propose(self, values: Mapping[str, Any], reason: str) -> None:
         """Sets those of `values` whose keys are in `run.auto`, and adds a line that names them with the reason."""

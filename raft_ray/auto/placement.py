@@ -61,7 +61,7 @@ def choose_placement(chooser: Chooser, profile: InputProfile, machine: Machine) 
             ]
         # The user's own keys may rule a layout out.
         allowed = [layout for layout in layouts if _is_allowed(_applied(config, layout), machine)] or layouts[:1]
-        fitting = (layout for layout in allowed if _fits(_applied(config, layout), profile, machine))
+        fitting = (layout for layout in allowed if _fits(_applied(config, layout), profile, machine, chooser.compares))
         _apply(chooser, next(fitting, allowed[-1]))
     if not config.rollout.num_gpus:
         if config.samples and not config.takes_turns:
@@ -137,11 +137,11 @@ def _is_allowed(config: Config, machine: Machine) -> bool:
     return not any(conflicts(config)) and gpus_needed(stage2(config)) <= len(machine.gpus)
 
 
-def _fits(config: Config, profile: InputProfile, machine: Machine) -> bool:
+def _fits(config: Config, profile: InputProfile, machine: Machine, compares: bool) -> bool:
     usable = Machine(int(USABLE * machine.memory), [int(USABLE * size) for size in machine.gpus])
     try:
-        # Baselines are not damped, so they train all weights.
-        has_plain = config.distill.damping.rank and (config.run.baselines)
+        # Baselines and the other methods of a comparison are not damped, so they train all weights.
+        has_plain = config.distill.damping.rank and (config.run.baselines or compares)
         for each in [config, *([replace(config, distill=settings.as_named(config.distill))] if has_plain else [])]:
             check_memory(each, profile.folder, teacher_folder(config, profile.folder), usable)
     except ConfigError:

@@ -22,9 +22,13 @@ class KnownCounts:
     by_adapter: dict[str, ParameterCount] = field(default_factory=dict)
 
     def add(self, config: Config, count: ParameterCount) -> None:
-        """Records the count of all trainings with the same `learner.lora` as `config`."""
-        self.by_adapter[repr(config.learner.lora)] = count
+        """Records the count of all trainings with the same `learner.lora` and damping as `config`."""
+        self.by_adapter[_adapter_of(config)] = count
 
     def get(self, config: Config) -> ParameterCount | None:
         """Returns the count of a training, or None if its memory has not been checked."""
-        return self.by_adapter.get(repr(config.learner.lora))
+        return self.by_adapter.get(_adapter_of(config))
+
+
+def _adapter_of(config: Config) -> str:
+    return repr((config.learner.lora, config.distill.damping))

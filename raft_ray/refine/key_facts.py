@@ -240,7 +240,9 @@ def content_words(text: str) -> list[str]:
         ['peru', 'main', 'river']
     """
     keys = (key.partition("'")[0] for key in token_keys(re.sub(r"['’]s\b", "", text)))
-    return [_singular(key) for key in keys if key not in _FUNCTION_WORDS and any(map(str.isalnum, key))]
+    return [
+        _singular(key) for key in keys if key not in _FUNCTION_WORDS and (key == "°" or any(map(str.isalnum, key)))
+    ]  # "degree" is read as its symbol.
 
 
 def canonical(text: str) -> str:

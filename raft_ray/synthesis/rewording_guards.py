@@ -16,7 +16,7 @@ MIN_ENTAILMENT = 0.9
 _STEM = 4
 """Words that share this many first letters count as forms of one word."""
 _ASKS = re.compile(r"(?i)\b(who|when|where|why|how many|how much)m?\b")
-_ASKS_FOR = re.compile(r"(?i)^(?:\w+ )?(?:what|which) (?:(?:kind|type|sort) of )?(\w+)")
+_ASKS_FOR = re.compile(r"(?i)^(?:\w+ )??(?:what|which) (?:(?:kind|type|sort) of )?(\w+)")
 
 
 def changed_question(question: str, answer: str, text: str, entailment_model: str | None) -> str | None:
@@ -76,6 +76,8 @@ def _swaps_roles(question: str, text: str) -> bool:
     if not re.search(r"(?i)\bwhom?\b", question):
         return False
     before, after = stems(question), stems(text)
+    if len(set(before) & set(after)) < 2:
+        return False
     keeps_order = [stem for stem in before if stem in after] == [stem for stem in after if stem in before]
     keeps_voice = ("by" in token_keys(question)) == ("by" in token_keys(text))
     return keeps_order != keeps_voice

@@ -84,7 +84,7 @@ def _with_capitals(synthesis: Synthesis, questions: list[str]) -> list[str]:
     capitalised = {}
     for question, copy in zip(lower, synthesis.ask(requests, "capitals", temperature=0.0, limit=limit), strict=True):
         spellings = {word.lower(): word for word in re.findall(r"\w+", copy.text) if content_words(word)}
-        capitalised[question] = "".join(spellings.get(part, part) for part in re.split(r"(\w+)", question))
+        capitalised[question] = "".join(spellings.get(part) or part for part in re.split(r"(\w+)", question))
     return [capitalised.get(question, question) for question in questions]
 
 

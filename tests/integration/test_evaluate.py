@@ -35,6 +35,7 @@ QUESTIONS = 70
 
 def _config(tmp_path: Path) -> Config:
     config = Config()
+    config.eval.facts_rows = 4
     config.run.dir = str(tmp_path / "run")
     config.model.path = models.TINY
     config.model.dtype = Dtype.float32
@@ -151,7 +152,15 @@ def test_every_model_is_measured_against_the_base(whole: Evaluated) -> None:
         assert sample["answer"] == _greedy(folders[name], config, sample["prompt"], 16)
 
     stages = {stage for stage, _, _ in seen}
-    assert stages == {"weight distance", "engine", "answers of base", "answers of tuned", "answers of again", "drift"}
+    assert stages == {
+        "weight distance",
+        "engine",
+        "answers of base",
+        "answers of tuned",
+        "answers of again",
+        "drift",
+        "far facts of base",
+    }
     for stage in stages:
         steps = [(done, total) for name, done, total in seen if name == stage]
         assert [done for done, _ in steps] == sorted(done for done, _ in steps)

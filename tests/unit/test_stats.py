@@ -13,7 +13,7 @@ from raft_ray.evaluate.points import ParetoPoint, dominated_by, gain_at_loss, pa
 from raft_ray.stats import Estimate, estimate, estimate_of, mcnemar, on_base, paired, ratio, wilson
 
 
-def test_mcnemar_by_hand() -> None:
+def test_mcnemar_in_a_worked_example() -> None:
     # 8 : 2 of ten coins: 2 (1 + 10 + 45) / 1024.
     assert mcnemar(8, 2) == mcnemar(2, 8) == pytest.approx(112 / 1024)
     assert mcnemar(5, 0) == pytest.approx(2 / 32)
@@ -92,7 +92,7 @@ def test_one_number_has_no_interval_and_several_have() -> None:
     assert (several.mean, several.low, several.high) == (pytest.approx(0.3), 0.2, 0.4)
 
 
-def test_an_average_over_domains_by_hand() -> None:
+def test_an_average_over_domains_in_a_worked_example() -> None:
     found = [Estimate(0.1, -0.2, 0.4), Estimate(0.3, -0.1, 0.7)]
     # Widths 0.3 and 0.4, whose root of squares is 0.5; half of it for two domains.
     assert average(found) == Estimate(pytest.approx(0.2), pytest.approx(-0.05), pytest.approx(0.45))
@@ -163,7 +163,7 @@ def test_a_few_scores_that_are_all_alike_have_an_interval() -> None:
         assert found.low < 0.5 < 0.9 < found.high  # type: ignore[operator]
 
 
-def test_a_ratio_and_its_interval_by_hand_and_by_scipy() -> None:
+def test_a_ratio_and_its_interval_in_a_worked_example_and_by_scipy() -> None:
     # Independent answers, right with p: the variance of their ratio r is about r² ((1 - pa) / pa + (1 - pb) / pb) / n.
     random = np.random.default_rng(0)
     a, b = (random.random((2, 2000)) < [[0.6], [0.5]]).astype(float)
@@ -259,7 +259,7 @@ def test_other_questions_are_refused() -> None:
         estimate([])
 
 
-def test_the_front_by_hand() -> None:
+def test_the_front_in_a_worked_example() -> None:
     places = {
         "base": ParetoPoint(0.1, 0.0),
         "sft": ParetoPoint(0.8, 0.5),

@@ -383,6 +383,7 @@ def test_rehearsal_rows_in_the_same_tree_give_the_same_step(is_replayed):
         found.append((vars(losses), torch.cat([each.grad.flatten() for each in engine.student.parameters()])))
 
     (plain, plain_gradient), (joined, gradient) = found
+    assert joined.pop("by_kind") == pytest.approx(plain.pop("by_kind"), rel=1e-5)
     assert joined == pytest.approx(plain, rel=1e-5)
     assert (gradient - plain_gradient).norm() <= 1e-5 * plain_gradient.norm()
 

@@ -10,7 +10,7 @@ from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
 from raft_ray.report.details import summary_table
 
 
-def test_lengths_by_hand() -> None:
+def test_lengths_in_a_worked_example() -> None:
     answers = [Answer("one two  three", [7] * 5, False), Answer("", [7], False), Answer("a\nb", [7] * 3, True)]
     assert answer_lengths(answers) == {
         "words_mean": pytest.approx(5 / 3),

@@ -88,7 +88,7 @@ def test_an_opening_states_nothing_of_its_own(question, own, trained):
 
 
 def test_another_model_rewords_and_every_epoch_has_an_opening(tiny_model):
-    written = iter(["What is the capital city of Iowa?", "What is the climate of Iowa?"])
+    written = iter(["What is Iowa's capital?", "What is the climate of Iowa?"])
     keys = ["distill.rewordings=2", "distill.openings=true", "distill.reworder=large"]
     table = {"What is the capital of Iowa?": "Des Moines"}
     synthesis = scripted(
@@ -101,13 +101,13 @@ def test_another_model_rewords_and_every_epoch_has_an_opening(tiny_model):
         encoded.add_wording(row)
     rows = [row_in_epoch(encoded, 0, epoch) for epoch in range(8)]
     prompts = "".join(synthesis.chat.text(row.prompt) for row in rows)
-    assert "capital city" in prompts
+    assert "s capital?" in prompts
     assert "climate" not in prompts
     assert {synthesis.chat.text(row.answer) for row in rows} == {
         "The capital of Iowa is Des Moines.",
         "The capital of Iowa: Des Moines.",
     }
-    assert "capital city" in str(written_samples(Path()))
+    assert "s capital?" in str(written_samples(Path()))
 
 
 @pytest.mark.parametrize("kind", TEXT_KINDS, ids=lambda kind: kind.name)
