@@ -21,7 +21,10 @@ LOW_MASS = 0.8
 
 
 def advise(run: Run) -> list[str]:
-    """Returns one sentence per likely cause. It is empty unless the main method lost facts or learned little."""
+    """Returns one sentence per likely cause of a poor training result, for the report's "What to try".
+
+    The list is empty unless the run's main method forgot facts that the base model knew, or learned little.
+    """
     lost = _lost_facts(run)
     causes = [lost]
     if _learned_little(run):

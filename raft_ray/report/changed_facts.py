@@ -23,7 +23,11 @@ EXPLANATIONS = {
 
 
 def changed_facts(main: str, methods: Blocks) -> list[Part]:
-    """Returns the section's parts, or no parts if no facts were counted for a trained model."""
+    """Returns the report's section on facts that the base model stated and the trained models no longer do.
+
+    `methods` maps each model's name to its scores in `eval.json`. The list is empty if no facts were counted for a
+    trained model.
+    """
     section: list[Part] = []
     for kind, explanation in EXPLANATIONS.items():
         counted = {
@@ -49,7 +53,10 @@ def _summary(name: str, part: Record) -> str:
 
 
 def _by_question(main: str, counted: Blocks) -> list[dict[str, Record]]:
-    """Returns each question's changes by model. The main model's come first, led by answers from training rows."""
+    """Groups the answers that training changed by question, and returns one `{model: change}` dict per question.
+
+    Questions that the model `main` changed come first, led by those where it repeats a training row's answer.
+    """
     questions: dict[str, dict[str, Record]] = {}
     for name, part in counted.items():
         for change in part["changed"]:

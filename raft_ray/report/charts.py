@@ -68,7 +68,7 @@ Format = Callable[[float], str]
 
 @dataclass(frozen=True)
 class Series:
-    """One line: `y` may hold None or NaN, which leave a gap."""
+    """The data of one line or set of bars in a chart. `y` may hold None or NaN, which leave a gap."""
 
     label: str
     css: str

@@ -93,7 +93,10 @@ def summary_table(evaluation: Mapping[str, Any]) -> Grid:
 
 
 def _table_measures(output: Shown, methods: Blocks) -> list[Measure]:
-    """Returns the measures of `output`, without the optional measures that no model has."""
+    """Returns the metrics to list in the results table of `output`, such as the terminal or the HTML report.
+
+    An optional metric is omitted if no model in `methods` has a value for it.
+    """
     return [
         measure
         for measure in measures_in(output, methods.values())
@@ -102,7 +105,10 @@ def _table_measures(output: Shown, methods: Blocks) -> list[Measure]:
 
 
 def _cell(measure: Measure, name: str, methods: Blocks) -> list[str]:
-    """Returns the lines of a cell: the value, its 95% interval, and how it stands against its aim or the base."""
+    """Returns the lines of the results table's cell for the model `name` and one metric.
+
+    They give the value, its 95% interval, and how it compares with the metric's target value or the base model.
+    """
     block = methods[name]
     value = measure.value(block)
     lines = [format_measure(measure, value)]
@@ -162,7 +168,11 @@ def unscored(methods: Blocks) -> list[str]:
 
 
 def details(methods: Blocks) -> list[Part]:
-    """Returns the warnings of `unscored`, and any tables of alternative metrics, categories and the judges' usage."""
+    """Returns the report's warnings about incomplete evaluations, followed by its supplementary tables.
+
+    The tables, where there is data, show accuracy by grading metric, scores by question category, and the usage of the
+    LLM judges. `methods` maps each model's name to its scores in `eval.json`.
+    """
     parts: list[Part] = [("quiet", text) for text in unscored(methods)]
     measures = {
         name: {measure: found["accuracy"] for measure, found in (at(block, "domain.metrics") or {}).items()}
@@ -193,7 +203,10 @@ def details(methods: Blocks) -> list[Part]:
 
 
 def kinds_table(methods: Mapping[str, Kinds | None]) -> list[Part]:
-    """Returns IFEval's table with a row per kind of instruction and a column per method, or no parts without counts."""
+    """Returns a report table of how often each method follows each kind of IFEval instruction.
+
+    The table is wrapped in a list of page elements, which is empty if no method has such counts.
+    """
     counted = {name: kinds for name, kinds in methods.items() if kinds}
     found = {kind for kinds in counted.values() for kind in kinds}
     lines = []
@@ -226,7 +239,7 @@ def answers(main: str, methods: dict[str, Record], part: str, limit: int = SHOWN
 
 
 def _turns(sample: Record) -> list[Record]:
-    """Returns the turns of an open question's sample. Any other sample is a single turn."""
+    """Returns the prompt-and-answer turns of an example in `eval.json`. An example without `turns` is one turn."""
     return sample.get("turns", [sample])
 
 

@@ -43,7 +43,11 @@ def training_figures(run: Run) -> list[Figure | None]:
 
 
 def diagnostic_figures(run: Run) -> list[Figure | None]:
-    """Plots truncation, top-K mass, gradient norm and staleness, which show whether the limits are set well."""
+    """Plots the training curves that show whether a run's limits are set well.
+
+    They are the share of truncated responses, the probability of the teacher's top-K tokens, the gradient norm, and the
+    age in steps of the weights that sampled the responses.
+    """
     curve = partial(_curve, run.metrics, smooth=True)
     cut = "Share cut at rollout.max_new_tokens."
     figures = [
@@ -88,7 +92,7 @@ def _curve(methods: dict[str, list[Record]], title: str, key: str, note: str, **
 
 
 def _mass(run: Run) -> Figure | None:
-    """Teacher's and student's probability on the teacher's top-K set, main method."""
+    """Plots the probability that teacher and student give the teacher's top-K tokens over the main method's steps."""
     rows = run.metrics.get(run.main, [])
     lines = [
         Series(name, css, [row["step"] for row in rows], [row.get(f"{name}_mass") for row in rows])

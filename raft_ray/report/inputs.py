@@ -59,7 +59,10 @@ class Trace:
 
 @dataclass(frozen=True)
 class Run:
-    """A run folder's content. `metrics` are by method, the main method included."""
+    """The config, training metrics and evaluation results of a run folder, from which its report is written.
+
+    `metrics` is keyed by method name, and includes the main method.
+    """
 
     folder: Path
     main: str
@@ -87,7 +90,10 @@ class Run:
 
     @property
     def budget(self) -> Any:
-        """The drift in nats per token that the main method was steered toward; none without a budget."""
+        """The KL divergence from the base model that the main method was steered toward, in nats per token.
+
+        It is None unless the method was trained with `distill.balance=budget`.
+        """
         steered = self.main in self.metrics and self.setting("distill.balance") == "budget"  # Not of a given model.
         return self.setting("distill.drift_budget") if steered else None
 
@@ -207,7 +213,7 @@ _WANTED = {
 
 
 class _Step(BaseModel, extra="allow"):
-    """A line of metrics.jsonl: numbers."""
+    """The schema that validates one training step's line of `metrics.jsonl`."""
 
     seconds: dict[str, StrictFloat] | None = None
     staleness_rows: dict[str, StrictInt] | None = None

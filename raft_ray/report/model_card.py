@@ -33,7 +33,10 @@ def write_card(config: Config, folder: Path) -> None:
 
 
 def add_card_scores(config: Config, run_dir: Path, base: dict[str, Any] | None, tuned: dict[str, Any] | None) -> None:
-    """Adds two blocks of `eval.json` to a training's cards. A card that was edited, or has scores, stays as it is."""
+    """Appends the base and the tuned model's scores to the model cards in a run's `model/` and `adapter/`.
+
+    A card that was edited, or already has scores, stays as it is.
+    """
     if not (base and tuned):
         return
     for folder in (run_dir / "model", run_dir / "adapter"):

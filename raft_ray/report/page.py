@@ -41,12 +41,12 @@ def title(run: Run) -> str:
 
 
 def _given(run: Run) -> str | None:
-    """The model that `raft-ray eval` measured beside `model.path`."""
+    """Returns the path or name of the model that the user passed to `raft-ray eval`, or None if there was none."""
     return at(run.evaluation, "model.model")
 
 
 def sections(run: Run) -> list[Section]:
-    """Returns the report's sections in order. An omitted section has no parts."""
+    """Returns the sections of `report.html` in page order. A section that is to be omitted has no content."""
     evaluation = run.evaluation
 
     def absent(missing: str) -> list[Part]:
@@ -128,7 +128,9 @@ def facts(run: Run) -> dict[str, Any]:
 
 
 def _verdict(run: Run) -> list[Part]:
-    """Returns the verdict, the advice, and a bar chart for each of the verdict's measures."""
+    """Returns the report's opening section: its conclusion, advice on what to try, and bar charts of the main
+    scores.
+    """
     if not (methods := run.evaluation):
         return [("absent", f"No verdict: {NOT_EVALUATED}")]
     figures = [_bars(measure, methods) for measure in measures_in(Shown.VERDICT, methods.values())]

@@ -29,7 +29,7 @@ class Bar:
 
 @dataclass(frozen=True)
 class Figure:
-    """A chart or bars, with how to read them."""
+    """A figure of the HTML report: a chart or horizontal bars, with a title and a note on how to read it."""
 
     title: str
     note: str
@@ -65,7 +65,7 @@ class Table:
 
 @dataclass(frozen=True)
 class Column:
-    """One of several texts beside each other."""
+    """One column of a side-by-side example in the report, such as one model's answer to a question."""
 
     name: str
     css: str
@@ -77,7 +77,7 @@ class Column:
 
 @dataclass(frozen=True)
 class Example:
-    """A question, and what was answered."""
+    """A sample question in the report, with its correct answers and the answers to show side by side."""
 
     prompt: str
     columns: Sequence[Column]
@@ -88,7 +88,7 @@ class Example:
 
 
 def drawn(*figures: Figure | None) -> list[Part]:
-    """Returns one part with the figures that are not None, or no parts if all are None."""
+    """Groups the figures that are not None into a list of one page element, or returns `[]` if all are None."""
     found = [figure for figure in figures if figure]
     return [("figures", found)] if found else []
 

@@ -121,8 +121,11 @@ def _per(part: float, whole: float) -> float | None:
 
 
 class Facts:
-    """Statistics of the refined rows. Rows near `tau`, the threshold of Eq. 3, are kept as samples unless it is
-    None."""
+    """Accumulates the report's statistics on how stage 1 rewrote the training answers.
+
+    `tau` is the cosine similarity to the gold answer that a rewrite needs (Eq. 3). Unless it is None, rows near it are
+    kept as samples.
+    """
 
     def __init__(self, tau: float | None) -> None:
         self.tau = tau
@@ -150,7 +153,7 @@ class Facts:
         """The rows nearest to τ: below it, and at it or above; the nearest first."""
 
     def add(self, row: Record) -> None:
-        """Count a row with `COLUMNS`."""
+        """Adds one row of `RUN/refined` to the statistics. It must have the fields listed in `COLUMNS`."""
         self.rows += 1
         self.sources[answer_source(row)] += 1
         self._texts["gold"].offer(row["answer"])
@@ -195,16 +198,16 @@ class Facts:
 
     @property
     def styles(self) -> dict[str, dict[str, float | None]]:
-        """The style statistics of each kind of text, over at most `STYLED` texts."""
+        """Returns word and sentence statistics of the gold, rewritten and fused answers, over at most `STYLED` each."""
         return {kind: style(texts.items) for kind, texts in self._texts.items()}
 
     def unscored(self, judge: str) -> int:
-        """Candidates that others scored and this judge did not."""
+        """Returns the number of candidate answers that another judge scored but `judge` did not."""
         return self.candidates["judged"] - self.scores[judge].total
 
     @property
     def agreement(self) -> Agreement:
-        """How far the judges agree, over a sample of candidates."""
+        """Returns statistics of how well the judges' scores agree, over a sample of the candidate answers."""
         return agreement(self._judged.items)
 
 

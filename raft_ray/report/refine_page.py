@@ -118,7 +118,7 @@ def _claims(run: Run, facts: Facts) -> list[Claim]:
 
 
 def _spelled(reason: str) -> str:
-    """A reason of refusal as words."""
+    """Converts the code for why a rewritten answer was refused to display text, such as `below τ`."""
     return "below τ" if reason == BELOW_TAU else reason.replace("_", " ")
 
 
@@ -128,7 +128,7 @@ def _bar(text: str, count: int, rows: int, css: str = "s-first") -> Bar:
 
 
 def _funnel(facts: Facts) -> list[Figure]:
-    """What became of each row, and whose text training uses."""
+    """Returns bar charts of how many answers were rewritten, refused and accepted, and which text training uses."""
     rows = facts.rows
     guards = [(reason, count) for reason, count in facts.refused.most_common() if reason != BELOW_TAU]
     became = [

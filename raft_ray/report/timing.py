@@ -42,13 +42,15 @@ CHARACTER = 6.5
 
 
 def phase(name: str) -> tuple[str, str]:
-    """Returns the label and CSS class of a phase, span or role."""
+    """Returns the label and CSS class with which the timing charts show an activity or actor role, such as
+    `teacher`.
+    """
     same = COLOURS.get(name, name)
     return LABELS.get(name, name.replace("_", " ")), f"p-{same if same in PHASES else OTHER}"
 
 
 def beside(run: Run, method: str) -> list[str]:
-    """Phases of a method that happen on other actors than the learners."""
+    """Returns the names of the timed phases of a training step that `method` runs outside the learner processes."""
     place = run.setting(f"run.overrides.{method}.teacher.place") or run.setting("teacher.place")
     return [name for name in BESIDE if name != "teacher" or place != "learner"]
 
@@ -163,8 +165,10 @@ def _picture(spans: Sequence[Span], begun: Mapping[int, float], until: float) ->
 
 @styled
 def _lanes(label: str, lanes: list[str], spans: list[Span], begun: Mapping[int, float], until: float) -> Markup:
-    """A lane for each actor, with its spans from the first step's beginning on. As wide as the page, so that on a
-    small screen it scrolls instead of shrinking its text."""
+    """Draws a timeline with one horizontal lane per actor, which shows when it worked from the first step on.
+
+    The figure is as wide as the page, so that on a small screen it scrolls instead of shrinking its text.
+    """
     since = min(begun.values())
     chart = Chart(label, "seconds since the pipeline began", WIDTH, LANE * len(lanes) + 56, left=70)
     axes, units = chart.axes, (WIDTH - 82) / (until - since)

@@ -59,7 +59,10 @@ def score_label(score: str) -> str:
 
 
 def clearly_misses_aim(measure: Measure, block: Record | None) -> bool:
-    """Returns whether one model falls further short of the measure's aim than chance explains."""
+    """Returns whether a model scores significantly below a metric's target value, such as 95% of facts kept.
+
+    `block` holds the model's scores in `eval.json`.
+    """
     test = against_aim(measure, [measure.grades_in(block)])
     return test is not None and test["p"] < SIGNIFICANT
 
@@ -78,7 +81,7 @@ def headline_tone(comparison: Record) -> str:
 
 
 def has_facts(result: Record) -> bool:
-    """Returns whether any facts were counted for a method of `compare.json`."""
+    """Returns whether a method's result in `compare.json` says how many of the base model's facts it still knows."""
     return any(result["scores"].get(key) for key in ("far_facts_kept", "near_facts_kept"))
 
 
@@ -104,13 +107,19 @@ def _meets_aim(score: Record) -> bool:
 
 
 def sign(test: Record) -> int:
-    """1 or -1 for a significant difference, else 0. `test`: a `Paired`, as `eval.json` has it."""
+    """Returns 1 or -1 if a paired test found a significantly positive or negative score difference, and otherwise 0.
+
+    `test` is a `Paired` as a dict, as `eval.json` stores it.
+    """
     difference = test["difference"]["mean"]
     return 0 if test["p"] >= SIGNIFICANT or difference == 0 else (1 if difference > 0 else -1)
 
 
 def sign_of_models(test: Record) -> int:
-    """Returns `sign` for these particular models, ignoring the variance between seeds."""
+    """Returns 1 or -1 if a paired test found a significantly positive or negative score difference, and otherwise 0.
+
+    The variance between training seeds is ignored, so the result holds only for these particular models.
+    """
     return sign(test if test.get("p_models") is None else {**test, "p": test["p_models"]})
 
 
@@ -121,7 +130,11 @@ def chance(test: Record) -> str:
 
 
 def drift_sign(first: float | None, second: float | None) -> int | None:
-    """1 if the first drifted further, -1 if less far, 0 within `SAME_DRIFT`; none where one was not measured."""
+    """Compares two models' KL divergences from the base model.
+
+    Returns 1 if `first` is larger, -1 if it is smaller, 0 if they are within a factor of `SAME_DRIFT`, and None if
+    either was not measured.
+    """
     if first is None or second is None:
         return None
     first, second = max(0.0, first), max(0.0, second)
@@ -142,7 +155,10 @@ def describe_drift(drift: float, other: float | None, name: str) -> str:
 
 
 def describe_budget(name: str, drift: float, budget: float) -> str:
-    """Says whether a drift is within its budget, both in nats per token, with enough digits to show the difference."""
+    """Returns a sentence on whether a model's KL divergence from the base model (`drift`) is within `budget`.
+
+    Both are in nats per token. Enough digits are printed to show the difference.
+    """
     above = drift > budget
     digits = next(count for count in range(2, 18) if (float(f"{drift:.{count}g}") > budget) == above)
     side = "above" if above else "within"
@@ -155,7 +171,10 @@ def is_behind(test: Record | None) -> bool:
 
 
 def headline(comparison: Record, *, promise: bool = False) -> str:
-    """Returns the headline: how the main method compares with the reference and the base, its losses, and caveats.
+    """Returns a report's headline: how the main method compares with a baseline method and with the base model.
+
+    It also names lost abilities and caveats. The baseline, usually SFT, is called the reference. Drift is the KL
+    divergence from the base model.
 
     `comparison` is the content of `compare.json`. With `promise`, the headline also says whether the method learned at
     least as much as the reference, with less drift and no clear loss of facts or of a general score.
@@ -232,7 +251,7 @@ def _standing(rival: str, gained: int | None, learned: int | None, moved: int | 
 
 
 def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) -> list[str]:
-    """Returns caveats that tests and means would hide.
+    """Returns warning sentences about a method's result `own` that significance tests and mean scores would hide.
 
     They cover a large loss on few questions, very short or long answers, a rival (labelled `other`) that got worse, an
     outlying seed, and failed judges.
@@ -259,7 +278,10 @@ def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) 
 
 
 def _losses(scores: Mapping[str, Record | None], counts: Callable[[Record], bool]) -> str:
-    """Lists the losses in the non-domain scores that `counts` selects, such as `24% of the base's MMLU 5-shot`."""
+    """Returns a phrase on how much general ability a model lost, such as `24% of the base's MMLU 5-shot`.
+
+    It covers those `scores`, other than domain accuracy, for which the predicate `counts` is true.
+    """
     return " and ".join(
         f"{format_percent(1 - _share_kept(score))} of the base's {score_label(key).removesuffix(' kept')}"
         for key, score in scores.items()
@@ -272,7 +294,7 @@ def _share_kept(score: Record) -> float:
 
 
 def verdict(main: str, methods: dict[str, Record], budget: float | None = None) -> Verdict:
-    """Returns the verdict on `main`, compared with SFT or else with the first other trained method.
+    """Returns the report's conclusion on the method `main`, compared with SFT or else the first other trained method.
 
     `methods` holds the blocks of `eval.json` in report order. `budget` is the training's drift budget in nats per
     token.
@@ -296,7 +318,11 @@ def verdict(main: str, methods: dict[str, Record], budget: float | None = None) 
 def _claims(
     measure: Measure, comparison: Record, own: Record, others: dict[str, Record], budget: float | None
 ) -> list[Claim]:
-    """Returns the verdict's sentences on one measure. A measure without wording of its own gets a general sentence."""
+    """Returns the sentences of the report's conclusion that say how the main method did on one metric.
+
+    `own` holds its scores in `eval.json`, and `others` those of the other models by name. A metric without wording of
+    its own gets a general sentence.
+    """
     main = comparison["main"]
     score = comparison["methods"][main]["scores"].get(measure.key)
     value = measure.value(own)
@@ -321,7 +347,10 @@ def _claims(
 
 
 def _unmeasured(own: Record, result: Record) -> str:
-    """Names the usual measures that a model lacks, given its block and its entry in `compare.json`."""
+    """Returns sentences that name the usual metrics which were not measured for a model.
+
+    `own` holds the model's scores in `eval.json`, and `result` its summary in `compare.json`.
+    """
     labels: dict[str, str] = {}
     for measure in measures_in(Shown.REPORT):
         is_expected = not measure.optional or (measure.aim is not None and has_facts(result))
@@ -342,7 +371,11 @@ def _aim(measure: Measure, score: Record, trained: dict[str, Record]) -> Claim:
 
 
 def _drift(drift: float, comparison: Record, trained: dict[str, Record], budget: float | None) -> list[Claim]:
-    """Returns the sentences on the drift, its budget and the Pareto front. After a clear loss none of them is green."""
+    """Returns the report's sentences on the main method's KL divergence from the base model (`drift`).
+
+    They compare it with the other methods, `budget` and the Pareto front. None is shown in green if the model lost
+    significantly in facts or in a general score.
+    """
     main = comparison["main"]
     rival = comparison["reference"]
     other = at(trained.get(rival), "drift.kl")
@@ -375,7 +408,10 @@ def _domain(own: Record, others: dict[str, Record], rival: str, gained: Record |
 
 
 def _front(main: str, methods: Record) -> list[Claim]:
-    """Whether another method of the comparison is at least as good in both accuracy and drift, and better in one."""
+    """Returns the report's sentence, if any, on whether another method Pareto-dominates the method `main`.
+
+    Such a method is at least as good in both accuracy and KL divergence from the base model, and better in one.
+    """
     if above := methods[main]["dominated_by"]:
         text = f"{_and(above)} {'reaches' if len(above) == 1 else 'reach'} at least its accuracy with no more drift."
         return [Claim(text[0].upper() + text[1:] if above[0] == BASE else text, "bad")]

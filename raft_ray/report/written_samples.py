@@ -14,7 +14,10 @@ SAMPLES = 6
 
 
 def written_samples(folder: Path) -> list[Part]:
-    """Returns a heading and a few random samples for each kind of text that the training in `folder` has."""
+    """Returns report content with a few random examples of each kind of text that a model generated for training.
+
+    The texts, such as reworded questions, are read from the run folder `folder`. Each kind gets a heading.
+    """
     parts: list[Part] = []
     for kind in TEXT_KINDS:
         try:
