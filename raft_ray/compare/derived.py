@@ -66,7 +66,10 @@ def fapm(
 
 
 def prune(base: Tensor, tuned: Tensor, name: str = "tensor", *, sparsity: float = SPARSITY) -> Tensor:
-    """Applies `fapm` to one tensor, keeping the shape, dtype and device of `tuned`. `name` is used in errors."""
+    """Resets the share `sparsity` of a tuned tensor's elements to their base values (forgetting-aware pruning, FAPM).
+
+    The result has the shape, dtype and device of `tuned`. `name` is used in errors.
+    """
     import torch
 
     _check("FAPM", base, tuned, name, sparsity=sparsity)
@@ -93,7 +96,7 @@ def prune(base: Tensor, tuned: Tensor, name: str = "tensor", *, sparsity: float 
 
 
 def interpolate(base: Tensor, tuned: Tensor, name: str = "tensor", *, alpha: float) -> Tensor:
-    """Applies WiSE-FT to one tensor, keeping the shape and dtype of `tuned`.
+    """Returns `(1 - alpha) * base + alpha * tuned` (WiSE-FT), with the shape and dtype of `tuned`.
 
     It computes in float32 (float64 for such weights) and rounds without bias. An α of 0 or 1 gives the base or the
     tuned tensor bit for bit. Buffers and errors are handled as in `fapm`.

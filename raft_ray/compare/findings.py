@@ -32,7 +32,7 @@ _NUMBER = re.compile(r"([\w.]+)=(\d+(?:\.\d+)?(?:e[-+]\d+)?)(?:,|$)")
 
 
 def findings(comparison: dict[str, Any], failed: dict[str, str] | None = None) -> list[str]:
-    """Returns the sentences of the verdict: the headline, the grid, one line per method, caveats and failures.
+    """Returns a comparison's conclusions as sentences: headline, hyperparameter grid, each method, caveats, failures.
 
     The headline needs an evaluation of the main method. `failed` maps trainings to the reasons why they failed.
     """
@@ -83,6 +83,9 @@ def _at_edges(comparison: dict[str, Any]) -> list[str]:
 def frontier(comparison: dict[str, Any]) -> list[str]:
     """Returns sentences that compare the methods over all grid points.
 
+    A grid point is one combination of the hyperparameters that a comparison tries. Drift is the KL divergence from the
+    base model. The reference is the baseline method, usually SFT.
+
     They give the main method's accuracy at half the drift of the reference's best point, the points that dominate its
     chosen point, and its accuracy at OPD's drifts. The list is empty without a grid or an evaluation of that method.
     """
@@ -119,7 +122,10 @@ def frontier(comparison: dict[str, Any]) -> list[str]:
 
 
 def _at_equal_drift(name: str, ours: dict[str, ParetoPoint], other: str, rivals: dict[str, ParetoPoint]) -> str:
-    """Says at how many of the rival's points a method is more accurate with no more drift.
+    """Returns a sentence on how many of the method `other`'s results the method `name` beats at no more drift.
+
+    `ours` and `rivals` hold the two methods' points: the accuracy and drift of each hyperparameter setting. Drift is
+    the KL divergence from the base model.
 
     Rival points that drift less than all of the method's points cannot be compared.
     """
@@ -138,7 +144,7 @@ def _at(point: ParetoPoint) -> str:
 
 
 def _reached(name: str, points: dict[str, ParetoPoint], loss: float) -> str:
-    """Describes a method's best accuracy at a drift of at most `loss`."""
+    """Returns a phrase with a method's best accuracy among results whose KL from the base model is at most `loss`."""
     gain = gain_at_loss(points, loss)
     return f"{name} drifts further everywhere" if gain is None else f"{name} reaches {format_percent(gain)}"
 

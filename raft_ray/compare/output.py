@@ -46,7 +46,7 @@ def write_comparison(
     facts: dict[str, str],
     evaluated: Blocks,
 ) -> Path:
-    """Writes the four files into the run folder, and returns the path of the page.
+    """Writes `compare.json`, `.csv`, `.md` and `.html` into the run folder, and returns the path of the HTML page.
 
     `run` holds the metrics and evaluation of one training per method, for curves and samples. `failed` maps failed
     trainings to reasons. `facts` are the header's entries (model, data, steps), in order. `evaluated` holds every
@@ -81,14 +81,18 @@ def write_comparison(
 
 
 def _all_points(comparison: dict[str, Any]) -> list[tuple[str, str, dict[str, Any], str]]:
-    """Returns (method, point, result, label) for the chosen points, and then for the others with an empty label."""
+    """Returns (method, grid point, scores, label) for every result in `compare.json`.
+
+    A grid point is one combination of the hyperparameters that a comparison tries. The point selected for each method
+    comes first. The remaining points follow with an empty label.
+    """
     chosen, methods, points = (comparison[key] for key in ("chosen", "methods", "points"))
     found = [(name, chosen.get(name, ""), result, method_label(name)) for name, result in methods.items()]
     return found + [(one["method"], one["point"], one, "") for one in points if not one["chosen"]]
 
 
 def table(comparison: dict[str, Any]) -> Table:
-    """Returns the table of scores, with each method at its chosen point."""
+    """Returns a comparison's table of scores, with one line per method at its selected hyperparameters."""
     lines = []
     for name, result in comparison["methods"].items():
         scores = [_score_cell(score, found, name) for score, found in result["scores"].items()]
@@ -99,7 +103,9 @@ def table(comparison: dict[str, Any]) -> Table:
 
 
 def points_table(comparison: dict[str, Any]) -> Table:
-    """Returns the table of all grid points. It has no rows without a grid."""
+    """Returns a table of scores with a line per method and hyperparameter setting. It is empty without a grid
+    search.
+    """
     lines = []
     for point in comparison["points"]:
         cells = [point["point"] or "-", str(point["seeds"])]
@@ -125,7 +131,10 @@ def _ungraded_cells(result: dict[str, Any]) -> list[str]:
 
 
 def _score_cell(score: str, found: dict[str, Any] | None, name: str) -> list[str]:
-    """Returns a score's mean, and a second line with its gain, retention or aim."""
+    """Returns the lines of a comparison table's cell: a method's mean score and, where it applies, a note.
+
+    The note gives the gain over the base model, the share of the base's score that is kept, or the target value.
+    """
     text = _number_cell(found, format_percent)
     if found and found.get("aim"):
         if name == BASE:  # The base keeps all of its own facts by definition, so that value has no interval.
@@ -147,7 +156,10 @@ def _number_cell(number: dict[str, Any] | None, form: Callable[[float], str] = f
 
 
 def _csv(comparison: dict[str, Any]) -> str:
-    """A line per method and measure, then one per point and measure: the same columns whatever was measured."""
+    """Returns the text of `compare.csv`, whose columns are the same whatever was measured.
+
+    It has a line per method and metric, and then a line per hyperparameter setting and metric.
+    """
     text = io.StringIO()
     writer = csv.writer(text, lineterminator="\n")
     kept = ["retention", "retention_low", "retention_high"]

@@ -51,7 +51,7 @@ _SHARED = tuple(section for section in SHARED if section != "refine")
 
 @dataclass(frozen=True)
 class Training:
-    """One row of the comparison, at one point of the grid, with one seed."""
+    """One model of a comparison: a compared method (`row`) with one hyperparameter setting (`point`) and one seed."""
 
     root: Path
     """The run folder of the comparison."""
@@ -72,7 +72,7 @@ class Training:
 
     @property
     def folder(self) -> Path:
-        """Its run folder, with the model in `model/` unless it is given."""
+        """This training's run folder. The model is in its `model/`, unless the user supplied a finished model."""
         return self.root / "methods" / self.name
 
     @property
@@ -86,7 +86,9 @@ class Training:
         return "/".join(filter(None, [self.row, self.point, f"seed{self.seed}"]))
 
     def derived(self, row: str, alpha: float | None = None) -> Training:
-        """Returns the entry that `row` derives from this model, such as `wise/lr=0.0001,of=raft,alpha=0.5/seed0`.
+        """Returns the `Training` for a model that the method `row` computes from this model's weights without training.
+
+        Its name is, for example, `wise/lr=0.0001,of=raft,alpha=0.5/seed0`.
 
         FAPM and WiSE-FT were published for plain fine-tuning, so any other source appears in the name.
         """
@@ -97,6 +99,8 @@ class Training:
 
 def plan(config: Config, run_dir: Path) -> list[Training]:
     """Returns all trainings, ordered by seed so that an interrupted comparison has complete seeds.
+
+    There is one for each compared method (called a row), hyperparameter setting and seed.
 
     Rows of `compare.models` come first, and derived models follow each seed's trainings. Raises `ConfigError`, naming
     the key, if a row cannot be trained.
@@ -153,7 +157,7 @@ def plan(config: Config, run_dir: Path) -> list[Training]:
 
 
 def check_given(config: Config, base: str) -> None:
-    """Checks that the models of `compare.models` match `base`, whose tokens are used to measure all rows.
+    """Checks that the finished models in `compare.models` match `base`, whose tokens are used to evaluate them all.
 
     Raises `ModelError` with the row, the folder and the fix.
     """
@@ -175,7 +179,9 @@ def check_given(config: Config, base: str) -> None:
 
 
 def main_row(config: Config) -> str:
-    """Returns the row that the verdict is about.
+    """Returns the name of the compared method that a comparison's conclusion is about.
+
+    Each compared method is called a row, and the reference is SFT.
 
     This is the config's method, else its first variant, else the first row other than the reference, else the
     reference.
@@ -197,18 +203,24 @@ def by_seeds(trainings: list[Training], compare: CompareConfig) -> tuple[list[Tr
 
 
 def at_points(trainings: list[Training], chosen: Mapping[str, str]) -> list[Training]:
-    """Returns the trainings at their row's chosen point, and the source trainings that chosen derived rows need."""
+    """Returns the trainings that use the hyperparameter setting which `chosen` names for their method.
+
+    If such a model is computed from another model's weights (FAPM, WiSE-FT), that model's training is included.
+    """
     wanted = [one for one in trainings if chosen.get(one.row) == one.point]
     return [one for one in trainings if one in wanted or any(one == each.source for each in wanted)]
 
 
 def left_out(config: Config) -> list[str]:
-    """Rows that `compare.overrides` describes and `compare.methods` does not name."""
+    """Returns the method names that have settings in `compare.overrides` but are not listed in `compare.methods`."""
     return [name for name in config.compare.overrides if name not in config.compare.methods]
 
 
 def not_inherited(config: Config, rows: Sequence[Config]) -> str | None:
-    """Returns a notice if settings specific to the config's method are unused because no row trains that method."""
+    """Returns a notice if settings specific to `distill.method` go unused because the comparison does not train it.
+
+    `rows` holds the configs of the compared methods.
+    """
     method, own = config.distill.method, settings.flatten(config)
     if not rows or any(row.distill.method is method for row in rows):
         return None
@@ -221,7 +233,7 @@ def not_inherited(config: Config, rows: Sequence[Config]) -> str | None:
 
 
 def inherited(config: Config, trainings: Sequence[Training]) -> dict[str, str]:
-    """Lists the rows that inherit a setting which changes their method, since their names do not show it.
+    """Lists the compared methods whose algorithm an inherited setting changes, since their names do not show it.
 
     An example is `{"rows with distill.rehearsal.rows=4": "sft, dft"}`.
     """
@@ -235,7 +247,7 @@ def inherited(config: Config, trainings: Sequence[Training]) -> dict[str, str]:
 
 
 def same_trainings(trainings: Sequence[Training]) -> list[str]:
-    """Returns a notice for each group of rows whose effective settings are identical."""
+    """Returns a notice for each group of compared methods whose effective settings are identical."""
     groups: dict[str, list[str]] = {}
     for one in trainings:
         if one.config:
@@ -247,7 +259,10 @@ def same_trainings(trainings: Sequence[Training]) -> list[str]:
 
 
 def grid_points(grid: dict[str, Any]) -> dict[str, dict[str, Any]]:
-    """Every combination of the grid's values, by the name of its point; `ONLY` without a grid. Raises `ConfigError`."""
+    """Returns every combination of the hyperparameter values in `grid`, keyed by a name such as `lr=0.0001`.
+
+    An empty grid gives one combination, named `ONLY`. Raises `ConfigError` for an invalid grid.
+    """
     for key, values in grid.items():
         where = f"compare.grid.{key}"
         if "." not in key or key.split(".")[0] in (*SHARED, "compare"):
@@ -290,8 +305,10 @@ def _shown(value: Any) -> str:
 
 
 def _row_configs(config: Config) -> dict[tuple[str, str], Config | None]:
-    """Returns the configs by row and point. A row skips grid keys that it does not use, to avoid duplicate
-    trainings."""
+    """Returns the config of each compared method at each hyperparameter setting, keyed by the names of both.
+
+    A method skips the keys of `compare.grid` that it does not use, to avoid duplicate trainings.
+    """
     configs: dict[tuple[str, str], Config | None] = {}
     idle = set(config.compare.grid)
     for values, row in product(grid_points(config.compare.grid).values(), config.compare.methods):
@@ -345,7 +362,11 @@ def _row_config(config: Config, row: str, point: dict[str, Any]) -> Config | Non
 
 
 def _method(row: str, overrides: dict[str, Any], where: str) -> str:
-    """The method that a row trains: its name, or what its overrides say."""
+    """Returns the training method for the name `row` in `compare.methods`.
+
+    This is the name itself if it is a built-in method, and otherwise `distill.method`, which is popped from
+    `overrides`.
+    """
     said = overrides.get("distill", {}).pop("method", None)
     if row in _METHODS:
         if said not in (None, row):
