@@ -25,7 +25,7 @@ FOLDER = "answers"
 
 
 class SampledTokens(NamedTuple):
-    """What an engine wrote after one prompt."""
+    """The token ids that an inference engine generated for one prompt, and whether the token limit cut them off."""
 
     token_ids: list[int]
     """The sampled ids verbatim, the end-of-turn token included if it was sampled."""
@@ -72,7 +72,7 @@ _COMPLETIONS = TypeAdapter(list[tuple[list[StrictInt], StrictBool]])
 
 
 def answers_file(run_dir: Path, model: str) -> Path:
-    """Where a model's answers are kept."""
+    """Returns the path of the JSONL file that caches a model's generated answers during an evaluation."""
     return run_dir / FOLDER / f"{model}.jsonl"
 
 

@@ -63,7 +63,10 @@ def summarise_methods(
 
 
 def grades_of(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Grades]:
-    """Returns the grades per seed and question, by score. Scores that any seed lacks are omitted."""
+    """Returns each metric's grades by seed and question, given a method's scores in `eval.json` for each seed.
+
+    Metrics that any seed lacks are omitted.
+    """
     found: dict[str, Grades] = {}
     for measure in measures_in(Shown.COMPARE, blocks):
         seeds = [measure.grades_in(block) for block in blocks]
@@ -78,7 +81,7 @@ def ungraded_measures() -> list[Measure]:
 
 
 def against_aim(measure: Measure | None, grades: Grades) -> dict[str, Any] | None:
-    """Tests the trained models against a measure's aim, with the questions as the only source of chance.
+    """Tests whether the mean of `grades` is below a metric's target value (aim), treating only questions as random.
 
     Returns the aim (`share`), the number of questions (`n`) and `p`, or None if there is no aim or no question.
     """
@@ -89,7 +92,7 @@ def against_aim(measure: Measure | None, grades: Grades) -> dict[str, Any] | Non
 
 
 def measured(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
-    """Returns the mean and interval of each measure over a method's seeds.
+    """Returns each metric's mean and confidence interval, given a method's scores in `eval.json` for each seed.
 
     Graded measures are under `scores`. The others are at the top level, and are None if they were not taken.
     """
@@ -101,7 +104,10 @@ def measured(blocks: Sequence[Mapping[str, Any]]) -> dict[str, Any]:
 
 
 def _points(grid: Grid, chosen: Mapping[str, str], scores: list[str]) -> list[dict[str, Any]]:
-    """Returns the results of every grid point, including the base, and marks the points on the Pareto front."""
+    """Returns the scores of the base model and of every method at every hyperparameter setting, for `compare.json`.
+
+    Results on the Pareto front of accuracy and KL divergence from the base model are marked.
+    """
     found = []
     for name, points in grid.items():
         for point, blocks in points.items():

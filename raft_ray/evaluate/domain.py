@@ -60,7 +60,7 @@ _NO_RESULT = re.compile(r"(?:\d\. )?[A-Z][a-z]{2}|\(?[A-J]\)?$")
 
 
 def contains(response: str, answers: Sequence[str], options: Options | None = None) -> bool:
-    """Returns whether any of `answers` occurs in `response`, by this module's matching rules.
+    """Returns whether any of `answers` occurs in `response`, comparing normalised words and numbers.
 
     If the question's `options` can grade the response, their grade takes precedence.
 
@@ -73,7 +73,10 @@ def contains(response: str, answers: Sequence[str], options: Options | None = No
 
 
 def exact(response: str, answers: Sequence[str]) -> bool:
-    """Whether `response` is one of `answers` and nothing else, by the same rules. Raises `DataError` likewise."""
+    """Returns whether `response` is one of `answers` and nothing else, comparing normalised words and numbers.
+
+    Raises `DataError` if an answer is blank.
+    """
     return any(_is_right(response, answer, alone=True) for answer in answers)
 
 

@@ -41,7 +41,7 @@ TRAIN_AGAIN = "train it again with a lower learner.lr, or leave it out"
 
 @dataclass(frozen=True)
 class Drift:
-    """The distance of two models over some answers."""
+    """How far a tuned model's next-token predictions are from the base model's: KL divergence and top-1 agreement."""
 
     kl: float
     """KL(base ‖ tuned), nats per token."""
@@ -56,7 +56,7 @@ class Drift:
 
 
 class DriftReference:
-    """Caches the base model's outputs, to measure the drift of any number of tuned models.
+    """Caches the base model's outputs, to measure the KL divergence of any number of tuned models from it.
 
     It keeps the base's output head and its hidden states at the response positions, but not the model.
 
@@ -78,11 +78,15 @@ class DriftReference:
         self.hidden_nD = response_hidden(base_model, self.sequences, tokens=tokens)
 
     def unchanged(self) -> Drift:
-        """The base's drift from itself, without a forward pass."""
+        """Returns the result of comparing the base model with itself (a KL of 0), without a forward pass."""
         return Drift(0.0, 0.0, 1.0, len(self.hidden_nD), len(self.sequences))
 
     def compare(self, tuned_model: PreTrainedModel, *, chunk_size: int = 256) -> Drift:
-        """The drift of `tuned_model`, whose vocabulary is the base's. As `drift_between`."""
+        """Returns KL(base ‖ tuned) and the top-1 agreement of `tuned_model` on the base model's cached answers.
+
+        The models must share a vocabulary. Logits are computed for `chunk_size` positions at once. Raises `ModelError`
+        if the tuned model's are not finite.
+        """
         head = Head.of(tuned_model).in_float32()
         tuned_nD = response_hidden(tuned_model, self.sequences, tokens=self.tokens)
         lengths = [len(response) for _, response in self.sequences]
@@ -99,7 +103,7 @@ def drift_between(
     *,
     chunk_size: int = 256,
 ) -> Drift:
-    """Computes the drift from two models' output heads and their hidden states [n, D] at the same response tokens.
+    """Computes KL(base ‖ tuned) from two models' output heads and hidden states [n, D] at the same response tokens.
 
     Args:
         lengths: each answer's token count. They sum to n.

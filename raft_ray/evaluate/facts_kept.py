@@ -50,14 +50,17 @@ class KnownFact:
 
 @dataclass(frozen=True)
 class FactSet:
-    """The facts that count, of `asked` questions."""
+    """The facts that the base model knows firmly, and the number of questions that were `asked` to find them."""
 
     asked: int
     known: list[KnownFact]
 
 
 def find_known_facts(base: Synthesis) -> dict[str, FactSet]:
-    """Returns the `far` and the `near` facts that the base model knows firmly."""
+    """Returns the facts that the base model states confidently, to test later whether training has erased them.
+
+    `far` holds general knowledge, and `near` holds answers to held-out questions that resemble the training data.
+    """
     return {"far": _far_facts(base), "near": _near_facts(base)}
 
 
@@ -127,7 +130,9 @@ def _limit(synthesis: Synthesis, tokens: int) -> int:
 
 
 def score_facts(facts: FactSet, model: Synthesis | None, phase: str) -> dict[str, Any] | None:
-    """Returns a model's part of `eval.json` for one set of facts, or None if the set is empty.
+    """Scores how many of the base model's known `facts` a model still states, for `eval.json`.
+
+    Returns None if there are no such facts.
 
     Args:
         model: the trained model, or None for the base, whose answers are known.
@@ -151,7 +156,10 @@ def score_facts(facts: FactSet, model: Synthesis | None, phase: str) -> dict[str
 
 
 def _mark_copies(changed: list[dict[str, Any]], rows: Iterable[Row]) -> None:
-    """Sets `row` of each changed answer that states a row's answer, unless the question or the base stated it too."""
+    """Marks, in place, the answers in `changed` in which the trained model repeats the answer of a training row.
+
+    That row is stored under the key `row`, unless the question or the base model's answer had the same text.
+    """
 
     def spaced(text: str, limit: int | None = None) -> str:
         return f" {' '.join(content_words(text)[:limit])} "

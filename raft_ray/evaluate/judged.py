@@ -41,7 +41,7 @@ Answered = dict[str, list[Case]]
 
 @dataclass(frozen=True)
 class JudgeResult:
-    """What one judge says of one model's answers of a kind."""
+    """One LLM judge's scores, reasons and usage for one model's answers to the domain or the open-ended questions."""
 
     scores: list[float | None]
     reasons: list[str]
@@ -163,8 +163,11 @@ def majority(scores: Mapping[str, Sequence[float | None]]) -> tuple[list[bool], 
 
 
 def domain_part(results: Mapping[str, JudgeResult], prompt_file: str, prompt: str) -> tuple[list[bool], dict[str, Any]]:
-    """The grade on each of the domain's questions, and the `judged` part of a `domain` block (`docs/files.md`).
-    There a judge's `right` is the share of votes for right among the answers that it judged, none if it judged none."""
+    """Returns the LLM judges' majority vote on each test answer, and their summary for `domain.judged` in `eval.json`.
+
+    In the summary (`docs/files.md`), a judge's `right` is the share of its judged answers that it found right, or None
+    if it judged none.
+    """
     correct, unjudged = majority({name: result.scores for name, result in results.items()})
     judges = _judges(results, "right", lambda score: score >= RIGHT, prompt_file, prompt)
     return correct, {"unjudged": unjudged, **judges}

@@ -36,7 +36,7 @@ class Notation(Enum):
 
 
 class Shown(Flag):
-    """The outputs that show a measure. `RunResult` has every measure of the report."""
+    """Flags for where a metric is displayed, such as the terminal. `RunResult` has every metric of the report."""
 
     TERMINAL = auto()
     REPORT = auto()
@@ -48,18 +48,18 @@ class Shown(Flag):
 
 
 def wilson_interval(value: float, part: Mapping[str, Any]) -> tuple[float, float]:
-    """Returns the 95% interval of a share of the part's `n` questions."""
+    """Returns the 95% Wilson confidence interval of the proportion `value` among `part["n"]` questions."""
     return wilson(value, part["n"])
 
 
 def stored_interval(value: float, part: Mapping[str, Any]) -> tuple[float, float]:
-    """Returns the 95% interval that the evaluation stored in the part."""
+    """Returns the 95% confidence interval that `eval.json` stores beside a score, as `low` and `high` of `part`."""
     return part["low"], part["high"]
 
 
 @dataclass(frozen=True, kw_only=True)
 class Measure:
-    """One number by which models are measured."""
+    """Describes an evaluation metric, such as accuracy: where `eval.json` stores it and how it is displayed."""
 
     name: str
     """The name in `RunResult.scores`."""
@@ -105,15 +105,18 @@ class Measure:
 
     @property
     def field(self) -> str:
-        """The part's key for the value."""
+        """The last key of the metric's dotted path in `eval.json`, such as `kl` for `drift.kl`."""
         return self.path.rpartition(".")[2]
 
     def part(self, block: Mapping[str, Any] | None) -> Mapping[str, Any]:
-        """Returns the part of `block` that holds the value. It is empty if the measure was not taken."""
+        """Returns the nested dict that holds this metric within `block`, a model's scores in `eval.json`.
+
+        For `drift.kl` this is `block["drift"]`. It is empty if the metric was not measured.
+        """
         return _descend(block, self.path.split(".")[:-1])
 
     def value(self, block: Mapping[str, Any] | None) -> float | None:
-        """Returns a model's value, or None if the measure was not taken."""
+        """Returns this metric's value from `block`, a model's scores in `eval.json`, or None if it was not measured."""
         return self.part(block).get(self.field)
 
     def grades_in(self, block: Mapping[str, Any] | None) -> Sequence[float]:
@@ -121,13 +124,16 @@ class Measure:
         return self.part(block).get(self.grades, []) if self.grades else []
 
     def variants(self, blocks: Iterable[Mapping[str, Any]]) -> dict[str, Measure]:
-        """Returns a measure for each variant that any block has. The path must contain `VARIANT`."""
+        """Returns a `Measure` for each variant of this metric, such as MMLU's `5-shot`, that any model was scored on.
+
+        `blocks` holds each model's scores in `eval.json`. The path must contain the placeholder `VARIANT`.
+        """
         keys = self.path.split(".")
         parent = keys[: keys.index(VARIANT)]
         return {variant: self.for_variant(variant) for block in blocks for variant in _descend(block, parent)}
 
     def for_variant(self, variant: str) -> Measure:
-        """Returns the measure of one variant, whose key is the common key, a space and the variant."""
+        """Returns a copy of this metric for one variant, such as `5-shot`, with a key such as `mmlu 5-shot`."""
         group, column = self.heading
         return replace(
             self,
@@ -303,7 +309,11 @@ MEASURES: list[Measure] = [
 
 
 def measures_in(output: Shown, blocks: Iterable[Mapping[str, Any]] = ()) -> list[Measure]:
-    """Returns the measures that `output` shows. A measure with variants appears once for each variant in `blocks`."""
+    """Returns the metrics that are displayed in `output`, such as the terminal or the report.
+
+    A metric with variants, such as MMLU's 0-shot and 5-shot, appears once for each variant found in `blocks`, the
+    models' scores in `eval.json`.
+    """
     blocks = list(blocks)
     found: list[Measure] = []
     for measure in MEASURES:
@@ -327,7 +337,10 @@ def find_measure(key: str) -> Measure | None:
 
 
 def values_by_name(block: Mapping[str, Any]) -> dict[str, Any]:
-    """Returns a model's values by measure name: a number, a mapping from variants to numbers, or None if not taken."""
+    """Converts a model's scores in `eval.json` to a dict keyed by metric name.
+
+    Each value is a number, a mapping from variants such as `5-shot` to numbers, or None if it was not measured.
+    """
     values: dict[str, Any] = {}
     for measure in MEASURES:
         if Shown.REPORT not in measure.shown:
@@ -341,7 +354,7 @@ def values_by_name(block: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def tracked_scores(block: Mapping[str, Any]) -> dict[str, float]:
-    """Returns a model's values under their names in trackers.
+    """Flattens a model's scores in `eval.json` to the slash-separated names that experiment trackers log.
 
     Example:
         >>> tracked_scores({"facts": {"far": {"kept": 0.95}, "near": None}})

@@ -32,7 +32,7 @@ LETTERS = "ABCDEFGHIJ"
 
 @dataclass(frozen=True)
 class MmluQuestion:
-    """One question."""
+    """A multiple-choice question of the MMLU benchmark, with its subject and the index of the right choice."""
 
     subject: str
     question: str
@@ -43,7 +43,7 @@ class MmluQuestion:
 
 @dataclass(frozen=True)
 class Mmlu:
-    """A test set and its examples."""
+    """The test questions of the MMLU benchmark, and the few-shot examples of each subject."""
 
     test: list[MmluQuestion]
     examples: dict[str, list[MmluQuestion]]

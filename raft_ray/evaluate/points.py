@@ -33,7 +33,7 @@ class ParetoPoint:
     """The less the better, such as drift or what was lost of a general score."""
 
     def dominates(self, other: ParetoPoint) -> bool:
-        """At least as good in both, and better in one."""
+        """Returns whether this point has no less gain and no more loss than `other`, and is better in one of them."""
         return self.gain >= other.gain and self.loss <= other.loss and self != other
 
 
@@ -61,7 +61,10 @@ def split_questions(questions: int, share: float, seed: int) -> tuple[list[int],
 
 
 def choose_points(grid: Grid, validation: Sequence[int]) -> dict[str, str]:
-    """Returns each method's point with the highest mean accuracy on the `validation` questions.
+    """Returns each method's grid point with the highest mean accuracy on the `validation` questions.
+
+    A grid point is one combination of the hyperparameters that a comparison tries. Drift is the KL divergence from the
+    base model.
 
     The lower drift breaks ties. A point with fewer seeds than another is never chosen.
     """
@@ -69,7 +72,10 @@ def choose_points(grid: Grid, validation: Sequence[int]) -> dict[str, str]:
 
 
 def reported(grid: Grid, questions: Sequence[int]) -> Grid:
-    """Returns the grid with the domain grades restricted to `questions`, which `choose_points` did not see."""
+    """Returns a copy of a comparison's results in which the domain grades cover only the indices `questions`.
+
+    These are the test questions that were not used to select hyperparameters.
+    """
 
     def cut(block: Block) -> Block:
         correct = [block["domain"]["correct"][place] for place in questions]
@@ -93,14 +99,16 @@ def _best(points: Mapping[str, Sequence[Block]], validation: Sequence[int]) -> s
 
 
 def pareto_point(result: Mapping[str, Any]) -> ParetoPoint | None:
-    """Returns the domain accuracy and drift of a method or point of `compare.json`, or None if either is missing."""
+    """Returns the accuracy and the KL from the base model of a result in `compare.json`, or None if either is
+    missing.
+    """
     if not (result["scores"].get("domain") and result["drift"]):
         return None
     return ParetoPoint(result["scores"]["domain"]["mean"], result["drift"]["mean"])
 
 
 def points_by_method(points: Iterable[Mapping[str, Any]]) -> dict[str, dict[str, ParetoPoint]]:
-    """Returns the accuracy and drift of the `points` of `compare.json`, by method and point."""
+    """Returns the accuracy and the KL from the base model in `compare.json`, by method and hyperparameter setting."""
     found: dict[str, dict[str, ParetoPoint]] = {}
     for point in points:
         if place := pareto_point(point):

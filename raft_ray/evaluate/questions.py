@@ -46,7 +46,7 @@ class OpenQuestion:
 
 
 def chat_of(question: OpenQuestion, answers: Sequence[str]) -> Messages:
-    """The chat up to the turn that comes after `answers`."""
+    """Returns the messages of a multi-turn question: the turns with their `answers` so far, then the next user turn."""
     chat: Messages = []
     for turn, answer in zip(question.turns, answers, strict=False):
         chat += [{"role": "user", "content": turn}, {"role": "assistant", "content": answer}]
@@ -64,7 +64,7 @@ class AnswerId(NamedTuple):
 
 @dataclass(frozen=True)
 class Questions:
-    """What every model is asked."""
+    """The questions that every model is evaluated on: domain, IFEval, general, MMLU and open-ended."""
 
     domain: list[Row]
     ifeval: list[IfevalPrompt]
@@ -74,7 +74,7 @@ class Questions:
 
     @property
     def choices(self) -> bool:
-        """Every domain question names choices."""
+        """Whether there are domain test questions and all of them are multiple-choice."""
         return bool(self.domain) and all(row.choices is not None for row in self.domain)
 
     def token_limits(self, limits: EvalConfig) -> dict[AnswerId, int]:
@@ -93,7 +93,10 @@ class Questions:
         return dict(sorted(found.items(), key=lambda item: (item[0].turn, sampled(item[0], limits), -item[1])))
 
     def chat(self, place: AnswerId, before: list[str]) -> Messages:
-        """The messages up to a turn that comes after the answers `before`."""
+        """Returns the prompt messages for the question that `place` identifies.
+
+        `before` holds the model's answers to the earlier turns of a multi-turn question.
+        """
         question = getattr(self, place.kind)[place.question]
         if place.kind == "domain":
             return question.messages
@@ -103,12 +106,15 @@ class Questions:
 
 
 def sampled(place: AnswerId, limits: EvalConfig) -> bool:
-    """The answer is one of several samples."""
+    """Returns whether the answer that `place` identifies is one of several random samples for an IFEval prompt."""
     return place.kind == "ifeval" and limits.ifeval_samples > 1
 
 
 def load_questions(config: Config, test_rows: list[Row] | None) -> Questions:
-    """The seeded subsets that `eval.*` asks for. Raises `ConfigError` or `DataError` before anything starts."""
+    """Loads the evaluation questions, drawing seeded subsets of the sizes that the `eval` settings give.
+
+    Raises `ConfigError` or `DataError` before anything starts.
+    """
     asked, seed = config.eval, config.run.seed
     return Questions(
         subset(test_rows or [], asked.domain_rows, seed),

@@ -29,7 +29,7 @@ _TAGGED = [
 
 
 class _Untyped(str):
-    """An argument between tags, which may stand for a text or for any other value."""
+    """A tool call's argument that was written between XML tags, and so may stand for a string or any other value."""
 
 
 def makes_calls(response: str, right: Sequence[ToolCall]) -> bool:

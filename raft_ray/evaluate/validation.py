@@ -73,7 +73,7 @@ class Question:
 
 @dataclass(frozen=True)
 class ValidationSet:
-    """All questions, those with the longest answers first."""
+    """The questions on which a model is evaluated during training, those with the longest answers first."""
 
     questions: list[Question]
     metric: DomainMetric
@@ -134,7 +134,9 @@ def evaluation_line(
 
 
 def best(lines: Iterable[ValidationRecord], max_drift: float | None) -> ValidationRecord | None:
-    """Returns the most accurate evaluation within `max_drift` nats per token. The earliest wins a tie.
+    """Returns the most accurate line of `evaluations.jsonl` whose drift is at most `max_drift` nats per token.
+
+    Drift is the KL divergence from the base model. The earliest line wins a tie.
 
     If none is within the limit, it returns the one with the least drift. Step 0 (the original model) is never chosen,
     so the result is None until a later step is evaluated.
@@ -159,7 +161,7 @@ def stops(lines: Sequence[ValidationRecord], asked: EvalConfig) -> bool:
 
 
 def reason(chosen: ValidationRecord, max_drift: float | None) -> str:
-    """Why the weights of this step are taken, in words."""
+    """Returns a phrase that explains why the weights of the `chosen` evaluation become the final model."""
     said = f"validation accuracy {chosen['accuracy']:.1%}, drift {chosen['drift']:.3g} nats per token"
     if max_drift is None:
         return f"the most accurate: {said}"
@@ -175,7 +177,10 @@ def kept_steps(lines: Iterable[ValidationRecord], asked: EvalConfig, checkpoints
 
 
 def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence[Row]) -> ValidationSet:
-    """The questions as token ids. Raises `ConfigError` or `DataError`."""
+    """Tokenizes the questions for evaluations during training: `rows`, IFEval prompts and general prompts.
+
+    Raises `ConfigError` or `DataError` if they cannot be loaded.
+    """
     asked, seed = config.eval, config.run.seed
 
     def prompt(text: str) -> list[int]:
@@ -264,8 +269,11 @@ def validation_rows(
 
 
 def _held_out(config: Config, train: RowTable) -> tuple[list[Row], set[int]]:
-    """Returns the turns of chats drawn until there are `eval.validation_rows`, and the indices of all rows to leave
-    out: those of every chat that repeats one of them. Chats that only open alike, as with "Hi", stay."""
+    """Draws random training chats for validation, until their turns number `eval.validation_rows`.
+
+    Returns those turns, and the indices of the rows to remove from training: those of every chat that repeats a drawn
+    one. Chats that only open alike, as with "Hi", stay.
+    """
     starts, wanted = train.chat_starts(config.data), config.eval.validation_rows
 
     def turns(chat: int) -> range:
@@ -282,7 +290,10 @@ def _held_out(config: Config, train: RowTable) -> tuple[list[Row], set[int]]:
 
 
 def what_selects(config: Config, validation: list[Row]) -> dict[str, Any]:
-    """The questions of `eval.validation`, where they choose the step whose weights become the model."""
+    """Returns the questions and answers of `eval.validation` if they affect which weights become the final model.
+
+    They do with `eval.keep=best` or `eval.patience`. Otherwise the returned dict is empty.
+    """
     if config.eval.validation and (config.eval.keep is Keep.best or config.eval.patience):
         return {"files of eval.validation": [(row.messages, row.answers) for row in validation]}
     return {}
