@@ -78,7 +78,10 @@ class EmaBalancer(Balancer):
         return not (self.lags and self.steps)
 
     def ratio(self) -> float:
-        """Returns λ from the averages so far. At least one step must have been taken in."""
+        """Returns the KL weight λ: the moving average of the SFT loss over that of the KL loss, up to `max_lambda`.
+
+        `update` must have been called at least once.
+        """
         correction = 1 - self.beta**self.steps
         ratio = (self.sft / correction) / (self.kl / correction + self.eps)
         return ratio if self.max_lambda is None else min(ratio, self.max_lambda)
@@ -86,6 +89,8 @@ class EmaBalancer(Balancer):
 
 class BudgetBalancer(Balancer):
     """λ of `L = L_SFT + λ (L_KL + w L_rehearsal)`, steered so that the drift stays at a budget.
+
+    Drift is the KL divergence from the base model.
 
     As the adaptive KL coefficient of PPO (arXiv 1909.08593, 2.2), λ grows while the drift's bias-corrected moving
     average m̂ is above the budget and shrinks while it is below. Since the drift answers tens of steps later, λ also
@@ -114,7 +119,7 @@ class BudgetBalancer(Balancer):
 
     @property
     def mean(self) -> float:
-        """m̂, in nats per token; 0 before the first step."""
+        """The bias-corrected moving average of the KL from the base model, in nats per token. It starts at 0."""
         return self.drift / (1 - self.beta**self.steps) if self.steps else 0.0
 
     @property
@@ -122,7 +127,10 @@ class BudgetBalancer(Balancer):
         return min(1.0, self.weight**-0.5)
 
     def update(self, drift: float) -> None:
-        """Take in the drift of a step, in nats per token. Raises `ValueError` for one that is not finite."""
+        """Adjusts the KL weight λ, given a step's KL divergence from the base model in nats per token.
+
+        Raises `ValueError` if `drift` is not finite.
+        """
         if not math.isfinite(drift):
             raise ValueError(f"the drift must be finite, got {drift}")
         before = self._error()
@@ -132,7 +140,7 @@ class BudgetBalancer(Balancer):
         self.weight = min(max(self.weight * math.exp(0.05 * error + error - before), 0.01), self.max_lambda)
 
     def overrun(self) -> str | None:
-        """Returns a warning if the mean drift is more than 20% above the budget, or else None."""
+        """Returns a warning if the mean KL from the base model is more than 20% above the budget, or else None."""
         if self._error() <= 0.2:
             return None
         capped = " or distill.max_lambda" if self.weight == self.max_lambda else ""
@@ -146,7 +154,7 @@ class BudgetBalancer(Balancer):
 
 
 def make_balancer(config: DistillConfig) -> Balancer:
-    """Creates the balancer that `distill.balance` selects."""
+    """Creates the object that sets the KL loss's weight λ at each step, as `distill.balance` selects."""
     if config.balance is Balance.budget:
         return BudgetBalancer(config.drift_budget, config.ema_beta, config.max_lambda)
     if config.balance is Balance.ema:

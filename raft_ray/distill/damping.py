@@ -58,7 +58,11 @@ def sample_pairs(table: Mapping[int, EncodedRow], indices: Sequence[int]) -> lis
 
 
 def damped_basis(kept_NI: Tensor, taught_NI: Tensor, rank: int) -> Tensor:
-    """Returns S, [R, I] float32, given a layer's inputs on the text that shall stay and on the table."""
+    """Returns the input directions in which a linear layer can learn new data while changing little on other text.
+
+    `kept_NI` holds the layer's inputs, [tokens, features], on the text to preserve, and `taught_NI` on the training
+    data. The result S is [rank, features] float32. Weight updates are restricted to B S, where only B is trained.
+    """
     variance_M, directions_MI = _principal(kept_NI)
     shrink_M = 1 - (variance_M / variance_M.median() + 1).reciprocal()
 
@@ -87,7 +91,11 @@ def _principal(inputs_NI: Tensor) -> tuple[Tensor, Tensor]:
 def damped_bases(
     model: Any, layers: Sequence[str], kept: Sequence[Pair], taught: Sequence[Pair], rank: int
 ) -> Iterator[tuple[str, np.ndarray]]:
-    """Yields the name and S, [R, I] float16, of each of the original model's `layers`."""
+    """Yields the name of each of the original model's `layers`, and the input directions that its updates may use.
+
+    The directions, [rank, features] float16, let the layer learn the (prompt, answer) pairs in `taught` while its
+    outputs on those in `kept` change little.
+    """
     widest = max(model.get_submodule(name).in_features for name in layers)
     together = max(1, MAX_BYTES // (2 * SAMPLE_TOKENS * widest * model.dtype.itemsize))
     for start in range(0, len(layers), together):

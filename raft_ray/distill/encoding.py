@@ -85,8 +85,11 @@ def encode_rewordings(
     rewordings: Mapping[int, list[str]],
     answers: Mapping[int, Mapping[str, str]] | None = None,
 ) -> Iterator[EncodedRow]:
-    """Yields a row, under its own index, for each of its reworded questions that fits the context. `answers`
-    has the targets, by row and question, that take the place of the row's own."""
+    """Yields a tokenized training row for each paraphrased question in `rewordings` that fits the context.
+
+    It keeps the index and the answer of its original row, unless `answers` has another answer for that index and
+    question.
+    """
     encoder = make_encoder(config, models.load_chat(folder, config.model))
     for index, questions in rewordings.items():
         row = rows[index]

@@ -25,7 +25,7 @@ _CACHED_ELEMENTS = 2**20
 
 
 def chunk_positions(head: Head, *, on_gpu: bool) -> int:
-    """Returns how many positions have dense logits at once."""
+    """Returns the number of token positions for which full-vocabulary logits are computed at once, to bound memory."""
     return max(CHUNK_SIZE, GPU_CHUNK_BYTES // (4 * head.rows)) if on_gpu else CHUNK_SIZE
 
 
@@ -91,7 +91,10 @@ class _DenseLoss(torch.autograd.Function):
 
 
 def prefers_sparse(head: Head, kept: int) -> bool:
-    """Returns whether `selected_logits` is faster than dense logits. Matrix units for half precision outrun it."""
+    """Returns whether computing only `kept` logits per position is faster than computing the whole vocabulary's.
+
+    This holds only in float32 on a CPU, since matrix units for half precision make the full product faster.
+    """
     return head.weight.device.type == "cpu" and head.weight.dtype is torch.float32 and 8 * kept <= head.rows
 
 

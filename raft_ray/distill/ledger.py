@@ -33,7 +33,7 @@ from raft_ray.errors import RaftError
 
 @dataclass
 class StepRecord:
-    """What the ledger knows of one step's rows."""
+    """Tracks which rows of one training step have been generated, scored by the teacher, or given up on."""
 
     sample_ids: list[SampleId]
     """In the order of the batch."""
@@ -123,7 +123,9 @@ class Ledger:
         return None
 
     def take_admitted(self, *, waits: bool = False) -> RolloutBatch | None:
-        """Returns all rows that the staleness bound admits as one batch. A batch that came back goes first, alone.
+        """Returns one batch of all rows whose responses may be generated now without exceeding `max_staleness`.
+
+        A requeued batch is returned first, by itself.
 
         Args:
             waits: hand out no new rows while the learners have any left, so that the batch is as large as it can be.
@@ -247,7 +249,10 @@ class Ledger:
         return record is not None and len(record.lengths) == len(record.sample_ids)
 
     def done(self, step: int) -> list[SampleInfo]:
-        """`step` has been trained and its weights are published: free its slots. Returns its samples' infos."""
+        """Frees the pipeline capacity of a step that is trained and whose weights are published.
+
+        Returns the metadata of the step's samples.
+        """
         self._version = step + 1
         record = self._records.pop(step, None) or StepRecord([], set())
         self.capacity.release(len(record.sample_ids))

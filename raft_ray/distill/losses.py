@@ -155,7 +155,10 @@ def _weighted_kl(
     token_weight: Tensor,
     loss_weight: Tensor,
 ) -> Tensor:
-    """Returns the KL loss, drift and mass, like `measured_kl`, from dense logits [..., V]."""
+    """Returns the top-K KL loss and two diagnostics, from the student's full logits [..., V].
+
+    The diagnostics are the same KL at temperature 1, and the student's probability of the teacher's top-K tokens.
+    """
     selected = logits.gather(-1, teacher_ids.long())
     loss, drift = _selected_kl(temperature, selected, teacher_logprobs, token_weight, loss_weight)
     return torch.stack([loss, drift, _weighted_mass(logits, teacher_ids, teacher_logprobs, token_weight)])
@@ -172,7 +175,9 @@ def _weighted_mass(logits: Tensor, teacher_ids: Tensor, teacher_logprobs: Tensor
 def _selected_kl(
     temperature: float, selected: Tensor, teacher_logprobs: Tensor, token_weight: Tensor, loss_weight: Tensor
 ) -> tuple[Tensor, Tensor]:
-    """Returns the loss and the drift, given the student's logits [..., K] of the teacher's tokens."""
+    """Returns the KL loss and the KL at temperature 1, given the student's logits [..., K] of the teacher's top
+    tokens.
+    """
     # A position that does not count may hold anything, NaN included: it must touch neither value nor gradient.
     keep = (token_weight != 0).unsqueeze(-1)
     teacher = torch.where(keep, teacher_logprobs.float(), 0.0)

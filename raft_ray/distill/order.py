@@ -55,12 +55,12 @@ class Capacity:
 
     @property
     def limit(self) -> int:
-        """Rows that may be on the way at once."""
+        """The largest number of rows that may be in generation, in scoring or waiting for training at once."""
         return (self.max_staleness + 1) * self.batch
 
     @property
     def free(self) -> int:
-        """Rows that may be dispatched now."""
+        """The number of further rows that may be sent out for generation before the pipeline is full."""
         return self.limit - self.in_flight - self.ready
 
     def admit(self, rows: int) -> bool:
@@ -73,7 +73,7 @@ class Capacity:
         return True
 
     def scored(self, rows: int) -> None:
-        """`rows` in flight are now ready for the learner."""
+        """Records that the teacher has scored `rows` rows, which now count as ready to train instead of in flight."""
         self._take("in_flight", rows)
         self.ready += rows
 
@@ -95,7 +95,7 @@ class Capacity:
 
 @dataclass(frozen=True)
 class SampleId:
-    """A row's place in the order of training."""
+    """Identifies one use of a training row by its epoch and its row index."""
 
     epoch: int
     row: int
@@ -141,11 +141,14 @@ class RowOrder:
 
     @property
     def parts(self) -> list[RowOrder]:
-        """This order, followed by those of the further kinds of rows."""
+        """This `RowOrder` and those chained to it, one for each further kind of rows, such as rehearsal prompts."""
         return [self, *(self.rehearsal.parts if self.rehearsal else ())]
 
     def with_rehearsal(self, rows: int, batch: int, every: int = 1, kind: str = REHEARSED) -> RowOrder:
-        """Returns this order with `rows` rows of another kind, of which the first of `every` steps takes `batch`."""
+        """Returns a copy of this training order that mixes in a further set of `rows` rows, named `kind`.
+
+        The first of every `every` steps takes `batch` of them.
+        """
         if not batch:
             return self
         parts = [part for part in self.parts if part.kind != kind]
@@ -156,7 +159,7 @@ class RowOrder:
         return order
 
     def kind_of(self, sample_id: SampleId) -> str:
-        """Returns the kind of a sample's row."""
+        """Returns the name of the set of rows that a sample comes from, such as `domain` or `rehearsal`."""
         return self.kind if self.rehearsal is None or self.owns(sample_id) else self.rehearsal.kind_of(sample_id)
 
     @property
@@ -166,7 +169,7 @@ class RowOrder:
         return self.batch * most_turns + (self.rehearsal.rows_per_step if self.rehearsal else 0)
 
     def owns(self, sample_id: SampleId) -> bool:
-        """Whether a sample is of this order's own rows, not of the rehearsal's."""
+        """Returns whether a sample's row index lies in this order's own range, and not in a set that is mixed in."""
         return 0 <= sample_id.row - self.first < self.rows
 
     @property

@@ -31,7 +31,11 @@ LOW = 0.6
 
 @dataclass(frozen=True)
 class ReferenceTrial:
-    """The content of `teacher.json`. A way of showing the reference is a number of earlier turns; 0 is the template."""
+    """Records how often the teacher repeats a correct answer shown in its prompt, for each prompt layout tried.
+
+    It is stored as `teacher.json`. A layout is the number of earlier chat turns that show the answer, or 0 for the
+    teacher's prompt template.
+    """
 
     turns: int
     """The number of earlier turns that was chosen for training."""
@@ -48,12 +52,15 @@ class ReferenceTrial:
         return self.rates[self.turns]
 
     def describe(self) -> str:
-        """Returns a phrase such as `96% of 24 rows as one earlier turn (21% in the template)`."""
+        """Says how often the teacher repeats the correct answer shown in its prompt, for each prompt layout.
+
+        An example is `96% of 24 rows as one earlier turn (21% in the template)`.
+        """
         others = ", ".join(f"{rate:.0%} {_way(turns)}" for turns, rate in self.rates.items() if turns != self.turns)
         return f"{self.rate:.0%} of {self.rows} rows {_way(self.turns)}" + (f" ({others})" if others else "")
 
     def warning(self) -> str | None:
-        """Returns a sentence with the setting to try if the rate is low."""
+        """Returns a warning with a setting to try if the teacher too rarely repeats the answer shown in its prompt."""
         if self.rate >= LOW:
             return None
         fix = "teacher.reference=auto" if len(self.rates) == 1 else "a lower distill.max_lambda, or a larger model"
@@ -67,7 +74,10 @@ class ReferenceTrial:
 
 
 def read_reference_trial(folder: Path) -> ReferenceTrial | None:
-    """Returns the trial stored in a training's folder, if there is one. Raises `RaftError` for a damaged file."""
+    """Reads `teacher.json`, which records how often the teacher repeats the correct answer shown in its prompt.
+
+    Returns None if `folder` has no such file. Raises `RaftError` for a damaged file.
+    """
     if not (folder / FILE).exists():
         return None
     fix = "delete it, and a resumed run measures the teacher again"
@@ -78,14 +88,20 @@ def read_reference_trial(folder: Path) -> ReferenceTrial | None:
 
 
 def reference_ways(teacher: TeacherConfig) -> list[int]:
-    """Returns the ways that `teacher.reference` allows, from the shortest prompt to the longest."""
+    """Returns the layouts for showing the teacher the correct answer that `teacher.reference` allows, shortest first.
+
+    A layout is the number of earlier chat turns that show the answer, or 0 for the teacher's prompt template.
+    """
     if teacher.reference is ShowReference.auto:
         return list(range(teacher.reference_turns + 1))
     return [teacher.earlier_turns]
 
 
 def choose_reference(ways: Sequence[int], rate_of: Callable[[int], float], rows: int) -> ReferenceTrial:
-    """Tries `ways` in order and takes the first that is good enough, or else the best.
+    """Chooses the first prompt layout in which the teacher repeats the correct answer often enough, or else the best.
+
+    Each of `ways` is a number of earlier chat turns that show the answer, or 0 for the prompt template. `rate_of`
+    measures the share of the `rows` rows in which the teacher repeats it.
 
     Example:
         >>> choose_reference([0, 1, 2], {0: 0.25, 1: 0.95}.__getitem__, rows=20).describe()
@@ -100,7 +116,7 @@ def choose_reference(ways: Sequence[int], rate_of: Callable[[int], float], rows:
 
 
 def follow_rate(model: Any, pairs: Sequence[tuple[list[int], list[int]]], tokens: int) -> float:
-    """Returns the share of rows in which the model's greedy answer begins with the reference.
+    """Returns the share of rows in which the model's greedy answer begins with the correct answer (the reference).
 
     Nothing is generated: the greedy answer begins with the reference exactly if each of the reference's tokens is the
     likeliest one after the tokens before it.

@@ -15,7 +15,7 @@ from raft_ray.models.prompts import DOMAIN, REHEARSED
 
 @dataclass(frozen=True)
 class RowKind:
-    """How one kind of rows is trained under a config."""
+    """Describes how a set of rows, such as the user's data or the rehearsal prompts, is batched and trained on."""
 
     source: str | None
     """The name of the `raft_ray.synthesis` texts that the rows are made of, or None for the user's table."""
@@ -59,5 +59,5 @@ ROW_KINDS: dict[str, Callable[[Config], RowKind]] = {DOMAIN: _domain, REHEARSED:
 
 
 def row_kinds(config: Config) -> dict[str, RowKind]:
-    """Returns every kind by its name, the domain first."""
+    """Returns the training settings of each set of rows by name: the user's data first, then rehearsal and the like."""
     return {name: describe(config) for name, describe in ROW_KINDS.items()}

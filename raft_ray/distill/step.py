@@ -34,7 +34,10 @@ Scalar = TypeVar("Scalar", float, Tensor)
 
 
 class Measures(NamedTuple, Generic[Scalar]):
-    """The numbers that the student returns for one kind of rows."""
+    """The student's losses and diagnostics on one set of rows, such as the user's data or the rehearsal prompts.
+
+    `drift` is the KL at temperature 1, and `mass` is the student's probability of the teacher's top-K tokens.
+    """
 
     cross_entropy: Scalar
     kl: Scalar
@@ -43,7 +46,10 @@ class Measures(NamedTuple, Generic[Scalar]):
 
     @property
     def rehearsal_loss(self) -> Scalar:
-        """One of the two terms is 0: rehearsal rows are sampled for the KL, or replayed for the cross-entropy."""
+        """The sum of cross-entropy and KL, which is the loss on the rows that are rehearsed against forgetting.
+
+        One of the terms is 0, since such rows are either sampled for the KL or replayed for the cross-entropy.
+        """
         return self.cross_entropy + self.kl
 
 
@@ -192,7 +198,7 @@ def train_step(
 
 
 def _kept_graphs(engine: Any, graphs: list[Tensor]) -> Iterator[Tensor]:
-    """Yields and releases the graphs one by one.
+    """Yields the stored forward results of the micro-batches for their backward passes, releasing each in turn.
 
     ZeRO starts a new micro-step at each forward pass. Without one between two backward passes, it takes them for parts
     of the same pass, and stage 3 overwrites the gradients instead of adding them up.

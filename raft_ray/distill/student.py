@@ -167,17 +167,20 @@ class MicroBatch:
 
     @property
     def parts(self) -> list[MicroBatch]:
-        """The batch itself, followed by the rehearsal rows that have joined it."""
+        """This micro-batch, followed by the micro-batches of rehearsal rows that share its forward pass."""
         return [self, *self.rehearsal.parts] if self.rehearsal else [self]
 
     @property
     def positions(self) -> list[Positions]:
-        """For each part, the positions of its answers and then those of its responses, if it has any."""
+        """The token positions at which losses are taken, for this micro-batch and then each one merged into it.
+
+        For each, the positions of the target answers come first, and then those of any sampled responses.
+        """
         return [at for part in self.parts for at in (part.answers, part.responses) if at is not None]
 
     @property
     def tokens(self) -> int:
-        """Positions that carry a loss."""
+        """The number of tokens in this micro-batch that contribute to a loss."""
         return sum(int((at.weight > 0).sum()) for at in self.positions)
 
 
@@ -210,7 +213,10 @@ class Student(nn.Module):
         return torch.cat([self._losses(part, hidden) for part in batch.parts])
 
     def _losses(self, part: MicroBatch, hidden: Iterator[Tensor]) -> Tensor:
-        """Returns the `MEASURES` of one kind of rows, whose hidden states come next in `hidden`."""
+        """Returns a micro-batch's cross-entropy, KL loss, KL at temperature 1, and probability of the teacher's tokens.
+
+        The hidden states of its answers, and then of any responses, are consumed from the iterator `hidden`.
+        """
         head = Head.of(self.model)
         chunk = chunk_positions(head, on_gpu=part.labels.is_cuda)
         sft = sft_loss(next(hidden), head.weight, part.labels, part.answers.loss_weight, chunk, head, self.loss)
@@ -333,7 +339,10 @@ def make_micro_batches(
 
 
 def join_rehearsal(batches: Sequence[MicroBatch], rehearsal: Sequence[MicroBatch], tokens: int) -> MicroBatch | None:
-    """Returns one micro-batch with all kinds of rows, or None unless they fit into one tree of `tokens` tokens."""
+    """Merges a step's micro-batches of training and rehearsal rows into one, so that they share a forward pass.
+
+    Returns None unless they fit into one prefix tree of `tokens` tokens.
+    """
     trees = [batch.tree for batch in (*batches, *rehearsal) if batch.tree is not None]
     if not (len(batches) == 1 < len(trees) == 1 + len(rehearsal)):
         return None

@@ -24,7 +24,7 @@ CachedTargets = Callable[[tuple[int, ...], tuple[int, ...]], TopK]
 
 
 def cached_targets(model: Any, config: Config, table: Mapping[int, EncodedRow]) -> CachedTargets | None:
-    """Returns a function from a prompt and a response to their targets, which computes each only once.
+    """Returns a caching function from a prompt and a response to the teacher's top-K tokens and log-probabilities.
 
     Returns None if responses are sampled, or if the targets of all rows do not fit: in a shuffled epoch, a cache of a
     part of the rows would rarely be hit.

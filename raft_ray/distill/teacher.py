@@ -46,8 +46,11 @@ def teacher_prompt(table: Mapping[int, EncodedRow], sample: SampleId, config: Co
 
 
 def forward_passes(pairs: Sequence[Pair], tokens: int, depth: int = 0) -> Iterator[list[int]]:
-    """Indices of the rows that are read together, in at most `tokens` padded tokens. Rehearsal rows are often twice as
-    long as those of the domain, which are not padded to their length. `depth` is the model's `tree_depth`."""
+    """Groups (prompt, response) pairs into forward passes of at most `tokens` padded tokens, as lists of indices.
+
+    Rehearsal rows are often twice as long as the user's rows, which are not padded to their length. Pairs are grouped
+    as prefix trees if none is longer than `depth`, the model's `tree_depth`.
+    """
     lengths = [len(prompt) + len(response) for prompt, response in pairs]
     if max(lengths, default=0) <= depth:
         return tree_groups([prompt for prompt, _ in pairs], lengths, tokens)

@@ -32,7 +32,7 @@ class RolloutBatch:
 
     @property
     def parts(self) -> tuple[RolloutBatch, ...]:
-        """The batch's rows, step by step."""
+        """The batches of single training steps that were merged into this one, or only this batch if none were."""
         return self.merged or (self,)
 
     def __str__(self) -> str:
@@ -45,7 +45,7 @@ class RolloutBatch:
 
 @dataclass(frozen=True)
 class SampleInfo:
-    """What the pipeline knows of a sample; the sample itself stays in the object store."""
+    """The metadata of a sampled response, such as its length. The tokens themselves stay in Ray's object store."""
 
     sample_id: SampleId
     version: int
@@ -66,7 +66,7 @@ class SampleInfo:
 
 @dataclass(frozen=True)
 class Trajectory:
-    """What the student wrote for one row (Eq. 6)."""
+    """The token ids and metadata of the response that the student generated for one training row (Eq. 6)."""
 
     info: SampleInfo
     """The sample's metadata, without the fields that scoring fills in."""
@@ -76,7 +76,7 @@ class Trajectory:
 
 @dataclass(frozen=True)
 class Sample:
-    """A trajectory with the teacher's targets: all that the learner needs beside the row itself."""
+    """A student's response with the teacher's top-K log-probabilities: all that training needs beside the row."""
 
     trajectory: Trajectory
     teacher_ids: np.ndarray
