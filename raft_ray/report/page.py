@@ -128,9 +128,7 @@ def facts(run: Run) -> dict[str, Any]:
 
 
 def _verdict(run: Run) -> list[Part]:
-    """Returns the report's opening section: its conclusion, advice on what to try, and bar charts of the main
-    scores.
-    """
+    """Returns the report's opening section: its conclusion, advice, and bar charts of the main scores."""
     if not (methods := run.evaluation):
         return [("absent", f"No verdict: {NOT_EVALUATED}")]
     figures = [_bars(measure, methods) for measure in measures_in(Shown.VERDICT, methods.values())]

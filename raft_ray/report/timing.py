@@ -42,9 +42,7 @@ CHARACTER = 6.5
 
 
 def phase(name: str) -> tuple[str, str]:
-    """Returns the label and CSS class with which the timing charts show an activity or actor role, such as
-    `teacher`.
-    """
+    """Returns the label and CSS class of an activity or actor role, such as `teacher`, in the timing charts."""
     same = COLOURS.get(name, name)
     return LABELS.get(name, name.replace("_", " ")), f"p-{same if same in PHASES else OTHER}"
 
