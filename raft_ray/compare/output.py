@@ -103,9 +103,7 @@ def table(comparison: dict[str, Any]) -> Table:
 
 
 def points_table(comparison: dict[str, Any]) -> Table:
-    """Returns a table of scores with a line per method and hyperparameter setting. It is empty without a grid
-    search.
-    """
+    """Returns a table of scores with a line per method and hyperparameter setting. It is empty without a grid."""
     lines = []
     for point in comparison["points"]:
         cells = [point["point"] or "-", str(point["seeds"])]
