@@ -99,9 +99,7 @@ def _best(points: Mapping[str, Sequence[Block]], validation: Sequence[int]) -> s
 
 
 def pareto_point(result: Mapping[str, Any]) -> ParetoPoint | None:
-    """Returns the accuracy and the KL from the base model of a result in `compare.json`, or None if either is
-    missing.
-    """
+    """Returns the accuracy and the KL from the base model of a result in `compare.json`, or None without both."""
     if not (result["scores"].get("domain") and result["drift"]):
         return None
     return ParetoPoint(result["scores"]["domain"]["mean"], result["drift"]["mean"])
