@@ -45,9 +45,7 @@ def compare_losses(device: torch.device, vocabulary: int) -> dict[str, dict[str,
 
 
 def wrong_losses(differences: dict[str, dict[str, float]]) -> list[str]:
-    """Returns a message for each loss or gradient that differs between CPU and device by more than rounding
-    explains.
-    """
+    """Returns a message for each loss or gradient that differs between CPU and device by more than rounding."""
     return [
         f"{dtype} {name}: {value:.2g}"
         for dtype, values in differences.items()

@@ -175,9 +175,7 @@ def _weighted_mass(logits: Tensor, teacher_ids: Tensor, teacher_logprobs: Tensor
 def _selected_kl(
     temperature: float, selected: Tensor, teacher_logprobs: Tensor, token_weight: Tensor, loss_weight: Tensor
 ) -> tuple[Tensor, Tensor]:
-    """Returns the KL loss and the KL at temperature 1, given the student's logits [..., K] of the teacher's top
-    tokens.
-    """
+    """Returns the KL loss and the KL at temperature 1, from the student's logits [..., K] of the teacher's top K."""
     # A position that does not count may hold anything, NaN included: it must touch neither value nor gradient.
     keep = (token_weight != 0).unsqueeze(-1)
     teacher = torch.where(keep, teacher_logprobs.float(), 0.0)
