@@ -71,7 +71,7 @@ def check_values(config: Config, scope: Scope = Scope.ALL) -> None:
 
 
 def needs_stage1(config: Config) -> bool:
-    """Whether the method of a run, or one of its baselines, trains on answers of stage 1."""
+    """Returns whether a run's method or any baseline trains on rewritten or fused answers, which stage 1 writes."""
     return any(each.target is not Target.gold for each in method_configs(config))
 
 
@@ -139,7 +139,10 @@ def _run_errors(config: Config, scope: Scope) -> Iterator[str]:
 
 
 def _baseline_errors(config: Config) -> Iterator[str]:
-    """Baselines and overrides that name no method, change what is shared, or contradict themselves."""
+    """Yields an error message for each invalid item of `run.baselines` and `run.overrides`.
+
+    An item is invalid if it names no method, changes a setting that all methods share, or contradicts itself.
+    """
     methods = [method.value for method in Method]
     for name in config.run.baselines:
         if name not in methods:
@@ -166,7 +169,7 @@ def _baseline_errors(config: Config) -> Iterator[str]:
 
 
 def _local_cpu_errors(config: Config, scope: Scope) -> Iterator[str]:
-    """Why a local Ray (`run.local_cpus`) is too small for the run."""
+    """Yields an error message if the run's actors need more CPUs than `run.local_cpus` gives the local Ray."""
     cpus = config.run.local_cpus
     if cpus is not None and (needed := required_resources(stages(config, scope))[0]) > cpus:
         yield (

@@ -88,7 +88,10 @@ def _response_tokens(row: Row, encode: Callable[[str], Sized]) -> int:
 
 
 def foreign_answers(key: str, rows: RowTable, effect: str) -> str | None:
-    """Returns a note on sentence answers that the NLI model named by `key` is not asked about."""
+    """Returns a warning if some sentence answers seem not to be English, the only language that the NLI model reads.
+
+    `key` is the setting that names the model, and `effect` tells the user what follows for these answers.
+    """
     answers = [row.answer for row in _sample(rows)]
     foreign = sum(answer_kind(answer) is AnswerKind.prose and not may_be_english(answer) for answer in answers)
     if not foreign:
@@ -161,7 +164,9 @@ def _preset_values() -> list[dict[str, Any]]:
 
 
 def idle_keys(methods: list[Config]) -> Iterator[str]:
-    """Yields warnings about keys that are set for a feature which no method with that value has enabled.
+    """Yields warnings about config keys that have no effect, because every method that sets them has the feature off.
+
+    `methods` holds the config of each trained method, which a comparison calls a row.
 
     These are not errors, since the rows of a comparison share keys. Values found in a preset are not reported, because
     a command such as `demo distill.method=sft` inherits them.
@@ -186,7 +191,7 @@ def idle_keys(methods: list[Config]) -> Iterator[str]:
 
 
 def _unpinned(value: object) -> object:
-    """Returns a value without the commit that a run adds to names of the hub."""
+    """Removes the `@COMMIT` suffix from a Hugging Face Hub name. Any other value is returned unchanged."""
     return COMMIT.sub("", value) if isinstance(value, str) else value
 
 
@@ -223,7 +228,10 @@ def few_steps(config: Config, rows: int) -> Iterator[str]:
 
 
 def unlike_measures(config: Config, test: list[Row]) -> str | None:
-    """A note where evaluations during a training take accuracy in another way than the one after it."""
+    """Returns a warning if validation grades generated text while the final evaluation grades the likeliest choice.
+
+    This happens with `eval.domain_metric=auto` if all `test` rows are multiple-choice.
+    """
     by_choice = config.eval.domain_metric is DomainMetric.auto and test and all(row.choices for row in test)
     if not by_choice:
         return None
@@ -240,8 +248,10 @@ def rounded_serving(config: Config) -> Iterator[str]:
 
 
 def rounded_models(config: Config, *tuned: str) -> Iterator[str]:
-    """A note on each folder of a fine-tuned model that is loaded with fewer digits than it has: loaders round to the
-    nearest number (`raft_ray.models.rounding`)."""
+    """Yields a warning for each fine-tuned model's folder whose weights are more precise than `model.dtype`.
+
+    Loaders round to the nearest number, which loses part of what was learned (`raft_ray.models.rounding`).
+    """
     dtype = config.model.dtype
     finer = {Dtype.bfloat16: ["float16", "float32"], Dtype.float16: ["float32"]}.get(dtype, [])
     for name in tuned:

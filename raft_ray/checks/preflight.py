@@ -88,7 +88,7 @@ class Prepared:
 
     @property
     def refined(self) -> bool:
-        """The training file brings fused answers along."""
+        """Whether every training row already has a fused answer, the final output of stage 1 (answer rewriting)."""
         return 0 < self.train.fused == len(self.train)
 
 
@@ -230,8 +230,11 @@ def check_lengths(config: Config, context: int, *, trains: bool = True) -> None:
 
 
 def _check_teacher(config: Config, folder: str, chat: Chat) -> None:
-    """Refuse a teacher whose token ids do not mean what those of the student in `folder` do, or which ends answers
-    otherwise than its `chat` does: the KL is taken id by id."""
+    """Raises an error if the model in `teacher.path` is not token-compatible with the student in `folder`.
+
+    The KL is taken id by id, so both must have the same vocabulary, and the teacher must end answers as the student's
+    template `chat` does.
+    """
     if not config.teacher.path:
         return
     with _named("teacher", "path"):
@@ -323,8 +326,11 @@ def _training_rows(
     rewriters: list[Chat],
     checked: Callable[[int], None],
 ) -> RowTable:
-    """The training set, every row of which fits `data`'s limits, the context with each method's target, and the
-    templates of stage 1."""
+    """Reads and returns the training rows, checking that each can be used by all of `methods`.
+
+    A row must fit the length limits in `data`, the model's context with each method's target answer, and the chat
+    templates of the models that rewrite answers.
+    """
     data = methods[0].data
     refuse_long = length_check(data, partial(_count, encoders[0].chat))
     wanted = {
