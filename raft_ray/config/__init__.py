@@ -78,7 +78,7 @@ class Config:
 
     @property
     def uses_distillation(self) -> bool:
-        """The method has rollouts and a teacher for the rows of the training set."""
+        """Whether the training rows have a KL loss against a teacher model, and not only cross-entropy."""
         switched_off = self.distill.balance is Balance.fixed and self.distill.fixed_lambda == 0
         return self.distill.method.spec.samples and not switched_off
 
@@ -89,17 +89,17 @@ class Config:
 
     @property
     def uses_rollouts(self) -> bool:
-        """There are rollouts and a teacher: for the rows of the training set, for rehearsal, or for both."""
+        """Whether a teacher scores responses for a KL loss, on the training rows, rehearsal prompts or both."""
         return self.uses_distillation or (self.distill.rehearsal.rows > 0 and not self.uses_replay)
 
     @property
     def uses_teachers(self) -> bool:
-        """There are teacher actors."""
+        """Whether the run starts separate Ray actors for the teacher model."""
         return self.uses_rollouts and self.teacher.place is TeacherPlace.own
 
     @property
     def learners_score(self) -> bool:
-        """The learners are the teacher, too, with their adapter off."""
+        """Whether the training workers also act as the teacher, by turning their LoRA adapter off."""
         return self.uses_rollouts and self.teacher.place is TeacherPlace.learner
 
     @property
@@ -116,8 +116,7 @@ class Config:
 
     @property
     def uses_engines(self) -> bool:
-        """There are rollout actors, which take up the learners' weights: for rollouts, or for evaluations while it
-        trains."""
+        """Whether training needs inference engines with the latest weights, to sample responses or to validate."""
         return self.eval.every > 0 or self.samples
 
     @property
@@ -160,7 +159,7 @@ class Config:
 
     @property
     def beside_learners(self) -> int:
-        """Rollout actors that have room on the learners' GPUs."""
+        """The number of rollout actors that fit into the GPU shares which the training workers leave free."""
         return self.learner.num_workers * int(round((1 - self.learner.num_gpus) / (self.rollout.num_gpus or 1), 6))
 
     @property
@@ -175,22 +174,25 @@ class Config:
 
     @property
     def invents_prompts(self) -> bool:
-        """The original model writes the rehearsal's prompts."""
+        """Whether the original model generates the general prompts that are rehearsed to limit forgetting."""
         return self.distill.rehearsal.rows > 0 and self.distill.rehearsal.prompts == "self"
 
     @property
     def writes_questions(self) -> bool:
-        """A model writes rehearsal prompts, rewordings or neighbours before training."""
+        """Whether a model generates prompts before training: for rehearsal, as paraphrases, or on related facts."""
         return self.invents_prompts or self.distill.rewordings > 0 or self.distill.neighbours.rows > 0
 
     @property
     def keeps_answers(self) -> bool:
-        """The original model answers the rehearsal's prompts, once."""
+        """Whether rehearsal reuses answers that the original model wrote once, instead of sampling new ones.
+
+        Rehearsal trains on general prompts to limit forgetting.
+        """
         return self.distill.rehearsal.rows > 0 and self.distill.rehearsal.kind is not RehearsalKind.rollout
 
     @property
     def uses_replay(self) -> bool:
-        """Rehearsal is cross-entropy on the original model's answers."""
+        """Whether forgetting is limited by cross-entropy on the original model's answers to general prompts."""
         rehearsal = self.distill.rehearsal
         return rehearsal.rows > 0 and rehearsal.kind is RehearsalKind.replay
 
@@ -200,7 +202,7 @@ class Config:
 
     @property
     def longest_rollout(self) -> int:
-        """Tokens that the student may write after a prompt of either kind."""
+        """The largest number of tokens that the student may generate for a training or a rehearsal prompt."""
         rehearsal = self.distill.rehearsal
         return max(self.rollout.max_new_tokens, rehearsal.max_new_tokens if rehearsal.rows else 0)
 

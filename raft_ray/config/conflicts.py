@@ -33,7 +33,7 @@ _GIVEN = "where trajectories are given (distill.off_policy, distill.rehearsal.ki
 
 
 def conflicts(config: Config) -> Iterator[str]:
-    """Yields one line for each conflict, which names the keys and the fix."""
+    """Yields an error message for each combination of incompatible settings, naming the keys and the fix."""
     config = replace(config, sync=config.sync.fallback)  # `auto` chooses only what the other keys allow.
     for rules in (_evaluations, _data, _learners, _adapters, _answers, _protections, _engines):
         for message in rules(config):
@@ -241,7 +241,7 @@ def _answers(config: Config) -> Iterator[str]:
 
 
 def _protections(config: Config) -> Iterator[str]:
-    """Yields conflicts in the damping and neighbour settings."""
+    """Yields an error message for each setting that conflicts with `distill.damping` or `distill.neighbours`."""
     distill = config.distill
     if distill.damping.rank and not distill.rehearsal.rows:
         yield "$distill.damping.rank: protects the text that is rehearsed; set distill.rehearsal.rows=4, or $reset"

@@ -72,12 +72,12 @@ def without_null(kind: Any) -> Any:
 
 
 def choices(kind: Any) -> list[str]:
-    """The values of an enum; none of another type."""
+    """Returns the values of the enum class `kind`, or an empty list if `kind` is not an enum."""
     return [member.value for member in kind] if isinstance(kind, type) and issubclass(kind, Enum) else []
 
 
 def takes(kind: Any) -> str:
-    """What a key of this type takes, in words."""
+    """Describes the values that a config key of type `kind` accepts, such as `one of a, b`, for messages."""
     if get_origin(kind) in (Union, UnionType):
         return ", or ".join(map(takes, get_args(kind)))
     if allowed := choices(kind):
@@ -189,7 +189,7 @@ def assigned(key: str, value: Any) -> str:
 
 
 def typed(value: Any) -> str:
-    """A value as users write it."""
+    """Formats a config value as it is typed on the command line, such as `null`, `true` or `[1,2]`."""
     if value is None or isinstance(value, bool):
         return json.dumps(value)
     return f"[{','.join(map(str, value))}]" if isinstance(value, list) else str(value)
@@ -275,7 +275,11 @@ def _lines(section: type, values: dict[str, Any], indent: str) -> Iterator[str]:
 
 
 def _comments(section: type, name: str, kind: Any) -> Iterator[str]:
-    """The key's docstring, and for an enum each value with its own, for a mapping of sections each of their keys."""
+    """Yields the help texts of the config key `name` in the dataclass `section`.
+
+    The key's docstring comes first. It is followed by those of an enum's values or, for a mapping of sections, of their
+    keys.
+    """
     if text := _docs(section).get(name):
         yield text
     each = get_args(kind)[0] if get_origin(kind) is list else kind

@@ -36,7 +36,7 @@ COMMON_KEYS = {
 
 
 def configuration_page() -> str:
-    """Returns the page as Markdown, with a table of the common keys and one for each section."""
+    """Returns the manual's config reference as Markdown: a table of the common keys, and one per section."""
     lines = [_INTRODUCTION, "", "## Keys that most users need", ""]
     lines += ["The preset [`auto`](auto.md) chooses the `learner` keys in this table unless you set them.", ""]
     lines += ["| key | meaning |", "|---|---|"]

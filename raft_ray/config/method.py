@@ -56,7 +56,7 @@ class MethodSpec:
 
     @property
     def has_plain_teacher(self) -> bool:
-        """There is a teacher, and it reads the student's own prompt."""
+        """Whether the method has a teacher that reads the student's prompt, without being shown the answer."""
         return self.samples and not self.teacher_reads_answer
 
 

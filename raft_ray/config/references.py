@@ -47,7 +47,10 @@ _SCALARS = frozenset({type(None), bool, int, float, str})
 
 
 def shown(value: Any) -> Any:
-    """`value` as it is written and printed: plain containers, with references in place of what they resolved to."""
+    """Converts a config or one of its values to plain dicts, lists and scalars, for saving or printing.
+
+    A value from the environment appears as its `${oc.env:NAME}` expression, not as what that resolved to.
+    """
     if type(value) in _SCALARS:
         return value
     if isinstance(value, Reference):
@@ -62,7 +65,7 @@ def shown(value: Any) -> Any:
 
 
 def leaves(values: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[tuple[Any, ...], Any]]:
-    """Path -> value, of everything in plain containers that is no container."""
+    """Yields `(path, value)` for every scalar in nested dicts and lists. A path is a tuple of keys and indices."""
     if isinstance(values, Mapping | list):
         for name, value in values.items() if isinstance(values, Mapping) else enumerate(values):
             if type(value) in _SCALARS:
@@ -84,7 +87,7 @@ def texts(section: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[tuple[Any,
 
 
 def at_revision(name: str, revision: str) -> str:
-    """Returns `NAME@REVISION`, as a `Reference` if `name` is one."""
+    """Returns `NAME@REVISION`. If `name` came from an environment variable, the result remembers that too."""
     named = f"{name}@{revision}"
     return Reference(named, f"{name.reference}@{revision}") if isinstance(name, Reference) else named
 
@@ -121,7 +124,7 @@ def in_row(path: tuple[Any, ...]) -> tuple[Any, ...]:
 
 
 def check_not_varied(raw: Mapping[str, Any], grid: Iterable[str], rows: Mapping[str, list[str]]) -> None:
-    """Checks that no `${another.key}` refers to a key that a grid or a row's overrides change.
+    """Checks that no `${another.key}` refers to a key that `compare.grid` or a method's overrides change.
 
     References are resolved once, before those changes apply.
 

@@ -135,7 +135,7 @@ def keep_choices(config: Config) -> None:
 
 
 def implied_values() -> dict[str, Any]:
-    """Returns the value that each key had for a checkpoint or model which does not record it."""
+    """Returns the value to assume for each config key that an older checkpoint or model does not record."""
     return settings.flatten(Config()) | ADDED_KEYS
 
 
@@ -236,7 +236,10 @@ def changed(
 
 
 def changes(before: Mapping[str, Any], now: Mapping[str, Any], config: Config) -> list[str]:
-    """`KEY=VALUE (was VALUE)` of each key that had another value `before` and decides what `config` trains."""
+    """Lists the settings that differ between `before` and `now`, each as `KEY=VALUE (was VALUE)`.
+
+    Keys that have no effect under `config` are omitted.
+    """
     found = changed(before, now, unused(config), implied_values())
     return [f"{assigned(key, value)} (was {typed(was)})" for key, (was, value) in sorted(found.items())]
 
@@ -249,7 +252,10 @@ def _saved(path: Path) -> Config:
 
 
 def _rehearsed(config: Config) -> set[str]:
-    """Keys with which the model wrote rehearsal's prompts and answers, which are kept from the first step on."""
+    """Returns the config keys that affect the prompts and answers which the model generates before training.
+
+    These texts are kept from the first step on.
+    """
     prompts = {"refine.embedder", "refine.batch"} if config.writes_questions else set()
     answers = {"refine.batch", "rollout.temperature", "distill.rehearsal.max_new_tokens"}
     return prompts | answers if config.keeps_answers else prompts

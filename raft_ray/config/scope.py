@@ -20,7 +20,7 @@ class Scope(Flag):
 
     @property
     def reads_rows(self) -> bool:
-        """The training set is needed."""
+        """Whether the stages to run include answer rewriting or training, which read the training data."""
         return bool(self & (Scope.REFINE | Scope.TRAIN))
 
     def of(self, config: Config) -> Config:

@@ -120,7 +120,10 @@ def load(preset_or_path: str, overrides: list[str] | None = None) -> Config:
 
 
 def _replace_embedded(config: Config) -> None:
-    """Names the publisher's model where the first release's copy is gone, except in a run that began with that copy."""
+    """Replaces the name of the first release's packaged model with its publisher's, if that copy is gone.
+
+    `config` is changed in place. A resumed run that began with the packaged copy keeps its name.
+    """
     stored = Path(config.run.dir, "config.yaml")
     for path, owner, text in texts(config):
         if text == EMBEDDED and not (config.run.resume and stored.is_file() and (path, text) in leaves(read(stored))):
@@ -219,7 +222,7 @@ def flatten(config: Config) -> dict[str, Any]:
 
 
 def for_method(config: Config, method: str, overrides: dict[str, Any] | None = None) -> Config:
-    """Derives the config that trains `method` as a baseline or as a row of a comparison.
+    """Derives the config that trains `method` as a baseline or as one of the methods of a comparison.
 
     A method other than the config's own starts from its plain form (`as_named`). Stage 1 is turned off if the method
     trains on gold answers.
@@ -247,8 +250,10 @@ def for_method(config: Config, method: str, overrides: dict[str, Any] | None = N
 
 
 def as_named(distill: DistillConfig) -> DistillConfig:
-    """Returns the plain method: without its own target or loss, rehearsal, neighbours, damping, rewordings, a drift
-    budget or `off_policy`."""
+    """Returns a copy of the `distill` settings with all additions to the method's standard form turned off.
+
+    These are a custom target or loss, rehearsal, neighbours, damping, rewordings, a drift budget and `off_policy`.
+    """
     balance = Balance.ema if distill.balance is Balance.budget else distill.balance
     distill = replace(distill, balance=balance, rehearsal=replace(distill.rehearsal, rows=0))
     distill = replace(distill, neighbours=replace(distill.neighbours, rows=0), damping=replace(distill.damping, rank=0))
@@ -266,7 +271,7 @@ def make(below: Config, layers: list[_Layer]) -> Config:
         raw = _merged(raw, values)
 
     def where(path: tuple[Any, ...]) -> str:
-        """Returns the error prefix of the last layer that sets `path`, a parent of it or a child."""
+        """Returns the error message prefix of the last file or override that sets `path`, its parent or a child."""
         sets = (where for where, values in reversed(layers) for at, _ in leaves(values) if all(map(eq, at, path)))
         return next(sets, "")
 

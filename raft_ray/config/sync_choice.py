@@ -10,7 +10,7 @@ from raft_ray.config.conflicts import conflicts
 
 
 def fastest_sync(config: Config, *, continues_adapter: bool = False, on_cluster: bool = False) -> SyncConfig:
-    """Returns the section `sync` with the fastest way that the other keys allow in place of `auto`.
+    """Returns the `sync` settings with each `auto` replaced by the fastest possible way to send weights to engines.
 
     Args:
         continues_adapter: the model has an adapter already, which engines cannot swap.

@@ -206,7 +206,10 @@ class TeacherConfig:
 
     @property
     def earlier_turns(self) -> int:
-        """The number of earlier turns that show the reference. It is 0 for the template, and for `auto` untried."""
+        """The number of earlier chat turns in the teacher's prompt that show it the correct answer.
+
+        It is 0 if the prompt template shows the answer, or if `teacher.reference=auto` is not resolved yet.
+        """
         return self.reference_turns if self.reference is ShowReference.turn else 0
 
 
@@ -339,7 +342,7 @@ class SyncConfig:
 
     @property
     def fallback(self) -> SyncConfig:
-        """This section with each `auto` replaced by the way that works on every machine."""
+        """A copy of these weight sync settings with each `auto` replaced by the choice that works everywhere."""
         return replace(
             self,
             backend=SyncBackend.object_store if self.backend is SyncBackend.auto else self.backend,

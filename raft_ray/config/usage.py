@@ -22,7 +22,10 @@ def unused(config: Config) -> dict[str, str]:
 
 
 def unread(config: Config) -> dict[str, str]:
-    """Returns the `unused` keys that have no other effect either, such as on an evaluation's resources."""
+    """Maps each config key that has no effect at all to the setting that would activate it.
+
+    Such a key affects neither the model nor its scores, nor anything else such as an evaluation's resources.
+    """
     # `raft-ray refine` refines whatever is trained on; commands that do not have turned stage 1 off.
     config = replace(config, distill=replace(config.distill, target=Target.fused))
     resources = ("num_cpus", "num_gpus", "threads", "timeout", "max_restarts", "max_failures")
