@@ -13,7 +13,10 @@ from raft_ray.config.references import shown
 
 @dataclass
 class Chooser:
-    """Changes `config` in place. Later proposals read the values that earlier ones, or the user, have set."""
+    """Applies automatically chosen settings to `config` in place, and collects the reasons to show the user.
+
+    Later choices read the values that earlier ones, or the user, have set.
+    """
 
     config: Config
     lines: list[str] = field(default_factory=list)

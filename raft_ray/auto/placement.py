@@ -47,8 +47,11 @@ def usable_machine() -> Machine:
 
 
 def choose_placement(chooser: Chooser, profile: InputProfile, machine: Machine) -> None:
-    """Proposes the first layout that fits. If none does, it proposes the smallest, and the run's memory check says what
-    is missing. A user who gives any role its GPUs has placed the run, so no layout is proposed then."""
+    """Chooses the fastest assignment of rollout, teacher and learner to the machine's devices that fits in memory.
+
+    If none fits, it takes the smallest, and the run's memory check says what is missing. No assignment is chosen if the
+    user has set any role's `num_gpus`.
+    """
     config = chooser.config
     if {"rollout.num_gpus", "teacher.num_gpus", "learner.num_gpus"} <= set(config.run.auto):
         layouts = list(_gpu_layouts(machine) if machine.gpus else _cpu_layouts())
@@ -89,7 +92,7 @@ def _cpu_layouts() -> Iterator[Placement]:
 
 
 def _gpu_layouts(machine: Machine) -> Iterator[Placement]:
-    """Yields layouts from the fastest to the smallest."""
+    """Yields `(reason, settings)` for each way to place a run on the GPUs, from the fastest to the smallest."""
     if len(machine.gpus) > 1:
         # A power of two divides the batch sizes that are chosen.
         learners = min(MAX_LEARNERS, 2 ** ((len(machine.gpus) - 1).bit_length() - 1))

@@ -17,7 +17,11 @@ MIN_WEIGHT_SHARE = 0.25
 
 
 def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
-    """Proposes damped updates with neighbours and stored rehearsal, or sampled rehearsal where damping cannot work."""
+    """Chooses the settings that keep the model from forgetting what it knew.
+
+    It prefers to restrict the directions of weight updates (`distill.damping`), and to rehearse related questions and
+    stored answers. Where damping cannot work, it rehearses newly sampled responses.
+    """
     config, distill = chooser.config, chooser.config.distill
     if not profile.rows or not (distill.rehearsal.rows or "distill.rehearsal.rows" in config.run.auto):
         return
@@ -65,7 +69,10 @@ def _damping_obstacle(config: Config, profile: InputProfile) -> str | None:
 
 
 def choose_openings(chooser: Chooser, profile: InputProfile) -> None:
-    """Proposes the model's own openings for terse facts, unless the user's keys or test ask for bare answers."""
+    """Turns on `distill.openings` for terse factual answers, so that they follow the model's own opening words.
+
+    It stays off if the user's settings or test questions call for bare answers.
+    """
     config = chooser.config
     keeps_bare = "distill.target" not in config.run.auto or config.eval.domain_metric is DomainMetric.exact
     is_terse = profile.kind is AnswerKind.facts and config.target is Target.gold
