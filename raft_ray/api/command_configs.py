@@ -148,7 +148,7 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
 
 
 def _command_scope(command: str, config: Config) -> Scope:
-    """Returns the parts of a run that a command does."""
+    """Returns the stages (answer rewriting, training, evaluation) that the CLI command `command` runs."""
     if command == "compare" and not config.compare.methods:  # It compares existing models.
         return Scope.EVALUATE
     return {"refine": Scope.REFINE, "train": Scope.TRAIN}.get(command, Scope.ALL)

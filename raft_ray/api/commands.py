@@ -82,7 +82,10 @@ def refine(
     run_dir: StrPath | None = None,
     resume: bool = False,
 ) -> RunResult:
-    """Runs stage 1 alone, whose rows are `RunResult.refined`. Arguments and errors are those of `run`."""
+    """Rewrites the training answers in the model's own words (stage 1), without training.
+
+    The path of the new rows is `RunResult.refined`. Arguments and errors are those of `run`.
+    """
     checked = _ready("refine", config, overrides, run_dir, resume, train=train)
     if not checked.refine.enabled:
         warn_once("refine.enabled=false: every row gets its gold answer; set refine.enabled=true to refine them")
@@ -101,7 +104,10 @@ def train(
     run_dir: StrPath | None = None,
     resume: bool = False,
 ) -> RunResult:
-    """Runs stage 2 alone, whose model is `RunResult.model`. Arguments and errors are those of `run`."""
+    """Trains the model on the given rows (stage 2), without rewriting answers first or a final evaluation.
+
+    The path of the trained model is `RunResult.model`. Arguments and errors are those of `run`.
+    """
     checked = _ready("train", config, overrides, run_dir, resume, train=train)
     from actors.run import train as train_model
 

@@ -49,7 +49,7 @@ class RunResult:
 
     @property
     def refined(self) -> Path | None:
-        """Stage 1's rows, which `train` takes."""
+        """The folder of the training rows with their rewritten answers, which can be passed to `train`."""
         return self._first("refined")
 
     @property
