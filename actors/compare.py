@@ -74,8 +74,11 @@ TOGETHER = MODELS_PER_EVALUATION  # Alias for the released name.
 
 
 def compare(config: Config) -> Path:
-    """Train and evaluate what `compare.*` names; returns the path of `compare.html`. Raises `RaftError` if none of it
-    could be trained and evaluated."""
+    """Trains and evaluates the fine-tuning methods in the config's `compare` section on the same data.
+
+    Returns the path of the report, `compare.html`. Raises `RaftError` if no method could be trained and evaluated, or
+    if the main method failed.
+    """
     run_dir = Path(config.run.dir).absolute()
     scope = Scope.ALL if config.compare.methods else Scope.EVALUATE
     complete_config(config, scope, compares=True)
@@ -156,7 +159,7 @@ class _Work:
 
     @property
     def evaluated(self) -> dict[str, Block]:
-        """Each model's part of `eval.json`."""
+        """The scores in `eval.json` of each model that this comparison has evaluated, by the model's name."""
         return {name: block for name, block in self.known.items() if name in self.folders}
 
     def done(self, trainings: list[Training]) -> Grid:
@@ -197,7 +200,10 @@ class _Work:
                 self.folders[training.name] = self._model(training, rows)
 
     def _model(self, training: Training, rows: RowTable) -> str:
-        """Trains or derives one model, unless the user supplied it, and returns its folder."""
+        """Returns the folder of one compared model, after training it on `rows` if necessary.
+
+        A FAPM or WiSE model is computed from another model's weights instead. A user-supplied model is taken as it is.
+        """
         config = training.config
         if training.given:
             return training.given
@@ -277,13 +283,19 @@ def _time_of(training: Training) -> dict[str, float] | None:
 
 
 def _budgets(trainings: list[Training], chosen: dict[str, str]) -> dict[str, float]:
-    """The drift budget of each row that has one, at its chosen point."""
+    """Returns `distill.drift_budget`, the allowed KL from the original model, by compared method.
+
+    Only methods with `distill.balance=budget` are included. `chosen` names the hyperparameter combination that was
+    selected for each method.
+    """
     rows = {each.row: each.config.distill for each in trainings if each.config and chosen.get(each.row) == each.point}
     return {row: distill.drift_budget for row, distill in rows.items() if distill.balance is Balance.budget}
 
 
 def _first_trainings(main: str, trainings: list[Training], grid: Grid, chosen: dict[str, str], run_dir: Path) -> Run:
-    """Collects for the report each method's metrics and evaluation, from its first seed at its chosen grid point.
+    """Collects each compared method's training metrics and scores for the report.
+
+    They come from the method's first seed, with the hyperparameter combination that `chosen` names for it.
 
     Args:
         trainings: the trainings that were evaluated.

@@ -95,7 +95,7 @@ def run(config: Config) -> Path:
 
 
 def complete_config(config: Config, scope: Scope, *, compares: bool = False) -> None:
-    """Settles a config that a program has passed directly: migrates its run folder and chooses the keys of `run.auto`.
+    """Fills in the automatically chosen settings (`run.auto`) of `config`, and upgrades an old run folder's format.
 
     A config is settled if no key is left to choose and its folder needs no migration. Such a config, which is what
     `raft_ray.api` passes, is left alone.
@@ -272,7 +272,10 @@ def refined_rows(config: Config, prepared: Prepared, bars: Bars, run_dir: Path, 
 
 
 def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: str = "refine") -> None:
-    """Refine all rows into the folder `out`, and measure their compatibility gap for the report."""
+    """Has models rewrite the training answers (stage 1), saves the result in `out`, and prints a summary.
+
+    With `refine.gap` it also measures, for the report, how likely the original model finds old and new answers.
+    """
     phase = f"Stage 1: {phase}"
     refine_rows(prepared.train, config, out, bars.track(phase), partial(bars.meanwhile, phase))
     console.print(plain(describe_summary(read_json(out / SUMMARY), out)), highlight=False)
@@ -281,7 +284,10 @@ def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: st
 
 
 def _rows_for_facts(config: Config) -> data.RowTable | None:
-    """Returns the training rows for an evaluation that runs alone, or None if they are not named or not there."""
+    """Reads the training set, from which a standalone evaluation derives questions on related facts.
+
+    Returns None if fact retention is not measured, or if `data.train` is unset or unreadable.
+    """
     if config.eval.facts_rows == 0 or not config.data.sources or settings.MISSING in config.data.sources:
         return None
     try:

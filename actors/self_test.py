@@ -57,7 +57,7 @@ _HOT_ADAPTER = ("learner.lora.rank=8", "learner.lr=0.01", "sync.adapter=hot")
 
 
 class CheckStatus(StrEnum):
-    """The result of a check."""
+    """Whether a hardware self-test of `raft-ray doctor --gpu` passed, failed, or cannot run on this machine."""
 
     passed = "pass"
     failed = "fail"
@@ -89,7 +89,7 @@ def _losses_agree(config: Config) -> None:
 
 @dataclass(frozen=True)
 class DeviceCheck:
-    """One row of `raft-ray doctor --gpu`."""
+    """One self-test of `raft-ray doctor --gpu`, which tries a feature such as NCCL weight sync on a tiny model."""
 
     name: str
     gpus: int
@@ -100,7 +100,7 @@ class DeviceCheck:
     work: Callable[[Config], object] = _trains
 
     def config(self, gpus: int, folder: Path) -> Config:
-        """Returns the check's training on a machine with `gpus`, in a run folder inside `folder`."""
+        """Returns the config of this self-test's short training on `gpus` GPUs, with a run folder in `folder`."""
         files = f"data.train={folder / 'rows.jsonl'}", f"run.dir={folder / self.name.replace(' ', '-')}"
         preset = str(settings.configs_dir() / "smoke.yaml")
         return settings.load(preset, [*_TRAINING, *(_ON_ONE_GPU if gpus else ()), *self.keys, *files])
@@ -133,7 +133,9 @@ CHECKS = (
 
 
 def run_checks(gpus: int, folder: Path) -> Iterator[tuple[DeviceCheck, CheckStatus, str]]:
-    """Yields each check with its result, and with the reason unless it has passed. A failure ends no other check.
+    """Runs the hardware self-tests of `raft-ray doctor --gpu`, and yields `(check, status, reason)` for each.
+
+    The reason is empty for a test that passed. A failure does not stop the remaining tests.
 
     Args:
         gpus: the number of GPUs that the installed vLLM can use.

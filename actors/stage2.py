@@ -127,7 +127,10 @@ class _Training:
             write_card(self.config, folder)
 
     def train(self, rows_ref: ray.ObjectRef, questions: ValidationSet | None) -> None:
-        """Trains with the fastest way of weight sync, and again with the fallback if that fails early."""
+        """Trains the model, sending weights to the vLLM engines by the fastest transport that the config allows.
+
+        If that fails in the first steps, training starts again with the safe choices for the `auto` keys of `sync`.
+        """
         table = [rows_ref] if questions is None else [rows_ref, ray.put(questions)]
         fallback = self.config.sync.fallback
         has_adapter = split(self.original)[1] is not None

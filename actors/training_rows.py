@@ -27,7 +27,7 @@ from raft_ray.synthesis.interface import Synthesis, TextKind
 
 @dataclass
 class TrainingRows:
-    """The token ids that a training reads, and their order."""
+    """The tokenised examples of one training, and the order in which its steps use them."""
 
     encoded: EncodedRows
     order: RowOrder
@@ -37,7 +37,11 @@ class TrainingRows:
     """The rows that keep their gold answer, because the refined one does not fit."""
 
     def write_records(self, run_dir: Path) -> None:
-        """Writes `teacher.json` and `gold_rows.jsonl`, or removes those of an earlier start."""
+        """Saves how well the teacher follows reference answers, and which refined answers were too long to use.
+
+        The files are `teacher.json` and `gold_rows.jsonl`. If there is nothing to record in one, its old copy is
+        removed.
+        """
         if self.reference:
             self.reference.write(run_dir)
         else:
@@ -52,7 +56,10 @@ class TrainingRows:
 def encode_training_rows(
     config: Config, prepared: Prepared, rows: data.RowTable, bars: Bars, root: Path, run_dir: Path, phase: str
 ) -> TrainingRows:
-    """Returns the rows of the training in `run_dir`, which is the run folder `root` or lies inside it."""
+    """Tokenises the training set, adds synthetic examples such as rehearsal prompts, and fixes their order.
+
+    `run_dir` is the training's folder, which is the run folder `root` or lies inside it.
+    """
     learner = config.learner
     order = RowOrder(
         len(rows),
@@ -89,7 +96,10 @@ def encode_training_rows(
 def _reference_trial(
     config: Config, prepared: Prepared, rows: data.RowTable, bars: Bars, root: Path, run_dir: Path
 ) -> ReferenceTrial | None:
-    """Returns how well the teacher follows the reference. A training that has begun keeps its earlier result."""
+    """Measures how well the teacher reproduces the correct answer when its prompt contains that answer.
+
+    Returns None if the config needs no such measurement. A training that has begun keeps its earlier result.
+    """
     if not config.shows_reference:
         return None
     chooses = config.teacher.reference is ShowReference.auto
@@ -113,7 +123,11 @@ def _reference_trial(
 def add_written_rows(
     kind: TextKind, synthesis: Synthesis, folder: Path, encoded: EncodedRows, order: RowOrder
 ) -> RowOrder:
-    """Adds the rows of a kind's stored texts to `encoded`, and returns the order that includes them."""
+    """Tokenises the synthetic texts of one `kind` saved in `folder`, and adds them to the training set `encoded`.
+
+    Returns the batch order with the new examples scheduled. Reworded questions are attached to existing examples, and
+    leave `order` unchanged.
+    """
     first = len(encoded)
     rows = kind.encode(synthesis, folder, first)
     for name, row_kind in row_kinds(synthesis.config).items():

@@ -88,11 +88,11 @@ class ActorState:
 
     @property
     def who(self) -> str:
-        """Name and node, for messages."""
+        """The actor's name and host for error messages, such as `rollout-0 on node1`."""
         return f"{self.name} on {self.node}"
 
     def status(self) -> dict[str, Any]:
-        """Returns the actor's entry for `raft-ray status`."""
+        """Returns the actor's name, host, activity, weight version and counters, for `raft-ray status`."""
         return {
             "name": self.name,
             "node": self.node,
@@ -137,12 +137,18 @@ class ActorGroup:
         return len(self._placed)
 
     def fill(self, count: int) -> None:
-        """Make the first actors; the cluster is known to have room for so many."""
+        """Starts the group's first `count` Ray actors.
+
+        The caller has checked that the cluster has resources for them.
+        """
         self.wanted = count
         self._placed = {self.add().name for _ in range(count)}
 
     def add(self) -> ActorState:
-        """Starts an actor under the lowest free name. It counts toward `placed` once it is ready."""
+        """Starts one more Ray actor under the lowest free name, such as `rollout-2`, and returns its state.
+
+        Work is divided among the actors without it until it is ready.
+        """
         number = next(n for n in range(len(self._actors) + 1) if f"{self.role}-{n}" not in self._actors)
         name = f"{self.role}-{number}"
         self._actors[name] = ActorState(name, self._make(name))
@@ -214,7 +220,10 @@ class ActorGroup:
             await self.answers(actor)
 
     async def answers(self, actor: ActorState, doing: str = "waiting for work") -> None:
-        """Pings an actor and waits for its reply. A death found here does not count against any training row."""
+        """Pings an actor, and raises `ActorLost` if it is dead or does not reply in time.
+
+        Unlike a death during work, this is not blamed on the training examples that the actor was assigned.
+        """
         await within(actor.handle.ready.remote(), self.timeout, actor.who, doing)
 
     async def sleep(self) -> None:
@@ -247,5 +256,5 @@ class ActorGroup:
 
 
 def kill(actor: ActorState) -> None:
-    """End the process, also one that hangs."""
+    """Kills a Ray actor's process, even if it hangs, and keeps Ray from restarting it."""
     ray.kill(actor.handle, no_restart=True)

@@ -36,7 +36,9 @@ def score_with_base(
     most: Callable[[int], int],
     tree_depth: int = 0,
 ) -> list[tuple[SampleInfo, Sample]]:
-    """Computes teacher targets for this rank's samples with the adapter switched off.
+    """Computes the teacher's top-k log-probabilities for the responses that this learner rank trains on.
+
+    The teacher is the student's own model with its LoRA adapter switched off.
 
     All ranks must call it. It uses no gradients or dropout, and draws no random numbers.
 

@@ -56,7 +56,10 @@ TAG = "state"
 
 @dataclass(frozen=True)
 class TrainingState:
-    """What a checkpoint holds beside DeepSpeed's state and the random states."""
+    """A checkpoint's metadata: step, position in the data, loss-weight state, number of ranks and settings.
+
+    DeepSpeed's state and the random states are stored separately.
+    """
 
     step: int
     """Optimizer steps done."""
@@ -204,8 +207,10 @@ class Checkpoints:
         return self._state is not None and self._state.ranks != self._ranks and self._zero_stage > 0
 
     def save(self, engine: Any, step: int, balancer: dict[str, float], *, in_background: bool = False) -> None:
-        """Write a checkpoint of `step` and `balancer` to the storage; all ranks. It is registered when rank
-        0's call returns. Does nothing where the last one is of this step.
+        """Saves the model, optimizer, random states and loss-weight state (`balancer`) as the checkpoint of `step`.
+
+        All ranks must call it. The checkpoint is registered as complete when rank 0's call returns. Does nothing if
+        this step has just been saved.
 
         Args:
             in_background: return once DeepSpeed has written its files. Rank 0's `finish` awaits the registration.
@@ -273,8 +278,11 @@ class Checkpoints:
 
     @contextlib.contextmanager
     def _readable(self) -> Iterator[tuple[Path, Path]]:
-        """Copies the checkpoint to this node. Yields its folder and the folder with DeepSpeed's state for these
-        ranks."""
+        """Copies the checkpoint to a temporary folder on this node. All ranks must enter the context.
+
+        Yields the copy's folder and the folder that DeepSpeed should load. They differ if the state had to be converted
+        for another number of ranks.
+        """
         assert self._name is not None
         with contextlib.ExitStack() as stack:
             mine: tuple[Path, Path] | None = None
@@ -319,7 +327,7 @@ class Checkpoints:
             ) from error
 
     def _sweep(self) -> None:
-        """Deletes the leftovers of killed processes, on this node and in the storage."""
+        """Deletes the unfinished checkpoint folders that killed learners left on this node and in the storage."""
         if self._first:
             for rest in Path(tempfile.gettempdir()).glob(f"{self._prefix}*"):
                 if rest.stat().st_uid == os.getuid():  # not another user's, whose run may go on

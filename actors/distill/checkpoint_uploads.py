@@ -29,7 +29,7 @@ STAGING_PREFIX = "raft-ray-staging-"
 
 
 class CheckpointUploads:
-    """One rank's uploads, one at a time.
+    """Signs and uploads one learner rank's checkpoint files in a background thread, one checkpoint at a time.
 
     Args:
         key: the key that seals the run's checkpoints.

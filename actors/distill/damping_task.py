@@ -22,7 +22,12 @@ from raft_ray.runs.records import has_begun
 
 
 def training_bases(config: Config, folder: str, table: EncodedRows, run_dir: Path, bars: Bars) -> Bases:
-    """Returns the subspace bases of `distill.damping`. They are computed before step 0, and only read afterwards.
+    """Returns each layer's fixed input directions, to which `distill.damping` restricts the weight updates.
+
+    They let a layer learn the training set while disturbing other text little. They are computed before step 0 and
+    saved in `run_dir`, and only read afterwards.
+
+    The bases are computed before step 0 and saved in `run_dir`, and only read afterwards.
 
     Raises:
         RaftError: if the task fails, or the stored file is missing or damaged.

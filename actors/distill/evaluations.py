@@ -67,7 +67,7 @@ class Decision:
 
 
 class ValidationRound:
-    """The evaluation of one weight version, while it goes on."""
+    """Tracks the pending questions and the answers while one step's weights are evaluated during training."""
 
     def __init__(self, version: int, asked: ValidationSet) -> None:
         self.version, self.asked, self.begun = version, asked, time.perf_counter()
@@ -172,7 +172,10 @@ class Validation:
         return Decision(None, ends, version if why else None, "; ".join(why) or None)
 
     def status(self) -> dict[str, Any]:
-        """What `raft-ray status` and the progress bar show of evaluations."""
+        """Returns the latest validation scores and the running validation's progress, each None if there is none.
+
+        `raft-ray status` and the progress bar show them.
+        """
         going = self.going
         return {
             "evaluation": self.lines[max(self.lines)] if self.lines else None,
@@ -192,7 +195,10 @@ class Validation:
                 shutil.rmtree(folder, ignore_errors=True)
 
     def adopt(self, trained: Trained) -> None:
-        """Make the best model the run's `model/`. Raises `RaftError` where it is gone."""
+        """Moves the saved model with the best validation result to the run's `model/` folder.
+
+        `trained` names its step, and is saved with it. Raises `RaftError` if that model is gone.
+        """
         target = self._run_dir / "model"
         assert trained.weights_of is not None
         where = best_model(self._run_dir, trained.weights_of)

@@ -44,7 +44,9 @@ from raft_ray.runs.records import RunRecords
 
 
 class Flow:
-    """The loops of all rollout actors and teachers, from one step on.
+    """Passes batches of prompts to rollout actors, and their responses to teacher actors for scoring.
+
+    It runs one asyncio loop per actor, and replaces actors that die.
 
     Args:
         order: which rows each step samples.
@@ -150,8 +152,10 @@ class Flow:
         self._dispatch()
 
     def stranded(self, step: int) -> bool:
-        """Returns whether `step` is stuck: it has work, but no rollout actor can have the weights before the next
-        push."""
+        """Returns whether `step` needs text to be generated, but no rollout actor has or can load the current weights.
+
+        The step is then stuck, since the learners send weights again only after it.
+        """
         if not self._unloadable:
             return False
         works = self.evaluation is not None or (self._config.samples and self.ledger.needs_rollouts(step))
@@ -168,8 +172,10 @@ class Flow:
         return [actor.name for actor in self._rollouts if actor.batch is not None]
 
     def _at_rest(self) -> list[ActorState]:
-        """Returns the idle actors that can receive a push. Leaving ones are excluded: a sync group cannot lose
-        members."""
+        """Returns the idle rollout actors to which the learners can send new weights.
+
+        Actors that are about to shut down are excluded, since a weight-sync group cannot lose members.
+        """
         return [actor for actor in self._idle.values() if not actor.leaving]
 
     def _begin(self, group: ActorGroup, actor: ActorState) -> None:
@@ -210,7 +216,7 @@ class Flow:
             actor.batch = None
 
     async def _generate(self, actor: ActorState, batch: RolloutBatch) -> None:
-        """A rollout actor samples a rollout batch, which goes on to a teacher."""
+        """Has a rollout actor sample responses to a batch of prompts, and queues them for scoring by the teacher."""
         begun = self._metrics.now()
         infos_ref, trajectories = actor.handle.generate.options(num_returns=2).remote(batch)
         self._metrics.worked(batch.step, "dispatch", "pipeline", self._metrics.now() - begun)
@@ -237,7 +243,7 @@ class Flow:
             self.loops.notify()
 
     async def _evaluate(self, actor: ActorState, part: ValidationBatch) -> None:
-        """A rollout actor answers a part of the evaluation."""
+        """Has a rollout actor answer a batch of validation questions, and records the answers."""
         longest, count = max(each.limit for each in part.questions.values()), len(part.questions)
         kind, most = f"answer {longest}", self._rollouts.timeout * max(1, longest / self._config.rollout.max_new_tokens)
         with self._metrics.doing(actor, Activity.EVALUATING, part.step) as clock:
@@ -270,7 +276,7 @@ class Flow:
             actor.batch = None
 
     async def _score(self, actor: ActorState, batch: RolloutBatch, trajectories: ray.ObjectRef, tokens: int) -> None:
-        """A teacher scores a rollout batch, which is then ready for the learners."""
+        """Has a teacher actor compute top-k log-probabilities for sampled responses, and queues them for training."""
         begun = self._metrics.now()
         head, *samples = actor.handle.score.options(num_returns=1 + len(batch.sample_ids)).remote(trajectories)
         self._metrics.worked(batch.step, "dispatch", "pipeline", self._metrics.now() - begun)
@@ -363,7 +369,10 @@ class Flow:
         return self.ledger.take(self._rollouts.placed, self._config.rollout.batch_rows)
 
     def _release(self) -> None:
-        """Wakes idle rollout actors that are to leave, unless actors are paused for a push."""
+        """Wakes the idle rollout actors that were told to shut down, so that they exit.
+
+        Does nothing while actors are paused to receive weights from the learners.
+        """
         for actor in self._idle.values():
             if actor.leaving and self._held is None:
                 actor.called.set()

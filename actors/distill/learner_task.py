@@ -15,7 +15,10 @@ from raft_ray.runs.trained import Trained
 
 
 class TableRefs(NamedTuple):
-    """Names the entries of `LearnerTask.table`. They travel as a list, in which Ray does not resolve them."""
+    """Ray object references to the tokenised training set and the optional validation set.
+
+    They travel as the list `LearnerTask.table`, because Ray does not resolve references in a list.
+    """
 
     rows: ray.ObjectRef
     validation: ray.ObjectRef | None = None
@@ -23,7 +26,7 @@ class TableRefs(NamedTuple):
 
 @dataclass
 class LearnerTask:
-    """All that the driver hands to the learners, the same for every rank."""
+    """The inputs of every training worker: config, model folder, data, pipeline actor and checkpoint storage."""
 
     config: Config
     folder: str
@@ -53,5 +56,8 @@ class LearnerTask:
 
     @property
     def checkpoint_grace(self) -> float:
-        """The seconds for which a training that ends waits for its checkpoint."""
+        """The seconds that an interrupted or failing training waits for its checkpoint to be saved.
+
+        This is `learner.checkpoint_grace`, scaled up for large checkpoints.
+        """
         return round(for_bytes(self.config.learner.checkpoint_grace, self.checkpoint_bytes), 1)

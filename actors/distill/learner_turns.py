@@ -105,7 +105,10 @@ def restore(parked: Parked) -> None:
 
 
 def _frozen_of(engine: Any, parked: Parked) -> Parked:
-    """Returns the entries of `parked` that hold frozen weights alone."""
+    """Selects the tensor storages offloaded to host memory (`parked`) that hold only frozen weights.
+
+    They never change, so their host copies can be reused at the next offload.
+    """
     frozen: set[int] = set()
     trained: set[int] = set()
     for parameter in engine.module.parameters():

@@ -30,7 +30,10 @@ WORK = ("scores", "trains")
 
 
 class Metrics:
-    """Collects the pipeline's timings, in seconds since its process began, and writes every span to `records`."""
+    """Measures the time that each actor spends on each activity, and derives throughput and utilisation.
+
+    Times are seconds since the pipeline actor started. Every timed interval is written to `records`.
+    """
 
     def __init__(self, records: RunRecords) -> None:
         self.limits = Limits()
@@ -76,8 +79,10 @@ class Metrics:
         return None
 
     def learned(self, step: int, seconds: dict[str, float]) -> None:
-        """Records spans for the learners' step that has just ended, from its ordered phase times
-        (`Clock.step_done`)."""
+        """Records a time interval in `spans.jsonl` for each phase of the training step that has just ended.
+
+        `seconds` has the phases' durations in the order in which they ran, and their `total`.
+        """
         at = self.now() - seconds.get("total", 0.0)
         for phase, length in seconds.items():
             if phase != "total":
@@ -90,7 +95,10 @@ class Metrics:
         self.work[step][phase][who] += seconds
 
     def phases(self, step: int) -> dict[str, float]:
-        """Seconds by phase of a step that is done. Actors work side by side, so the busiest counts."""
+        """Returns and forgets the seconds spent on each phase of a finished step, such as `rollout` or `teacher`.
+
+        Actors work in parallel, so a phase's time is that of its busiest actor.
+        """
         return {phase: max(actors.values()) for phase, actors in self.work.pop(step, {}).items()}
 
     def step_done(self, metrics: dict[str, Any]) -> None:
@@ -118,7 +126,10 @@ class Metrics:
         return found.advice if found else None
 
     def loads(self, since: float) -> dict[str, Load]:
-        """How busy each role has been since then."""
+        """Returns the utilisation of rollout actors, teachers and learners from the time `since` until now.
+
+        `since` is in seconds after the pipeline actor started.
+        """
         return loads(self._spans, since, self.now())
 
     def _note(self, span: Span) -> None:

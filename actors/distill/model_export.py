@@ -30,7 +30,10 @@ if TYPE_CHECKING:
 
 @ray.remote(max_retries=0)
 def export_shard(config: ModelConfig, original: str, weights: WeightVersion, folder: str, index: int) -> None:
-    """Writes one file of a large model, whose last shard goes to `export_model`. Raises `RaftError`."""
+    """Writes weight file number `index` of a large trained model into the temporary folder `FOLDER.partial`.
+
+    `export_model` later writes the last file and moves the model to `folder`. Raises `RaftError` if writing fails.
+    """
     with writing(folder):
         _write_shard(config, original, ray.get(weights.packed, timeout=FETCH), _partial(folder, index), index)
 

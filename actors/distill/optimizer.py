@@ -22,7 +22,10 @@ _MAX_PARAMETER_ELEMENTS = 2**31 - 1
 
 
 def make_optimizer(learner: LearnerConfig, parameters: Iterable[nn.Parameter]) -> torch.optim.Optimizer:
-    """An optimizer of the parameters that are trained. Raises `ModelError` for one that is too large for it."""
+    """Builds the AdamW variant that `learner.optimizer` names, for the parameters that require gradients.
+
+    Raises `ModelError` if a parameter has more elements than bitsandbytes supports.
+    """
     trained = [parameter for parameter in parameters if parameter.requires_grad]
     options: dict[str, Any] = {
         "lr": learner.lr,
@@ -55,7 +58,7 @@ def _groups(parameters: list[nn.Parameter]) -> list[dict[str, Any]]:
 
 
 def _paged() -> Any:
-    """The class of the paged optimizer, whose states are paged after a checkpoint is loaded, too."""
+    """Returns a subclass of bitsandbytes' `PagedAdamW` that puts states loaded from a checkpoint in paged memory."""
     from bitsandbytes.optim import PagedAdamW
 
     class Paged(PagedAdamW):

@@ -122,7 +122,7 @@ class PipelineActor:
     # What the learners call.
 
     def checkpoint_key(self) -> bytes:
-        """The key that seals the run's checkpoints; see `actors.distill.storage`."""
+        """Returns the secret HMAC key with which the run's checkpoint files are signed and verified."""
         return read_key(self._run_dir)
 
     async def stop(self, error: str) -> None:
@@ -136,7 +136,7 @@ class PipelineActor:
         return self._has_begun
 
     def stopped(self) -> str | None:
-        """Why the run ends, once a learner has called `stop`."""
+        """Returns the message of the fatal error that a learner has reported, or None if there is none."""
         return self._stopped
 
     def learners_failed(self, cause: str) -> None:
@@ -220,7 +220,9 @@ class PipelineActor:
         self._flow.regenerate(step, samples)
 
     async def hold(self, version: int) -> dict[str, Any]:
-        """Pauses the rollout actors for a push of `version`, until `publish`, and returns their handles by name.
+        """Pauses the rollout actors so that the learners can send them the weights of step `version`.
+
+        Returns their handles by name. They stay paused until `publish` is called.
 
         An actor that starts meanwhile is left out, and serves from the next push on.
 
@@ -230,7 +232,9 @@ class PipelineActor:
         return await self._flow.hold(version)
 
     async def publish(self, weights: WeightVersion, record: dict[str, Any]) -> None:
-        """Completes step `weights.version - 1`: records it, frees its slots and offers its weights to rollout actors.
+        """Records a finished optimizer step, and makes its new weights available to the rollout actors.
+
+        The samples of that step, `weights.version - 1`, are released so that further prompts can be sampled.
 
         Args:
             weights: packed, unless no actor needs them or they were already pushed.
@@ -258,7 +262,10 @@ class PipelineActor:
             await self._resize()
 
     def known_base(self) -> list[Pair] | None:
-        """The original model's answers to general prompts, once an evaluation of version 0 has them."""
+        """Returns the original model's (prompt ids, response ids) on general prompts, on which drift is measured.
+
+        Returns None until the evaluation before the first step has generated them.
+        """
         return self._validation.base_pairs()
 
     async def evaluated(self, version: int, rank: int, drift: Drift | None) -> Decision:
@@ -405,7 +412,10 @@ class PipelineActor:
         return self._current_flow.published.version
 
     async def finish(self, outcome: Outcome) -> None:
-        """Flush the records and stop the loops. Trackers may take their time; the driver's calls are answered."""
+        """Stops handing out work, flushes the run's metric files, and closes experiment trackers with `outcome`.
+
+        Trackers may be slow, so they are closed in a thread while the actor keeps answering the driver.
+        """
         if self._current_flow is not None:
             await self._current_flow.loops.end()
         # Without a flow it has started again after the last step.

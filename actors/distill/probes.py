@@ -82,7 +82,9 @@ def may_share_prompts(
 
 
 def probed_versions(config: Config) -> int:
-    """Returns how many versions after the first come with a probe.
+    """Returns after how many weight updates, beyond the first load, vLLM's log-probabilities are verified.
+
+    Each such update carries a probe: a text with the learner's log-probabilities, which vLLM must reproduce.
 
     The first adapter has B = 0, so it cannot show that an engine leaves it out. An engine that sleeps wakes from a new
     backup for the second version, and from a kept one for the third. In flight, an engine has no time for a probe.
@@ -147,7 +149,7 @@ class DriftMeter:
 
     @contextmanager
     def _head(self) -> Iterator[Head]:
-        """The model's head in float32, gathered under ZeRO-3."""
+        """Yields the student's output layer (LM head) in float32, gathered from all ranks under ZeRO-3."""
         head = Head.of(self._engine.module.model)
         parts = [part for part in (head.weight, head.bias) if part is not None]
         with gathered(parts, self._learner.zero_stage):

@@ -17,7 +17,10 @@ from raft_ray.models.head import Pair
 
 
 def with_turns(config: Config, turns: int) -> Config:
-    """Returns a copy of `config` that shows the reference as `turns` earlier turns, or for 0 in the template."""
+    """Returns a copy of `config` that sets how the teacher's prompt includes the reference (correct) answer.
+
+    The answer appears in `turns` earlier chat turns or, if `turns` is 0, inside the teacher's prompt template.
+    """
     if turns == 0:
         return replace(config, teacher=replace(config.teacher, reference=ShowReference.template))
     return replace(config, teacher=replace(config.teacher, reference=ShowReference.turn, reference_turns=turns))

@@ -64,8 +64,10 @@ class RolloutActor(WeightReceiver):
         return models.load_chat(self._folder, self._config.model)
 
     def answer(self, part: ValidationBatch) -> list[Answer]:
-        """Greedy answers to a part of an evaluation, and the grades on them. Raises `RaftError` when the actor holds
-        another version than the part's."""
+        """Answers a batch of validation questions with greedy decoding, and marks each answer as correct or not.
+
+        Raises `RaftError` if the actor's weights are not those of the step that is to be evaluated.
+        """
         with self._one:
             if (version := self.held()) != part.step:
                 raise RaftError(f"{self.name} holds version {version}; version {part.step} is to be evaluated")

@@ -79,7 +79,10 @@ class Growth:
         self.go_on()
 
     def go_on(self) -> None:
-        """Starts a background wait for resources if actors are missing."""
+        """Starts a background task that adds the requested rollout actors as CPUs and GPUs become free.
+
+        Does nothing if all have been started, or if the task is running already.
+        """
         if self.missing and not self._waiting:
             self._waiting = True
             self._loops.spawn(self._wait())
@@ -106,7 +109,11 @@ class Growth:
         self._waiting = False
 
     async def _start_what_fits(self) -> int:
-        """Starts the missing actors that fit. Returns the slots still lacking, plus free ones reserved for others."""
+        """Starts as many of the requested rollout actors as the cluster has resources for.
+
+        Returns for how many actors to ask an autoscaler: those still missing, plus those that would fit into free
+        resources reserved for other roles or runs. Returns 0 if no actor is missing.
+        """
         if not self.missing:
             return 0
         have = len(self._rollouts)

@@ -113,14 +113,17 @@ class TellFailure(UserCallback):
         self._pipeline = pipeline
 
     def after_exception(self, run_context: Any, worker_exceptions: dict[int, Exception]) -> None:
-        """Tell the pipeline actor, which may be starting again itself; the new learners wait for that."""
+        """Sends the pipeline actor a one-line summary of why the training workers failed.
+
+        If that actor is restarting, the call waits for it, and so do the new workers.
+        """
         if cause := first_failure(worker_exceptions):
             with suppress(ray.exceptions.RayError):  # They meet the same error.
                 across_restarts(partial(self._pipeline.learners_failed.remote, cause), SILENCE)
 
 
 class LeaveFailedStart(WorkerGroupCallback):
-    """Passes every failure during the learners' start-up on to `train_workers`.
+    """A Ray Train callback that makes `fit` raise if workers fail to start, so that the caller can start new ones.
 
     Ray Train gives up after most of them. It retries the others as often as it retries scheduling, possibly for ever,
     and keeps the dead group's resources.

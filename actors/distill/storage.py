@@ -200,7 +200,7 @@ class Storage:
             return bool(self._folders())
 
     def foreign(self) -> list[str]:
-        """Returns the folders that hold a checkpoint under a name that this release does not give."""
+        """Returns the checkpoint folders whose names do not follow the naming scheme of this raft-ray version."""
         with self._storage_errors():
             others = (
                 info.base_name for info in self._listed() if not (info.is_file or _NAME.fullmatch(info.base_name))
@@ -209,7 +209,10 @@ class Storage:
             return sorted(name for name in named if _CONTENT & {info.base_name for info in self._listed(name)})
 
     def newest(self, key: bytes, step: int | None = None) -> str | None:
-        """The newest whole checkpoint, or that of a `step`; changes nothing, and reads no weights."""
+        """Returns the name of the newest complete checkpoint, or of the one at `step`, or None if there is none.
+
+        `key` verifies the checkpoints' signed file lists. Nothing is changed, and no weights are read.
+        """
         with self._storage_errors():
             names = [name for name in self._whole(key) if step is None or name.startswith(f"checkpoint_{step:08d}_")]
         return names[-1] if names else None
@@ -252,7 +255,7 @@ class Storage:
 
     @cached_property
     def _files(self) -> Any:
-        """The folder of checkpoints, as a file system of its own."""
+        """A pyarrow file system whose root is the run's checkpoint folder."""
         try:
             filesystem, path = FileSystem.from_uri(self.path)
         except (OSError, ValueError) as error:

@@ -17,7 +17,10 @@ from raft_ray.models.prompts import EncodedRows
 
 
 class TeacherActor:
-    """Scores trajectories under the frozen model in `folder`; `table` is the encoded training rows by row index."""
+    """A Ray actor that computes the frozen teacher's top-k log-probabilities on the student's responses.
+
+    `folder` holds the teacher model. `table` holds the tokenised training examples, with the teacher's prompts.
+    """
 
     def __init__(self, config: Config, folder: str, table: EncodedRows, name: str, run_dir: str) -> None:
         log_to_file(Path(run_dir), name)
@@ -33,12 +36,15 @@ class TeacherActor:
         torch.set_grad_enabled(False)
 
     def ready(self) -> str:
-        """The actor's node, once its model is loaded."""
+        """Returns the actor's host name. Callers use it to wait until the teacher model is loaded."""
         return here()
 
     def score(self, trajectories: list[Trajectory]) -> list[object]:
-        """Targets for a rollout batch's trajectories: `[(infos, seconds), sample, sample, ...]`, one return value each.
-        Called with `num_returns = 1 + len(trajectories)`."""
+        """Computes the teacher's top-k token ids and log-probabilities at every token of the student's responses.
+
+        Returns `[(infos, seconds), sample, sample, ...]`: all responses' metadata with the time taken, and then one
+        `Sample` per response.
+        """
         from raft_ray.distill.teacher import score, teacher_prompt
 
         announce(self.name, "scoring")

@@ -14,7 +14,9 @@ from raft_ray.synthesis.rehearsal import FIRST_TOP_K, first_tokens
 
 @dataclass(frozen=True)
 class Completer:
-    """Implements `Generate` with a vLLM engine in this process. Special tokens and thinking are stripped from texts.
+    """Generates a text for each request with a vLLM engine in this process.
+
+    Special tokens and thinking are stripped from the texts.
 
     The requests of a call are all of one sort: chats, plain texts, or user's turns.
     """
@@ -72,7 +74,10 @@ class Completer:
         return [(len(self.chat.text(ids[:count])), logprob) for count, logprob in enumerate(logprobs, start=1)]
 
     def _user_turns(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
-        """Writes a user's first turn for each request, beginning with one of `first_tokens`."""
+        """Has the model invent the user's opening message of a chat, one for each request.
+
+        Each message's first token is drawn separately from the model's likeliest opening tokens.
+        """
         opening, end = self.chat.user_turn
         if len(opening) + sampling["max_new_tokens"] > self.context:
             return [Completion("", too_long=True)] * len(requests)

@@ -46,7 +46,11 @@ def fuse_norms() -> None:
 
 
 def _suit_kernel(x: Any, residual: Any, weight: Any) -> bool:
-    """Returns whether the tensors have one dtype, and rows that consist of whole vector registers."""
+    """Returns whether vLLM's fused add-and-RMSNorm CPU kernel can take the tensors.
+
+    They must have one dtype. `x` and `residual` must be contiguous and of one shape, with a last dimension that is a
+    multiple of 16, so that it fills whole vector registers.
+    """
     is_alike = x.dtype == residual.dtype == weight.dtype and x.shape == residual.shape
     return bool(is_alike and x.shape[-1] % 16 == 0 and x.is_contiguous() and residual.is_contiguous())
 

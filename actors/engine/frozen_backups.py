@@ -17,18 +17,24 @@ SMALL_SEGMENT = 2 * 2**20
 
 
 def forget_backups(worker: Any) -> None:
-    """Drops the backups, since the weights are about to change."""
+    """Drops a vLLM worker's host-memory copies of its frozen weights. Call it before those weights are replaced."""
     worker.frozen_backups = {}
 
 
 def before_sleep(worker: Any) -> None:
-    """Hides the allocations that have a backup from the allocator's copy."""
+    """Keeps a vLLM worker that is about to free its GPU from copying frozen weights to host memory again.
+
+    Allocations that already have a host copy get a tag that vLLM's allocator does not back up.
+    """
     for address in vars(worker).setdefault("frozen_backups", {}):
         _allocations()[address].tag = "frozen"
 
 
 def after_sleep(worker: Any) -> None:
-    """Keeps the first backup of each frozen allocation, and lets the allocator wake from it."""
+    """Keeps the host copies of frozen weights that a vLLM worker made when it first freed its GPU.
+
+    They are handed to vLLM's allocator after every sleep, which restores the weights from them on waking.
+    """
     allocations = _allocations()
     if not worker.frozen_backups:
         worker.frozen_backups = {address: allocations[address].cpu_backup_tensor for address in _frozen(worker)}
@@ -38,7 +44,10 @@ def after_sleep(worker: Any) -> None:
 
 
 def _frozen(worker: Any) -> Iterator[int]:
-    """Yields the addresses of the allocations in which the model's parameters leave room for no other tensor."""
+    """Yields the addresses of a vLLM worker's GPU allocations that hold nothing but the model's parameters.
+
+    An allocation counts only if its remaining space is too small for any other tensor.
+    """
     sizes = {parameter.data_ptr(): parameter.nbytes for parameter in worker.model_runner.get_model().parameters()}
     for address, allocation in _allocations().items():
         size = allocation.handle[1]

@@ -350,7 +350,10 @@ class Engine:
 
     @contextmanager
     def waking(self) -> Iterator[None]:
-        """Wakes the weights before the block and the KV cache after it, so that a load has the cache's room."""
+        """Gives a sleeping vLLM engine its GPU memory back around a `with` block that loads weights.
+
+        The weights' memory is allocated on entry and the KV cache only on exit, which leaves room for loading.
+        """
         with self._turns:
             self.llm.wake_up(tags=["weights"])
         try:

@@ -72,7 +72,10 @@ class Recording:
             torch.accelerator.synchronize()
 
     def load_weights(self, weights: Iterable[tuple[str, torch.Tensor]]) -> None:
-        """Pass a part of an update on to the model, in the form of a checkpoint, which every model of vLLM reads."""
+        """Loads some named tensors of a weight update into vLLM's model, recording their checksum and names.
+
+        They are first converted to the layout of checkpoint files, which every vLLM model can read.
+        """
         given = in_checkpoints(self.model_config.hf_text_config, self.checksum.over(weights))
         try:
             for name in self._loading.load_weights(given):
@@ -103,7 +106,7 @@ class WorkerExtension:
     add_lora: Any
 
     def weight_report(self) -> tuple[int, list[str]]:
-        """The checksum of what the model was given in the last update, and the parameters that it did not cover."""
+        """Returns the checksum of the last weight update's tensors, and the names of the parameters it left out."""
         engine = self.weight_transfer_engine
         return engine.checksum.value(), sorted(engine.missing.values())
 

@@ -92,7 +92,7 @@ class WeightPush(WeightSource):
     # vLLM's `WeightSource` interface. Under ZeRO-3 every rank must iterate, in step with the others.
 
     def __iter__(self) -> Iterator[tuple[str, torch.Tensor]]:
-        """Full tensors under their names in the model, as they are now."""
+        """Yields `(name, unsharded tensor)` for the student's current weights, which are sent to the vLLM engines."""
         self._checksum, device = Checksum(), next(self._model.parameters()).device
         tensors = full_tensors(self._model, self._config.learner.zero_stage, dtype=self._dtype, device=device)
         return self._checksum.over(tensors) if self._config.sync.checksum and self._rank == 0 else tensors
@@ -103,7 +103,7 @@ class WeightPush(WeightSource):
         return self._declared
 
     def sizes(self) -> list[int]:
-        """Bytes of each tensor."""
+        """Returns the size in bytes of each weight tensor that is sent to the vLLM engines, in sending order."""
         return [meta.dtype.itemsize * torch.Size(meta.shape).numel() for meta in self.metadata()]
 
     # vLLM's `VLLMWeightSyncClient` interface, used on rank 0.
@@ -130,11 +130,11 @@ class WeightPush(WeightSource):
         self._call(self._receiving, lambda _, actor: actor.start_update.remote())
 
     def update_weights(self, update_info: Any) -> None:
-        """Every actor takes in a part of the weights."""
+        """Makes every rollout actor receive the weight tensors that vLLM's `update_info` describes."""
         self._call(self._receiving, lambda _, actor: actor.receive.remote(update_info))
 
     def finish_weight_update(self, weight_version: str | None = None) -> None:
-        """Every actor ends the update and compares checksums."""
+        """Makes every rollout actor complete the weight update and verify it against the learner's checksum."""
         checksum = self._checksum.value()
         self._call(self._receiving, lambda _, actor: actor.finish_update.remote(self.version, checksum))
 
@@ -199,7 +199,10 @@ class WeightPush(WeightSource):
         raise Hung(f"learner-0: still building the weight-sync group after {waited(timeout)}")
 
     def _close(self) -> None:
-        """Leave the group; the actors leave it when they join the next."""
+        """Shuts down the learner's NCCL or IPC weight sender.
+
+        Rollout actors leave its communication group when they join the next one.
+        """
         if self._trainer is not None:
             self._trainer.shutdown()
         self._trainer = None

@@ -213,7 +213,10 @@ class WeightReceiver:
             self.version = weights.version
 
     def sleep(self) -> None:
-        """Leave the GPU to the learners until the next `load_weights`."""
+        """Frees the vLLM engine's GPU memory for training.
+
+        The engine cannot generate until weights are loaded again.
+        """
         self.version = None
         if not self._asleep:
             self._engine.sleep()
@@ -250,7 +253,7 @@ class WeightReceiver:
         self._engine.llm.init_weight_transfer_engine({"init_info": info})
 
     def start_update(self) -> None:
-        """Begin an update; from now on the actor holds no version."""
+        """Prepares the vLLM engine to receive new weights. It cannot generate until the update is verified."""
         self.version = None
         self._end_update()
         self._engine.weights_change()
@@ -265,7 +268,9 @@ class WeightReceiver:
         self._open = False
 
     def receive(self, info: dict[str, Any]) -> None:
-        """Take in a part of the weights: vLLM's update info of the back end, or `{"packed": PackedWeights}`.
+        """Loads some tensors of the current weight update into the vLLM engine.
+
+        `info` is vLLM's description of an NCCL or IPC transfer, or holds the tensors as `{"packed": PackedWeights}`.
 
         With `nccl` it waits for the learner's broadcast and for every other member of the group.
         """
@@ -277,7 +282,10 @@ class WeightReceiver:
             raise
 
     def finish_update(self, version: int, checksum: int) -> None:
-        """End the update and verify it. Raises `RaftError` as `load_weights` does."""
+        """Completes a weight update in the vLLM engine, and records that the engine now holds `version`.
+
+        Raises `RaftError` if the received tensors do not match the learner's `checksum`, or a parameter is missing.
+        """
         self._open = False
         self._engine.llm.finish_weight_update()
         self._engine.weights_changed()

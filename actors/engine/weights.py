@@ -47,7 +47,10 @@ class Checksum:
 
 
 def _as_words(bits: torch.Tensor) -> torch.Tensor:
-    """Returns the rows as 64-bit words if their length allows it. PyTorch would hash a widened copy of other types."""
+    """Reinterprets an integer tensor's last dimension as int64 values for hashing, if its byte length allows it.
+
+    PyTorch would hash a widened copy of narrower types. Tensors with fewer than two dimensions stay unchanged.
+    """
     if bits.ndim < 2 or bits.shape[-1] * bits.element_size() % 8:
         return bits
     if not bits.is_contiguous() or bits.storage_offset() * bits.element_size() % 8:
@@ -63,7 +66,7 @@ class PackedWeights(list[tuple[str, torch.Tensor]]):
 
     @classmethod
     def of(cls, tensors: Iterable[tuple[str, torch.Tensor]]) -> PackedWeights:
-        """Pack tensors of any device."""
+        """Collects named tensors from any device as detached, contiguous CPU tensors, ready for Ray's object store."""
         return cls((name, tensor.detach().cpu().contiguous()) for name, tensor in tensors)
 
     def __reduce__(self) -> Any:

@@ -72,8 +72,11 @@ class EvalActor:
         return [len(batch) for batch in self.batches]
 
     def _group_of(self, key: AnswerId) -> tuple[int, bool, bool]:
-        """Returns what a batch's questions have in common. The domain's questions have batches of their own, so that
-        the base model's answers to the others can be reused with another table."""
+        """Returns the key by which questions are batched: (chat turn, is sampled, is a domain question).
+
+        Domain questions have batches of their own, so that the base model's cached answers to the general benchmarks
+        can be reused with another data set.
+        """
         return key.turn, sampled(key, self.config.eval), key.kind == "domain"
 
     def load(self, folder: str, known: Calls, is_base: bool = False) -> None:
@@ -131,13 +134,16 @@ class EvalActor:
         return reused(["answers", *self.cache_key(), decisive], list[SampledTokens], generate)
 
     def cache_key(self) -> list[Any]:
-        """Returns what identifies the loaded model and its engine in the user's cache."""
+        """Returns the loaded model's identity, vLLM settings and chat format, as a cache key for its answers."""
         model, rollout = self.config.model, self.config.rollout
         engine = [model.dtype.value, model.context, VLLM, rollout.num_gpus > 0, rollout.tensor_parallel]
         return [self.identity, engine, self.chat.prompt([{"role": "user", "content": "?"}])]
 
     def complete(self, requests: Sequence[Request], sampling: Sampling) -> list[Completion]:
-        """Returns the loaded model's completions of requests that are not among its fixed questions."""
+        """Generates a text for each request with the loaded model.
+
+        This serves prompts that are made during the evaluation, such as the questions on fact retention.
+        """
         return Completer(self.engine, self.chat, self.context, own_seeds=False)(requests, **sampling)
 
     def _grade(self, question: int, response: str) -> None:
@@ -192,12 +198,15 @@ class EvalActor:
         return result
 
     def general_pairs(self) -> list[tuple[list[int], list[int]]]:
-        """Prompt ids and response ids of the general prompts that were answered, as sampled."""
+        """Returns the loaded model's (prompt ids, generated ids) for each general-purpose prompt that it answered."""
         pairs = [(self.prompts[key], self.answers[key].token_ids) for key in self._of("general")]
         return [(prompt, response) for prompt, response in pairs if response]
 
     def probe(self) -> Probe | None:
-        """Returns vLLM's log-probabilities for the start of a long answer, or None if there are no answers."""
+        """Returns the start of a long generated answer with vLLM's log-probabilities, or None without answers.
+
+        They are later compared with those of transformers, to check that vLLM computes the model correctly.
+        """
         pairs = [
             (prompt, self.answers[key].token_ids[: min(PROBE_TOKENS, max(0, self.context - len(prompt) - 1))])
             for key, prompt in self.prompts.items()
@@ -208,7 +217,7 @@ class EvalActor:
         return Probe(prompt, answer, self.engine.logprobs(prompt, answer), self.config.model.dtype) if answer else None
 
     def answered(self) -> Answered:
-        """The answers that judges read."""
+        """Returns the loaded model's answers to the domain and the open-ended questions, for judge models to grade."""
         texts: list[list[str]] = [[] for _ in self.asked.open]
         for key in self._of("open"):
             texts[key.question].append(self.answers[key].text)

@@ -73,7 +73,9 @@ def measure(
     bars: Bars,
     train: RowTable | None = None,
 ) -> dict[str, str]:
-    """Evaluates the models in `folders` that `known`, the `methods` part of `eval.json`, lacks, and adds them to it.
+    """Evaluates each model in `folders` that has no scores in `known` yet, and adds its scores there.
+
+    Both are keyed by model name. `known` is what `eval.json` stores under `methods`.
 
     They share one start of the vLLM engines. If that fails, they are evaluated one at a time. A base model in `known`
     is not evaluated again.
@@ -141,7 +143,9 @@ def evaluate_models(
     base_answers: Path | None = None,
     train: RowTable | None = None,
 ) -> dict[str, dict[str, Any]]:
-    """Evaluates models, and returns the `methods` part of `eval.json` (see `docs/files.md`). Ray must be running.
+    """Evaluates models, and returns their scores by name, as `eval.json` stores them under `methods`.
+
+    Ray must be running. `docs/files.md` lists the fields.
 
     Answers are saved in the run folder until `write_evaluation`, so that an interrupted evaluation can resume.
 
@@ -354,7 +358,10 @@ def _distance(base: str, tuned: str, config: ModelConfig, threads: int | None) -
 
 
 def _summarise(block: dict[str, Any], config: Config) -> None:
-    """Turn the grades on the domain's questions into accuracies, and mark the answers shown."""
+    """Replaces the per-question domain grades in a model's scores (`block`) with accuracies, in place.
+
+    It also marks each example answer for the report as correct or not.
+    """
     if (grades := block["domain"]) is None:
         return
     judged = {"judged": block.pop("judged")} if "judged" in grades else {}

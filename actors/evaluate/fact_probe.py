@@ -26,7 +26,7 @@ _STORED = TypeAdapter(dict[str, FactSet])
 
 @dataclass
 class FactProbe:
-    """Finds the base model's facts, and measures the other models on them.
+    """Finds factual questions that the base model can answer, and measures how many fine-tuned models still can.
 
     `file` keeps the facts for models that a later evaluation adds, so that all are measured on the same questions.
     """
@@ -38,7 +38,10 @@ class FactProbe:
     facts: dict[str, FactSet] | None = None
 
     def measure(self, actor: Process, name: str, folder: str) -> dict[str, Any] | None:
-        """Returns the fact-retention scores of the model that `actor` has loaded, or None without the base's facts."""
+        """Scores how well the model loaded in `actor` still answers factual questions that the base model knew.
+
+        For the name `base` it first finds and saves those questions. Returns None if they are not available.
+        """
 
         def generate(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
             return list(actor.call("complete", requests, sampling))

@@ -21,13 +21,16 @@ from raft_ray.interrupts import interrupts
 
 
 class Process:
-    """An actor's process, seen from the driver."""
+    """Wraps a Ray actor's handle for blocking calls that have a timeout and name the actor (`who`) in errors."""
 
     def __init__(self, actor: Any, who: str, timeout: float) -> None:
         self.actor, self.who, self.timeout = actor, who, timeout
 
     def call(self, method: str, *arguments: Any) -> Any:
-        """Calls an actor method and returns its result. Raises as `actors.runtime.remote.get` does."""
+        """Calls an actor method and returns its result.
+
+        Raises `Hung` on a timeout, `Died` if the process dies, and otherwise whatever the method raises.
+        """
         return get(getattr(self.actor, method).remote(*arguments), self.timeout, self.who)
 
     def work(

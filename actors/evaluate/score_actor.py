@@ -78,7 +78,11 @@ class ScoreActor:
         self.chosen: dict[str, list[Chosen]] = {name: [] for name in self.parts}
 
     def drift(self, pairs: list[Pair]) -> dict[str, float | int]:
-        """The drift of the loaded model from the first one, the base, on whose answers `pairs` it is measured."""
+        """Measures the KL divergence between the base model and the loaded model on the base model's own answers.
+
+        `pairs` holds their prompt and response ids. The first call must be made with the base model loaded: it stores
+        the hidden states that later models are compared with.
+        """
         if self.reference is None:
             self.reference = DriftReference(self.model, pairs, tokens=self.config.teacher.tokens)
             return asdict(self.reference.unchanged())
@@ -151,7 +155,7 @@ class ScoreActor:
 
 
 def encode_mmlu(mmlu: Mmlu, tokenizer: Any, shots: int) -> list[Choices]:
-    """The questions with letters as answers, tokenised as lm-eval does."""
+    """Tokenises each MMLU question, after `shots` solved examples, and its answer letters, as lm-eval does."""
     questions = []
     for question in mmlu.test:
         prompt, letters = mmlu.prompt(question, shots), LETTERS[: len(question.choices)]

@@ -135,7 +135,7 @@ class RefineEngine:
         return here()
 
     def generate(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
-        """Returns a completion for each request, as `Completer` does."""
+        """Generates a text for each request with this actor's vLLM engine, without special tokens or thinking."""
         announce(self._name, "generating", requests=len(requests))
         return Completer(self._engine, self._chat, self._context)(requests, **sampling)
 
@@ -166,7 +166,7 @@ class EnginePool:
         self._limits = Limits()
 
     async def start(self) -> None:
-        """Let the engines start now."""
+        """Starts the pool's vLLM engines in the background, unless they have been started already."""
         if not self._starting:
             self._starting = [asyncio.create_task(self._start(number)) for number in range(self._plan.engines)]
 
@@ -210,7 +210,7 @@ class EnginePool:
         return completions
 
     async def ping(self) -> None:
-        """Says that this process lives, while engines work or wait."""
+        """Does nothing. Callers use the reply to check that the pool actor is alive during a long generation."""
 
     async def _start(self, number: int) -> RaftError | None:
         """Starts a vLLM engine and adds it to the idle queue. On failure, queues and returns the error instead."""

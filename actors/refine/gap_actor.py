@@ -36,7 +36,9 @@ from raft_ray.refine.schema import part_files
 
 
 def measure_gap(config: Config, folder: Path, progress: Progress = lambda done, rows: None) -> dict[str, Any]:
-    """Measure the gap of the refined rows in `folder`, write it there, and return it; Ray must be running.
+    """Measures how likely the original model finds the refined answers compared with the data set's own answers.
+
+    This compatibility gap is written to `folder`, which holds the refined data, and returned. Ray must be running.
 
     A gap that was measured on the same files with the same model and template is not measured again. `progress` is
     called with (rows measured, rows). Raises `DataError` for a folder without refined rows, `RaftError` when the model
@@ -74,7 +76,7 @@ def measure_gap(config: Config, folder: Path, progress: Progress = lambda done, 
 
 
 class GapActor:
-    """A Ray Data worker that measures the compatibility gap of refined rows with the original model."""
+    """A Ray Data worker that computes the original model's log-likelihood of answers before and after refinement."""
 
     def __init__(self, config: Config, folder: str, run_dir: str, template: str | None) -> None:
         from raft_ray.models.head import Head
@@ -93,12 +95,17 @@ class GapActor:
         self._score = partial(mean_log_likelihoods, model, tokens=config.teacher.tokens, head=head)
 
     def __call__(self, batch: pa.Table) -> pa.Table:
-        """Scores a batch of refined rows (`COLUMNS`), and returns their gap values (`VALUES_SCHEMA`) in order."""
+        """Returns the mean log-likelihoods of each example's answers before and after refinement, in order.
+
+        `batch` has the columns `COLUMNS`, and the result has `VALUES_SCHEMA`.
+        """
         return pa.Table.from_pylist(measure_rows(batch.to_pylist(), self._encoder, self._score), schema=VALUES_SCHEMA)
 
 
 def _values(config: Config, folder: Path, files: list[Path], most: int, template: str | None) -> Iterator[pa.Table]:
-    """Runs the `GapActor`s, and yields tables of gap values (`VALUES_SCHEMA`) in row order.
+    """Scores the answers in the refined Parquet `files` with the original model, on Ray Data workers.
+
+    Yields tables of their log-likelihoods (`VALUES_SCHEMA`) in the files' row order.
 
     Args:
         most: the number of rows in the largest file.
@@ -127,7 +134,10 @@ def _values(config: Config, folder: Path, files: list[Path], most: int, template
 
 
 def gap_fingerprint(config: Config, files: list[Path], template: str | None) -> str:
-    """Returns a hash of the files, model and template, which shows whether a stored gap is still valid."""
+    """Hashes the refined data files' names, sizes and times, the model, and the teacher's prompt template.
+
+    The answer likelihoods saved in `_gap.json` are reused only while this hash stays the same.
+    """
     facts = [(file.name, file.stat().st_size, file.stat().st_mtime_ns) for file in files]
     own = config.model
     model = (model_identity(source(own)), own.dtype.value, own.context, own.thinking)

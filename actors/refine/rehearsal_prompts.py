@@ -29,7 +29,9 @@ def rehearsal_prompts(
     track: Callable[[str], Progress],
     original: Callable[[], Generate] | None = None,
 ) -> tuple[list[Messages], str]:
-    """Returns the rehearsal prompts of the training in `run_dir`, and a summary line to print. Raises `RaftError`.
+    """Returns the general prompts on which training keeps the model close to the original, and a line to print.
+
+    They are generated and saved in `run_dir` if necessary. Raises `RaftError` if that fails.
 
     Args:
         root: the run folder that holds the cache.
@@ -43,6 +45,9 @@ def rehearsal_prompts(
 
 @contextmanager
 def original_model(config: Config, root: Path) -> Iterator[Callable[[], Generate]]:
-    """Yields a function that returns the original model. Its actors start at the first call and end with the block."""
+    """Yields a function that returns a text generator backed by the model before fine-tuning.
+
+    The vLLM engine's actors start at the first call, and end when the context exits.
+    """
     with writing_models(config, root) as model:
         yield partial(model, SELF)

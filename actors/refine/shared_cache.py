@@ -62,13 +62,15 @@ class CacheActor(CompletionStore):
         self._beats[name] = worker
 
     def heard(self) -> dict[str, list[Any]]:
-        """The workers that were alive since the last call."""
+        """Returns the handles, by name, of the workers that have sent a heartbeat since the last call."""
         found, self._beats = self._beats, {}
         return found
 
 
 class RemoteStore:
-    """A `Store` that forwards to a `CacheActor`. A hung actor is killed, restarted by Ray, and asked once more.
+    """Reads and writes cached model completions through the Ray actor that owns the cache file.
+
+    A hung actor is killed, restarted by Ray, and asked once more.
 
     Args:
         who: the actor's name in error messages.

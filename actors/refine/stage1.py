@@ -153,14 +153,20 @@ def refine_rows(
 
 
 def _trained_on(out: Path) -> bool:
-    """Whether a training has taken a step on the rows in `out`: `RUN/refined`, or `RUN/refined-ROW` of a comparison."""
+    """Returns whether any training has already taken a step on the refined data in the folder `out`.
+
+    `out` is `RUN/refined`, or `RUN/refined-NAME` for a compared method that refines its own data.
+    """
     row = out.name.partition("-")[2]
     folders = (path.parent for path in (out.parent / "methods" / row if row else out.parent).glob("**/config.yaml"))
     return any(steps_done(folder) and load(str(folder / "config.yaml")).refine.enabled for folder in folders)
 
 
 def _try_sample(rows: RowTable, setup: Setup) -> Counter[str]:
-    """Rewrites a sample of the rows once, in a Ray task. Returns how many were `ACCEPTED`, and refused by reason."""
+    """Has the model rewrite a few training answers once, in a Ray task, to see whether refinement is worthwhile.
+
+    Returns the number of rewrites by outcome: `ACCEPTED`, or the reason for their rejection.
+    """
     config = setup.config
     once = replace(setup, config=replace(config, refine=replace(config.refine, attempts=1)))
     work = partial(_rewrite_sample, once, [unrefined(row) for row in rows.sample(TRIAL_ROWS)])
@@ -178,14 +184,20 @@ def _rewrite_sample(setup: Setup, sample: list[RefinedRow]) -> list[str]:
 
 
 def _kept(table: RowTable, pending: list[Slice], reason: str, settings: str, out: Path) -> Iterator[int]:
-    """Writes the slices `pending` with their gold answers, and yields the number of rows of each."""
+    """Writes the row ranges `pending` of the training set to Parquet files in `out`, with their answers unchanged.
+
+    `reason` records why they were not refined. Yields each range's row count once it is written.
+    """
     for part in pending:
         write_part(read_slice(table, part, reason), part, settings, out)
         yield part.count
 
 
 def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str, out: Path) -> Iterator[int]:
-    """Refines the slices `pending` into part files, and yields each slice's row count once it is written."""
+    """Has models rewrite the answers in the row ranges `pending` of the training set, on Ray Data.
+
+    Writes each range to a Parquet file in `out`, and then yields its row count.
+    """
     config = setup.config
     # No more than there is work for: a worker imports for seconds.
     least = min(config.refine.workers, len(pending))
@@ -264,7 +276,10 @@ class Setup:
     run_dir: str
 
     def refiner(self, embed: Embed, model: Callable[[str], Generate], first: int) -> Refiner:
-        """Returns the refiner for the batch that begins with row `first`. `model` gives the model of a name."""
+        """Builds the `Refiner` that rewrites the answers of one batch of training examples, with cached model calls.
+
+        `first` is the index of the batch's first example. `model` maps a model's name to its generate function.
+        """
 
         def cached(role: str, name: str) -> Generate:
             return CachedGenerate(model(name), self.identities[name], self.store, f"{role} {name}", scope=str(first))
@@ -273,7 +288,7 @@ class Setup:
 
 
 class _Worker:
-    """A Ray Data worker that applies one stage of `Refiner` to slices of rows."""
+    """The base of the Ray Data workers that refine training answers. Subclasses choose rewriting or fusing."""
 
     stage: str
     """The name of the `Refiner` method to call."""
@@ -288,7 +303,7 @@ class _Worker:
         keep_beating(setup.store.actor, f"{type(self).__name__} {actor} on {here()}")
 
     def __call__(self, table: pa.Table) -> pa.Table:
-        """Applies this worker's stage to a slice of rows, batch by batch, and returns the updated rows."""
+        """Rewrites or fuses the answers in a table of training examples, batch by batch, and returns the new table."""
         start, size, rows = time.monotonic(), self._setup.config.refine.batch, table.to_pylist()
         for _, some in groupby(rows, key=lambda row: row["row"] // size):
             batch = list(some)
@@ -306,18 +321,23 @@ class RewriteWorker(_Worker):
 
 
 class FuseWorker(_Worker):
-    """The stage 1 worker that fuses rewrites with gold answers and judges the results."""
+    """A Ray Data worker that has a model merge each rewritten answer with the data set's, and judges the result."""
 
     stage = "fuse"
 
 
 def read_slice(rows: RowTable, part: Slice, reason: str = OFF) -> pa.Table:
-    """A slice of the training set, not refined yet."""
+    """Reads the row range `part` of the training set as a table in the refined data's format, answers unchanged.
+
+    Each row records `reason` as the explanation of why it is not refined.
+    """
     return refined_table([unrefined(row, reason) for row in rows.rows(part.first, part.count)])
 
 
 def read_here(read: Callable[[Any], pa.Table], parts: Sequence[Any], workers: int) -> Any:
-    """Returns a Ray dataset with one block per part, read on this node, which has the files.
+    """Returns a Ray dataset of the tables that `read` returns for each of `parts`, such as files or row ranges.
+
+    Each table is one Ray Data block. They are read on this node, which has the files.
 
     `ray.data.read_parquet` would start 32 actors, on any node.
 

@@ -105,7 +105,10 @@ def is_on_cluster(config: Config) -> bool:
 
 
 def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes: int = 0) -> PlacementGroup | None:
-    """Joins or starts Ray (see `cluster`). Returns the run's resource claim on a shared cluster, otherwise None."""
+    """Joins the configured Ray cluster or starts a local Ray, and checks that it has enough CPUs and GPUs.
+
+    On a shared cluster, returns the placement group that tells other runs what this one needs; otherwise None.
+    """
     address = address_of(config)
     key = "run.ray_address" if address == config.run.ray_address else "RAY_ADDRESS"
     if address and address.startswith("ray://"):
@@ -249,7 +252,7 @@ def is_up() -> bool:
 
 
 def _status(address: str, timeout: float) -> str:
-    """The name of gRPC's status for a call without a token."""
+    """Calls the Ray head at `address` without an authentication token, and returns the gRPC status, such as `OK`."""
     import grpc
 
     with grpc.insecure_channel(address, [("grpc.enable_http_proxy", 0)]) as channel:
@@ -335,7 +338,7 @@ def role_options(config: Config, role: str) -> dict[str, Any]:
 
 
 def samples_in_bursts(config: Config) -> bool:
-    """Returns whether the engine waits until the learners have used up their rows, and then samples several steps.
+    """Returns whether sampling and training alternate, with vLLM generating several steps' responses at once.
 
     Roles that each take all cores of one machine gain nothing by overlapping, whereas a larger batch samples faster.
     """
@@ -360,7 +363,9 @@ def use_threads(threads: int | None) -> None:
 
 @contextmanager
 def starting_threads(threads: int | None) -> Iterator[None]:
-    """Lets torch compute with a third of the cores during the block, and as `use_threads` says after it.
+    """Limits torch to a third of the CPU cores inside the context, and gives it all cores afterwards.
+
+    If `threads` is given, that count is used throughout.
 
     Engine, teacher and learner start at the same time. With all cores each, their threads would spin while they wait
     for one another's cores.

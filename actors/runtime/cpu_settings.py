@@ -6,7 +6,7 @@ from raft_ray.config import Config
 
 
 def cpu_environment(*, overlapped: bool = False, keep_memory: bool = False) -> dict[str, str]:
-    """Returns the variables of a process without a GPU.
+    """Returns environment variables that tune oneDNN, malloc and OpenMP for a process that runs a model on the CPU.
 
     Args:
         overlapped: other processes compute at the same time on the same cores.

@@ -31,7 +31,10 @@ class Loops:
         """Whether `end` was called, for example because new loops replace these."""
 
     def spawn(self, work: Coroutine[Any, Any, None]) -> None:
-        """Run a loop; its failure wakes everybody who waits."""
+        """Runs `work` as a background task, whose failure is raised in every caller of `wait_for`.
+
+        After `end`, the coroutine is closed without running.
+        """
         if self.ended:
             work.close()
             return

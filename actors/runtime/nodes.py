@@ -59,8 +59,10 @@ def cluster_machine() -> Machine:
 
 
 def check_shared(run_dir: Path) -> None:
-    """Refuse a locked run folder that a node does not see: evaluation would fail to load the trained model from it.
-    Raises `ConfigError`."""
+    """Raises `ConfigError` if a cluster node cannot see the run folder, which must already contain its lock file.
+
+    The evaluation would fail to load the trained model on such a node.
+    """
     for _ in on_each_node(partial(_see, run_dir, NFS_DELAY), 600):
         pass
 

@@ -41,7 +41,7 @@ class ProcessGroupBackend(TorchBackend):
             super().on_shutdown(worker_group, backend_config)
 
     def on_start(self, worker_group: Any, backend_config: Any) -> None:
-        """Let the workers enter a process group."""
+        """Initialises `torch.distributed` on all Ray Train workers, through a shared file if a folder is configured."""
         if backend_config.folder is None:
             return super().on_start(worker_group, backend_config)
         # A new file for each group, since torch would trust an old file's stale content.

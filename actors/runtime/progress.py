@@ -43,7 +43,7 @@ class _Phase(ProgressColumn):
 
 
 class _Rate(ProgressColumn):
-    """Units per second, or seconds per unit where that is the better number."""
+    """A progress bar column that shows items per second, or seconds per item if each takes over a second."""
 
     def render(self, task: Task) -> Text:
         speed = task.finished_speed or task.speed
@@ -52,7 +52,7 @@ class _Rate(ProgressColumn):
 
 
 class _Bars(Progress):
-    """Bars with the columns that fit the terminal's width at the moment."""
+    """A Rich progress display that leaves out columns when the terminal is too narrow for them."""
 
     def __init__(self, console: Console, clock: Callable[[], float]) -> None:
         fixed = Column(no_wrap=True)
@@ -126,8 +126,10 @@ class Bars:
                 self._last = phase, done, total, note
 
     def meanwhile(self, phase: str, text: str) -> None:
-        """Shows a short status for a started phase with slow units: in log lines, and in place of a rate not yet
-        known."""
+        """Shows a status such as `120 texts` on the existing progress bar of `phase`, whose count advances slowly.
+
+        The text appears in log lines, and in place of the speed until that is known.
+        """
         self._progress.update(self._tasks[phase], meanwhile=text)
 
     def _remind(self) -> None:

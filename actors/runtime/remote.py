@@ -45,11 +45,11 @@ _ID = re.compile(r"(?: \w+ Id:)? [0-9a-f]{32,}\b")
 
 
 class ActorLost(RaftError):
-    """The actor cannot go on; another may do its work."""
+    """Raised when a Ray actor has died, hung or failed. Its work can be retried on a new actor."""
 
 
 class Died(ActorLost):
-    """The process of an actor or task ended during a call of `get`."""
+    """Raised when the process of a Ray actor or task dies while the caller waits for its result."""
 
 
 class Hung(ActorLost):
@@ -169,7 +169,11 @@ def get(ref: Any, timeout: float, who: str) -> Any:
 
 
 def get_task(ref: Any, timeout: float, who: str) -> Any:
-    """Returns a Ray task's value, like `get`. A task that times out is cancelled, to free its resources and files."""
+    """Waits up to `timeout` seconds for a Ray task, and returns its value. `who` names it in errors.
+
+    Raises `Died` if its process dies. On a timeout it cancels the task, to free its resources and files, and raises
+    `Hung`.
+    """
     try:
         return get(ref, timeout, who)
     except Hung:
@@ -203,7 +207,10 @@ def run_task(
 
 
 def paced(limits: Limits, kind: str, ref: Any, most: float, who: str) -> Any:
-    """Returns a call's value, like `get`, with the adaptive timeout for its `kind`, capped at `most` seconds."""
+    """Waits for the Ray call `ref` and returns its value, with a timeout learned from earlier calls of its `kind`.
+
+    The timeout is at most `most` seconds. The duration is recorded in `limits`, and `who` names the actor in errors.
+    """
     begun = time.monotonic()
     value = get(ref, limits.of(kind, most), who)
     limits.took(kind, time.monotonic() - begun)
@@ -211,7 +218,10 @@ def paced(limits: Limits, kind: str, ref: Any, most: float, who: str) -> Any:
 
 
 def patiently(ref: Any, ping: Callable[[], Any], limit: float, who: str) -> Any:
-    """Returns a call's value, like `get`, waiting as long as the actor answers pings within `limit` seconds."""
+    """Waits for the Ray actor call `ref` as long as the actor stays responsive, and returns its value.
+
+    Calls `ping` every `limit` seconds, and raises `Hung` if that is not answered within another `limit` seconds.
+    """
     while True:
         ready, _ = ray.wait([ref], timeout=limit)
         if ready:

@@ -122,7 +122,7 @@ def give_back(groups: Iterable[str]) -> None:
 
 
 def lacks_nodes(config: Config) -> bool:
-    """Whether the nodes that are alive are too few for the roles of stage 2."""
+    """Returns whether the live nodes have too few CPUs or GPUs for a training's learners, teachers and vLLM engines."""
     with suppress(ConfigError):
         check_room([stage2(config)])
         return False

@@ -42,14 +42,17 @@ _HERE = Path(__file__).parent
 
 
 class ForkServer:
-    """The server's process, as seen from the process that starts Ray."""
+    """Starts and stops a process that imports torch and vLLM once, so that Ray workers can be forked quickly."""
 
     def __init__(self) -> None:
         self._process: subprocess.Popen[bytes] | None = None
         self._socket = Path()
 
     def start_for(self, *configs: Config) -> None:
-        """Starts the server if it is not running and these configs will start a local Ray without GPUs."""
+        """Starts the process from which Ray workers are forked, if `configs` will use a new local Ray without GPUs.
+
+        A process that is running already is kept, unless a config uses GPUs.
+        """
         has_ray = "ray" in sys.modules and sys.modules["ray"].is_initialized()
         joins = has_ray or os.environ.get("RAY_ADDRESS") or configs[0].run.ray_address
         if joins or sys.platform != "linux" or os.environ.get(SWITCH_VARIABLE) == "0":
@@ -62,7 +65,10 @@ class ForkServer:
             self.start(variables | {"OMP_NUM_THREADS": str(cores())})
 
     def start(self, variables: dict[str, str]) -> None:
-        """Starts the server with some more environment variables, without waiting for its imports."""
+        """Launches the process from which Ray workers are forked, with the extra environment `variables`.
+
+        It does not wait for the process to import its libraries.
+        """
         # Whoever reaches the socket can run code, and only this user can enter the folder.
         self._socket = Path(tempfile.mkdtemp(prefix="raft-ray-forks-"), "socket")
         modules = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(_HERE.parents[2])]))
@@ -78,13 +84,16 @@ class ForkServer:
 
     @contextmanager
     def serving(self) -> Iterator[None]:
-        """A Ray that starts in the block takes its workers from the server. The block ends once that is ready."""
+        """Makes a local Ray that is started in the context fork its workers from the preloaded server process.
+
+        On exit, it waits until the server has imported its libraries.
+        """
         with workers_from(self._socket) if self._process else nullcontext():
             yield
         self.wait(timeout=START_SECONDS)
 
     def wait(self, timeout: float = START_SECONDS) -> bool:
-        """Waits for the server's imports, and returns whether it serves."""
+        """Waits up to `timeout` seconds for the fork server's imports, and returns whether it can fork workers."""
         deadline = time.monotonic() + timeout
         while self._process and self._process.poll() is None and time.monotonic() < deadline:
             if self._socket.exists():
@@ -93,7 +102,10 @@ class ForkServer:
         return False
 
     def stop(self) -> None:
-        """Ends the server, and with it the templates. Workers end with their Ray."""
+        """Kills the process from which Ray workers are forked, and removes its socket.
+
+        Its per-job helper processes end with it. Workers that were already forked end when Ray shuts down.
+        """
         if self._process is not None:
             self._process.kill()
             self._process.wait(timeout=60)
@@ -103,7 +115,10 @@ class ForkServer:
 
 @contextmanager
 def workers_from(socket: Path) -> Iterator[None]:
-    """Every Ray that this process starts in the block takes its workers from the server at `socket`."""
+    """Patches Ray so that an instance started in the context gets its workers from the fork server at `socket`.
+
+    That server has already imported torch and vLLM, so the workers start quickly.
+    """
     from actors.runtime.ray_internals import RayParams, worker_scripts
 
     usual = RayParams.__init__

@@ -69,7 +69,10 @@ def _import_all(names: Iterable[str]) -> None:
 
 
 def import_libraries() -> None:
-    """Imports all but Ray, whose core reads its environment variables on import."""
+    """Imports torch, vLLM, DeepSpeed and other slow libraries, so that workers forked from this process have them.
+
+    Ray is left out, because its core reads its environment variables on import.
+    """
     import torch
 
     torch.set_num_threads(1)  # A fork of a process that has started OpenMP's threads would wait for them for ever.

@@ -29,7 +29,9 @@ def _listen(path: Path) -> socket.socket:
 
 
 def _serve(listener: socket.socket, parent: int, raylet: Path = Path("/proc/self")) -> None:
-    """Forks a worker or a template per request, for as long as the process `parent` lives.
+    """Forks a process for each request on `listener`, for as long as the process `parent` lives.
+
+    The child becomes a Ray worker, or a template: a process that imports Ray and then forks workers itself.
 
     Args:
         raylet: a folder that exists as long as the raylet lives whose workers are forked.

@@ -18,7 +18,10 @@ _READ_LATER = ("RAY_TRAIN_", "RAY_ACCEL_ENV_", "RAY_WARN_")
 
 
 def run_worker(arguments: list[str]) -> None:
-    """Runs Ray's worker in a fork, or in this process if no fork can be had."""
+    """Runs Ray's worker script in a fork of a process with preloaded libraries, and exits with its exit code.
+
+    If the fork server cannot be reached, the script replaces this process instead.
+    """
     command = [os.path.join(os.environ[SCRIPTS_VARIABLE], "default_worker.py"), *arguments]
     request = json.dumps({"command": command, "environment": dict(os.environ), "folder": os.getcwd()}).encode() + b"\n"
     with socket.socket(socket.AF_UNIX) as template, template.makefile() as replies:
@@ -39,7 +42,10 @@ def run_worker(arguments: list[str]) -> None:
 
 
 def _template() -> str:
-    """Returns the socket of the template that has imported Ray with the variables of this process."""
+    """Returns the socket path of the process that forks Ray workers with this process's `RAY_*` variables.
+
+    If there is none yet, the fork server is asked to start it.
+    """
     server = os.environ[SOCKET_VARIABLE]
     names = sorted(name for name in os.environ if name.startswith("RAY_") and not name.startswith(_READ_LATER))
     path = f"{server}.{zlib.crc32(repr([(name, os.environ[name]) for name in names]).encode()):08x}"
