@@ -97,12 +97,12 @@ def _check_own(folder: Path) -> None:
 
 
 def is_comparison(folder: Path) -> bool:
-    """Whether `raft-ray compare` has written there: each of its trainings has a seed in the name of its folder."""
+    """Returns whether `folder` is the output of `raft-ray compare`: it has `compare.json` or per-seed trainings."""
     return any(folder.glob(_TRAININGS)) or (folder / "compare.json").exists()
 
 
 def check_one_training(folder: Path) -> None:
-    """Refuse a comparison where the folder of one training is meant. Raises `ConfigError`."""
+    """Raises `ConfigError` if `folder` is the output of `raft-ray compare` rather than of a single training."""
     if is_comparison(folder):
         trainings = (each.parent for each in sorted(folder.glob(_TRAININGS)))
         raise ConfigError(
@@ -126,8 +126,10 @@ def copied_from(run_dir: Path, writer: object, file: str, mark: str) -> Path | N
 
 
 def check_kind(folder: Path, *, compares: bool) -> None:
-    """Refuse to go on with a comparison as if it were a run, and with a run as a comparison: each would replace the
-    other's `eval.json`. Raises `ConfigError`."""
+    """Raises `ConfigError` if `raft-ray run` would resume a folder of `raft-ray compare`, or the reverse.
+
+    Each would replace the other's `eval.json`. `compares` is true if the current command is `compare`.
+    """
     compared = is_comparison(folder)
     trained = (path.exists() for path in (folder / "metrics.jsonl", *folder.glob("methods/*/metrics.jsonl")))
     if compared != compares and (compared or any(trained)):

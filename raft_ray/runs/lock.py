@@ -63,7 +63,7 @@ def _acquire(lock: SoftFileLease, path: Path, say: Callable[[str], object]) -> N
     beats: set[float] = set()
 
     def lives() -> bool:
-        """Whether the holder has given a sign of life since this was asked first."""
+        """Returns whether the lock's holder is alive: the lock file's mtime has changed since the first call."""
         if not beats:
             say(f"{path}: {who}; waits for a sign of life, at most {LEASE:g} s")
         # Open the file, since network file systems cache the timestamps of unopened files.

@@ -54,7 +54,10 @@ class RunRecords:
         """What trackers get with the next step: the evaluation of the weights that it begins with."""
 
     def rewind(self, step: int) -> None:
-        """Forget everything from `step` on: a resumed run writes it again, and each line stays unique."""
+        """Removes the metrics, traces and timings from `step` on from the run's JSONL files, and rewinds the trackers.
+
+        A resumed run writes them again, so each line stays unique.
+        """
         # Evaluation `step` measures the weights after `step` steps, from which the run resumes, so it is kept.
         for name, end in (("metrics.jsonl", step), ("trace.jsonl", step), (EVALUATIONS, step + 1)):
             drop_steps(self._dir / name, end)
@@ -81,11 +84,14 @@ class RunRecords:
         return [line["row"] for _, line in read_lines(self._dir / "quarantined.jsonl", ["row"])]
 
     def quarantine(self, row: int, step: int, cause: str) -> None:
-        """Record a row that the run goes on without."""
+        """Appends to `quarantined.jsonl` a training example that is skipped because actors repeatedly died on it."""
         append_lines(self._dir / "quarantined.jsonl", [{"row": row, "step": step, "cause": cause}])
 
     def event(self, what: str, who: str, node: str, text: str) -> None:
-        """Record what happened to the run's actors: `lost`, `given up`, `scale`."""
+        """Appends an event about the actor `who` to `events.jsonl`.
+
+        `what` is its type: `lost`, `given up`, `scale`, etc.
+        """
         write_event(self._dir, what, who, node, text)
 
     def notice(self, text: str, who: str) -> None:
@@ -142,7 +148,10 @@ class RunRecords:
         return line
 
     def add_evaluation(self, line: dict[str, Any]) -> None:
-        """Write an evaluation that was made while the method trains (`raft_ray.evaluate.validation`)."""
+        """Appends validation scores measured during training to `evaluations.jsonl`.
+
+        Experiment trackers receive them with the next step's metrics.
+        """
         append_lines(self._dir / EVALUATIONS, [line])
         self._coming["evaluation"] = line
 
@@ -182,7 +191,7 @@ def _trace(step: int, sample_id: SampleId, info: SampleInfo | None, kind: str) -
 
 
 def write_event(run_dir: Path, what: str, who: str, node: str, text: str) -> None:
-    """Append to `events.jsonl` of a run folder."""
+    """Appends a timestamped event to the run's `events.jsonl`: its type (`what`), process (`who`), host and message."""
     at = datetime.now(UTC).isoformat(timespec="milliseconds")
     append_lines(run_dir / "events.jsonl", [{"at": at, "what": what, "who": who, "node": node, "text": text}])
 

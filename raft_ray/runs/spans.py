@@ -37,8 +37,10 @@ _WHO = re.compile(rf"({'|'.join(ROLES)})(?:-(\d+))?")
 
 @dataclass(frozen=True)
 class Span:
-    """A line of `spans.jsonl`; see `docs/files.md`. `start` and `end` are seconds since the run's pipeline began;
-    `step` is the optimizer step that it was for."""
+    """A time interval that the actor `who` spent on the activity `what` for an optimizer step.
+
+    `start` and `end` are seconds since the run's pipeline began. It is one line of `spans.jsonl` (`docs/files.md`).
+    """
 
     __pydantic_config__: ClassVar = {"allow_inf_nan": False}
 
@@ -60,7 +62,7 @@ class Span:
         return ROLES.index(role), int(number or 0)
 
     def to_json(self) -> dict[str, Any]:
-        """Its fields, times to a tenth of a millisecond."""
+        """Returns the timed interval as a dict for `spans.jsonl`, with times rounded to a tenth of a millisecond."""
         return asdict(self) | {"start": round(self.start, 4), "end": round(self.end, 4)}
 
 
@@ -68,8 +70,11 @@ _ADAPTER = TypeAdapter(Span)
 
 
 def read_spans(path: Path) -> Iterator[Span]:
-    """The spans of a file in its order, none if it is not there. A last line that a killed run left unfinished is
-    dropped. Raises `RaftError` that names file and line for any other line that is no span."""
+    """Yields the actors' timed activity intervals from a `spans.jsonl` in file order; nothing if it is missing.
+
+    A last line that a killed run left unfinished is dropped. Any other invalid line raises a `RaftError` that names the
+    file and the line.
+    """
     return (read_span(where, value) for where, value in read_lines(path))
 
 

@@ -106,14 +106,16 @@ def check_same_base(settings: Mapping[str, str], config: Config, instead: str) -
 
 
 def hashed(values: Mapping[str, Any]) -> dict[str, str]:
-    """Hashes each value of `what_decides`, for storage in `Trained.settings`."""
+    """Replaces each setting's value with a 12-character hash, so that it can be compared without being revealed."""
     texts = {key: json.dumps(value, sort_keys=True) for key, value in values.items()}
     return {key: text_hash(text)[:12] for key, text in texts.items()}
 
 
 def read_trained(model: Path) -> Trained | None:
-    """What the model in a folder was trained with; none without a model, or one that raft-ray did not train. Raises
-    `RaftError` for a file that cannot be read."""
+    """Reads a model folder's `raft_ray.json`, which records the training's steps, data hash and settings hashes.
+
+    Returns None if there is no model, or raft-ray did not train it. Raises `RaftError` if the file is unreadable.
+    """
     if not (model / FILE).exists():
         return None
     value: Any = read_json(model / FILE, "put that file back as it was, and make it readable")

@@ -28,7 +28,7 @@ Outcome = Literal["finished", "interrupted", "failed"]
 
 @dataclass(frozen=True)
 class TrackedRun:
-    """One training, as trackers show it."""
+    """The id, name, group and config under which a training appears in an experiment tracker such as W&B."""
 
     folder: Path
     id: str
@@ -56,7 +56,7 @@ class TrackedRun:
         return {"project": where, "resume": "allow", **own, **more}
 
     def remove(self, pattern: str) -> None:
-        """Remove what an earlier start of the run has left in its folder."""
+        """Deletes the run folder's subfolders that match the glob `pattern`, such as a tracker's old offline logs."""
         for old in self.folder.glob(pattern):
             shutil.rmtree(old)
 
@@ -72,7 +72,10 @@ class TrackerClient:
 
     @classmethod
     def destination(cls) -> dict[str, str]:
-        """Returns the values of `DESTINATION` without URL credentials, so that a new password is no new destination."""
+        """Returns the environment variables that select the tracker's server and project, by name.
+
+        Credentials are removed from URLs, so that a new password does not count as a new destination.
+        """
         same = r"(?<=//).*@|\?.*|^(online|cloud)$"  # These modes are the default.
         return {name: re.sub(same, "", environ.get(name, "")) for name in cls.DESTINATION}
 
@@ -106,7 +109,7 @@ class TrackerClient:
 
 
 class TensorBoard(TrackerClient):
-    """Event files in `RUN/tensorboard`, where scalars are float32."""
+    """Logs metrics to TensorBoard event files in `RUN/tensorboard`, which store scalars as float32."""
 
     @classmethod
     def keeps(cls, step: int, last: int) -> int:
@@ -246,7 +249,10 @@ class Trackio(TrackerClient):
             raise ConnectionError(f"its server has not taken all metrics; they are in {unsent.parent}")
 
     def _fragments(self) -> Iterator[Path]:
-        """The run's files. On a network file system they stand in for the database, until a dashboard reads them."""
+        """Yields the JSONL files in Trackio's local inbox that hold this run's metrics.
+
+        On a network file system they stand in for the database, until a dashboard reads them.
+        """
         from trackio.fragments import local_inbox_dir
 
         for fragment in local_inbox_dir().glob("*/*.jsonl"):

@@ -41,7 +41,9 @@ PER_STEP = 0.1
 
 
 class Trackers:
-    """The trackers of one training. Their errors are never raised, and only `close` waits for them.
+    """Sends a training's metrics to its experiment trackers, such as W&B or MLflow, from background threads.
+
+    The trackers' errors are never raised, and only `close` waits for them.
 
     Example:
         trackers = Trackers(config, run_dir)
