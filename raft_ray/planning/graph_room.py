@@ -20,19 +20,25 @@ SAFE_SHARE = 0.5
 
 @dataclass(frozen=True)
 class GraphRoom:
-    """The bytes that a learner rank can spare for kept graphs, and the bytes that a graph takes."""
+    """A learner's spare memory for keeping several micro-batches' autograd graphs, and a graph's cost, in bytes."""
 
     spare: float
     per_token: float
     per_batch: int
 
     def holds(self, tokens: Sequence[int]) -> bool:
-        """Returns whether micro-batches of these sizes fit. The plan has already counted the largest one."""
+        """Returns whether the autograd graphs of micro-batches with the given token counts fit in memory together.
+
+        The largest is not counted, since the memory estimate has already reserved room for it.
+        """
         return sum(self.per_batch + count * self.per_token for count in sorted(tokens)[:-1]) <= self.spare
 
 
 def plan_graph_room(config: Config, folder: str, teacher: str, machine: Machine) -> GraphRoom:
-    """Returns the room of a learner on `machine`. There is none if the plan cannot count the model's activations."""
+    """Estimates the memory that a learner on `machine` can spare to keep several micro-batches' autograd graphs.
+
+    The spare memory is 0 if the model's activations cannot be estimated.
+    """
     with torch.random.fork_rng(devices=[]):  # Building an adapter draws random numbers.
         plan = make_plan(config, folder, teacher, machine)
         head = Head.of(models.empty_model(folder, config.model, training_dtype(config)))

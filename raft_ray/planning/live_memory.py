@@ -40,8 +40,10 @@ def _layout(tensor: Tensor) -> Layout:
 
 
 def _with_layouts(value: Any) -> Any:
-    """Returns an operation's argument with each tensor's layout in its place. PyTorch's `tree_map` would take longer
-    than the operation."""
+    """Replaces each tensor in nested lists or tuples with its (shape, strides, dtype, device), for a cache key.
+
+    PyTorch's `tree_map` would take longer than the operation that is cached.
+    """
     if isinstance(value, list | tuple):
         return [_with_layouts(each) for each in value]
     return _layout(value) if isinstance(value, Tensor) else value
@@ -100,7 +102,7 @@ class LiveTensors(TorchDispatchMode):
 
 
 class HostTensors(saved_tensors_hooks):
-    """Takes what the backward pass needs of the operations in its block to host memory, as `save_on_cpu` does."""
+    """Simulates `save_on_cpu` on the meta device, and counts the bytes of activations that it would offload."""
 
     def __init__(self) -> None:
         self.bytes = 0
@@ -171,8 +173,10 @@ def training_bytes(
 
 @torch.no_grad()
 def scoring_bytes(model: Any, tokens: int, *, length: int, top_k: int) -> int:
-    """Returns the peak bytes of a teacher pass over `tokens` tokens, excluding parameters. Raises like
-    `training_bytes`."""
+    """Returns the peak bytes of the teacher's forward pass over `tokens` tokens, excluding parameters.
+
+    `model` is on the meta device, so one that needs tensor values, as for routing to experts, raises its own error.
+    """
     head = Head.of(model.eval())
     kept = min(top_k, head.rows)
     return _peak(model, lambda: top_logprobs(torch.cat([_hidden(model, tokens, length, False)]), head, kept))

@@ -58,7 +58,7 @@ _HALF = "model.dtype=bfloat16 (float16 on GPUs before Ampere)"
 
 @dataclass(frozen=True)
 class Need:
-    """Bytes that one process of a role takes on a device."""
+    """The bytes that a learner, teacher or vLLM process needs on a device, for weights, gradients and so on."""
 
     role: str
     weights: int = 0
@@ -91,7 +91,7 @@ class Need:
 
 @dataclass(frozen=True)
 class Device:
-    """A GPU, or the machine's memory."""
+    """A GPU or the host's RAM in a memory estimate, with its capacity and the needs of the processes that use it."""
 
     name: str
     capacity: int | None
@@ -99,7 +99,7 @@ class Device:
     needs: list[Need]
 
     def sum(self, phase: Phase | None = None) -> int:
-        """The bytes needed in a phase, by default in the one that takes most."""
+        """Returns the bytes that all processes need on this device in sampling or training; by default the larger."""
         if phase is None:
             return max(self.sum(each) for each in (Phase.sampling, Phase.training))
         return sum(need.count * (need.total if need.awake in (None, phase) else need.process) for need in self.needs)
@@ -215,7 +215,10 @@ def stored_weight_bytes(config: Config, parameters: int) -> int:
 
 
 def object_store_bytes(config: Config, folder: str, counts: KnownCounts | None = None) -> int:
-    """Returns the size of an object store that spills nothing: the weights, and two parts for samples or the export."""
+    """Returns the bytes that Ray's object store needs so that a training spills nothing to disk.
+
+    That is the weights on their way to vLLM, plus twice `PACKED_BYTES` for samples or the model's export.
+    """
     known = counts.get(config) if counts else None
     parameters = known.original if known else models.empty_model(folder, config.model).num_parameters()
     return stored_weight_bytes(config, parameters) + 2 * PACKED_BYTES
@@ -300,7 +303,7 @@ def longest_row(config: Config, model: Any) -> int:
 
 
 def microbatch_tokens(config: Config, length: int) -> int:
-    """Tokens, at most, of which a learner rank keeps the graph at once."""
+    """Returns the most tokens whose activations a learner rank holds at once, for sequences of `length` tokens."""
     learner, kinds = config.learner, [kind.rows for kind in row_kinds(config).values()]
     # Rows of all kinds are shared out together, and trained on one kind after the other.
     whole = min(max(kinds), -(-sum(kinds) // learner.num_workers)) * length
@@ -308,13 +311,19 @@ def microbatch_tokens(config: Config, length: int) -> int:
 
 
 def _keeps_graphs(config: Config) -> bool:
-    """Returns whether learners always keep a whole step's graphs, which they need only if λ depends on its losses."""
+    """Returns whether learners always keep the autograd graphs of all micro-batches of a step in memory.
+
+    They need them only if the KL weight λ depends on that step's losses.
+    """
     balanced = config.uses_distillation and config.distill.balance is Balance.ema
     return balanced and config.learner.graphs is Graphs.keep_graph
 
 
 def _push_buffer_bytes(config: Config, model: Any) -> int:
-    """Bytes that are on their way from a learner to engines at once: of two parts by NCCL, of one by IPC."""
+    """Returns the bytes of the buffers through which a learner sends weights to the vLLM engines.
+
+    NCCL uses two buffers, CUDA IPC one, and the object store none.
+    """
     if not config.samples:  # What evaluates comes by the object store.
         return 0
     parts = {SyncBackend.nccl: 2, SyncBackend.ipc: 1}.get(fastest_sync(config).backend, 0)
@@ -345,7 +354,9 @@ def _training(config: Config, model: Any, tokens: int, length: int, held: Learne
 
 
 def _peaks(measure: Callable[[int], int], length: int, tokens: int) -> Peaks | None:
-    """Measures peak memory for one row, for `tokens` tokens and for two large passes.
+    """Returns `(token count, peak bytes)` from `measure` at several batch sizes, for interpolating memory use.
+
+    The sizes are one sequence of `length` tokens, about `tokens` tokens, and two large batches.
 
     Returns None if the model cannot run on the meta device.
     """
@@ -437,7 +448,7 @@ def _devices(
 
 
 def _host_bytes_asleep(config: Config, need: Need) -> int:
-    """What a process on a GPU keeps in the machine's memory while it sleeps."""
+    """Returns the bytes that a learner or vLLM engine offloads to host RAM while it gives up a shared GPU."""
     if need.awake is Phase.training:
         return need.weights + need.gradients + need.optimizer
     # Whole weights come anew with the next version.
@@ -445,7 +456,10 @@ def _host_bytes_asleep(config: Config, need: Need) -> int:
 
 
 def _max_tokens(devices: list[Device], role: str, line: Peaks) -> int | None:
-    """The most tokens with which a role's processes fit at each of their devices; none if no size is known."""
+    """Returns the most tokens per forward pass with which the processes of `role` fit on all their devices.
+
+    `line` holds measured `(tokens, peak bytes)` pairs. Returns None if no device's capacity is known.
+    """
     found = []
     for device in devices:
         ours = [need for need in device.needs if need.role == role and need.computes]
@@ -458,7 +472,7 @@ def _max_tokens(devices: list[Device], role: str, line: Peaks) -> int | None:
 
 
 def _fix(config: Config, need: Need, device: Device) -> str:
-    """Which keys make the largest need of a device smaller."""
+    """Returns advice for an out-of-memory error: the settings that shrink `need`, the largest consumer on `device`."""
     on_gpu, learner, rollout = device.name.startswith("GPU"), config.learner, config.rollout
     if need.role == "rollout engine" and on_gpu:
         return f"lower rollout.gpu_memory_utilization={rollout.gpu_memory_utilization:g}"

@@ -17,16 +17,19 @@ class ParameterCount:
 
 @dataclass
 class KnownCounts:
-    """The counts that the memory check has found for one run, whose trainings share their original model."""
+    """Caches the original and trainable parameter counts of a run's model, by LoRA and damping settings.
+
+    The memory check fills it, so that the model need not be built again to be counted.
+    """
 
     by_adapter: dict[str, ParameterCount] = field(default_factory=dict)
 
     def add(self, config: Config, count: ParameterCount) -> None:
-        """Records the count of all trainings with the same `learner.lora` and damping as `config`."""
+        """Caches the parameter counts for all trainings with the same `learner.lora` and damping as `config`."""
         self.by_adapter[_adapter_of(config)] = count
 
     def get(self, config: Config) -> ParameterCount | None:
-        """Returns the count of a training, or None if its memory has not been checked."""
+        """Returns the cached parameter counts for the adapter settings of `config`, or None before its memory check."""
         return self.by_adapter.get(_adapter_of(config))
 
 

@@ -20,7 +20,7 @@ def method_configs(config: Config) -> list[Config]:
 
 @dataclass(frozen=True)
 class Processes:
-    """The processes that one section of the config describes. They run at the same time."""
+    """A group of identical, concurrent processes, such as the learners, with the CPUs and GPUs that each requests."""
 
     section: str
     count: int
@@ -30,7 +30,7 @@ class Processes:
 
 
 def required_resources(stages: Iterable[list[Processes]]) -> tuple[float, float]:
-    """The most CPUs and the most GPUs that any of the stages takes."""
+    """Returns the (CPUs, GPUs) that a run needs: the maximum of each over its stages, which run one at a time."""
     cpus, gpus = [0.0], [0.0]
     for stage in stages:
         cpus.append(sum(one.count * one.cpus for one in stage))
@@ -79,7 +79,7 @@ def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]
 
 
 def _stage1(config: Config) -> list[Processes]:
-    """Returns the processes of stage 1, which are the engines of all local models."""
+    """Returns the process counts, CPUs and GPUs of the vLLM engines that refine the training answers (stage 1)."""
     used = config.refine.local_models
     models = {name: model for name, model in config.refine.models.items() if name in used}
     found = [_processes(f"refine.models.{name}", model, model.actors) for name, model in models.items()]
@@ -87,7 +87,7 @@ def _stage1(config: Config) -> list[Processes]:
 
 
 def stage2(config: Config) -> list[Processes]:
-    """Returns the processes of one training.
+    """Returns the groups of processes that run during one training, with the CPUs and GPUs that they request.
 
     Distillation and rehearsal run rollout actors, teachers (`teacher.place=own`), learners and one pipeline actor side
     by side; `sft` and `sdft` alone run learners only, with `eval.every` rollout actors and the pipeline actor as well.
