@@ -20,7 +20,7 @@ KIND_SAMPLE = 2000
 
 
 class AnswerKind(StrEnum):
-    """The kind of an answer, or of most answers of a table."""
+    """The style of a training answer: a class label, a short fact, prose, or formal text such as code."""
 
     labels = "labels"
     """Terse answers that recur, such as the classes of a classification task."""
@@ -33,7 +33,9 @@ class AnswerKind(StrEnum):
 
 
 def answer_kind(answer: str) -> AnswerKind:
-    """Returns the kind of one answer. Only a whole table can show that terse answers are labels.
+    """Classifies an answer as a short fact, prose, or formal text such as code or a formula.
+
+    It never returns `labels`, since only a whole data set can show that short answers are recurring class labels.
 
     Example:
         >>> [answer_kind(text).value for text in ("Helena", "Hold the button for ten seconds.", '{"a": 1}')]
@@ -48,7 +50,9 @@ def answer_kind(answer: str) -> AnswerKind:
 
 
 def table_kind(answers: Sequence[str]) -> AnswerKind:
-    """Returns the most common kind of `answers`. Terse answers are labels if each occurs twice on average.
+    """Classifies a data set by its most common style of answer: class labels, short facts, prose or formal text.
+
+    Short answers count as class labels if each occurs at least twice on average.
 
     Example:
         >>> table_kind(["spam", "ham", "spam", "spam"]).value

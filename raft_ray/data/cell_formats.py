@@ -43,7 +43,10 @@ def cell_text(value: Any, number_format: str) -> str:
 
 
 def _sections(number_format: str) -> list[list[str]]:
-    """Returns the tokens of the formats for positive numbers, negative ones and zero, as far as there are any."""
+    """Splits an Excel number format at its semicolons, and returns the tokens of each section.
+
+    The sections format positive numbers, negative numbers and zero, in that order. Later ones may be missing.
+    """
     sections: list[list[str]] = [[]]
     for token in _TOKEN.finditer(number_format):
         if token[0] == ";":

@@ -63,7 +63,10 @@ def read_split(
 
 
 def records_of(data: Any) -> Iterator[Any]:
-    """The records of a `Dataset` or `IterableDataset`."""
+    """Yields each row of a Hugging Face `Dataset` or `IterableDataset` as a dict.
+
+    A row that could not be parsed is yielded as an `Unusable` error.
+    """
     labels = _labels(getattr(data, "features", None) or {})
     for row in data:
         record = json.loads(row[_RECORD]) if _RECORD in row else with_labels(row, labels)
@@ -75,7 +78,9 @@ def _labels(features: Any) -> dict[str, list[str]]:
 
 
 def _parsed(builder: Any, split: str, streaming: bool) -> Any:
-    """Loads the split with our own text readers, as a data set with the single column `_RECORD`.
+    """Loads a Hugging Face data set's split with raft-ray's CSV and JSON parsers in place of those of `datasets`.
+
+    The result has a single column, `_RECORD`, which holds each row or its parse error as JSON.
 
     Returns None if the files are not CSV or JSON, or if the card sets custom parsing options.
     """
@@ -111,7 +116,7 @@ def _tables(
 
 
 def _declared(record: dict[str, Any] | Unusable, features: Any) -> Any:
-    """Returns the value to store in `_RECORD`: the record, or the error message of an unusable one.
+    """Applies a data set card's column types to a parsed row. For an unparsable row, returns the error message.
 
     The integer and label types that the card declares are applied, since such values may index the choices.
     """

@@ -42,7 +42,9 @@ def system_prompt(config: DataConfig) -> str | None:
 
 
 class ExampleReader:
-    """Reads the records of one source, and counts in `tally` what it changes or leaves out.
+    """Converts a data set's raw rows into examples, each a chat with the assistant answer that follows it.
+
+    Whatever it changes or leaves out is counted in `tally`.
 
     Args:
         is_test: the examples are questions, which keep their choices and need no reasoning.
@@ -54,7 +56,11 @@ class ExampleReader:
         self._system = system_prompt(config)
 
     def read(self, record: dict[str, Any], columns: ColumnsConfig) -> Iterator[RowFields]:
-        """Yields the record's examples in the order of its chat. Raises `Unusable` before the first one."""
+        """Yields one example (the chat so far and its answer) per trained assistant reply in a raw data row.
+
+        Examples come in chat order. An invalid row raises `Unusable` before anything is yielded. Raises `Unusable`
+        before the first one.
+        """
         if self._config.reader == 1:
             fields = row_fields(record, columns, with_choices=self._is_test)
             yield fields | {"messages": self._with_system(fields["messages"])}
@@ -78,7 +84,10 @@ class ExampleReader:
             yield fields if self._is_test else self._with_reasoning(fields, replies)
 
     def _last_example(self, record: dict[str, Any], columns: ColumnsConfig) -> tuple[RowFields, TurnReader]:
-        """Returns the example of the record's last answer, and the reader, which has a turn for each answer."""
+        """Parses a raw data row into the example whose answer is the final assistant reply.
+
+        Also returns the `TurnReader` that parsed it, which holds the weight and reasoning of every assistant reply.
+        """
         reader, named = TurnReader(), named_fields(columns)
         record = dict(with_answer(record, columns, reader.tally))
         check_trainable_text(record, columns)
@@ -106,7 +115,11 @@ class ExampleReader:
         return [{"role": "system", "content": self._system}, *chat]
 
     def _trained(self, chat: Messages, replies: dict[int, Turn]) -> list[int]:
-        """Returns the indices of the replies that become examples."""
+        """Returns the positions in `chat` of the assistant replies to train on.
+
+        A reply must follow a user message or a tool result, and must not have weight 0. With `data.turns=last`, only
+        the last such reply is returned.
+        """
         answering = (at for at in replies if at and chat[at - 1]["role"] in ("user", RESULT))
         trained = [at for at in answering if replies[at].trained is not False]
         self._tally[Tally.context] += len(replies) - len(trained)

@@ -64,7 +64,7 @@ def _as_object(message: Any, number: int) -> dict[str, Any]:
 
 
 def read_weight(value: Any) -> bool | None:
-    """Returns whether a message with this weight is trained on, or None if the weight means neither 0 nor 1."""
+    """Parses a chat message's loss weight: True for 1 (train on it), False for 0, and None if it means neither."""
     return TRAINED_VALUES.get(str(value).strip().lower())
 
 
@@ -97,7 +97,11 @@ def writable(text: str, what: str) -> str:
 
 
 def read_message(message: Any, number: int, is_last: bool = False) -> dict[str, str]:
-    """Returns the role and text of a chat's message `number`. Raises `Unusable` as `read_chat` does."""
+    """Validates one chat message in OpenAI's or ShareGPT's format, and returns its role and text.
+
+    Raises `Unusable`, naming the message's position `number`, for an unknown role, non-text content, an unsupported
+    extra field or an invalid weight.
+    """
     message = _as_object(message, number)
     is_sharegpt = "role" not in message and {"from", "value"} <= message.keys()
     role_field, content_field = ("from", "value") if is_sharegpt else ("role", "content")

@@ -49,7 +49,7 @@ T = TypeVar("T")
 
 @dataclass(frozen=True)
 class SourceOffset:
-    """The position of a record in its source."""
+    """The file and the line or row number that a data row was read from, for use in error messages."""
 
     line: int
     """1-based line, or row where the file has no lines."""
@@ -77,7 +77,7 @@ def has_known_ending(path: Path) -> bool:
 
 
 def read_file(path: Path, where: str, encoding: str | None = None) -> Records:
-    """Yields the position and record of each entry in a file, with an `Unusable` for each unreadable record.
+    """Yields each row of a data file as its position and a dict, or an `Unusable` error if it is unreadable.
 
     The extension selects the format. The default is JSON.
 

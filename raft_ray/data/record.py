@@ -107,7 +107,9 @@ def row_fields(
 
 
 def is_numbered(record: dict[str, Any], columns: ColumnsConfig, answer: str) -> bool | None:
-    """Returns how a record's single-digit string answer (as in CSV) was resolved to `answer`.
+    """Returns whether a multiple-choice row's single-digit string answer (as in CSV) was read as an index.
+
+    `record` is the raw row, and `answer` is the text that the digit was resolved to.
 
     Returns:
         True if it was read as the index of a choice. False if it was read as the text of one choice but is also the
@@ -150,7 +152,10 @@ def unread_fields(record: dict[str, Any], fields: dict[str, Any]) -> list[str]:
 
 
 def unread_beside_prompt(record: dict[str, Any], messages: Messages) -> list[str]:
-    """Returns the names of unused text fields, like `unread_fields`, for a record whose answers are not needed."""
+    """Returns the names of a raw row's text fields that may belong to the prompt but are not in `messages`.
+
+    An example is a context passage. Answer fields are ignored, since only the row's prompt is used.
+    """
     answers = (*_USUAL["answer"], "answers", "chosen", "rejected")
     others = {name: value for name, value in record.items() if name.lower() not in answers}
     return unread_fields(others, {"messages": messages, "answers": []})
@@ -184,7 +189,7 @@ def _as_usual(record: dict[str, Any], columns: ColumnsConfig) -> dict[str, Any]:
 def _chat(
     record: dict[str, Any], columns: ColumnsConfig, reader: TurnReader | None = None
 ) -> tuple[Messages, str | None]:
-    """The messages before the answer, and the answer if the chat ends with it."""
+    """Extracts the prompt messages from a raw data row, and the closing assistant reply if its chat has one."""
     if field := field_for(record, columns, "messages"):
         listed, given = parsed_list(record[field]), columns.input
         # Beside a column of answers, a closing user message is a question, even if its own cell is empty.
@@ -289,7 +294,7 @@ def parsed_list(value: Any) -> Any:
 
 
 def _offered(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str], Any]:
-    """Returns the labels and the texts of a record's choices.
+    """Returns the labels (such as A, B, C) and the texts of the choices in a raw multiple-choice row.
 
     They come from one field, or from one field per choice whose name ends with the label. A missing choice before the
     last one keeps its position as None.
@@ -331,7 +336,10 @@ def _unambiguous(record: dict[str, Any], field: str, labels: list[str], choices:
 
 
 def _lists(question: str, label: str, text: Any) -> bool:
-    """Returns whether `question` contains a choice's label and text. The text may itself begin with the label."""
+    """Returns whether a multiple-choice question already shows the choice with this label (such as B) and text.
+
+    The text may itself begin with the label. A missing choice (None) counts as shown.
+    """
     bare = re.sub(rf"^\W*{re.escape(label)}[.):]\s*|\W+$", "", str(text))
     return text is None or bool(re.search(rf"\b{re.escape(label)}\b", question) and bare in question)
 
@@ -403,7 +411,10 @@ def field_for(record: dict[str, Any], columns: ColumnsConfig, key: str) -> str |
 
 
 def _blank(record: dict[str, Any], key: str) -> str:
-    """Returns the name of a missing field for an error message: the column with the empty cell, or else `key`."""
+    """Returns the column name to report when a data row has no value for `key`, such as `prompt` or `answer`.
+
+    This is the first default column for `key` (such as `question`) whose cell is empty, or else `key` itself.
+    """
     return next((name for name in _USUAL[key] if name in record and record[name] is None), key)
 
 

@@ -50,7 +50,7 @@ _CHARS_PER_TOKEN = 64
 
 @dataclass(frozen=True)
 class Row:
-    """One question with its gold answer."""
+    """A validated training or test example: a chat that asks a question, and the data set's (gold) answer."""
 
     index: int
     """0-based position among the good rows."""
@@ -86,7 +86,7 @@ class Row:
 
 @dataclass(frozen=True)
 class BadRow(SourceOffset):
-    """The place of a row that cannot be used."""
+    """A data row that was rejected while reading: its file, its line number and the reason."""
 
     reason: str = ""
     """What is wrong with it, in one line."""
@@ -115,7 +115,9 @@ def iterate(
     tally: Counter[Tally] | None = None,
     thinking: bool = False,
 ) -> Iterator[Row | BadRow]:
-    """Yields the examples of `source`, good and bad. A training set ends after `data.limit` good ones.
+    """Reads a data source, and yields a `Row` for each valid example and a `BadRow` for each rejected one.
+
+    A training set ends after `data.limit` valid examples.
 
     Args:
         unread: updated with counts of the fields whose passages were not used.
@@ -179,7 +181,7 @@ def iterate(
 
 
 def _with_parts(record: dict[str, Any]) -> dict[str, Any]:
-    """Returns the record with the parts of its objects as fields of their own, such as `answer.value`."""
+    """Returns a copy of a data row in which nested dict values also have dotted keys, such as `answer.value`."""
     for name, value in (found := list(record.items())):
         if isinstance(value, dict):
             found += [(f"{name}.{part}", each) for part, each in value.items()]
@@ -187,7 +189,11 @@ def _with_parts(record: dict[str, Any]) -> dict[str, Any]:
 
 
 def _named(columns: ColumnsConfig, split: Split) -> dict[str, str]:
-    """Maps each optional field that the user configured to its `data.columns` key. At least one row must have it."""
+    """Returns the optional columns that the user named for this split, as a map to their `data.columns` keys.
+
+    The keys are `input` and `reasoning` for training, and `answers` and `choices` for testing. At least one row must
+    have each such column.
+    """
     keys = ("input", "reasoning") if split == "train" else ("answers", "choices")
     return {name: key for key in keys for _, name in leaves(getattr(columns, key)) if name not in (None, key)}
 
@@ -242,7 +248,7 @@ def write_bad_rows(bad: Iterable[BadRow], path: str | Path) -> None:
 
 
 def _summarise_reasons(bad: list[BadRow]) -> str:
-    """The first few reasons, each with its first row and the number of others that have it."""
+    """Summarises in one line why rows were rejected: the first few reasons, each with its first row and count."""
     first = {row.reason: row for row in reversed(bad)}
     counts = Counter(row.reason for row in bad)
     shown = [

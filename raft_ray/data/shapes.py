@@ -39,7 +39,11 @@ def check_trainable_text(record: dict[str, Any], columns: ColumnsConfig) -> None
 
 
 def with_answer(record: dict[str, Any], columns: ColumnsConfig, tally: Counter[Tally]) -> dict[str, Any]:
-    """Returns the record with verl's ground truth or the chosen one of two responses as its answer, if it has none."""
+    """Fills in the answer of a reinforcement learning or preference row that has no answer field.
+
+    The answer is verl's `reward_model.ground_truth`, or the preferred one of two responses. Other rows are returned
+    unchanged.
+    """
     if columns.answer or field_for(record, columns, "answer"):
         return record
     chat = field_for(record, columns, "messages")

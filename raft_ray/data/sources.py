@@ -66,7 +66,10 @@ def records(source: Source, config: DataConfig, split: Split) -> Records:
 
 
 def _parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Records]]:
-    """Returns the name and the records of each file, data set or domain that `source` refers to."""
+    """Expands a data source, such as a path or a Hub name, into a list of `(name, raw rows)` pairs.
+
+    There is one pair for each file, Hugging Face data set or built-in data set that `source` refers to.
+    """
     where = f"data.{split}={source}"
     if source.startswith(DOMAIN):
         return [(source, _numbered(domain_records(source.removeprefix(DOMAIN), split)))]
@@ -221,7 +224,10 @@ def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[
 
 
 def check_refined(folder: Path, where: str) -> None:
-    """Raises `DataError`, prefixed with `where`, if stage 1 has not finished writing a run's refined folder."""
+    """Raises `DataError` if `folder` holds the output of an answer refinement (stage 1) that has not finished.
+
+    Rows would be missing from it. The message begins with `where`.
+    """
     runs = (folder / "..", folder.parent)  # They differ for a link.
     if any((run / "refine_cache.sqlite").is_file() for run in runs) and not (folder / SUMMARY).is_file():
         raise DataError(

@@ -8,7 +8,9 @@ from raft_ray.json_files import Unusable
 
 
 def squad_questions(record: dict[str, Any] | Unusable) -> list[dict[str, Any]] | None:
-    """Returns a record for each question of a whole file or an article; None for any other record.
+    """Flattens a SQuAD-format file or article into one dict per question, with its context and answers.
+
+    Returns None if `record` is not in SQuAD's nested format.
 
     Raises `Unusable` where a nested part is missing.
     """

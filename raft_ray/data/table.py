@@ -116,7 +116,11 @@ class RowTable:
                 place += 1
 
     def chat_starts(self, config: DataConfig) -> Sequence[int]:
-        """Returns the index of each chat's first example. A single question is a chat of its own."""
+        """Returns the index of the first row of each conversation in the table.
+
+        A multi-turn conversation gives consecutive rows, one per trained reply. A single question is a conversation of
+        its own.
+        """
         if config.turns is Turns.last or not self._later_turns:
             return range(len(self))
         return tuple(np.setdiff1d(np.arange(len(self)), self._later_turns).tolist())
@@ -126,7 +130,7 @@ class RowTable:
         return [self[index] for index in sorted(random.Random(0).sample(range(len(self)), min(count, len(self))))]
 
     def chats(self) -> Iterator[Messages]:
-        """The `messages` of all rows, without the work of making the rows."""
+        """Yields each row's prompt messages in order, which is faster than building whole `Row` objects."""
         for first in range(0, self._count, _BATCH):
             yield from _chats(self._file.get_batch(first // _BATCH), 0, _BATCH)
 
@@ -188,7 +192,10 @@ def _stored(rows: list[Row]) -> Iterator[dict[str, Any]]:
 
 
 def _chats(batch: pa.RecordBatch, first: int, count: int) -> Iterator[Messages]:
-    """Yields the whole chats of some rows of a stored batch."""
+    """Yields the full message lists of `count` rows of an Arrow batch, starting at row `first`.
+
+    A stored row omits the leading messages that it shares with the previous row, so they are restored here.
+    """
     shared, start = batch["shared"].to_numpy(), first
     while shared[start]:
         start -= 1

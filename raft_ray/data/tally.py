@@ -7,7 +7,10 @@ from enum import StrEnum
 
 
 class Tally(StrEnum):
-    """An event counted while reading data. Each value is the text of a notice, to which the count is added."""
+    """The events counted while reading a data set, such as merging consecutive replies or dropping a row.
+
+    Each value is the text of a notice to the user, to which the count is added.
+    """
 
     chats = "chats"
     examples = "examples"
@@ -23,7 +26,7 @@ class Tally(StrEnum):
 
 
 def describe_tally(tally: Counter[Tally]) -> list[str]:
-    """Returns a sentence for each count above 0.
+    """Returns notices that tell the user what was changed or dropped while reading data, one per nonzero count.
 
     Example:
         >>> describe_tally(Counter({Tally.chats: 1, Tally.examples: 3, Tally.closing: 1}))

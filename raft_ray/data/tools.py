@@ -30,7 +30,11 @@ ToolCall = dict[str, Any]
 
 
 def read_tools(value: Any) -> dict[str, str]:
-    """Returns the `tools` message for a row's definitions, in OpenAI's shape or bare. Raises `Unusable`."""
+    """Packs a row's tool definitions as JSON into a chat message with the role `tools`.
+
+    Each definition is a function schema, with or without OpenAI's `{"type": "function", ...}` wrapper. Raises
+    `Unusable` if one is malformed.
+    """
     tools = []
     for tool in _objects(value, "field 'tools'"):
         tool = tool if "function" in tool else {"type": "function", "function": tool}
@@ -41,7 +45,10 @@ def read_tools(value: Any) -> dict[str, str]:
 
 
 def read_calls(value: Any, what: str) -> list[ToolCall]:
-    """Returns the calls in `value`, in OpenAI's shape or bare. Raises `Unusable`, beginning with `what`."""
+    """Parses one or more tool calls, given as objects or JSON text, into dicts with `name` and `arguments`.
+
+    OpenAI's `function` wrapper is optional. Raises `Unusable`, beginning with `what`, for a malformed call.
+    """
     calls = []
     for call in _objects(value, what):
         function = call.get("function") or call
@@ -57,12 +64,14 @@ def read_calls(value: Any, what: str) -> list[ToolCall]:
 
 
 def join_calls(text: str, calls: Sequence[ToolCall]) -> str:
-    """Returns the content of an assistant's message that says `text` and then makes `calls`."""
+    """Serialises an assistant message as one string: `text`, then each tool call as JSON between tags."""
     return "\n".join(filter(None, [text, *(f"{CALL_OPENS}\n{_dumps(call)}\n{CALL_CLOSES}" for call in calls)]))
 
 
 def split_calls(content: str) -> tuple[str, list[ToolCall]]:
-    """Reverses `join_calls`. Any other content is text.
+    """Splits an assistant message into its text and the tagged JSON tool calls at its end.
+
+    Content that does not end with well-formed calls is returned whole, with an empty list.
 
     Example:
         >>> split_calls(join_calls("One moment.", [{"name": "dim", "arguments": {}}]))
@@ -79,13 +88,13 @@ def split_calls(content: str) -> tuple[str, list[ToolCall]]:
 
 
 def without_call_ids(content: str) -> str:
-    """Returns `content` without the ids of its calls, which mean nothing to a model that reads them as text."""
+    """Removes the `id` of each tool call in an assistant message, since ids mean nothing to a model as text."""
     text, calls = split_calls(content)
     return join_calls(text, [{"name": call["name"], "arguments": call["arguments"]} for call in calls])
 
 
 def has_tools(messages: Sequence[dict[str, str]]) -> bool:
-    """Returns whether the chat may hold calls and results."""
+    """Returns whether a chat begins with a message of tool definitions, and so may hold tool calls and results."""
     return bool(messages) and messages[0]["role"] == TOOLS
 
 
@@ -95,7 +104,10 @@ def last_question(messages: Sequence[dict[str, str]]) -> int:
 
 
 def without_tools(messages: Messages) -> Messages:
-    """Returns what user and assistant have said up to the last question, for models that need not know tools."""
+    """Removes tool definitions, calls and results from a chat, for models that need not know tools.
+
+    A chat with tools is also cut after its last user message. Any other chat is returned unchanged.
+    """
     if not has_tools(messages):
         return messages
     said = messages[1 : last_question(messages) + 1]
@@ -142,7 +154,10 @@ def _parsed(value: Any, what: str) -> Any:
 
 
 def _objects(value: Any, what: str) -> list[dict[str, Any]]:
-    """Returns one or several objects, which may be written in JSON, as a list."""
+    """Parses a dict, a list of dicts, or the JSON text of either into a list of dicts.
+
+    Raises `Unusable`, beginning with `what`, for anything else.
+    """
     value = _parsed(value, what)
     objects = [_parsed(each, what) for each in (value if isinstance(value, list) else [value])]
     if not all(isinstance(each, dict) for each in objects):

@@ -27,7 +27,10 @@ _REASONING_FIELDS = ("reasoning_content", "reasoning", "thinking")
 
 @dataclass
 class Turn:
-    """One message, or several replies in a row."""
+    """A parsed chat message with its tool calls, reasoning and loss weight.
+
+    Consecutive assistant messages are merged into one turn.
+    """
 
     role: str
     text: str

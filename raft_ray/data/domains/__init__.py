@@ -45,7 +45,10 @@ class Wording(NamedTuple):
 
 @dataclass(frozen=True)
 class Fact:
-    """A fact of a built-in domain. Its training and test questions are worded differently."""
+    """One fact of a built-in data set, such as a country's capital, from which questions are generated.
+
+    Its training and test questions are worded differently.
+    """
 
     kind: str
     subject: str
@@ -58,7 +61,9 @@ class Fact:
 
 
 def domain_records(name: str, split: Split) -> list[dict[str, Any]]:
-    """Returns the records of a built-in domain in a fixed order. See `fact_records` for their fields.
+    """Returns the question-answer dicts of a built-in data set, such as `chemistry`, in a fixed order.
+
+    Each has `prompt`, `answer`, the accepted short `answers`, the `kind` of fact and the question's subject.
 
     Args:
         name: a key of `DOMAINS`, or `NAME:COUNT` to take only COUNT facts.
@@ -85,7 +90,10 @@ def domain_records(name: str, split: Split) -> list[dict[str, Any]]:
 
 @cache
 def _tables(name: str) -> dict[str, Any]:
-    """Loads a domain's YAML file. Its `wordings` entry maps each kind of fact to a `Wording`."""
+    """Loads the YAML file that defines the built-in data set `name`, such as `chemistry`.
+
+    In the result, `wordings` maps each kind of fact to its question and answer templates.
+    """
     found = yaml.safe_load(Path(__file__).with_name(f"{name}.yaml").read_text(encoding="utf-8"))
     return {**found, "wordings": {kind: Wording(**wording) for kind, wording in found["wordings"].items()}}
 
@@ -192,7 +200,10 @@ def _geography(tables: dict[str, Any]) -> Iterator[Fact]:
 
 
 def _package(domain: str, name: str, install: str) -> Path:
-    """The folder of a package. Raises `DataError` if it is missing."""
+    """Returns the folder of the Python package `name`, which holds the facts of the built-in data set `domain`.
+
+    Raises `DataError`, suggesting `pip install` with the arguments `install`, if it is missing and cannot be fetched.
+    """
     if folder := data_package(name):
         return folder
     raise DataError(f"domain:{domain}: the package {name} is missing; pip install {install}")
