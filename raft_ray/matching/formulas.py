@@ -143,7 +143,7 @@ def _is_denied(found: regex.Match[str]) -> bool:
 
 
 def _asserted(text: str) -> Iterator[str]:
-    """Yields the candidate formulas of `text` that are not negated.
+    """Yields the spans of `text` that look like math formulas, except those that the sentence negates.
 
     A bare formula is also yielded without enclosing brackets or a final `!`, which may be sentence punctuation.
     """
@@ -167,7 +167,10 @@ def _is_formula(found: regex.Match[str]) -> bool:
 
 
 def _equations(formula: str) -> list[set[str]]:
-    """The sides of each equation or term that `formula` lists."""
+    """Splits a math expression at commas and semicolons, and returns each equation as the set of its sides.
+
+    The sides are normalised for comparison. A term that is no equation gives a set of one.
+    """
     formula = regex.sub(r"((?:^|[-+*/×={(_]) ?)\\text\{([^{}]*)\}", r"\1\2", formula)  # These words are operands.
     listed = _split(_spelled(_WORDS.sub(";", formula)), ",;")
     return [set(map(_by_value, _split(each, "=≈∈"))) for each in listed]

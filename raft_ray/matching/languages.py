@@ -15,7 +15,10 @@ _DECIMAL_COMMA = ("da", "de", "el", "es", "id", "it", "nl", "pt", "ro", "tr", "v
 
 
 def reader_of(*texts: str) -> Callable[[str], str]:
-    """A function that turns `1.000` into `1000` if the language of `texts` means that, and else changes nothing."""
+    """Returns a function that removes thousands dots (`1.000` to `1000`) if the language of `texts` uses them.
+
+    German does, for example. For other languages, the function returns its input unchanged.
+    """
     joined = "\n".join(texts)
     if _THOUSANDS.search(joined) and sum(likelihoods(joined).get(name, 0.0) for name in _DECIMAL_COMMA) >= 0.5:
         return partial(_THOUSANDS.sub, r"\1")

@@ -159,7 +159,7 @@ _SYMBOLS_AND_WORDS = {
 
 @dataclass(frozen=True)
 class Token:
-    """A word, number or symbol."""
+    """A word, number, sign or unit in a text, with its position and the normalised form used to match answers."""
 
     text: str
     """The token's text, with its case preserved."""
@@ -174,7 +174,10 @@ class Token:
 
 
 class _Joined(str):
-    """The key of an ambiguous number such as `404 500`: its value as one number, with the two numbers in `parts`."""
+    """A number string such as `404 500`, which could be one number with a thousands space or two numbers.
+
+    The string's value is the reading as one number, and `parts` holds the two separate numbers.
+    """
 
     parts: tuple[str, ...]
 
@@ -205,7 +208,7 @@ def fold(text: str) -> str:
 
 @lru_cache(maxsize=4096)
 def tokens(text: str) -> tuple[Token, ...]:
-    """The words, numbers and symbols of `text` in order; articles are among them."""
+    """Normalises `text` and splits it into words (articles included), numbers, signs and units, in order."""
     folded = fold(text)
     no_numbers = {match.start() for match in _NO_NUMBER.finditer(folded)}
     found: list[Token] = []
@@ -249,7 +252,9 @@ def count_words(text: str) -> int:
 
 
 def token_keys(text: str, *, answer: bool = False) -> list[str]:
-    """Returns the normalised keys of the tokens of `text`, without articles unless it has nothing else.
+    """Returns the words, numbers and signs of `text` in a normalised form, for comparing answers.
+
+    Articles are dropped unless the text has nothing else.
 
     Args:
         answer: treat a leading capital `A` as an article. Elsewhere it is a name (vitamin A).
@@ -267,14 +272,18 @@ def token_keys(text: str, *, answer: bool = False) -> list[str]:
 
 
 class Passage:
-    """A sequence of token keys, joined once so that each phrase lookup is a single substring search."""
+    """A text's normalised words, joined once so that looking up a phrase is a single substring search."""
 
     def __init__(self, words: Sequence[str]) -> None:
         self._words = words
         self._text = _side_by_side(words)
 
     def has(self, wanted: Sequence[str]) -> bool:
-        """Returns whether the keys `wanted` occur consecutively, as written or after `reworded` is applied to both."""
+        """Returns whether the normalised words `wanted` occur consecutively in this text.
+
+        If they do not match literally, both sides are compared again with dates, times, ordinals and units in a
+        canonical form.
+        """
         return _side_by_side(wanted) in self._text or reworded(wanted) in self._reworded
 
     @cached_property
@@ -298,12 +307,17 @@ def reworded(keys: Iterable[str]) -> str:
 
 
 def is_short(found: Sequence[Token]) -> bool:
-    """Returns whether `found` is one case-sensitive symbol of one or two letters, and not a word like `Ja` or `Юг`."""
+    """Returns whether the tokens are a single abbreviation of one or two letters, such as the chemical symbol `He`.
+
+    Case matters when matching these. Short words like `Ja` or `Юг` do not count.
+    """
     return len(found) == 1 and _SHORT.fullmatch(found[0].text) is not None
 
 
 def has_symbol(text: str, symbol: str) -> bool:
-    """Returns whether `symbol` occurs as a word in `text`, other than as ordinary English (`He wrote`).
+    """Returns whether `text` mentions a short symbol, such as the chemical symbol `He` or the option letter `A`.
+
+    An ordinary English word with the same spelling (`He wrote`) does not count.
 
     The match is case-sensitive if `symbol` has a capital letter.
     """
@@ -312,17 +326,23 @@ def has_symbol(text: str, symbol: str) -> bool:
 
 
 def spells_symbol(folded: str, token: Token, symbol: str) -> bool:
-    """Returns whether `token` is used as `symbol` in the normalised text `folded`. See `has_symbol`."""
+    """Returns whether `token`, a word of the normalised text `folded`, is the given symbol, such as `He` for helium.
+
+    An ordinary English use (`He wrote`) does not count. Case matters if `symbol` has a capital letter.
+    """
     return symbol in (token.text, token.text.lower()) and not is_prose(folded, token)
 
 
 def _side_by_side(words: Sequence[str]) -> str:
-    """Joins keys with NUL, which no key contains, so that `in` finds a phrase in linear time."""
+    """Joins and surrounds words with NUL, which no word contains, so that `in` finds a phrase in linear time."""
     return "\0".join(["", *words, ""])
 
 
 def is_prose(folded: str, token: Token) -> bool:
-    """Whether a token that may be a symbol is used as the English word that it spells."""
+    """Returns whether a token such as `He` or `A` is an English word rather than a chemical symbol or option letter.
+
+    This is judged from the words around it in the normalised text `folded`, as in `He wrote`.
+    """
     before = folded[max(0, token.start - _WINDOW) : token.start].rstrip(" \t\"'“«*_")
     after = folded[token.end : token.end + _WINDOW]
     opens = not before or before[-1] in ".!?:\n"

@@ -65,7 +65,10 @@ Keys = tuple[str, ...]
 
 
 class _Mention(NamedTuple):
-    """An occurrence of an option in a response, with the surrounding text up to the neighbouring occurrences."""
+    """A place where a model's response names one of a question's answer options.
+
+    It holds the text before and after, up to the neighbouring mentions.
+    """
 
     option: Keys
     before: str
@@ -148,7 +151,10 @@ def options_of(rows: Sequence[Row]) -> list[Options]:
 
 
 def offered(chat: str, answers: Sequence[str]) -> Options:
-    """Returns the options from the lists in the prompt text `chat` that contain one of `answers`. May be empty."""
+    """Returns the answer options that the prompt text `chat` lists, such as `A) ... B) ...` or bullet points.
+
+    Only lists that contain one of the correct `answers` count, so the result may be empty.
+    """
     chat, right = fold(chat), {*map(_keys, answers)}
     lettered = _lettered(chat)
     lists = [[*lettered], [*lettered.values()], [f"({letter}) {text}" for letter, text in lettered.items()]]
@@ -267,7 +273,10 @@ def _ends(mention: _Mention) -> bool:
 
 
 def _names(folded: str, token: Token, option: str) -> bool:
-    """Returns whether a token that matches `option` really refers to it: `no doubt` and the `I` of `I think` do not."""
+    """Returns whether a word of the response `folded` that is spelled like an answer option really refers to it.
+
+    For example, `no doubt` does not choose the option `no`, and `I think` does not choose the option `I`.
+    """
     if token.key == "no":
         return not re.match(r" [a-z]", folded[token.end : token.end + 2])
     symbol = tokens(option)
