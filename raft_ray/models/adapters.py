@@ -169,7 +169,7 @@ def load_adapter(model: Any, folder: str, *, allow_pickle: bool, lora: LoraConfi
 
 
 def lora_fields(settings: Any) -> str:
-    """The fields of an adapter's settings that `learner.lora` has keys for."""
+    """Formats a `peft.LoraConfig` as `name=value, ...`, limited to the settings that `learner.lora` can set."""
     return ", ".join(f"{name}={_sorted(getattr(settings, name))}" for name in (*FIELDS.values(), "lora_dropout"))
 
 
@@ -229,7 +229,7 @@ def _inject(settings: Any, model: Any, seed: int, where: str) -> None:
 
 
 def adapted_layers(model: Any) -> dict[str, Any]:
-    """peft's layers by the names that their base layers have in the model; none without an adapter."""
+    """Returns the model's peft LoRA layers by module name. The dict is empty if the model has no adapter."""
     if not hasattr(model, "peft_config"):
         return {}
     from peft.tuners.lora import LoraLayer
@@ -239,7 +239,7 @@ def adapted_layers(model: Any) -> dict[str, Any]:
 
 @contextmanager
 def adapter_off(model: Any) -> Iterator[None]:
-    """During the block the model computes what its base does without an adapter, bit for bit."""
+    """Returns a context manager that disables the LoRA adapter, so that the model equals its base bit for bit."""
     layers = adapted_layers(model).values()
     for layer in layers:
         layer.enable_adapters(False)

@@ -139,7 +139,7 @@ class Chat:
             )
 
     def __repr__(self) -> str:
-        """Its tokenizer's folder and its settings, by which `TokenCache` tells chats apart."""
+        """Returns the tokenizer's folder and the chat template settings as a string, which keys cached token ids."""
         files = realpath(self.tokenizer.name_or_path)
         return f"Chat{files, self._template, self._size, self.stop_ids, self.thinking, self._midnight}"
 
@@ -272,7 +272,7 @@ class Chat:
         return not text.isspace() and (text in self._template or re.fullmatch(r"<[|｜].*[|｜]>", text) is not None)
 
     def _thinks(self, text: str) -> bool:
-        """Whether `text` begins with a block of thinking that the template treats as such."""
+        """Returns whether `text` begins with `<think>...</think>` and the chat template knows these tags."""
         return _TAGS[1] in self._template and re.match(r"\s*<think>.*</think>", text, re.DOTALL) is not None
 
     def _hide(self, role: str, content: str) -> str:
@@ -283,7 +283,10 @@ class Chat:
         return self._marker.sub(lambda m: m.group() if m.start() in kept else _shifted(m.group(), _HIDDEN), content)
 
     def _hide_all(self, value: Any) -> Any:
-        """Returns a JSON value with the markers in all its texts hidden."""
+        """Escapes the tokenizer's control tokens in every string of a nested JSON value, keys included.
+
+        They are then tokenized as plain text, and cannot open or end a chat turn.
+        """
         if isinstance(value, dict):
             return {self._hide_all(key): self._hide_all(each) for key, each in value.items()}
         if isinstance(value, list):
@@ -309,7 +312,9 @@ class Chat:
         return ids
 
     def _encode_behind(self, prompt: str, hidden: str) -> list[int]:
-        """Tokenizes `hidden` as the continuation of a rendered prompt, and returns only its own ids.
+        """Tokenizes text as the continuation of a rendered prompt, and returns only the continuation's ids.
+
+        `hidden` is the continuation, with the control tokens in its content already escaped.
 
         Encoded alone, it would get a leading space from SentencePiece. It is still encoded alone if a token would span
         the boundary.
@@ -393,7 +398,7 @@ class Chat:
 
     @cached_property
     def _reads_tools(self) -> bool:
-        """Whether the template writes a tool's definition, a call and its result."""
+        """Whether the chat template supports tool use: it renders a sample tool definition, call and result."""
         parameters = {"type": "object", "properties": {"key": {"type": "string", "description": "A key."}}}
         # Mistral's template takes ids of nine characters only.
         calls = read_calls({"name": "probe", "arguments": {"key": "Argument."}, "id": "probe0000"}, "")

@@ -30,7 +30,10 @@ Bases = Mapping[str, np.ndarray]
 
 
 class DampedInput(nn.Module):
-    """Takes the place of peft's `lora_A`. `mixing` is the initial M, or None if A is S itself."""
+    """A replacement for peft's `lora_A` that confines LoRA's down-projection A to fixed input directions.
+
+    A is `M @ S`, where S is the frozen `basis` and M is trained. `mixing` is the initial M, or None if A is S itself.
+    """
 
     basis: Tensor
 
@@ -41,11 +44,17 @@ class DampedInput(nn.Module):
 
     @property
     def weight(self) -> Tensor:
-        """peft casts the layer's input to the dtype of this tensor. A itself is `matrix()`."""
+        """The frozen basis, exposed as `weight` because peft casts the layer's input to that attribute's dtype.
+
+        It is not the effective LoRA matrix A, which `matrix()` returns.
+        """
         return self.basis
 
     def matrix(self) -> Tensor:
-        """Returns A, [rank, inputs]. Under ZeRO-3, M must be gathered."""
+        """Returns LoRA's down-projection A, [rank, inputs]: the trained mixing matrix, if any, times the frozen basis.
+
+        Under ZeRO-3, the mixing matrix must be gathered first.
+        """
         return self.basis if self.mixing is None else self.mixing @ self.basis.to(self.mixing.dtype)
 
     def forward(self, inputs: Tensor) -> Tensor:
@@ -54,7 +63,10 @@ class DampedInput(nn.Module):
 
 
 def add_damped_adapter(model: Any, config: Config) -> None:
-    """Adds the adapter and freezes everything else. Its bases are zero until `set_bases`. Raises `ModelError`."""
+    """Adds a LoRA adapter whose A matrices are confined to fixed input directions, and freezes the rest of `model`.
+
+    The directions (one basis per layer) are zero until `set_bases` fills them in. Raises `ModelError`.
+    """
     rank, lora = config.distill.damping.rank, config.learner.lora
     if not lora.rank:
         if not (layers := _upper_mlp_outputs(model)):
@@ -82,13 +94,16 @@ def _upper_mlp_outputs(model: Any) -> list[str]:
 
 
 def damped_inputs(model: Any) -> dict[str, DampedInput]:
-    """Returns the `DampedInput` of each damped layer, by the layer's name."""
+    """Returns the model's `lora_A` modules that are confined to fixed input directions, by LoRA layer name."""
     inputs = {name: each for name, layer in adapted_layers(model).items() for each in layer.lora_A.values()}
     return {name: each for name, each in inputs.items() if isinstance(each, DampedInput)}
 
 
 def set_bases(model: Any, bases: Bases) -> None:
-    """Gives each damped layer its basis. Raises `RaftError` if the bases are of another model or rank."""
+    """Copies into each damped LoRA layer its basis: the fixed input directions to which its A matrix is confined.
+
+    `bases` maps layer names to matrices. Raises `RaftError` if the bases are of another model or rank.
+    """
     for name, damped in damped_inputs(model).items():
         if name not in bases or bases[name].shape != damped.basis.shape:
             raise RaftError(f"{FILE}: does not fit the layer {name}; put the file back, or start anew with --run-dir")
@@ -97,7 +112,10 @@ def set_bases(model: Any, bases: Bases) -> None:
 
 
 def as_plain_adapter(model: Any, name: str, trained: Tensor) -> tuple[str, Tensor]:
-    """Turns a trained M into the A of an ordinary adapter, under A's name. Other tensors are returned as they are."""
+    """Converts a damped LoRA layer's `mixing` parameter to a standard `lora_A` weight, and returns name and tensor.
+
+    The weight is `trained` times the layer's frozen basis. Other parameters are returned unchanged.
+    """
     owner, _, last = name.rpartition(".")
     if last != "mixing":
         return name, trained
@@ -106,7 +124,10 @@ def as_plain_adapter(model: Any, name: str, trained: Tensor) -> tuple[str, Tenso
 
 
 def read_bases(folder: Path) -> Bases:
-    """Reads the bases of the training in `folder`. Raises `RaftError` if the file is missing or damaged."""
+    """Loads the fixed input directions of each damped LoRA layer from a training's folder, by layer name.
+
+    Raises `RaftError` if the file is missing or damaged.
+    """
     try:
         return load_file(folder / FILE)
     except (OSError, SafetensorError) as error:

@@ -36,7 +36,9 @@ class Relation(StrEnum):
 
 
 class NliModel:
-    """A sequence classifier with the three labels of `Relation`. It runs on the CPU, and is loaded at its first use.
+    """A natural language inference (NLI) model, which labels a text pair as entailment, neutral or contradiction.
+
+    It runs on the CPU, and is loaded at its first use.
 
     Args:
         name: a Hugging Face name or folder with safetensors weights.
@@ -59,7 +61,10 @@ class NliModel:
         self.relation = lru_cache(maxsize=4096)(self._classify)
 
     def _classify(self, premise: str, hypothesis: str) -> Relation:
-        """Returns the likeliest relation. Pairs are read one at a time, so a result never depends on a batch."""
+        """Returns whether `premise` most likely entails, contradicts or is neutral to `hypothesis`.
+
+        Pairs are classified one at a time, so a result never depends on a batch.
+        """
         if premise == hypothesis:
             return Relation.entailment
         return self._relations[int(self._logits(premise, hypothesis).argmax())]
@@ -95,7 +100,11 @@ class NliModel:
         return Relation.entailment
 
     def _support(self, sentences: Sequence[str], statement: str) -> Relation:
-        """Returns how `sentences` bear on `statement`: the nearest one alone, or else the nearest few together."""
+        """Returns whether `sentences` entail, contradict or are neutral to `statement`.
+
+        The sentence that shares the most words with it is tried first. If that is neutral, the closest few are tried
+        together.
+        """
         if statement in sentences:
             return Relation.entailment
         nearest = sorted(range(len(sentences)), key=lambda index: -_overlap(sentences[index], statement))

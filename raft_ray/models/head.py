@@ -64,7 +64,7 @@ class Head:
         return self.scaled(nn.functional.linear(hidden.to(self.weight.dtype), self.weight, self.bias))
 
     def scaled(self, products: Tensor) -> Tensor:
-        """Turns outputs of the linear layer into float32 logits."""
+        """Converts the output projection's raw values to float32 logits, applying the model's scale and soft cap."""
         logits = products.float()
         logits = logits if self.scale == 1 else logits * self.scale
         return logits if self.softcap is None else self.softcap * torch.tanh(logits / self.softcap)

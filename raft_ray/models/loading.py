@@ -115,7 +115,10 @@ def write_merged(original: str, adapter: str, config: ModelConfig, folder: Path)
 
 
 def load_tokenizer(folder: str, config: ModelConfig) -> PreTrainedTokenizerBase:
-    """The tokenizer; its chat template thinks by default if `model.thinking` says so. Raises `ModelError`."""
+    """Loads a model's tokenizer, with the chat template's reasoning mode defaulting to `model.thinking`.
+
+    Raises `ModelError`.
+    """
     from transformers import AutoTokenizer, PreTrainedTokenizerFast
     from transformers.utils import is_mistral_common_available
 
@@ -142,7 +145,10 @@ def load_tokenizer(folder: str, config: ModelConfig) -> PreTrainedTokenizerBase:
 
 
 def load_chat(folder: str, config: ModelConfig) -> Chat:
-    """The tokenizer with its chat template, checked, as this run uses it. Raises `ModelError`."""
+    """Loads a model's tokenizer, chat template and stop tokens as a `Chat`, which converts messages to token ids.
+
+    Raises `ModelError` if any of them is unusable.
+    """
     text = load_config(folder, config).get_text_config()
     generation = Path(_local_folder(locations.base_folder(folder)), "generation_config.json")
     eos = read_json(generation).get("eos_token_id") if generation.is_file() else text.eos_token_id
@@ -199,8 +205,11 @@ def load_model(
 
 
 def check_model(model: Any, folder: str, dropout: bool | None = None) -> None:
-    """Checks by forward passes, on the model's device, that it computes what the run assumes. The random state is left
-    as it was. The arguments are those of `load_model`. Raises `ModelError`."""
+    """Runs test forward passes on the model's device to check that it is causal and `Head` reproduces its logits.
+
+    Unless `dropout` is None, the passes must also be deterministic, apart from dropout if it is True. The random state
+    is left as it was. Raises `ModelError` if a check fails.
+    """
     import torch
 
     from raft_ray.models.head import check_head
@@ -214,7 +223,7 @@ def check_model(model: Any, folder: str, dropout: bool | None = None) -> None:
 
 
 def load_frozen(folder: str, config: ModelConfig, num_gpus: float, *, trees: bool = False) -> Any:
-    """Returns a model that only scores, on the devices of a role with `num_gpus`, and checked there.
+    """Loads and checks a model for inference only, on this process's `num_gpus` GPUs, or on the CPU if that is 0.
 
     Args:
         trees: let a model on a single device read prefix trees, if that is exact.
@@ -322,7 +331,10 @@ def check_adapter(name: str, config: Config) -> str | None:
 
 
 def swapped_layers(folder: str, config: ModelConfig, lora: LoraConfig, *, on_gpu: bool) -> list[str]:
-    """Last parts of the names of the layers whose adapters an engine swaps. Raises `ModelError` where it cannot."""
+    """Returns the LoRA target names, such as `q_proj`, for hot-swapping adapters into a running vLLM engine.
+
+    Raises `ModelError` if vLLM cannot serve adapters for this model, as for a mixture of experts on the CPU.
+    """
     model = empty_model(folder, config)
     if adapters.packs_experts(model) and not on_gpu:
         raise ModelError(
@@ -403,7 +415,7 @@ def stretched_context(model: ModelConfig) -> int | None:
 
 
 def vocabulary_size(folder: str, config: ModelConfig) -> int:
-    """Rows of the model's output head."""
+    """Returns the `vocab_size` in a model's config, which is the number of logits per token."""
     return int(load_config(folder, config).get_text_config().vocab_size)
 
 
@@ -458,7 +470,10 @@ def _from_checkpoint(folder: str, config: ModelConfig, *, dropout: bool = False,
 
 
 def load_config(folder: str, config: ModelConfig) -> Any:
-    """The folder's whole config, made anew at each call."""
+    """Loads and validates the transformers config of a model folder or Hub name, as a new object at each call.
+
+    For a multimodal model this is the whole config, not only its text part.
+    """
     from transformers import AutoConfig
 
     files = _local_folder(folder := locations.base_folder(folder))

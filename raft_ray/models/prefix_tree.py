@@ -44,8 +44,10 @@ class PrefixTree(NamedTuple):
 
 
 def build_tree(pairs: Sequence[Pair]) -> tuple[PrefixTree, list[list[int]]]:
-    """Returns the tree of prompts and their continuations, and for each pair the indices of the tokens that predict its
-    continuation. A continuation's last token predicts nothing and is left out.
+    """Packs (prompt, continuation) token ids into a prefix tree: one sequence that holds shared prefixes once.
+
+    Returns the tree and, for each pair, the indices of the tokens that predict its continuation. A continuation's last
+    token predicts nothing and is left out.
 
     Example:
         >>> tree, predicting = build_tree([([1, 2], [3, 4]), ([1, 2], [5, 6, 7])])
@@ -73,7 +75,10 @@ def build_tree(pairs: Sequence[Pair]) -> tuple[PrefixTree, list[list[int]]]:
 
 
 def merge_trees(trees: Sequence[PrefixTree]) -> tuple[PrefixTree, list[Tensor]]:
-    """Returns the union of some trees, and for each of them its tokens' indices in the union."""
+    """Merges several prefix trees (token sequences packed so that shared prefixes occur once) into one.
+
+    Returns the merged tree and, for each input tree, the indices of its tokens in the merged one.
+    """
     pairs: list[Pair] = []
     for tree in trees:
         path: list[int] = []
@@ -90,7 +95,9 @@ def merge_trees(trees: Sequence[PrefixTree]) -> tuple[PrefixTree, list[Tensor]]:
 
 
 def tree_groups(prompts: Sequence[list[int]], lengths: Sequence[int], tokens: int) -> Iterator[list[int]]:
-    """Groups rows with similar prompts into trees of at most `tokens` tokens. A longer row stands alone.
+    """Yields batches of row indices with similar prompts, each of at most `tokens` tokens.
+
+    A prompt prefix that rows share is counted once. A longer row forms a batch of its own.
 
     Args:
         lengths: each row's tokens, including its prompt.
@@ -112,7 +119,10 @@ def tree_groups(prompts: Sequence[list[int]], lengths: Sequence[int], tokens: in
 
 
 def tree_hidden(model: Any, tree: PrefixTree, device: torch.device | None = None) -> Tensor:
-    """Returns the last hidden states, [1, N, D], of a model for which `enable_prefix_trees` has succeeded."""
+    """Runs the model on a batch packed with shared prefixes stored once, and returns the last hidden states.
+
+    The result is [1, N, D] for N packed tokens. `enable_prefix_trees` must have succeeded for the model.
+    """
     device = model.get_output_embeddings().weight.device if device is None else device
     ends_N, positions = tree.ends_N.cpu(), tree.position_ids[0].tolist()
     layout = TreeBlocks(ends_N, positions) if device.type == "cpu" else TreeBranches(ends_N, positions, device)
@@ -130,7 +140,10 @@ def predicting_hidden(model: Any, pairs: Sequence[Pair]) -> Tensor:
 
 
 def tree_depth(model: Any) -> int:
-    """Returns the length of the longest sequence that the model can read as part of a tree; 0 if it reads none."""
+    """Returns the maximum sequence length for which the model can compute a batch's shared prefixes only once.
+
+    This is its attention window, `sys.maxsize` without a window, or 0 if prefix-tree attention is not enabled.
+    """
     if not str(model.config._attn_implementation).endswith(_SUFFIX):
         return 0
     return attention_window(model.config.get_text_config()) or sys.maxsize
@@ -138,6 +151,8 @@ def tree_depth(model: Any) -> int:
 
 def enable_prefix_trees(model: Any, *, on_gpu: bool = False) -> bool:
     """Enables prefix-tree attention if a trial shows that it is exact for this model, and returns whether it did.
+
+    A prefix tree packs a batch into one sequence, so that shared prompt prefixes are computed once.
 
     Calls without a tree are unaffected.
 
@@ -201,7 +216,11 @@ def _attend(
     tree_layout: TreeBlocks | TreeBranches | None = None,
     **options: Any,
 ) -> Any:
-    """An attention function of transformers, which calls `plain` without a tree. It records its heads in `shapes`."""
+    """Computes attention for transformers, with support for batches that are packed to share their prefixes.
+
+    Without `tree_layout`, it calls the model's usual attention function `plain`. Otherwise the layout computes the
+    attention, and the head counts and sizes of query, key and value are added to `shapes`.
+    """
     if tree_layout is None:
         return plain(module, query, key, value, attention_mask, **options)
     shapes.add(tuple((each.shape[1], each.shape[3]) for each in (query, key, value)))

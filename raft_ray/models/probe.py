@@ -29,7 +29,7 @@ _ANSWER = "Air scatters the short waves of sunlight more than the long ones, so 
 
 @dataclass(frozen=True)
 class Probe:
-    """An answer's log-probabilities from transformers or vLLM, as a reference for checking the other."""
+    """A sample prompt and answer with per-token log-probabilities, used to check that vLLM and transformers agree."""
 
     prompt: list[int]
     answer: list[int]
@@ -38,8 +38,9 @@ class Probe:
     dtype: Dtype
 
     def difference(self, logprobs: list[float]) -> str | None:
-        """Describes how far `logprobs` are from the reference, or returns None if within tolerance. NaN is a
-        mismatch.
+        """Compares another backend's per-token `logprobs` for the same answer with those stored in this probe.
+
+        Returns a phrase that states the mean absolute difference, or None if rounding explains it. NaN is a mismatch.
         """
         error = fmean(abs(one - other) for one, other in zip(logprobs, self.logprobs, strict=True))
         allowed = LOGPROB_ERROR[self.dtype]
@@ -47,7 +48,11 @@ class Probe:
 
 
 def shortened(prompt: list[int]) -> list[int]:
-    """Drops the middle of a long prompt, since vLLM computes [tokens, vocabulary] logits for a probe's prompt too."""
+    """Keeps only the first and the last `PROBE_TOKENS` token ids of a long prompt.
+
+    This saves memory when vLLM is checked against transformers, since vLLM then computes [tokens, vocabulary] logits
+    for the prompt too.
+    """
     return prompt[:PROBE_TOKENS] + prompt[PROBE_TOKENS:][-PROBE_TOKENS:]
 
 

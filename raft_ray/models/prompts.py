@@ -36,7 +36,10 @@ REHEARSED = "rehearsal"
 
 @dataclass(frozen=True)
 class EncodedRow:
-    """A row of the training set, or a rehearsal row, as token ids."""
+    """The token ids of one training example: the student's prompt, the target answer and the teacher's prompt.
+
+    It comes from the training set, or is a rehearsal row, which preserves the original model's behaviour.
+    """
 
     row: int
     """Index in the training set; rehearsal rows are numbered on from its end."""
@@ -61,7 +64,7 @@ class EncodedRow:
 
     @property
     def rehearses(self) -> bool:
-        """Whether the row holds the student to the original model, in place of teaching it an answer."""
+        """Whether this example serves to preserve the original model's behaviour rather than to teach a new answer."""
         return self.kind != DOMAIN
 
 
@@ -91,7 +94,7 @@ class EncodedRows(Mapping[int, EncodedRow]):
         self.extend(rows)
 
     def add_wording(self, row: EncodedRow) -> None:
-        """Adds another wording of the row with the index `row.row`. It is stored after all other rows.
+        """Appends `row` to the table as a paraphrase of the existing training example with the index `row.row`.
 
         The row's own question with another answer takes the place of the row.
         """
@@ -105,7 +108,10 @@ class EncodedRows(Mapping[int, EncodedRow]):
         self.extend([replace(row, row=index)])
 
     def wording(self, row: int, epoch: int) -> int:
-        """Returns the index of a row's wording in an epoch: its own in the first epoch, then all of them in turn."""
+        """Returns the table index of the phrasing of example `row` to train on in `epoch`.
+
+        The first epoch uses the original question. Later epochs cycle through it and its paraphrases.
+        """
         wordings = self._wordings.get(row, [row])
         return wordings[(epoch + row) % len(wordings) if epoch else 0]
 
@@ -126,12 +132,18 @@ class EncodedRows(Mapping[int, EncodedRow]):
             self._kinds.append(self._kind_names.index(row.kind))
 
     def indices(self, *, rehearses: bool) -> list[int]:
-        """Returns the indices of the rows that rehearse, or of the domain's rows in all their wordings."""
+        """Returns the indices of the training set's examples and their paraphrases, or of the rehearsal examples.
+
+        `rehearses` selects the latter, which serve to preserve the original model's behaviour.
+        """
         found = (index for index, kind in enumerate(self._kinds, self._first) if bool(kind) == rehearses)
         return [index for index in found if self.wording(index, 0) == index]
 
     def _add_prefix(self, row: EncodedRow) -> tuple[int, int]:
-        """Stores what the row shares with the one before, and returns how many ids of its two prompts that covers."""
+        """Stores the leading token ids that this row's prompt shares with the previous row's, to avoid duplicates.
+
+        Returns how many leading ids of the student's prompt and of the teacher's prompt that shared prefix covers.
+        """
         shared = common_prefix_length(self._last_prompt, row.prompt)
         start, stored = self._shared[-3:-1] or (0, 0)
         if shared > stored:
@@ -144,7 +156,7 @@ class EncodedRows(Mapping[int, EncodedRow]):
         return shared, of_teacher
 
     def nearest(self, tokens: int, response: int = 0) -> EncodedRow:
-        """Returns the domain row whose length is closest to `tokens`.
+        """Returns the training set's example whose length is closest to `tokens`. Rehearsal examples are skipped.
 
         A row's length is its prompt plus the longer of its answer and `response` tokens.
         """
@@ -178,7 +190,10 @@ class EncodedRows(Mapping[int, EncodedRow]):
 
 
 def row_in_epoch(table: Mapping[int, EncodedRow], row: int, epoch: int) -> EncodedRow:
-    """Returns a row in the wording that rollouts, teacher and learners all use for it in `epoch`."""
+    """Returns the tokenized example `row`, or the paraphrase of it that is scheduled for `epoch`.
+
+    Sampling, teacher scoring and training thus all use the same phrasing.
+    """
     return table[table.wording(row, epoch) if isinstance(table, EncodedRows) else row]
 
 
@@ -198,7 +213,7 @@ def rows_digest(table: Mapping[int, EncodedRow]) -> str:
 
 @dataclass
 class PromptEncoder:
-    """Makes the token ids that student and teacher read of a row.
+    """Tokenizes a training example into the student's prompt, the target answer and the teacher's prompt.
 
     Example:
         >>> from raft_ray import config, models
@@ -223,9 +238,12 @@ class PromptEncoder:
     """How many earlier turns show the reference, as far as they fit; 0 puts it into `teacher_template`."""
 
     def teacher_prompt(self, messages: Messages, reference: str) -> list[int]:
-        """Ids that the teacher reads before the response: Eq. 7's reference and question in the last user turn. A
-        prompt that leaves no room for `max_new_tokens` is an error naming its length, or, with `shorten`, its reference
-        is cut from the end until it fits; question and template stay whole. Raises `DataError`."""
+        """Tokenizes the teacher's prompt: the chat with the correct answer `reference` in its last user turn (Eq. 7).
+
+        Without a teacher template, the chat is tokenized as it is. Raises `DataError`, naming the length, if the prompt
+        leaves no room for `max_new_tokens`. With `shorten`, `reference` is instead cut from the end until it fits,
+        while the question and the template stay whole.
+        """
         chat = self.teacher or self.chat
         if self.teacher_template is None:
             return chat.prompt(messages)

@@ -57,7 +57,10 @@ def freeze(config: Any, context: int | None) -> Any:
 
 
 def _parameters(text: Any) -> list[dict[str, Any]]:
-    """The rotary parameters that depend on length, of all layers or of each kind of layer."""
+    """Returns those RoPE parameter dicts of a text model's config whose scaling depends on the sequence length.
+
+    A config has either one dict for all layers or one per layer type.
+    """
     rope = getattr(text, "rope_parameters", None) or {}
     kinds = [rope, *(value for value in rope.values() if isinstance(value, dict))]
     return [kind for kind in kinds if kind.get("rope_type") in LENGTH_DEPENDENT]

@@ -24,8 +24,9 @@ PERIOD = 2_097_143
 
 
 class Noise(IntEnum):
-    """A stochastic rounding seed per use. With equal noise, a second rounding would favour the weights that the first
-    changed.
+    """The random seeds for stochastically rounding weights to half precision, one per operation that rounds.
+
+    They differ because, with equal noise, a second rounding would favour the weights that the first changed.
     """
 
     training = 0

@@ -14,7 +14,10 @@ if TYPE_CHECKING:
 
 
 def save_shard(tensors: dict[str, Tensor], folder: Path, index: int) -> None:
-    """Writes one file under a provisional name."""
+    """Saves part of a model's weights to `folder` as `shard_INDEX.safetensors`.
+
+    The name is provisional: `name_shards` renames the files once their total number is known.
+    """
     from huggingface_hub import save_torch_state_dict
 
     pattern = f"shard_{index:05d}{{suffix}}.safetensors"

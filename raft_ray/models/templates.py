@@ -62,7 +62,10 @@ def fill(template: str, **values: str) -> str:
 
 
 def asking(template: str, messages: Sequence[dict[str, str]], **answers: str) -> Messages:
-    """Returns a copy of the chat whose last question is replaced by `template`, filled with it and with `answers`."""
+    """Returns a copy of a chat in which the last user message is wrapped in a prompt template.
+
+    `{prompt}` in `template` is filled with that message's text, and the other fields with the keyword arguments.
+    """
     chat, at = list(messages), last_question(messages)
     chat[at] = {"role": chat[at]["role"], "content": fill(template, prompt=chat[at]["content"], **answers)}
     return chat

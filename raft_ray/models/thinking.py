@@ -47,7 +47,7 @@ def without_thinking(text: str) -> str:
 
 
 def begins_with_thinking(text: str) -> bool:
-    """Whether the first thing in `text` is a block of thinking, or the end of an empty one."""
+    """Returns whether `text` starts with an opening or closing reasoning tag, such as `<think>` or `</think>`."""
     return any(marks.match(text.lstrip()) for marks in _BLOCKS)
 
 
@@ -62,7 +62,10 @@ def open_block(text: str) -> tuple[str, str] | None:
 
 
 def _without(text: str, marks: re.Pattern[str]) -> str:
-    """`text` without its blocks between `marks`, blocks inside blocks included."""
+    """Removes tagged spans such as `<think>...</think>` from `text`, nested ones included.
+
+    `marks` matches both tags, and its first group matches only an opening one.
+    """
     kept, depth, place = "", 0, 0
     for mark in marks.finditer(text):
         if mark[1]:

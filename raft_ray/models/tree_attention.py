@@ -30,12 +30,19 @@ HeadShapes = tuple[tuple[int, int], ...]
 
 
 def _visible(ends_N: Tensor, start: int, stop: int) -> Tensor:
-    """Returns the indices of the ancestors of token `start`, followed by those from `start` to `stop`."""
+    """Returns the indices of the tokens that tokens `start` to `stop` of a flattened prefix tree may attend to.
+
+    These are the ancestors of token `start`, followed by the range itself. `ends_N` holds, for each token, the index
+    after its last descendant.
+    """
     return (ends_N[:stop] > start).nonzero()[:, 0]
 
 
 class TreeBlocks:
-    """Computes masked attention block by block, in float32, which on a CPU is faster than bfloat16 at these lengths."""
+    """CPU attention for a batch packed as a prefix tree, in which each token attends only to its own prefix.
+
+    Queries are processed in masked chunks and in float32, which on a CPU is faster than bfloat16 at these lengths.
+    """
 
     def __init__(self, ends_N: Tensor, positions: list[int]) -> None:
         self.keys: list[Tensor] = []
@@ -49,7 +56,11 @@ class TreeBlocks:
             start = stop
 
     def attend(self, query: Tensor, key: Tensor, value: Tensor, **options: Any) -> Tensor:
-        """Maps [1, H, N, D] each to [1, N, H, D]. `options` are those of an attention function of transformers."""
+        """Computes attention over a packed batch, in which each token sees only itself and its own sequence's prefix.
+
+        The inputs are [1, heads, tokens, dim] and the result is [1, tokens, heads, dim]. Of transformers' attention
+        `options`, `dropout` and `scaling` are used.
+        """
         queries = query.float().split([len(bias_QS) for bias_QS in self.biases], dim=2)
         parts = [
             nn.functional.scaled_dot_product_attention(
@@ -67,7 +78,10 @@ class TreeBlocks:
 
 
 class TreeBranches:
-    """Computes attention with PyTorch's variable-length kernel, which needs half precision and has no dropout."""
+    """GPU attention for a batch packed as a prefix tree, in which each token attends only to its own prefix.
+
+    It uses PyTorch's variable-length kernel, which needs half precision and has no dropout.
+    """
 
     def __init__(self, ends_N: Tensor, positions: list[int], device: torch.device) -> None:
         starts = [at for at, position in enumerate(positions) if at == 0 or position != positions[at - 1] + 1]
@@ -81,7 +95,11 @@ class TreeBranches:
         self.most_queries, self.most_keys = map(max, lengths)
 
     def attend(self, query: Tensor, key: Tensor, value: Tensor, **options: Any) -> Tensor:
-        """Computes tree attention, mapping [1, H, N, D] inputs to [1, N, H, D] like `TreeBlocks.attend`."""
+        """Computes attention over a packed batch, in which each token sees only itself and its own sequence's prefix.
+
+        The inputs are [1, heads, tokens, dim] and the result is [1, tokens, heads, dim]. Activations are recomputed in
+        the backward pass.
+        """
         # Each branch has a copy of its ancestors' keys. The backward pass gathers them again instead of keeping them.
         return checkpoint(self._attend, query, key, value, options.get("scaling"), use_reentrant=False)
 
@@ -109,7 +127,9 @@ class TreeBranches:
 
 @torch.enable_grad()
 def branches_agree(shapes: HeadShapes, dtype: torch.dtype, device: torch.device) -> bool:
-    """Returns whether `TreeBranches` on `device` gives the values and gradients of `TreeBlocks` on the CPU.
+    """Returns whether the shared-prefix attention kernel on `device` matches the CPU version on random inputs.
+
+    Both outputs and gradients are compared. `shapes` holds the head count and size of query, key and value.
 
     PyTorch chooses the kernel by the branches' length, so both short and long ones are tried.
     """

@@ -153,7 +153,11 @@ def stores_head(folder: str | Path) -> bool | None:
 
 
 def settle_tie(config: Any, folder: str) -> Any:
-    """Unties the head in `config` if only the top-level default ties it (see `TIED_AS_TEXT`), and returns `config`."""
+    """Corrects `tie_word_embeddings` in a multimodal model's config in place, and returns `config`.
+
+    For the architectures in `TIED_AS_TEXT`, the output head stays tied to the embeddings only if the text config ties
+    it too, or if the weights in `folder` have no separate head.
+    """
     if config.model_type in TIED_AS_TEXT and stores_head(folder) is not False:
         config.tie_word_embeddings = config.tie_word_embeddings and config.text_config.tie_word_embeddings
     return config
@@ -178,7 +182,10 @@ def finish_weights(folder: Path) -> None:
 
 
 def _ties(settings: dict[str, Any]) -> bool:
-    """Whether a stored config ties its head. transformers 4 left the key out where it had its class's default."""
+    """Returns whether a parsed `config.json` ties the output head to the input embeddings.
+
+    A missing key means the config class's default, since transformers 4 left it out in that case.
+    """
     if "tie_word_embeddings" in settings:
         return bool(settings["tie_word_embeddings"])
     if "text_config" in settings:
