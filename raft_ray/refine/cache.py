@@ -39,7 +39,7 @@ CREATE TABLE IF NOT EXISTS calls (id BLOB PRIMARY KEY) WITHOUT ROWID;
 
 
 class Store(Protocol):
-    """Where completions are kept; `CompletionStore`, or an actor that has one."""
+    """The interface of a cache of generated texts, implemented by `CompletionStore` or by a Ray actor with one."""
 
     def get(self, keys: Sequence[bytes]) -> dict[bytes, Completion]:
         """Returns the cached completions for `keys`, omitting misses."""
@@ -100,7 +100,10 @@ class CompletionStore:
             )
 
     def counts(self) -> Counts:
-        """All that was counted since the file was made."""
+        """Returns the usage totals (cache hits, tokens, seconds and so on) since the cache file was created.
+
+        Each key is a pair of who used the cache and what was counted.
+        """
         with self._named():
             return {(whose, what): amount for whose, what, amount in self._base.execute("SELECT * FROM counts")}
 
@@ -169,7 +172,10 @@ class CachedGenerate:
         return [found[key] for key in keys]
 
     def _keep(self, made: dict[bytes, Completion], hits: int, start: float) -> None:
-        """Store and count what was generated since `start`."""
+        """Caches the newly generated completions `made`, and adds to the counters of hits, tokens and time.
+
+        `start` is the `time.monotonic()` at which generation began.
+        """
         amounts = {
             "hits": hits,
             "misses": len(made),
@@ -188,7 +194,10 @@ class CachedGenerate:
 
 
 def usage(spent: Mapping[str, float], price: RefineModelConfig) -> dict[str, float]:
-    """Summarises the counters of `CachedGenerate` as `asks`, `input_tokens`, `output_tokens` and `cost`."""
+    """Returns a model's number of uncached requests (`asks`), `input_tokens`, `output_tokens` and `cost`.
+
+    `spent` holds the model's usage counters, and `price` its prices per million tokens.
+    """
     cost = (spent["input_tokens"] * price.input_cost + spent["output_tokens"] * price.output_cost) / 1e6
     tokens = {what: int(spent[what]) for what in ("input_tokens", "output_tokens")}
     return {"asks": int(spent["misses"]), **tokens, "cost": round(cost, 6)}

@@ -39,7 +39,10 @@ def make_embedder(name: str) -> Embed:
 
 @cache
 def _word_llama() -> Embed:
-    """Static 256-dimensional word vectors, averaged; 16 MB that ship with the package `wordllama`. No network."""
+    """Loads WordLlama, and returns a function that embeds texts as averaged static 256-dimensional word vectors.
+
+    The 16 MB of vectors ship with the package `wordllama`, so no network is needed.
+    """
     log = logging.getLogger()
     level, handlers = log.level, log.handlers[:]
     try:

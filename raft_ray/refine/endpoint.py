@@ -282,7 +282,10 @@ def _may_be_content_rejection(error: openai.APIError) -> bool:
 
 
 def _is_too_long(error: openai.APIError) -> bool:
-    """Whether a chat, with room for its answer, does not fit the model's context; vLLM names `max_tokens` then."""
+    """Returns whether an API error says that the prompt and the requested answer exceed the model's context.
+
+    vLLM names `max_tokens` in such an error, although it supports that parameter.
+    """
     by_words = re.search(r"context (length|window|size)", _words(error), re.IGNORECASE)
     return isinstance(error, openai.BadRequestError) and bool(error.code == "context_length_exceeded" or by_words)
 

@@ -109,7 +109,10 @@ def export(refined: Path, form: str, out: Path) -> int:
 
 
 def exported_rows(files: list[Path], with_tools: bool = False) -> Iterator[dict[str, Any]]:
-    """The rows of refined part files as they are exported, in order. Raises `DataError` naming a broken file."""
+    """Reads Parquet files of refined rows, and yields each row for export, its chat ending in the refined answer.
+
+    With `with_tools`, tool calls and definitions are in OpenAI's format. Raises `DataError` naming a broken file.
+    """
     for row in read_refined(files, list(_COLUMNS.values())):
         chat = [*row["messages"], {"role": "assistant", "content": row["fused"]}]
         fields = _as_openai(chat) if with_tools else {"messages": chat}
@@ -117,7 +120,10 @@ def exported_rows(files: list[Path], with_tools: bool = False) -> Iterator[dict[
 
 
 def _as_openai(chat: Messages) -> dict[str, Any]:
-    """Returns `messages` and `tools`. Arguments and definitions are JSON texts, since each tool has other fields."""
+    """Converts a chat to a dict with `messages` and `tools` in OpenAI's tool-calling format.
+
+    Call arguments and tool definitions are JSON strings, since each tool has different fields.
+    """
     messages, tools = structured_chat(chat)
     for message in messages:
         for call in message.get("tool_calls", ()):

@@ -50,7 +50,9 @@ Data.
 def measure_rows(
     rows: Sequence[dict[str, Any]], encoder: PromptEncoder, score: Callable[[list[Pair]], list[float]]
 ) -> list[dict[str, Any]]:
-    """Scores each row's gold, rewritten and fused answers. Identical texts within a row are scored once.
+    """Measures how likely a model finds each row's original (gold), rewritten and final (fused) answer.
+
+    Identical texts within a row are scored once.
 
     Args:
         rows: refined rows with `COLUMNS`.
@@ -85,7 +87,10 @@ def measure_rows(
 
 
 def _conditioned(row: dict[str, Any], encoder: PromptEncoder) -> Pair | None:
-    """The teacher's prompt and the fused answer; none without a template, or where they do not fit."""
+    """Returns the token ids of a teacher prompt that reveals the row's refined answer, and those of that answer.
+
+    Returns None if there is no teacher template or refined answer, or if they do not fit the context.
+    """
     if encoder.teacher_template is None or not row["fused"]:
         return None
     answer = encoder.chat.turn(row["messages"], row["fused"])
@@ -123,7 +128,10 @@ def _intervals(frame: Any) -> dict[str, dict[str, float | None]]:
 
 
 def describe(gap: dict[str, Any]) -> str:
-    """Whether the gap shrank, in one sentence: the paired difference of fused and gold answers over all rows."""
+    """Returns a sentence on whether the model finds the refined answers more likely than the data set's own.
+
+    `gap` holds the log-likelihood statistics, of which the paired difference over all rows is reported.
+    """
     rise = gap["all"]["fused_minus_gold"]
     if not rise["n"]:
         return "The compatibility gap could not be measured: no row fits the model's context."
@@ -141,8 +149,11 @@ def describe(gap: dict[str, Any]) -> str:
 
 
 def describe_reference(gap: dict[str, Any]) -> str:
-    """Whether the teacher uses the reference, in one sentence; empty where it was not measured. Likelihoods are said as
-    probabilities per token (geometric means), which need no logarithms to be understood."""
+    """Returns a sentence on whether showing the answer in the teacher's prompt makes that answer more likely.
+
+    It is empty if the statistics in `gap` lack this measurement. Likelihoods are given as probabilities per token
+    (geometric means), which need no logarithms to be understood.
+    """
     rise, shown = gap["all"]["conditioned_minus_fused"], gap["all"][CONDITIONED]
     if not rise["n"]:
         return ""
@@ -157,7 +168,10 @@ def describe_reference(gap: dict[str, Any]) -> str:
 
 
 def read_gap(folder: Path) -> dict[str, Any] | None:
-    """The measured gap of a refined folder, none where it was not measured. Raises `DataError` for a broken file."""
+    """Loads the saved log-likelihood statistics of original and refined answers from a folder of refined rows.
+
+    Returns None if they were not measured. Raises `DataError` for a broken file.
+    """
     path = folder / GAP
     if not path.exists():
         return None

@@ -29,13 +29,13 @@ class Request:
 
     @property
     def key(self) -> list[Any]:
-        """What tells this request from others, in caches and seeds."""
+        """The fields that identify this generation request, from which its cache key and sampling seed are derived."""
         return [self.chat, self.sample_index, *([self.text, self.scored] if self.text or self.scored else [])]
 
 
 @dataclass(frozen=True)
 class Completion:
-    """What the model wrote for one `Request`."""
+    """A language model's generated text for one request, with token counts and any truncation or failure."""
 
     text: str
     truncated: bool = False
@@ -74,7 +74,7 @@ def request_seed(seed: int, request: Request) -> int:
 
 
 class Sampling(TypedDict):
-    """How the texts of a call are sampled."""
+    """The sampling options of a generation call: temperature, token limit, seed and an optional JSON schema."""
 
     temperature: float
     max_new_tokens: int

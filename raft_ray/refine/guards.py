@@ -47,17 +47,20 @@ _PLAUSIBLE = 0.1
 
 
 def empty(case: Case, _: RefineConfig) -> bool:
-    """Rejects a candidate without any letter or digit."""
+    """Returns True, rejecting a rewritten answer, if it has no letter or digit."""
     return not any(map(str.isalnum, case.candidate))
 
 
 def tags(case: Case, _: RefineConfig) -> bool:
-    """Rejects a candidate if the gold answer has thinking tags (`<reasoning>`), since stripping them loses content."""
+    """Returns True, rejecting a rewritten answer, if the original answer has thinking tags such as `<reasoning>`.
+
+    Tagged text is stripped from rewrites, which would lose that content.
+    """
     return without_thinking(case.gold) != case.gold.strip()
 
 
 def leak(case: Case, config: RefineConfig) -> bool:
-    """Rejects a candidate that leaks parts of the prompt that generated it.
+    """Returns True, rejecting a rewritten answer, if it leaks parts of the prompt that generated it.
 
     Leaks are a label (`Reference answer:`), a preamble (`Here is the rewritten answer:`), a phrase in
     `refine.guards.leaks`, or text from the template.
@@ -84,7 +87,7 @@ def leak(case: Case, config: RefineConfig) -> bool:
 
 
 def echo(case: Case, _: RefineConfig) -> bool:
-    """Rejects a candidate that repeats the question verbatim, unless the gold answer does too."""
+    """Returns True, rejecting a rewritten answer, if it repeats the question verbatim and the original does not."""
     if not _QUESTION_MARK.match(case.question.rstrip()[-1:]):
         return False
     question = _spaced(case.question)
@@ -97,7 +100,7 @@ def echo(case: Case, _: RefineConfig) -> bool:
 
 
 def unchanged(case: Case, _: RefineConfig) -> bool:
-    """Rejects a candidate that merely repeats a terse gold answer without forming a sentence."""
+    """Returns True, rejecting a rewritten answer, if it only repeats a terse original without forming a sentence."""
     gold = canonical(case.gold)
     count = len(gold.split()) - len(LETTER.findall(gold)) / 2
     return not case.right and count <= TERSE_WORDS and canonical(case.candidate) == gold
@@ -135,7 +138,10 @@ def length(case: Case, config: RefineConfig) -> bool:
 
 
 def key_facts(case: Case, config: RefineConfig) -> bool:
-    """Rejects a candidate that omits a key fact of the gold answer."""
+    """Returns True, rejecting a rewritten answer, if it omits a key fact of the original, such as a number or name.
+
+    The check applies only with `refine.require_key_facts`.
+    """
     return config.require_key_facts and bool(missing_facts(case.gold, case.candidate, case.right))
 
 
@@ -167,7 +173,10 @@ def formulas(case: Case, config: RefineConfig) -> bool:
 
 
 def choice(case: Case, config: RefineConfig) -> bool:
-    """Rejects a candidate that picks a wrong option from those in the chat, or names several without choosing."""
+    """Returns True, rejecting a rewritten answer, if it picks a wrong one of the options that the prompt lists.
+
+    Naming several options without choosing one is rejected too.
+    """
     chat, right = f"{case.context}\n{case.question}", case.right or [case.gold]
     return config.require_key_facts and offered(chat, right).grade(case.candidate, right) is False
 
@@ -179,7 +188,10 @@ GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard
 
 
 def fired_guard(case: Case, config: RefineConfig) -> str | None:
-    """Returns the name of the first guard that rejects the candidate, or None. Thinking must already be removed."""
+    """Runs the rule-based checks on a rewritten answer, and returns the name of the first that rejects it, or None.
+
+    Thinking, such as `<think>...</think>`, must already be removed from the answer.
+    """
     read = reader_of(case.gold, case.candidate, *case.right)
     texts = {name: read(getattr(case, name)) for name in ("question", "gold", "candidate", "context")}
     case = replace(case, right=tuple(map(read, case.right)), **texts)

@@ -43,7 +43,9 @@ _FENCE = re.compile(r"```(?:json)?(.*)```", re.DOTALL | re.IGNORECASE)
 
 @dataclass(frozen=True)
 class Case:
-    """A candidate answer with its question and gold answer: the input of the guards, semantic filter and judges."""
+    """A model-written (candidate) answer to be checked or scored, with its question and the data set's (gold)
+    answer.
+    """
 
     question: str
     gold: str
@@ -91,12 +93,15 @@ def filter_cases(
 
 
 def judge_meaning(cases: Sequence[Case], embed: Embed, on: SimilarityOn, by_kind: bool = False) -> list[float | None]:
-    """Agreement in meaning with the gold answer: the cosine of Eq. 2, negative values as 0."""
+    """Scores each candidate answer by its embedding's cosine similarity to the gold answer's (Eq. 2), at least 0."""
     return [max(0.0, float(value)) for value in filter_cases(cases, embed, on, tau=0.0, by_kind=by_kind)[0]]
 
 
 def judge_key_facts(cases: Sequence[Case]) -> list[float | None]:
-    """Share of the gold answer's key facts that a candidate states; 1 where there are none to lose."""
+    """Scores each candidate answer by the share of the gold answer's key facts (numbers, names, code) that it keeps.
+
+    The score is 1 if the gold answer has no such facts.
+    """
     lost = [len(missing_facts(case.gold, case.candidate, case.right)) for case in cases]
     facts = [1 if case.right else len(key_facts(case.gold)) for case in cases]
     return [1.0 - missing / max(1, there, missing) for missing, there in zip(lost, facts, strict=True)]
@@ -138,7 +143,10 @@ class LlmJudge:
         return [grade.score if grade else None for grade in self.grades(cases)]
 
     def grades(self, cases: Sequence[Case]) -> list[JudgeScore | None]:
-        """The scores with the model's reasons."""
+        """Asks the language model to grade each candidate answer, and returns its score in [0, 1] with its reason.
+
+        A grade that is missing or cannot be parsed gives None, and is counted in `failures`.
+        """
         prompts = [
             fill(self.template, prompt=case.chat or case.question, answer=case.gold, candidate=case.candidate)
             for case in cases

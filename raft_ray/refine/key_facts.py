@@ -95,9 +95,12 @@ _GERMAN_YOU = frozenset({"Sie", "Ihnen", "Ihr", "Ihre", "Ihrem", "Ihren", "Ihrer
 
 
 def key_facts(answer: str) -> list[str]:
-    """The facts of `answer`, as they are written there, in order, without repeats. A terse answer (see `TERSE_WORDS`)
-    gives its content, cut at list separators; a longer one its code, quoted strings, addresses, numbers and names. The
-    letter of a multiple-choice answer is a fact of its own. A long answer without any of these has no key facts."""
+    """Extracts the parts of `answer` that a rewrite must keep, as written, in order and without repeats.
+
+    An answer of up to `TERSE_WORDS` words gives its content, split at list separators. A longer one gives its code,
+    quoted strings, addresses, numbers and names, so it may have no key facts. The letter of a multiple-choice answer is
+    a fact of its own.
+    """
     found: list[tuple[int, str]] = []
     # What was taken leaves a gap, so that its numbers and names do not count twice.
     rest = _take(_CHOICE, fold(answer), found)
@@ -159,9 +162,12 @@ def negated_parts(text: str) -> list[str]:
 
 
 def contradicts(answer: str, text: str) -> bool:
-    """Whether one text denies a word (`is not safe`) that the other has and never denies (`is safe`), or has the
-    other side of its bound (`below 30`, `> 30`). In other languages than English a negation counts
-    only where the words around it are the same in both."""
+    """Returns whether two texts contradict each other by a negation or by a reversed numeric bound.
+
+    One must negate a word (`is not safe`) that the other has and never negates (`is safe`), or they must bound a number
+    from opposite sides (`below 30`, `> 30`). Outside English, a negation counts only where the words around it are the
+    same in both.
+    """
     bounds, other_bounds = _bounds(answer), _bounds(text)
     if any((number, not less) in other_bounds - bounds for number, less in bounds - other_bounds):
         return True
@@ -174,7 +180,10 @@ def contradicts(answer: str, text: str) -> bool:
 
 
 def _drops_negation(text: str, other: str) -> bool:
-    """Returns whether `other` drops a negation of `text`: it has fewer, and joins the words on either side of one."""
+    """Returns whether `other` repeats a phrase of the non-English `text` with its negation word left out.
+
+    `other` must have fewer negations, and must have side by side the words that surround one in `text`.
+    """
     parts, other_parts = (_OTHER_NEGATION.split(fold(each)) for each in (text, other))
     seams = (
         [*_canonical(before)[-1:], *_canonical(after)[: 2 if LETTER.match(after) else 1]]
@@ -192,8 +201,11 @@ def _bounds(text: str) -> set[tuple[str, bool]]:
 
 
 def _denials(text: str) -> tuple[set[str], set[str], set[str]]:
-    """The words that come first after a negation, all words of clauses that have one, and the words that stand before
-    it or in other clauses. Function words are left out."""
+    """Sorts the content words of an English text into three sets, for detecting contradictions.
+
+    The sets hold the first word after each negation (`safe` in `not safe`), all words of clauses with a negation, and
+    the affirmed words, which stand before a negation or in clauses without one.
+    """
     denied, doubted, said = set[str](), set[str](), set[str]()
     for clause in _CLAUSE.split(fold(text)):
         plain, *negated = (
@@ -223,7 +235,10 @@ def invented_facts(known: str, text: str) -> list[str]:
 
 
 def states(text: str, fact: str) -> bool:
-    """Whether `text` contains `fact`, by the rules of `missing_facts`."""
+    """Returns whether `text` contains the phrase `fact`, ignoring case, accents, punctuation, articles and plurals.
+
+    Numbers match by value. Function words and short symbols, such as the chemical symbol `He`, must match in case.
+    """
     wanted = tokens(fact)
     if [token.text for token in wanted] in (["A"], ["no"]):
         return has_symbol(text, wanted[0].text)
@@ -295,7 +310,10 @@ class _Word(NamedTuple):
 
 
 def _words(text: str) -> Iterator[_Word]:
-    """The words of a folded text."""
+    """Splits a normalised text into words, noting for each whether it starts a sentence or can continue a name.
+
+    A number and its unit form one word.
+    """
     found = tokens(text)
     starts = [
         place

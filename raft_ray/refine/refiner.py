@@ -32,7 +32,9 @@ from raft_ray.refine.schema import BELOW_TAU, CODE, OFF, THINKING, TOOL_CALL, Ca
 
 @dataclass(frozen=True)
 class Refiner:
-    """Refines batches of rows.
+    """Rewrites a data set's answers in a language model's own words before training (stage 1).
+
+    `rewrite` generates and filters the rewrites, and `fuse` merges each accepted one with the original answer.
 
     Example:
         batch = [unrefined(row) for row in rows]
@@ -63,7 +65,8 @@ class Refiner:
                 self._rewrite_once(pending, attempt)
 
     def fuse(self, rows: list[RefinedRow]) -> None:
-        """Fuses each accepted rewrite with its gold answer, in place (Eq. 4).
+        """Has a model merge each accepted rewrite with the original answer, and stores the best result as `fused` (Eq.
+        4).
 
         Each round generates and judges candidates. A row stops early once its best score reaches `stop_score`.
         """
@@ -100,7 +103,10 @@ class Refiner:
             row["fused"] = case.candidate if row["accepted"] else row["answer"]
 
     def _fusion_round(self, rows: list[RefinedRow], number: int) -> None:
-        """Generates one round of fused candidates for all rows in a single batch, and judges the usable ones."""
+        """Generates candidate answers that merge each row's original answer with its rewrite, in a single batch.
+
+        The candidates are added to the rows, and judges score the usable ones. `number` is the round, from 1.
+        """
         count, template = self.config.candidates, self.prompts["fuse"]
         wanted = [(row, number * count + one) for row in rows for one in range(count)]
         requests = [
@@ -182,7 +188,10 @@ def _text(completion: Completion) -> str:
 
 
 def _best(row: RefinedRow, at_least: float = 0.0) -> Candidate | None:
-    """Returns the row's best candidate among those that a judge scored, or None if none reaches `at_least`."""
+    """Returns the row's candidate answer with the highest mean judge score, or None if it is below `at_least`.
+
+    Candidates that no judge scored are ignored.
+    """
     judged = [one for one in row["candidates"] if any(score["score"] is not None for score in one["scores"])]
     best = max(judged, key=lambda candidate: candidate["score"], default=None)
     return best if best and best["score"] >= at_least else None

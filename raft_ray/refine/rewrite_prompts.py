@@ -21,12 +21,12 @@ EXAMPLES = "examples"
 
 @cache
 def load_examples() -> str:
-    """Returns the text of the file with each kind's template and examples."""
+    """Returns the text of `rewrite_examples.yaml`: the prompt templates and few-shot examples for rewriting."""
     return (configs_dir() / "prompts" / "rewrite_examples.yaml").read_text(encoding="utf-8")
 
 
 def rewrite_chat(prompts: Mapping[str, str], messages: Messages, answer: str) -> tuple[Messages, str]:
-    """Returns the chat that the rewriter answers, and the template of its last turn.
+    """Builds the chat that asks a model to reword `answer`, and returns it with its last turn's unfilled template.
 
     Args:
         prompts: the texts of stage 1's prompt files. Without examples for the answer's kind, `rewrite` is used.

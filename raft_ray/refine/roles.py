@@ -32,7 +32,10 @@ NONE = "none"
 
 
 def check_refine(config: Config) -> None:
-    """Validates stage 1's role names, model entries and prompt files. Raises `ConfigError`."""
+    """Validates the rewriter, fuser, judges, models and prompt files configured for answer refinement (stage 1).
+
+    Raises `ConfigError`.
+    """
     refine = config.refine
     check_models(refine, models_used(refine))
     models = [SELF, *refine.models]
@@ -94,12 +97,15 @@ def check_model_judges(key: str, judges: Sequence[str], refine: RefineConfig) ->
 
 
 def models_used(refine: RefineConfig) -> list[str]:
-    """Returns the distinct names of the language models that stage 1 uses. The list is empty if it is disabled."""
+    """Returns the distinct names of the language models that rewrite, merge or judge answers before training.
+
+    The list is empty if answer refinement (stage 1) is disabled.
+    """
     return [name for name in refine.roles if name not in JUDGES and not is_import_path(name)]
 
 
 def local_models(refine: RefineConfig) -> list[str]:
-    """The models of stage 1's roles that run on engines of this run."""
+    """Returns the names of the answer refinement models that run on this run's vLLM engines, not behind an API."""
     return refine.local_models
 
 
@@ -109,7 +115,7 @@ def is_local_model(refine: RefineConfig, name: str) -> bool:
 
 
 def model_config(config: Config, name: str) -> ModelConfig:
-    """Returns the loading config of a local stage 1 model.
+    """Returns the settings for loading the answer refinement model `name`: `self` or a local one of `refine.models`.
 
     Other models do not inherit the original model's `trust_remote_code` or `allow_pickle`.
     """

@@ -70,7 +70,7 @@ _NOT_IN_THE_ROWS = ("actors", "workers", "max_workers", "gap", "models", *_PROMP
 
 
 class Score(TypedDict):
-    """One judge's score of a candidate."""
+    """The score from 0 to 1 that one named judge (a rule or a language model) gave a candidate answer."""
 
     judge: str
     score: float | None
@@ -78,7 +78,7 @@ class Score(TypedDict):
 
 
 class Candidate(TypedDict):
-    """A candidate for the fused answer.
+    """One of the texts that compete to become a row's training answer, with its origin and its judges' scores.
 
     If a guard rejected it, `scores` is empty. Rejected and unscored candidates have `score` 0 and are never chosen.
     """
@@ -94,7 +94,10 @@ class Candidate(TypedDict):
 
 
 class RefinedRow(TypedDict):
-    """A row as stage 1 writes it (`docs/files.md`, A refined row)."""
+    """A training example after answer refinement, with its original answer, its rewrite and the scored candidates.
+
+    `fused` is the answer that training uses. `docs/files.md` (A refined row) lists all fields.
+    """
 
     row: int
     messages: list[Message]
@@ -111,12 +114,12 @@ class RefinedRow(TypedDict):
 
 
 def refined_table(rows: list[RefinedRow]) -> pa.Table:
-    """The rows as a table of `REFINED_SCHEMA`."""
+    """Converts training examples with refined answers to an Arrow table with the schema `REFINED_SCHEMA`."""
     return pa.Table.from_pylist(rows, schema=REFINED_SCHEMA)
 
 
 def part_files(folder: Path) -> list[Path]:
-    """The Parquet files of a refined folder."""
+    """Returns the `part-*.parquet` files in which `folder` stores refined training rows, in row order."""
     return sorted(folder.glob("part-*.parquet"))
 
 
@@ -136,12 +139,19 @@ def fingerprint(config: Config, prompts: Mapping[str, str], identities: Mapping[
 
 
 def part_name(part: Slice) -> str:
-    """Returns the name of a slice's Parquet file. The names sort in row order."""
+    """Returns the Parquet file name for a range of rows, such as `part-00000064.parquet` if it starts at row 64.
+
+    The names sort in row order.
+    """
     return f"part-{part.first:08d}.parquet"
 
 
 def write_part(table: pa.Table, part: Slice, settings: str, folder: Path) -> None:
-    """Atomically writes a slice's refined rows. Raises `ValueError` if `table` does not hold exactly that slice."""
+    """Atomically writes the refined rows of the row range `part` to a Parquet file in `folder`.
+
+    The hash `settings` is stored with them to detect stale files. Raises `ValueError` if `table` does not hold exactly
+    that range.
+    """
     rows = table["row"].to_pylist()
     if rows != list(range(part.first, part.first + part.count)):
         raise ValueError(f"rows {rows[:1]} to {rows[-1:]} came for the slice of {part.count} rows from {part.first} on")
@@ -153,7 +163,9 @@ def write_part(table: pa.Table, part: Slice, settings: str, folder: Path) -> Non
 
 
 def sort_out(folder: Path, slices: Iterable[Slice], settings: str, *, used: bool = False) -> list[Slice]:
-    """Returns the slices that still need refining, and deletes part files made from other rows or settings.
+    """Returns the row ranges whose answers still need refining, and deletes stale Parquet files in `folder`.
+
+    A file is stale if it was made from other rows or settings.
 
     Texts generated with the same model and context stay in the cache.
 
@@ -196,7 +208,10 @@ def sort_out(folder: Path, slices: Iterable[Slice], settings: str, *, used: bool
 
 
 def read_refined(files: Iterable[Path], columns: list[str] | None = None) -> Iterator[Any]:
-    """The rows of a refined folder's files in order, with these or all columns. Raises `DataError` naming the file."""
+    """Yields the rows of Parquet files of refined answers as dicts, in order, limited to `columns` if given.
+
+    Raises `DataError` naming the file.
+    """
     for file in files:
         try:
             with pq.ParquetFile(file) as parquet:
@@ -209,12 +224,19 @@ def read_refined(files: Iterable[Path], columns: list[str] | None = None) -> Ite
 
 
 def write_summary(folder: Path, summary: dict[str, Any]) -> None:
-    """Write the summary of a refined folder, which marks stage 1 as finished. Raises `RaftError`."""
+    """Writes the statistics of answer refinement (stage 1) to `folder` as JSON, which marks that stage as finished.
+
+    Raises `RaftError`.
+    """
     write_whole(folder / SUMMARY, json.dumps(summary, indent=2, ensure_ascii=False) + "\n")
 
 
 def answer_source(row: RefinedRow | dict[str, Any]) -> str:
-    """Who wrote the fused answer ŷ, the text that training uses: `gold`, `rewrite`, `fuse` or another writer."""
+    """Returns where a row's final training answer came from.
+
+    This is `gold` for the data set's own answer, `rewrite` for the model's rewording, `fuse` for a merge of both, or
+    any other source that the chosen candidate names.
+    """
     if not row["accepted"] or row["fused"] == row["answer"]:
         return "gold"
     chosen = (candidate["source"] for candidate in row["candidates"] or [] if candidate["text"] == row["fused"])
@@ -237,6 +259,8 @@ def summarise(rows: Iterable[RefinedRow]) -> dict[str, Any]:
 
 def describe_copies(rows: int, accepted: int, sources: dict[str, int]) -> str:
     """Returns a clause such as `, 27 of them a copy of the gold answer`, or an empty string if there are no copies.
+
+    A copy is an accepted row whose refined answer is identical to the data set's original (gold) answer.
 
     A copy passes every filter but changes nothing.
 
