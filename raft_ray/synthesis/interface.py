@@ -35,7 +35,10 @@ def _no_progress(phase: str) -> Callable[[int, int], None]:
 
 @dataclass(frozen=True)
 class Synthesis:
-    """The inputs from which texts are written. `chat` and `context` belong to the original model."""
+    """The config, training rows and models needed to generate extra training texts, such as paraphrased questions.
+
+    `chat` and `context` are the tokenizer and context length of the model before fine-tuning.
+    """
 
     config: Config
     chat: Chat
@@ -76,7 +79,7 @@ class Synthesis:
 
 
 class WrittenTexts(NamedTuple):
-    """The lines of a kind's file, and a phrase for the terminal that says how many there are."""
+    """Generated training texts as JSONL records, with a phrase for the terminal that says how many there are."""
 
     lines: list[Line]
     summary: str
@@ -84,7 +87,10 @@ class WrittenTexts(NamedTuple):
 
 @dataclass(frozen=True)
 class TextKind:
-    """One kind of text that a model writes for a training."""
+    """A category of generated training data, such as paraphrased questions or rehearsal prompts.
+
+    It bundles the functions that decide whether a run needs the texts, and that generate, tokenize and display them.
+    """
 
     name: str
     description: str
@@ -103,7 +109,9 @@ class TextKind:
 
 
 def store_texts(kind: TextKind, synthesis: Synthesis, folder: Path, *, has_begun: bool) -> str:
-    """Writes a kind's file into a training's folder and returns its summary, or "" if the training has begun.
+    """Generates one category of extra training texts, such as paraphrases, and saves them as JSONL in `folder`.
+
+    Returns a summary for the terminal. If training has already begun, it keeps the existing file and returns "".
 
     Raises:
         RaftError: if the model fails, or a training that has begun has lost the file.

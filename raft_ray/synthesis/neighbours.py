@@ -48,7 +48,7 @@ _NAME = re.compile(r"\w[\w.'’-]*(?: [\w.'’-]+){0,3}")
 
 
 class Neighbour(NamedTuple):
-    """A row's question with the subject `name` in place of its own."""
+    """A training question with its subject swapped for a similar one, `name`, such as Chile in place of Peru."""
 
     row: Row
     name: str
@@ -60,12 +60,18 @@ class Neighbour(NamedTuple):
 
 
 def is_held_out(name: str) -> bool:
-    """Returns whether the neighbours about `name` belong to the evaluation. This is the same in every run."""
+    """Returns whether generated questions about the subject `name` are reserved for evaluation, not trained on.
+
+    A hash of the name's last content word decides, so the result is the same in every run.
+    """
     return text_seed(" ".join(content_words(name)[-1:])) % HELD_OUT_EVERY == 0
 
 
 def write_neighbours(synthesis: Synthesis, count: int, *, held_out: bool) -> list[Neighbour]:
-    """Returns up to `count` distinct neighbours for training or for the evaluation, spread over the rows.
+    """Generates up to `count` distinct neighbours: training questions with the subject swapped for a similar one.
+
+    They are spread over the rows. `held_out` selects the subjects reserved for evaluation instead of those for
+    training.
 
     No training question mentions a neighbour's subject, so a neighbour never asks what a row answers.
     """
@@ -98,7 +104,11 @@ def _names(text: str, truncated: bool) -> list[str]:
 
 
 def _taken(synthesis: Synthesis, names: list[str], subjects: Sequence[Subject]) -> set[str]:
-    """Returns the names that a training question mentions, or that may be another name for a subject."""
+    """Returns those proposed replacement subjects in `names` that the training data already covers.
+
+    A name is covered if a training question mentions it, or if its embedding or initials suggest that it is an alias of
+    one of the questions' own `subjects`.
+    """
     if not names:
         return set()
     own = sorted({subject.name for subject in subjects})
@@ -110,7 +120,10 @@ def _taken(synthesis: Synthesis, names: list[str], subjects: Sequence[Subject]) 
 
 
 def _without_far_facts(neighbours: Iterable[Neighbour]) -> list[Neighbour]:
-    """Drops the neighbours that ask one of the evaluation's far facts, since rehearsing it would flatter the score."""
+    """Drops the generated questions that overlap with the evaluation's general-knowledge questions.
+
+    Training on them would inflate the score that measures forgetting.
+    """
     far = [set(content_words(fact.question)) for fact in general_facts()]
 
     def is_far(neighbour: Neighbour) -> bool:
@@ -134,7 +147,7 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
 
 
 def general_questions() -> list[str]:
-    """Returns the shipped general-knowledge questions that training rehearses."""
+    """Returns the bundled general-knowledge questions that are mixed into training to prevent forgetting."""
     return Path(__file__).with_name("general_questions.txt").read_text(encoding="utf-8").splitlines()
 
 

@@ -19,7 +19,9 @@ _NO_OPENING = re.compile(r"\bI\b|[\"*\n]|\w\w[.!?] |^(?:Yes|No)\b")
 
 
 def with_opening(question: str, subject: str, own_answer: str, answer: str) -> str:
-    """Returns `answer` behind the opening of the model's `own_answer`, or behind the subject if it has no usable one.
+    """Turns a short correct `answer` into a sentence that begins like the model's `own_answer` to the question.
+
+    If that has no usable beginning, the result is `SUBJECT: ANSWER.`
 
     Example:
         >>> with_opening("What is the capital of Iowa?", "Iowa", "The capital of Iowa is Ames.", "Des Moines")
@@ -44,8 +46,7 @@ def with_opening(question: str, subject: str, own_answer: str, answer: str) -> s
 
 
 def _states_nothing(question: str, opening: str) -> bool:
-    """Returns whether an opening only restates the question. It may have one new word, such as "author" for "wrote",
-    unless a verb or its place could make that word an answer."""
+    """Returns whether the start of an answer, such as "The capital of Iowa", only restates the question."""
     if _NO_OPENING.search(opening) or negated_parts(opening) or invented_facts(question, opening):
         return False
     new_words = set(stems(opening)) - set(stems(question))

@@ -62,7 +62,10 @@ ReplayedAnswer = tuple[str, bool]
 
 @dataclass
 class GivenPrompts:
-    """Rehearsal prompts read from a user's source. `bad` and `unread` mean the same as in `RowTable`."""
+    """Prompts from a user's data source on which training preserves the original model's behaviour.
+
+    `bad` lists the rejected rows, and `unread` counts the text fields that were left out of the prompts.
+    """
 
     prompts: list[Messages] = field(default_factory=list)
     bad: list[BadRow] = field(default_factory=list)
@@ -83,8 +86,11 @@ def room(config: Config, chat: Chat, context: int) -> Callable[[Messages], bool]
 
 
 def given_prompts(config: Config, chat: Chat, context: int) -> GivenPrompts:
-    """The prompts of the source that `distill.rehearsal.prompts` names: of its first `count` rows that can be used.
-    Raises `DataError` for a source that cannot be read, a row that cannot be used (`data.on_bad_row`), and too few."""
+    """Reads the first `distill.rehearsal.count` usable prompts from the data source `distill.rehearsal.prompts`.
+
+    Training preserves the original model's behaviour on these prompts. Raises `DataError` for a source that cannot be
+    read, a row that cannot be used (`data.on_bad_row`), and too few.
+    """
     rehearsal = config.distill.rehearsal
     where = f"distill.rehearsal.prompts={rehearsal.prompts}"
     fits = room(config, chat, context)
@@ -123,8 +129,11 @@ def given_prompts(config: Config, chat: Chat, context: int) -> GivenPrompts:
 
 
 def first_tokens(likeliest: Mapping[int, float], stop_ids: Collection[int], seeds: Sequence[int]) -> list[int]:
-    """For each seed, the token with which the model is to begin a prompt: one of the `likeliest` (by id, their
-    log-probabilities) that does not end it, drawn at `FIRST_TEMPERATURE`.
+    """Samples one first token per seed for user prompts that the model invents, to make the prompts diverse.
+
+    `likeliest` maps token ids to log-probabilities. Tokens are drawn from it at `FIRST_TEMPERATURE`, excluding
+    `stop_ids`. At temperature 1, SmolLM2-135M-Instruct begins nine prompts in ten with "Can" or "I", unlike its users,
+    and vLLM does not sample above 2.
 
     At temperature 1 SmolLM2-135M-Instruct begins nine prompts in ten with "Can" or "I", unlike its users. vLLM does
     not sample above 2.
@@ -150,7 +159,10 @@ class Sieve:
         self._directions: list[npt.NDArray[np.float32]] = []
 
     def add(self, written: Iterable[tuple[str, bool]]) -> None:
-        """Take in texts, each with whether the token limit cut it off."""
+        """Adds the usable, non-duplicate generated prompts to `kept`, and counts the others by reason in `refused`.
+
+        `written` holds pairs of a prompt and whether the token limit cut it off.
+        """
         fresh = []
         for text, truncated in written:
             text = text.strip()
@@ -176,7 +188,7 @@ class Sieve:
         self._directions.append(vectors_ND[~near_N])
 
     def summary(self) -> str:
-        """What was refused, in words."""
+        """Returns a phrase that counts the rejected prompts, in total and by reason, most frequent first."""
         reasons = ", ".join(f"{count} {reason}" for reason, count in self.refused.most_common())
         return f"{self.refused.total()} refused" + (f" ({reasons})" if reasons else "")
 
@@ -203,7 +215,10 @@ class Sieve:
 
 
 def all_forms() -> list[list[str]]:
-    """Returns the format instructions of `forms.yaml`, as one list of filled-in sentences per template."""
+    """Returns the instructions on an answer's format that can be appended to prompts, read from `forms.yaml`.
+
+    There is one list per sentence template, with a sentence for each combination of its placeholders' values.
+    """
     listed = yaml.safe_load(Path(__file__).with_name("forms.yaml").read_text(encoding="utf-8"))
     values, found = listed["values"], []
     for form in listed["forms"]:
@@ -232,12 +247,15 @@ def with_forms(prompts: Iterable[Messages], share: float, seed: int) -> list[dic
 
 
 def write_prompts(folder: Path, lines: Sequence[dict[str, Any]]) -> None:
-    """Write `rehearsal.jsonl` of a run folder, whole or not at all."""
+    """Atomically saves the prompts that training uses against forgetting to `rehearsal.jsonl` in `folder`."""
     write_lines(folder / FILE, lines)
 
 
 def read_prompts(folder: Path, count: int | None, file: str = FILE) -> list[Messages]:
-    """Returns the prompts in a training's file. Raises `RaftError` for a broken line, or if there are not `count`."""
+    """Returns the chat `messages` of each line of the JSONL file `file` in a training's folder.
+
+    Raises `RaftError` for a broken line, or if `count` is given and the file has another number of prompts.
+    """
     path, prompts = folder / file, []
     for where, line in read_lines(path):
         try:
@@ -252,7 +270,10 @@ def read_prompts(folder: Path, count: int | None, file: str = FILE) -> list[Mess
 
 
 def read_answers(folder: Path, file: str = FILE) -> list[ReplayedAnswer]:
-    """Returns the original model's answers in a training's file. Raises `RaftError` for a line without one."""
+    """Returns `(answer, was truncated)` for each line of the JSONL file `file` in a training's folder.
+
+    The model wrote these answers before fine-tuning. Raises `RaftError` for a line without an answer.
+    """
     answers = []
     for where, line in read_lines(folder / file):
         if not isinstance(line.get("answer"), str):
@@ -264,7 +285,10 @@ def read_answers(folder: Path, file: str = FILE) -> list[ReplayedAnswer]:
 
 
 def show_prompt(line: dict[str, Any]) -> dict[str, str]:
-    """Returns the report's cells for a line with `messages` and perhaps an `answer`."""
+    """Formats a saved prompt as a table row for the run's report, mapping column headings to texts.
+
+    The row has the last of the line's `messages` and, if present, the original model's `answer`.
+    """
     cells = {"Prompt": line["messages"][-1]["content"]}
     if "answer" in line:
         cells["The original model's answer"] = line["answer"] + "…" * bool(line.get("truncated"))
@@ -281,7 +305,9 @@ def encode_prompts(
     answers: Sequence[ReplayedAnswer] | None = None,
     scored: bool = False,
 ) -> dict[int, EncodedRow]:
-    """Encodes rehearsal prompts as rows, keyed by index from `first` on. The teacher reads the student's prompt.
+    """Tokenizes the prompts that training uses against forgetting, as rows keyed by index from `first` on.
+
+    The teacher gets the same prompt as the student.
 
     Args:
         answers: the original model's answers, or None if the student samples its own. A truncated answer gets no

@@ -54,7 +54,10 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
 
 
 def _self_written(synthesis: Synthesis) -> tuple[list[str], str]:
-    """Returns `distill.rehearsal.count` prompts, and a phrase that counts the refused texts."""
+    """Has the original model invent `distill.rehearsal.count` user prompts, which training uses against forgetting.
+
+    Returns the prompts, and a phrase that counts those rejected as unusable or duplicate.
+    """
     config = synthesis.config
     count = config.distill.rehearsal.count
     has_room = room(config, synthesis.chat, synthesis.context)
@@ -86,7 +89,9 @@ def _self_written(synthesis: Synthesis) -> tuple[list[str], str]:
 
 
 def _answered(synthesis: Synthesis, lines: list[Line]) -> list[Line]:
-    """Returns the lines with the original model's `answer`, and whether the token limit ended it (`truncated`).
+    """Has the original model answer each line's `messages`, and returns the lines with that `answer` added.
+
+    Each also gets `truncated`, which says whether the token limit ended the answer.
 
     Raises:
         RaftError: if the limit ended most answers before their first word, so that they would teach to say nothing.
@@ -114,7 +119,10 @@ def _answered(synthesis: Synthesis, lines: list[Line]) -> list[Line]:
 
 
 def changed_source(synthesis: Synthesis, folder: Path) -> str:
-    """Returns a notice if the source of the prompts no longer has those that the folder keeps, and else ""."""
+    """Returns a warning if `distill.rehearsal.prompts` now gives other prompts than those saved in `folder`.
+
+    A resumed training keeps the saved ones. Returns "" if they match, or if the model invented the prompts.
+    """
     config = synthesis.config
     rehearsal = config.distill.rehearsal
     if config.invents_prompts:

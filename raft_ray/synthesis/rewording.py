@@ -47,12 +47,18 @@ Rewordings = dict[int, list[str]]
 
 
 def keeps_question(row: Row, text: str) -> bool:
-    """Returns whether `text` is a question, differs from the row's, and passes the guards that need no model."""
+    """Returns whether `text` is an acceptable paraphrase of the row's question, by rule-based checks alone.
+
+    It must differ from the question, end with a question mark, keep its numbers, names and negations, and not give away
+    the answer.
+    """
     return text != row.prompt and text.endswith(("?", "？", "؟")) and not broken_rule(row.prompt, row.answer, text)
 
 
 def fixed_variants(question: str, subject: Subject | None) -> list[str]:
-    """Returns variants that cannot change the meaning: other capitals, a frame, and the question as typed in haste.
+    """Returns rule-based variants of a question that cannot change its meaning.
+
+    They change the capitals, add a lead-in such as `Tell me:`, or drop words as if typed in haste.
 
     Example:
         >>> fixed_variants("where is peru?", Subject("where is ", "Peru", "?"))
@@ -110,12 +116,15 @@ def reword_questions(
 
 
 def write_rewordings(folder: Path, rewordings: Mapping[int, list[str]]) -> None:
-    """Writes `rewordings.jsonl` into a training's folder, whole or not at all."""
+    """Atomically saves the paraphrased questions of each row, by row index, to `rewordings.jsonl` in `folder`."""
     write_lines(folder / FILE, [{"row": row, "questions": texts} for row, texts in rewordings.items()])
 
 
 def read_rewordings(folder: Path, rows: int) -> Rewordings:
-    """Reads the rewordings of a training with `rows` rows. Raises `RaftError` if the file is missing or damaged."""
+    """Loads the paraphrased questions saved in `folder`, by row index. `rows` is the size of the training set.
+
+    Raises `RaftError` if the file is missing or damaged.
+    """
     fix = "put the file and the rows back as they were, or start a new run with --run-dir"
     if not (folder / FILE).exists():
         raise RaftError(f"{folder / FILE}: is missing, and the training there has used it; {fix}")
@@ -129,7 +138,10 @@ def read_rewordings(folder: Path, rows: int) -> Rewordings:
 
 
 def _sampled(synthesis: Synthesis, rows: list[Row]) -> tuple[Rewordings, str]:
-    """Returns the rewordings by `distill.reworder` that pass all guards, and a phrase that counts them."""
+    """Has the model `distill.reworder` paraphrase the rows' questions, and keeps the paraphrases with the same meaning.
+
+    Returns them by row index, with a phrase that counts them or says why none were sampled.
+    """
     config = synthesis.config
     if (checker := config.refine.entailment_model) is None:
         return {}, "none were sampled, since refine.entailment_model=null cannot check them"
@@ -186,7 +198,11 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
 
 
 def _add_answers(synthesis: Synthesis, lines: list[Line], rows: list[Row], subjects: list[Subject | None]) -> None:
-    """Gives the lines of terse rows `answers`: for each wording, the row's answer behind the model's own opening."""
+    """Adds full-sentence `answers`, in place, to the paraphrase records `lines` of rows whose answer is a short fact.
+
+    The question and each paraphrase get one. It begins as the model's own reply does ("The capital of Iowa is") and
+    ends with the row's correct answer.
+    """
     wanted = [
         (line, row, subject.name, question)
         for line, row, subject in zip(lines, rows, subjects, strict=True)

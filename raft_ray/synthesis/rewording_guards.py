@@ -38,7 +38,10 @@ def changed_question(question: str, answer: str, text: str, entailment_model: st
 
 
 def broken_rule(question: str, answer: str, text: str) -> str | None:
-    """Returns the first of the guards that need no model which refuses `text`, or None."""
+    """Checks by rules that `text` is a faithful paraphrase of `question`, and returns the first failure or None.
+
+    Examples are `numbers` or `negation` if those changed, and `gives_answer` if the paraphrase reveals `answer`.
+    """
     try:
         checked(text, "")
     except Unusable:
@@ -60,7 +63,10 @@ def broken_rule(question: str, answer: str, text: str) -> str | None:
 
 
 def _asks_for_another_thing(question: str, text: str) -> bool:
-    """Recognises "where" in place of "when", and "which university" in place of "what degree"."""
+    """Returns whether the paraphrase `text` asks for a different kind of thing than `question` does.
+
+    Examples are "where" in place of "when", and "which university" in place of "what degree".
+    """
     asked, reworded = (_ASKS.search(each) for each in (question, text))
     if asked and reworded:
         return asked[1].lower() != reworded[1].lower()
@@ -69,7 +75,9 @@ def _asks_for_another_thing(question: str, text: str) -> bool:
 
 
 def _swaps_roles(question: str, text: str) -> bool:
-    """Recognises "Who played Ada?" in place of "Who did Ada play?", which NLI models take for the same question.
+    """Returns whether the paraphrase `text` swaps the subject and the object of `question`.
+
+    An example is "Who played Ada?" for "Who did Ada play?", which NLI models take for the same question.
 
     If a question asks for a person, its words may change their order only together with the voice.
     """
@@ -84,7 +92,7 @@ def _swaps_roles(question: str, text: str) -> bool:
 
 
 def stems(text: str) -> list[str]:
-    """Returns the distinct beginnings of the content words, in their order."""
+    """Returns crude word stems of `text`: the first `_STEM` letters of each content word, in order, without repeats."""
     return list(dict.fromkeys(word[:_STEM] for word in content_words(text)))
 
 

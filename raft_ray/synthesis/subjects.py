@@ -33,7 +33,7 @@ _TOPICS = {
 
 
 class Subject(NamedTuple):
-    """A question that is split around its subject."""
+    """A question split into the name that it asks about (`Peru` in `Where is Peru?`) and the text before and after."""
 
     before: str
     name: str
@@ -45,7 +45,7 @@ class Subject(NamedTuple):
 
 
 def can_reword(row: Row) -> bool:
-    """Returns whether a row asks one short question that stands by itself."""
+    """Returns whether a row's question can be paraphrased: it is one short line, with no earlier question or tools."""
     is_first_turn = sum(message["role"] == "user" for message in row.messages) == 1
     if has_tools(row.messages):  # A call's arguments quote the question.
         return False
@@ -89,7 +89,10 @@ def _with_capitals(synthesis: Synthesis, questions: list[str]) -> list[str]:
 
 
 def _occurring(question: str, names: Iterable[str]) -> list[Subject]:
-    """Returns the names that stand in the question as whole words, and leave a part of it over."""
+    """Finds each of `names` in `question`, and returns the question split into the text before, the name and the rest.
+
+    Names match as whole words, ignoring case. A name that is absent or makes up the entire question is skipped.
+    """
     subjects = []
     for name in filter(content_words, (name.removesuffix("'s") for name in names)):
         if found := re.search(rf"(?<!\w){re.escape(name)}(?!\w)", question, re.IGNORECASE):
@@ -117,8 +120,11 @@ def mentioned(phrases: Iterable[str], texts: Iterable[str]) -> set[str]:
 
 
 def taught_questions(questions: Sequence[str], rows: Iterable[Row]) -> set[str]:
-    """Returns the general-knowledge questions that a row may answer: it has their names and one more of their words, or
-    all words of a question without names."""
+    """Returns those general-knowledge `questions` whose answers the training `rows` may teach.
+
+    A question counts if one row contains all its proper names and one more of its content words, or all its content
+    words if it has no names.
+    """
     phrases: dict[str, list[str]] = {}
     for question in questions:
         names = " ".join(invented_facts("", question))
