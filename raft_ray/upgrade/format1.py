@@ -54,7 +54,9 @@ _FIX = f"put the rows back, finish the run with release {RELEASE}, or start a ne
 
 
 def migrate_format_1(folder: Path, command: Config) -> None:
-    """Migrates a run, a comparison or an evaluation. Raises `RaftError` if its rows or its model have changed.
+    """Upgrades the folder of a run, comparison or evaluation in place from the first release's layout (format 1).
+
+    Raises `RaftError` if its rows or its model have changed.
 
     Args:
         command: the config of the resuming command. Only its permissions count, not those that the folder stores.
@@ -84,7 +86,10 @@ def migrate_format_1(folder: Path, command: Config) -> None:
 
 
 def template_thinks(config: Config) -> bool:
-    """Returns the `model.thinking` of a run in format 1, which left that choice to the chat template."""
+    """Returns whether the model's chat template enables reasoning by default.
+
+    This is the `model.thinking` of a run from the first release (format 1), which left that choice to the template.
+    """
     from transformers import AutoTokenizer
 
     models.load_tokenizer(config.model.path, config.model)  # Reports a missing or damaged model in one line.
@@ -98,14 +103,18 @@ class _Migration:
     command: Config
 
     def original(self, path: Path) -> Path:
-        """Returns the path of a file's format 1 backup, creating it on the first call."""
+        """Returns the path of the backup that keeps a run's file as it was before migration, creating it if needed."""
         kept = originals(self.folder, 1) / path.relative_to(self.folder)
         if not kept.exists():
             _copy_whole(path, kept)
         return kept
 
     def is_old(self, place: Path) -> bool:
-        """Returns whether a training is in format 1. A baseline may have been resumed, and so migrated, by itself."""
+        """Returns whether the training folder `place` was in the first release's layout (format 1) before this
+        migration.
+
+        A baseline's subfolder may have been resumed, and so migrated, by itself.
+        """
         return config_format(settings.read(self.original(place / "config.yaml"))) == 1
 
     def stored_config(self, place: Path) -> Config:
@@ -135,7 +144,10 @@ class _Migration:
         return renamed
 
     def _old_names(self, training: Training) -> Iterator[str]:
-        """Yields a training's possible names in format 1, which also included grid keys that its method ignores."""
+        """Yields the folder names that the first release may have given one training of a hyperparameter grid.
+
+        Those names used the old config keys, and also included grid keys that the training's method ignores.
+        """
         grid = settings.read(self.original(self.folder / "config.yaml"))["compare"]["grid"]
         for point, values in grid_points(grid).items():
             spelled = (current_spelling(key, value) for key, value in values.items())
@@ -144,8 +156,9 @@ class _Migration:
                 yield replace(training, point=point).name
 
     def refined_rows(self, refined: Path, config: Config, rows: RowTable) -> None:
-        """Rewrites the refined part files with current metadata, and updates the measured gap's fingerprint
-        to match.
+        """Rewrites an old run's Parquet files of refined answers with current metadata, so that resuming reuses them.
+
+        The settings hash in the saved likelihood statistics of those answers is updated to match.
         """
         if not (files := part_files(refined)):
             return
@@ -165,7 +178,10 @@ class _Migration:
             write_whole(refined / GAP, json.dumps(gap, indent=2) + "\n")
 
     def training(self, place: Path, config: Config, rows: RowTable) -> None:
-        """Seals a training's newest checkpoint, and records what its model was trained with."""
+        """Upgrades the training folder `place` from the first release's layout, so that it can be resumed.
+
+        It converts the newest checkpoint to the current format, and records what the model was trained with.
+        """
         for name, old_name in OLD_FILES.items():
             if (place / old_name).exists():
                 _copy_whole(place / old_name, place / name)

@@ -19,13 +19,19 @@ _STATE = {"step", "balancer", "ranks", "zero_stage", "order", "digest"}
 
 
 def newest_checkpoint(storage: Storage) -> tuple[str, dict[str, Any]] | None:
-    """Returns the name and the state of the newest whole checkpoint of format 1, if there is one."""
+    """Returns the path and parsed `state.json` of the latest complete checkpoint in the first release's format.
+
+    Returns None if `storage` has none.
+    """
     whole = [(name, state) for name in storage.foreign() if (state := _state_if_whole(storage, name))]
     return max(whole, key=lambda found: (found[1]["step"], found[0]), default=None)
 
 
 def seal_checkpoint(storage: Storage, name: str, state: dict[str, Any], key: bytes, scratch: Path) -> None:
-    """Writes a sealed copy of the checkpoint `name` with today's `state`, by way of the local folder `scratch`."""
+    """Copies the old checkpoint `name` within `storage`, adding the manifests that the current format requires.
+
+    `state` replaces its training state. The copy is assembled in the local folder `scratch`.
+    """
     files, sealed = storage.filesystem, f"checkpoint_{state['step']:08d}_00000001"
     with writing(f"{storage}/{sealed}"):
         shutil.rmtree(scratch, ignore_errors=True)

@@ -20,7 +20,10 @@ result if it is repeated after a kill.
 
 
 def folder_format(folder: Path) -> int:
-    """Returns the format of a run folder; today's if no run is there. Raises `ConfigError` for a newer one."""
+    """Returns the version number of a run folder's layout, or the current version if the folder holds no run.
+
+    Raises `ConfigError` if the version is newer than this release can read.
+    """
     if number := named_format(folder):
         return number
     path = folder / "config.yaml"

@@ -22,7 +22,10 @@ from raft_ray.errors import DataError, RaftError
 
 
 def _subclass(base: type, module: str, **members: Any) -> type:
-    """Returns a subclass that pickle finds under its old name."""
+    """Creates a same-named subclass of `base` with the extra `members`, to emulate the class's deprecated API.
+
+    Its `__module__` is set to `module`, so that pickle finds it under its old import path.
+    """
     return type(base.__name__, (base,), {"__module__": module, "__doc__": base.__doc__, **members})
 
 
@@ -92,7 +95,7 @@ def _domains(domains: dict[str, Any]) -> dict[str, Callable[..., Any]]:
 
 @dataclass(frozen=True)
 class RefinePrompts:
-    """The texts of stage 1's prompt files, as the first release's `Refiner` takes them."""
+    """The prompt templates for rewriting, merging and judging answers, as the deprecated `Refiner` API takes them."""
 
     rewrite: str
     fuse: str = ""
@@ -100,7 +103,10 @@ class RefinePrompts:
 
 
 def named_judges(names: list[str], embedder: Any, similarity_on: SimilarityOn = SimilarityOn.answer) -> list[Any]:
-    """Returns the first release's judges, which are objects with a `name` and a method `score`."""
+    """Builds the answer scorers listed in `names` for the deprecated call `make_judges(names, embedder)`.
+
+    Each is an object with a `name` and a method `score`, as in the first release.
+    """
     from raft_ray.refine.judges import make_judges
 
     config = RefineConfig(judges=list(names), similarity_on=similarity_on)
@@ -110,7 +116,10 @@ def named_judges(names: list[str], embedder: Any, similarity_on: SimilarityOn = 
 
 
 class _Refiner:
-    """The first release's `Refiner`, which was given its models and judges, and returned new rows."""
+    """A wrapper that keeps the first release's API of `Refiner`, which rewrites a data set's answers before training.
+
+    It takes its models and judges as arguments, and returns new rows instead of changing them in place.
+    """
 
     def __init__(
         self,
@@ -177,7 +186,10 @@ _SERVED: dict[str, Any] = {}
 
 
 def adapted_successor(old: str, successor: Any) -> Any:
-    """Returns the object that an old name stands for, the same one at every call."""
+    """Returns the object to serve for the deprecated import name `old`, given its replacement `successor`.
+
+    If the API has changed, this is a wrapper with the old API, the same one at every call. Otherwise it is `successor`.
+    """
     if old in ADAPTERS and old not in _SERVED:
         _SERVED[old] = ADAPTERS[old](successor)
     return _SERVED.get(old, successor)
