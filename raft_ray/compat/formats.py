@@ -18,7 +18,10 @@ FILE = "format.json"
 
 
 def named_format(folder: Path) -> int | None:
-    """Returns the format that `folder` names, if any. Raises `ConfigError` for one that this release does not know."""
+    """Returns the layout version recorded in a run folder's `format.json`, or None if there is no such file.
+
+    Raises `ConfigError` for a version that this release does not know.
+    """
     if not (folder / FILE).is_file():
         return None
     number = read_json(folder / FILE, "put it back as it was").get("format")
@@ -30,12 +33,12 @@ def named_format(folder: Path) -> int | None:
 
 
 def write_format(folder: Path, number: int = FORMAT) -> None:
-    """Writes `format.json`."""
+    """Records `number` as the version of a run folder's layout, by atomically writing its `format.json`."""
     write_whole(folder / FILE, json.dumps({"format": number}) + "\n")
 
 
 def config_format(stored: dict[str, Any]) -> int:
-    """Returns the format of a run whose `config.yaml` has the content `stored`."""
+    """Infers a run folder's layout version from its parsed `config.yaml`: 1 with the old `learner` keys, else 2."""
     learner = stored.get("learner")
     return 1 if isinstance(learner, dict) and {"batch", "workers", "tokens"} <= learner.keys() else 2
 

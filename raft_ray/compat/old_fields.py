@@ -16,7 +16,7 @@ DROPPED_MESSAGE_FIELDS = ("name", "reasoning_content", "reasoning")
 
 
 def with_old_fields(status: dict[str, Any]) -> dict[str, Any]:
-    """Returns the object of `status --json` with the old fields beside the new ones."""
+    """Returns the output of `status --json` with renamed `queue` fields repeated under their deprecated names."""
     queue = status["queue"]
     return status | {"queue": queue | {old: queue[new] for old, new in OLD_QUEUE_FIELDS.items()}}
 

@@ -27,7 +27,7 @@ NOW_NULL = {"data.prompt_field": "prompt", "data.answer_field": "answer", "data.
 
 
 def current_spelling(key: str, value: Any) -> tuple[str, Any]:
-    """Returns today's key and value.
+    """Translates a deprecated config key or value to its current name. Others are returned unchanged.
 
     Example:
         >>> current_spelling("learner.batch", 8), current_spelling("learner.graphs", "hold")
@@ -39,7 +39,7 @@ def current_spelling(key: str, value: Any) -> tuple[str, Any]:
 
 
 def translate(values: dict[str, Any], where: str = "") -> tuple[dict[str, Any], list[str]]:
-    """Returns a copy of a config's nested values in today's spelling, and a phrase for each old spelling in it.
+    """Returns a copy of a nested config with deprecated keys and values renamed, and a phrase for each renaming.
 
     Raises:
         ConfigError: if both spellings of a key have different values. The message begins with `where`.
@@ -66,7 +66,10 @@ def translate(values: dict[str, Any], where: str = "") -> tuple[dict[str, Any], 
 
 
 def modernised(values: dict[str, Any], where: str = "") -> dict[str, Any]:
-    """Returns the values of `translate`, and prints one line that names the new spellings."""
+    """Returns a copy of a nested config with deprecated keys and values replaced by their current names.
+
+    If there are any, it prints one warning that begins with `where` and lists the new names.
+    """
     values, found = translate(values, where)
     if found:
         warn_once(f"{where}deprecated spelling: {', '.join(found)}")
@@ -74,7 +77,9 @@ def modernised(values: dict[str, Any], where: str = "") -> dict[str, Any]:
 
 
 def _config_trees(values: dict[str, Any]) -> Iterator[dict[str, Any]]:
-    """Yields the config itself, and the overrides of each baseline and each row of a comparison."""
+    """Yields every dict that can hold config keys: `values`, and each one in `run.overrides` and
+    `compare.overrides`.
+    """
     yield values
     for section in ("run", "compare"):
         yield from map(_mapping, _mapping(_mapping(values.get(section)).get("overrides")).values())
@@ -116,5 +121,5 @@ def _conflict(where: str, old: str, new: str) -> ConfigError:
 
 
 def _mapping(value: Any) -> dict[str, Any]:
-    """Returns `value` if it is a mapping. Anything else is left for the validation of the config to refuse."""
+    """Returns `value` if it is a dict, and otherwise an empty dict. Config validation reports the wrong type later."""
     return value if isinstance(value, dict) else {}

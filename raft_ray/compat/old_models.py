@@ -14,7 +14,10 @@ PUBLISHED = "HuggingFaceTB/SmolLM2-135M-Instruct"
 
 
 def embedded_folder() -> Path:
-    """Returns the copy that the first release converted from a 4-bit file. Raises `ModelError` if it is gone."""
+    """Returns the cache folder of the SmolLM2-135M-Instruct model that the first release converted from a 4-bit file.
+
+    Raises `ModelError` if it is gone.
+    """
     folder = cached_models() / "SmolLM2-135M-Instruct"
     if not folder.is_dir():
         raise ModelError(
@@ -25,7 +28,10 @@ def embedded_folder() -> Path:
 
 
 def available_model(name: str) -> str:
-    """Returns `name`, or with a notice the publisher's model if it names the embedded one and that is gone."""
+    """Returns the model name to load, which is `name` unless it refers to a built-in model that no longer exists.
+
+    If the first release's built-in SmolLM2 is no longer cached, it warns and returns that model's Hub name instead.
+    """
     try:
         if name == EMBEDDED:
             embedded_folder()

@@ -120,7 +120,10 @@ def deprecate(old: str, new: str) -> None:
 
 
 def moved_from(module: str) -> Callable[[str], Any]:
-    """Returns the `__getattr__` of a module, which serves the names that it has lost."""
+    """Returns a module-level `__getattr__` that keeps names which were moved out of `module` importable from it.
+
+    Using such a name issues a `DeprecationWarning`.
+    """
     return partial(_old_attribute, module)
 
 
@@ -142,7 +145,10 @@ def _old_attribute(module: str, name: str) -> Any:
 
 
 def old_keywords(**renamed: str) -> Callable[[AnyFunction], AnyFunction]:
-    """Returns a decorator that lets a function take each old keyword in place of the new one that it maps to."""
+    """Returns a decorator that lets a function accept renamed keyword arguments, with a `DeprecationWarning`.
+
+    Each renaming is given as `old_name="new_name"`.
+    """
 
     def decorate(function: AnyFunction) -> AnyFunction:
         @wraps(function)
@@ -160,7 +166,10 @@ def old_keywords(**renamed: str) -> Callable[[AnyFunction], AnyFunction]:
 
 
 def also_names_first(function: AnyFunction) -> AnyFunction:
-    """Lets `make_judges` be called with a list of names first, as in the first release."""
+    """Decorates `make_judges` so that it also accepts the deprecated signature `make_judges(names, embedder)`.
+
+    Such a call issues a `DeprecationWarning` and returns answer scorers in the first release's form.
+    """
 
     @wraps(function)
     def call(*arguments: Any, **keywords: Any) -> Any:
@@ -185,7 +194,10 @@ def call_as_function(module: str) -> None:
 
 
 class OldModules(MetaPathFinder, Loader):
-    """Makes the modules that no longer exist. It comes last in `sys.meta_path`, so it never hides a real one."""
+    """An import hook that keeps removed raft-ray modules importable, forwarding their names to the new locations.
+
+    It comes last in `sys.meta_path`, so it never hides a real module.
+    """
 
     def find_spec(self, fullname: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
         if fullname not in _MODULES and fullname not in SCRIPTS:
@@ -199,11 +211,11 @@ class OldModules(MetaPathFinder, Loader):
         vars(module).update(__getattr__=moved_from(module.__name__), __all__=names)
 
     def get_code(self, fullname: str) -> Any:
-        """Returns the code that `python -m` runs."""
+        """Returns the compiled stand-in script that lets `python -m` still run the removed module `fullname`."""
         return compile(SCRIPTS[fullname], fullname, "exec")
 
 
 def install_old_modules() -> None:
-    """Adds `OldModules` to Python's import system, once."""
+    """Registers the import hook that keeps removed raft-ray modules importable, unless it is already registered."""
     if not any(isinstance(finder, OldModules) for finder in sys.meta_path):
         sys.meta_path.append(OldModules())

@@ -12,7 +12,10 @@ from raft_ray.compat.old_names import deprecate
 
 
 def add_old_spellings(defaults: Any) -> None:
-    """Changes the classes of the sections and enums of `defaults`, which is a `Config`."""
+    """Patches the config's dataclasses and enums so that renamed fields and members still work by their old names.
+
+    `defaults` is a `Config` instance, through which the classes are found.
+    """
     for section in {key.partition(".")[0] for key in RENAMED_KEYS}:
         keys = {key.partition(".")[2]: key for key in RENAMED_KEYS if key.startswith(f"{section}.")}
         _add_fields(type(getattr(defaults, section)), keys)
