@@ -58,7 +58,7 @@ def not_linked(path: Path) -> Path:
 
 
 def package_folder(name: str) -> Path | None:
-    """The folder of an installed package, which is not imported for that; none where it is missing."""
+    """Returns the folder of an installed Python package without importing it, or None if it is missing."""
     try:
         spec = importlib.util.find_spec(name)
     except ModuleNotFoundError:  # Its parent package is missing.

@@ -77,7 +77,10 @@ def fields_once(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
 
 
 def _integer(digits: str) -> float:
-    """Parses an integer. Beyond Python's digit limit it returns infinity, which no field that is read may hold."""
+    """Parses a JSON integer, returning infinity if it has more digits than Python converts.
+
+    A huge number is thus harmless in an ignored field. No field that is read may hold infinity.
+    """
     return int(digits) if len(digits) < _DIGITS else math.inf
 
 
@@ -203,7 +206,7 @@ def read_json(
 
 
 def _is_torn(line: bytes) -> bool:
-    """Whether the writing of a last line was cut short."""
+    """Returns whether a JSONL file's last line was only partly written: it has no newline and is not valid JSON."""
     try:
         if not line.endswith(b"\n"):
             json.loads(line.decode("utf-8"))

@@ -32,7 +32,7 @@ def printable(text: str) -> str:
 
 
 def one_line(text: str) -> str:
-    """`text` on one line, printable."""
+    """Collapses all whitespace in `text` to single spaces, escapes control characters and masks secrets."""
     return printable(" ".join(text.split()))
 
 

@@ -30,7 +30,7 @@ Grades = Sequence[Sequence[float]]
 
 @dataclass(frozen=True)
 class Estimate:
-    """A mean with its interval."""
+    """A measured mean, such as an accuracy, with the ends of its 95% confidence interval or of its range."""
 
     mean: float
     low: float | None
@@ -40,7 +40,7 @@ class Estimate:
 
 @dataclass(frozen=True)
 class Paired:
-    """The difference of two methods over the same questions."""
+    """The result of a paired significance test between two methods that were graded on the same questions."""
 
     difference: Estimate
     """Mean of a - b with its interval."""
@@ -76,7 +76,10 @@ def estimate(grades: Grades) -> Estimate:
 
 
 def estimate_of(values: Sequence[float]) -> Estimate:
-    """Returns the mean and range of one number per seed, such as the drift. A single seed has no range."""
+    """Returns the mean, minimum and maximum of a metric that was measured once per training seed.
+
+    For a single value, the minimum and maximum are None.
+    """
     return Estimate(fmean(values), *((min(values), max(values)) if len(values) > 1 else (None, None)))
 
 
@@ -99,7 +102,7 @@ def mean_of(values: Sequence[float]) -> Estimate:
 
 
 def paired(a: Grades, b: Grades, *, both_trained: bool = False) -> Paired:
-    """Tests whether a and b differ on the same questions.
+    """Runs a paired significance test on two methods' grades, each of shape [seeds, questions].
 
     With `both_trained`, a method with one seed borrows the other's seed variance. Leave it off for the base, which has
     no seed variance. Raises `ValueError` if the numbers of questions differ.
@@ -150,6 +153,8 @@ def ratio(a: Grades, b: Grades) -> Estimate:
 def on_base(own: Grades, base: Grades) -> dict[str, Any]:
     """Compares a model's grades with the base's, in the format of `eval.json` and `compare.json` (`docs/files.md`).
 
+    Both hold one grade per seed and question. The base is the model before fine-tuning.
+
     Pass an empty `base` if the base was not measured or `own` is the base. Returns the ratio of the means with its
     interval (`retention`, `retention_low`, `retention_high`) and the paired test (`on_base`). A value that cannot be
     computed is None.
@@ -164,7 +169,10 @@ def on_base(own: Grades, base: Grades) -> dict[str, Any]:
 
 
 def describe_retention(score: Mapping[str, Any]) -> str:
-    """Formats the result of `on_base` as `97% [90% to 104%]`. A missing or zero-width interval is omitted."""
+    """Formats a tuned model's score relative to the base model's, with its interval: `97% [90% to 104%]`.
+
+    `score` holds `retention`, `retention_low` and `retention_high`. A missing or zero-width interval is omitted.
+    """
     mean, *ends = (score[f"retention{end}"] for end in ("", "_low", "_high"))
     low, high = ("" if end is None else f"{end:.0%}" for end in ends)
     return f"{mean:.0%}" + (f" [{low} to {high}]" if low != high else "")
@@ -220,7 +228,10 @@ def _t_test(difference_Q: np.ndarray, error: float, free: float) -> float:
 
 
 def _table(grades: Grades) -> np.ndarray:
-    """Returns the grades as a float64 array [S, Q]."""
+    """Converts per-seed lists of question scores to a float64 array [seeds, questions].
+
+    Raises `ValueError` if the lists are empty or differ in length.
+    """
     lengths = {len(one) for one in grades}
     if len(lengths) != 1 or 0 in lengths:
         raise ValueError(f"seeds over {sorted(lengths)} questions: each must have the same ones, and at least one")
@@ -228,7 +239,10 @@ def _table(grades: Grades) -> np.ndarray:
 
 
 def _tables(a: Grades, b: Grades) -> tuple[np.ndarray, np.ndarray]:
-    """Returns both methods' grades as float64 arrays [S, Q], and checks that Q is the same."""
+    """Converts two methods' scores to float64 arrays [seeds, questions] for a paired test.
+
+    Raises `ValueError` if their numbers of questions differ.
+    """
     first_SQ, second_SQ = _table(a), _table(b)
     if first_SQ.shape[1] != second_SQ.shape[1]:
         raise ValueError(f"{first_SQ.shape[1]} and {second_SQ.shape[1]} questions: a paired test needs the same ones")
