@@ -74,7 +74,11 @@ class Interrupted(Exception):
 
 
 def train_loop(arguments: dict[str, Any]) -> None:
-    """What Ray Train runs on each rank, also after a restart. `arguments["task"]` is the `LearnerTask`."""
+    """Trains the student on one learner rank.
+
+    Ray Train calls it in each worker, and again after a restart. `arguments["task"]` is the `LearnerTask` with the
+    config, data and checkpoint location.
+    """
     task: LearnerTask = arguments["task"]
     context = ray.train.get_context()
     log_to_file(Path(task.run_dir), f"learner-{context.get_world_rank()}")
@@ -125,7 +129,9 @@ class Rank:
         checked = rank == 0 and not self._call(task.pipeline.has_begun.remote())
         with starting_threads(config.learner.threads) if config.uses_rollouts else nullcontext():
             bases = ray.get(task.bases, timeout=config.learner.timeout) if task.bases else None
-            self.deepspeed_engine = make_engine(config, task.folder, self.checkpoints.universal, checked, bases)
+            self.deepspeed_engine = make_engine(
+                config, task.folder, universal=self.checkpoints.universal, checked=checked, bases=bases
+            )
         self.student: Student = self.deepspeed_engine.module
         self.device = self.deepspeed_engine.device
         self.share_prompt = config.uses_distillation and self._may_share()
@@ -298,7 +304,10 @@ class Rank:
         return found
 
     def _unsampled(self, step: int) -> list[tuple[EncodedRow, Any]]:
-        """Returns `(row, None)` for this rank's rows of `step` that need no rollout. Ranks get similar token counts."""
+        """Returns this rank's training examples for `step` that have only a cross-entropy loss.
+
+        Each comes as `(example, None)`, since it has no teacher-scored response. Ranks get similar token counts.
+        """
         order = self.task.order
         rows = [
             row_in_epoch(self.table, each.row, each.epoch)
@@ -309,7 +318,10 @@ class Rank:
         return [(rows[i], None) for i in shards[self.rank]]
 
     def _micro_batches(self, rows: list[tuple[EncodedRow, Any]], kind: str) -> list[MicroBatch]:
-        """Returns the micro-batches of one kind of rows. Every rank gets as many, so that collectives match."""
+        """Packs the training examples of one `kind`, such as domain or rehearsal examples, into micro-batches.
+
+        Empty ones are added until all ranks have equally many, so that their collective operations match.
+        """
         scored = self.kinds[kind].scored
         mine = [(row, sample) for row, sample in rows if row.kind == kind]
         batches = make_micro_batches(
@@ -325,7 +337,10 @@ class Rank:
         return batches + [empty] * (self.all_reduce_max(len(batches)) - len(batches))
 
     def _keeps_graphs(self, batches: list[MicroBatch]) -> bool:
-        """Returns whether the step's graphs are kept until λ is known. All ranks decide alike."""
+        """Returns whether to keep all micro-batches' autograd graphs until the step's KL weight λ is known.
+
+        That takes more memory, but avoids repeating forward passes. All ranks decide alike.
+        """
         learner = self.config.learner
         waits = self.config.uses_distillation and isinstance(self.balancer, EmaBalancer) and self.balancer.needs_losses
         # The plan does not count what kept graphs would offload to the host.

@@ -212,7 +212,9 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
     """The models of each evaluation that was asked for; one called `bad` cannot be evaluated."""
     calls: list[list[str]] = []
 
-    def evaluate(models: dict[str, str], _: Any, rows: Any, progress: Any, base_answers: Path) -> dict[str, Any]:
+    def evaluate(
+        models: dict[str, str], _: Any, rows: Any, progress: Any, base_answers: Path, train: Any
+    ) -> dict[str, Any]:
         calls.append(list(models))
         if "bad" in models.values():
             raise ModelError("its weights are not finite numbers")

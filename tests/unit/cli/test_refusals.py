@@ -85,8 +85,9 @@ run smoke distill.rehearsal.rows=1 distill.rehearsal.kind=replay | distill.rehea
 train sft distill.rehearsal.rows=1 distill.rehearsal.kind=replay model.thinking=true data.train=x.jsonl
     | distill.rehearsal.kind=replay: keeps answers without what the model thinks | set distill.rehearsal.kind=rollout
 run smoke distill.off_policy=true | distill.off_policy=true | not distill.method=raft
-run smoke distill.rehearsal.rows=1 distill.rehearsal.kind=replay_kl | distill.rehearsal.kind=replay_kl
-    | set distill.rehearsal.kind=rollout
+run smoke distill.damping.rank=8 | distill.damping.rank=8
+run smoke distill.neighbours.rows=2 | distill.neighbours.rows=2
+run smoke distill.rewordings=2 distill.reworder=nobody | distill.reworder=nobody
 train sft distill.rehearsal.rows=1 distill.rehearsal.kind=replay_kl sync.in_flight=true data.train=x.jsonl
     | sync.in_flight=true: no engine takes up weights
 run smoke distill.balance=budget | distill.balance=budget | set distill.rehearsal.rows=4

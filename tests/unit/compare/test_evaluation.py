@@ -42,7 +42,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
     calls: list[list[str]] = []
 
     def evaluate(
-        models: dict[str, str], config: Config, rows: None, progress: Any, base_answers: Path
+        models: dict[str, str], config: Config, rows: None, progress: Any, base_answers: Path, train: Any
     ) -> dict[str, Any]:
         calls.append(list(models))
         asked = [name for name in models if name != "base" or not base_answers.exists()]
@@ -58,6 +58,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
 def _evaluate(folders: dict[str, str], run_dir: Path) -> tuple[dict[str, Any], dict[str, str]]:
     prepared = Prepared.__new__(Prepared)
     object.__setattr__(prepared, "test", None)
+    object.__setattr__(prepared, "train", None)
     object.__setattr__(prepared, "folder", folders["base"])
     with Bars(Console(quiet=True)) as bars:
         known = module._measured_before([], folders["base"], run_dir)

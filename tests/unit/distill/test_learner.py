@@ -19,6 +19,7 @@ from actors.runtime.remote import Hung
 from raft_ray.config import settings
 from raft_ray.distill.balancers import BudgetBalancer
 from raft_ray.distill.order import RowOrder, SampleId
+from raft_ray.distill.row_kinds import row_kinds
 from raft_ray.distill.step import StepLosses
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.errors import RaftError
@@ -72,7 +73,7 @@ class Run:
         )
         ready = {
             "Checkpoints": lambda *_: checkpoints,
-            "make_engine": lambda *_, universal, checked: vars(self).update(checked=checked) or engine,
+            "make_engine": lambda *_, universal, checked, bases: vars(self).update(checked=checked) or engine,
             "Publisher": lambda *_: self.publisher,
             "may_share_prompts": lambda *_: (True, None),
             "tree_depth": lambda _: 0,
@@ -105,6 +106,7 @@ class Run:
             start=None,
             step=0,
             checkpoint_bytes=0,
+            bases=None,
             trained=SimpleNamespace(rows=""),
         )
         learner.Rank(task, 0, 1).run()
@@ -318,7 +320,7 @@ def test_each_row_that_nobody_samples_is_on_one_rank() -> None:
     config, order = settings.load("smoke", ["data.train=x.jsonl", "distill.method=sft"]), RowOrder(6, 4, 1, 0)
     for step in range(order.steps):
         ranks: Any = [
-            SimpleNamespace(config=config, task=SimpleNamespace(order=order), table=TABLE, rank=rank, ranks=3)
+            SimpleNamespace(kinds=row_kinds(config), task=SimpleNamespace(order=order), table=TABLE, rank=rank, ranks=3)
             for rank in range(3)
         ]
         found = [row.row for rank in ranks for row, samples in learner.Rank._unsampled(rank, step) if not samples]
