@@ -131,7 +131,7 @@ def paired(a: Grades, b: Grades, *, both_trained: bool = False) -> Paired:
 
 
 def ratio(a: Grades, b: Grades) -> Estimate:
-    """Returns the mean of a divided by the mean of b, with an interval computed on the log scale.
+    """Returns the mean of the grades `a` divided by that of `b`, with a confidence interval computed on the log scale.
 
     There is no interval if the ratio is 0 or could be over ten times as high. Raises `ValueError` if b's mean is 0 or
     the numbers of questions differ.

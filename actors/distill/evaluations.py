@@ -46,7 +46,7 @@ BEST = "best"
 
 @dataclass(frozen=True)
 class ValidationBatch:
-    """The unit of work of a rollout actor in an evaluation: some questions to one version of the weights."""
+    """A batch of validation questions that one rollout actor answers with the weights of a given training step."""
 
     step: int
     """The weight version to evaluate, in optimizer steps."""

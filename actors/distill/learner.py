@@ -351,7 +351,7 @@ class Rank:
 
     @cached_property
     def _graph_room(self) -> GraphRoom:
-        """The memory available for keeping autograd graphs.
+        """Estimates the memory that this learner has for keeping micro-batches' activations until the backward pass.
 
         Planning takes seconds, so it is deferred to the first step that has several micro-batches.
         """

@@ -190,7 +190,7 @@ class Storage:
                 )
 
     def steps(self) -> list[int]:
-        """The steps of the registered checkpoints, from any of which a run may have to go on."""
+        """Returns the steps of the checkpoints marked as complete. A run may have to resume from any of them."""
         with self._storage_errors():
             return [int(name.split("_")[1]) for name in self._registered()]
 

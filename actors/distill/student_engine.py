@@ -157,7 +157,9 @@ def make_engine(
 
 
 def dither_masters(student: Student, zero_stage: int) -> None:
-    """Start each of DeepSpeed's float32 master weights anywhere among the numbers that round to its bfloat16 weight.
+    """Adds noise to the master weights, which are the float32 copies of the weights that DeepSpeed's optimizer updates.
+
+    Each master starts anywhere among the numbers that round to its bfloat16 weight.
 
     The model stays the same, bit for bit. Started on the weight itself, a master takes many steps to change it; the
     optimizer sees no effect meanwhile and goes too far, which shows as drift (docs/design.md, "Half precision").

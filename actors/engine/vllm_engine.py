@@ -401,7 +401,10 @@ class Engine:
 
 
 def _settled(config: Any, folder: str, context: int | None, trained: bool) -> Any:
-    """Adjusts the Hugging Face config from which vLLM builds a model.
+    """Returns the Hugging Face `config`, adjusted so that vLLM builds the same model from it as transformers does.
+
+    It settles whether the output head is tied to the embeddings, turns off dual chunk attention, and fixes the scaling
+    of the rotary position embeddings for sequences of up to `context` tokens.
 
     Args:
         trained: the learners send the weights, so only the part of the model that they train is built.

@@ -153,7 +153,7 @@ class EvalActor:
             self.grades[name][question] = grader(response, answers, options)
 
     def _read(self, chat: Chat) -> None:
-        """Tokenise the questions as a model reads them: each may have a chat template of its own."""
+        """Tokenises and stores the evaluation's prompts with `chat`. Each model may have its own chat template."""
         self.chat = chat
         self.prompts = {key: self.chat.prompt(self.asked.chat(key, [""] * key.turn)) for key in self.token_limits}
 

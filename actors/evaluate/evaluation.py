@@ -123,7 +123,11 @@ def measure(
 
 @contextmanager
 def recorded(name: str, failed: dict[str, str], bars: Bars, *fatal: type[Exception]) -> Iterator[None]:
-    """Catches and prints an error in the block, and stores its message in `failed[name]`. `fatal` types propagate."""
+    """Keeps a failure of the model `name` inside the `with` block from stopping the work on the other models.
+
+    The error is printed and its message is stored in `failed[name]`. Errors of the `fatal` types propagate, as does any
+    error after an interrupt.
+    """
     try:
         yield
     # Whatever stops one model must not lose the hours that went into the others.

@@ -53,7 +53,10 @@ class ScoreActor:
         return [len(questions) for _, questions in self.batches]
 
     def _read(self, chat: Chat) -> None:
-        """Tokenise the questions as a model reads them: each may have a chat template of its own."""
+        """Tokenises the multiple-choice questions with `chat` and stores them in batches.
+
+        Each model may have its own chat template, so the token ids can differ from model to model.
+        """
         self.chat = chat
         self.parts = self._domain() if self.asked.choices else {}
         if (mmlu := self.asked.mmlu) is not None:

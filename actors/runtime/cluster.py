@@ -224,8 +224,11 @@ def _start_local(**options: Any) -> None:
 
 @contextmanager
 def loopback() -> Iterator[None]:
-    """A Ray that starts in the block takes the loopback address for all its ports, also those that ask for no token.
-    `ray.init` replaces a loopback address by the host's, unless clusters are switched off, as they are on macOS."""
+    """Makes a Ray instance that is started inside the `with` block accept connections from this machine only.
+
+    All its ports use the loopback address, including those that ask for no token. `ray.init` replaces a loopback
+    address by the host's unless clusters are switched off, as they are on macOS, so the block switches them off.
+    """
     before, ray_constants.ENABLE_RAY_CLUSTER = ray_constants.ENABLE_RAY_CLUSTER, False
     try:
         yield

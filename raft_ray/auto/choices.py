@@ -24,7 +24,10 @@ class Chooser:
     """The config is that of a comparison."""
 
     def propose(self, values: Mapping[str, Any], reason: str) -> None:
-        """Sets those of `values` whose keys are in `run.auto`, and adds a line that names them with the reason."""
+        """Applies automatically chosen settings to the config, and records them with `reason` in a line for the user.
+
+        `values` maps dotted config keys to values. Only the keys that `run.auto` leaves to automatic choice are set.
+        """
         taken = {key: value for key, value in values.items() if key in self.config.run.auto}
         for key, value in taken.items():
             settings.set_value(self.config, key, value)

@@ -36,7 +36,11 @@ THINKING_TOKENS = 1024
 
 
 def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
-    """Proposes the gold answers as targets where stage 1 would leave them as they are, or does not run."""
+    """Proposes training on the data's own answers (`distill.target=gold`) if they should not or will not be rewritten.
+
+    That holds for labels, code, formulas and worked solutions, for terse facts that the model itself would rewrite, and
+    when stage 1, which rewrites answers, does not run.
+    """
     config = chooser.config
     if not profile.rows or profile.is_refined or not config.distill.method.spec.samples:
         return

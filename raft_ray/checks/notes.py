@@ -38,7 +38,9 @@ _SAMPLE = 64
 
 
 def blind_filters(methods: list[Config], rows: RowTable, embedder: Callable[[str], Embed]) -> list[str]:
-    """Returns a warning for each semantic filter that accepts at least a quarter of unrelated answer pairs.
+    """Returns a warning for each embedder and threshold that cannot tell a faithful rewrite from an unrelated answer.
+
+    A warning is given if at least a quarter of sampled pairs of different answers reach the similarity `refine.tau`.
 
     Some embedders find all texts similar, and others all texts in a language that they do not know.
     """
@@ -261,7 +263,12 @@ def rounded_models(config: Config, *tuned: str) -> Iterator[str]:
 
 
 def stretched_adapters(methods: list[Config]) -> Iterator[str]:
-    """Yields a warning for adapters trained with long-context rotary factors, which only `model/`'s config records."""
+    """Yields a warning for each context length at which a trained LoRA adapter would misbehave if loaded with peft.
+
+    Some models scale their rotary position embeddings by one set of factors for short sequences and another for long
+    ones. A large `model.context` trains every row with the long set. Only the config in the run's `model/` folder
+    records that, so the warning says to load `model/` instead of `adapter/`. `methods` has each training's config.
+    """
     for context in {stretched_context(each.model) for each in methods if each.learner.lora.rank} - {None}:
         yield (
             f"model.context={context}: all rows are trained with the long rotary factors, but peft gives short rows "

@@ -311,7 +311,10 @@ def _check_refine_model(config: Config, name: str) -> Chat:
 
 @contextmanager
 def _named(section: str, *keys: str) -> Iterator[None]:
-    """Rewrites `model.KEY` to `SECTION.KEY`, for each of `keys`, in any `ModelError` that the block raises."""
+    """Makes a `ModelError` from the `with` block name the config section of the model that is being checked.
+
+    For each of `keys`, `model.KEY` in the message becomes `SECTION.KEY`, so that the user corrects the right setting.
+    """
     try:
         yield
     except ModelError as error:

@@ -156,7 +156,14 @@ def derive_folder(
 
 
 def _check(method: str, base: Tensor, tuned: Tensor, name: str, **shares: float) -> None:
-    """Raises for a share outside [0, 1], different shapes, incompatible dtypes, or weights that are not finite."""
+    """Checks that a base model's tensor and its fine-tuned version can be combined into the tensor of a new model.
+
+    `method` (FAPM pruning or WiSE-FT interpolation) and the tensor's `name` appear in error messages. `shares` holds
+    the method's setting by name: `sparsity` or `alpha`.
+
+    Raises `ConfigError` if that setting is outside [0, 1], and `ModelError` if the tensors have different shapes,
+    incompatible dtypes, or weights that are not finite.
+    """
     for key, share in shares.items():
         if not 0 <= share <= 1:
             raise ConfigError(f"{method}: {key}={share}: must be between 0 and 1")

@@ -63,7 +63,9 @@ def findings(comparison: dict[str, Any], failed: dict[str, str] | None = None) -
 
 
 def _at_edges(comparison: dict[str, Any]) -> list[str]:
-    """Lists the chosen values that lie at an end of the grid, such as `SFT at lr=0.0002`.
+    """Lists the chosen hyperparameter values that were the lowest or highest tried, such as `SFT at lr=0.0002`.
+
+    A better value may then lie outside the range that the comparison searched.
 
     Keys with fewer than three values are skipped, since each of their values is an end.
     """

@@ -77,12 +77,12 @@ class Training:
 
     @property
     def model(self) -> Path:
-        """The path of its model, which may not exist yet."""
+        """The path of this training's model folder, which may not exist yet."""
         return Path(self.given) if self.given else self.folder / "model"
 
     @property
     def name(self) -> str:
-        """The name that identifies it in messages, in `eval.json` and under `methods/`."""
+        """The name of this training, such as `raft/seed0`, in messages, in `eval.json` and under `methods/`."""
         return "/".join(filter(None, [self.row, self.point, f"seed{self.seed}"]))
 
     def derived(self, row: str, alpha: float | None = None) -> Training:
@@ -193,7 +193,9 @@ def main_row(config: Config) -> str:
 
 
 def by_seeds(trainings: list[Training], compare: CompareConfig) -> tuple[list[Training], list[Training]]:
-    """Splits the trainings into the seeds that train the whole grid (`compare.grid_seeds`) and the other seeds.
+    """Splits a comparison's trainings into two lists: those that search for hyperparameters, and the rest.
+
+    The search tries every combination of values with each of the first `compare.grid_seeds` random seeds.
 
     Models that were trained elsewhere belong to the first list.
     """

@@ -71,7 +71,7 @@ class Config:
 
     @property
     def target(self) -> Target:
-        """Which answers the cross-entropy is taken on, `auto` resolved."""
+        """The kind of answer that the cross-entropy trains on: `distill.target`, or the method's default for `auto`."""
         if self.distill.target is not Target.auto:
             return self.distill.target
         return self.distill.method.spec.target
@@ -126,7 +126,7 @@ class Config:
 
     @property
     def merges_steps(self) -> bool:
-        """A single rollout actor samples the rows of several steps in one call."""
+        """Whether a single rollout actor may sample the responses for several training steps in one call."""
         return self.sync.max_staleness > 0 and self.rollout.batch_rows is None and not self.sync.in_flight
 
     @property
@@ -197,7 +197,7 @@ class Config:
         return rehearsal.rows > 0 and rehearsal.kind is RehearsalKind.replay
 
     def evaluates(self, step: int, steps: int) -> bool:
-        """The weights after `step` of `steps` steps are evaluated before training goes on."""
+        """Returns whether training pauses to evaluate the model after `step` of its `steps` optimizer steps."""
         return self.eval.every > 0 and (step % self.eval.every == 0 or step == steps)
 
     @property

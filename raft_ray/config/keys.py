@@ -46,13 +46,20 @@ def is_section(kind: Any) -> bool:
 
 
 def entry_type(kind: Any) -> Any:
-    """Returns the value type of a mapping of sections, such as `refine.models`, or None for any other type."""
+    """Returns the dataclass `X` if the type annotation `kind` is `dict[str, X]`, and otherwise None.
+
+    This recognises config keys such as `refine.models`, under which the user chooses names and gives each name its own
+    group of settings. `X` defines the settings that such a group may have.
+    """
     inner = get_args(kind)[1] if get_origin(kind) is dict else None
     return inner if is_section(inner) else None
 
 
 def type_at(path: Iterable[Any]) -> Any:
-    """The type of the key, section or item at `path`; None where there is none, or any will do."""
+    """Returns the type annotation of the config key, section or list item at `path`, such as `("learner", "lr")`.
+
+    The result is None if the config has no such path, or if a value of any type is allowed there.
+    """
     kind: Any = Config
     for name in path:
         if is_section(kind):
@@ -144,9 +151,13 @@ _AMBIGUOUS_NAMES = {
 
 
 def nearest_key(key: str) -> str:
-    """A hint for an unknown key: a key below whose name it begins with (`data.prompt_field` for `data.columns.prompt`),
-    else one much like it, else a longer name of its section (`distil.temp` is short for
-    `distill.temperature`), else keys of that name in other sections, else all of its section, or the sections."""
+    """Returns the end of the error message for an unknown config key, such as `; did you mean learner.lr?`.
+
+    Known alternative names are looked up first. Next comes a more deeply nested key whose name begins the unknown name
+    (`data.columns.prompt` for `data.prompt_field`), then a similarly spelled key, then a longer name in a similar
+    section (`distill.temperature` for `distil.temp`), then keys of the same name in other sections. Without a match,
+    the hint lists the keys of the section, or the sections.
+    """
     section, _, name = key.rpartition(".")
     last = {known: known.rpartition(".")[2] for known in keys()}
     own = [known for known in keys() if known.startswith(f"{section}.")]

@@ -77,7 +77,10 @@ def leaves(values: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[tuple[Any,
 
 
 def texts(section: Any, path: tuple[Any, ...] = ()) -> Iterator[tuple[tuple[Any, ...], Any, str]]:
-    """Path, owner and value of every text in a config: `owner[path[-1]]` is the value."""
+    """Yields `(key path, container, string)` for every string value in a config section, at any depth.
+
+    The container is the dict or list that holds the string, so assigning to `container[path[-1]]` replaces it.
+    """
     owner = vars(section) if is_dataclass(section) else section
     for name, value in owner.items() if isinstance(owner, Mapping) else enumerate(owner):
         if isinstance(value, str) and not isinstance(value, Enum):
@@ -99,7 +102,9 @@ def at_commit(name: str, kind: str) -> str:
 
 
 def keep_references(config: Any, raw: Mapping[str, Any]) -> None:
-    """Wraps every config string that contains an environment value in a `Reference`.
+    """Marks the config strings that came from environment variables, so that saving the config does not reveal them.
+
+    Each becomes a `Reference`: a string that also remembers the `${...}` expression that the user wrote.
 
     Args:
         config: the resolved config, which is changed in place.
@@ -119,7 +124,10 @@ def keep_references(config: Any, raw: Mapping[str, Any]) -> None:
 
 
 def in_row(path: tuple[Any, ...]) -> tuple[Any, ...]:
-    """Returns the part of a key path after `run.overrides.NAME` or `compare.overrides.NAME`, or `()` for other keys."""
+    """Returns the path of the config key that a per-method override sets, or `()` if `path` is not in such an override.
+
+    That is the part of `path` after `run.overrides.NAME` or `compare.overrides.NAME`.
+    """
     return path[3:] if path[1:2] == ("overrides",) else ()
 
 

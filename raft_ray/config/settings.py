@@ -191,8 +191,11 @@ def _nested(values: dict[str, Any]) -> dict[str, Any]:
 
 
 def of_cpu() -> Dtype:
-    """bfloat16 where this machine's CPU computes in it, else float32. Others (most laptops, AMD before Zen 4, Intel's
-    servers before 2023) convert every number to and fro, which takes about three times as long as float32."""
+    """Returns the dtype for models on this machine's CPU: bfloat16 if the CPU supports it natively, otherwise float32.
+
+    Other CPUs (most laptops, AMD before Zen 4, Intel's servers before 2023) convert every bfloat16 number to and fro,
+    which takes about three times as long as float32.
+    """
     import torch
 
     has = torch.cpu.get_capabilities()
@@ -306,7 +309,10 @@ def make(below: Config, layers: list[_Layer]) -> Config:
 
 
 def _takes_number(path: tuple[Any, ...]) -> bool:
-    """Returns whether the key at `path` takes a number, in which no resolver can hide an endpoint or a secret."""
+    """Returns whether the config key at `path` takes an integer or a float.
+
+    A `${...}` expression in such a key cannot hide the address of an endpoint or a secret.
+    """
     return get_args(without_null(type_at(path)))[:1] in ((int,), (float,))
 
 
@@ -450,7 +456,7 @@ def names(overrides: list[str], key: str) -> bool:
 
 
 def _parse(override: str) -> dict[str, Any]:
-    """`learner.lr=1e-4` -> `{"learner": {"lr": 1e-4}}`."""
+    """Parses a command-line override such as `learner.lr=1e-4` into nested dicts: `{"learner": {"lr": 1e-4}}`."""
     key, equals, value = override.partition("=")
     override = re.sub(r"(?<=://)\S*@", "...@", override)  # For errors, which go into logs.
     if not equals or not key.strip():

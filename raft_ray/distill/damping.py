@@ -43,7 +43,10 @@ what all rows share."""
 
 
 def sample_pairs(table: Mapping[int, EncodedRow], indices: Sequence[int]) -> list[Pair]:
-    """Returns the prompts and answers of randomly chosen rows, up to `SAMPLE_TOKENS` beyond their common opening."""
+    """Returns the prompt and answer token ids of a reproducible random sample of the rows at `indices`.
+
+    Rows are added until they reach `SAMPLE_TOKENS` tokens. A prefix shared with the previous prompt is not counted.
+    """
     pairs: list[Pair] = []
     tokens = 0
     for index in random.Random(0).sample(indices, min(len(indices), SAMPLE_TOKENS)):
@@ -78,7 +81,10 @@ def damped_basis(kept_NI: Tensor, taught_NI: Tensor, rank: int) -> Tensor:
 
 
 def _principal(inputs_NI: Tensor) -> tuple[Tensor, Tensor]:
-    """Returns the eigenvalues of XᵀX that exceed rounding, [M] in falling order, and their eigenvectors, [M, I]."""
+    """Finds the principal directions of X, a matrix of N input vectors of width I.
+
+    Returns the M eigenvalues of XᵀX that exceed rounding error, [M] in falling order, and their eigenvectors, [M, I].
+    """
     is_wide = inputs_NI.shape[1] > len(inputs_NI)
     values, vectors = torch.linalg.eigh(inputs_NI @ inputs_NI.T if is_wide else inputs_NI.T @ inputs_NI)
     # An attention sink's input can be thousands of times longer than the others, so the median sets the scale.

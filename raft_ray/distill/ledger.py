@@ -275,7 +275,10 @@ class Ledger:
         return sum(len(self._records[each.step].missing_of(each)) for each in self._back if each.step in self._records)
 
     def _upcoming(self, parts: int, rows: int | None) -> RolloutBatch | None:
-        """Pops the next batch that capacity admits, and counts its rows as in flight."""
+        """Removes and returns the next batch of rows to sample responses for, or None if no batch may start now.
+
+        Requeued batches come first. A new batch must fit the limit on rows in the pipeline, and then counts against it.
+        """
         if self._back:
             return self._back.popleft()
         while not self._cut and self._next_step < self.order.steps:

@@ -40,8 +40,10 @@ def token_weights(mask: Tensor) -> Tensor:
 
 
 def front_loaded(tokens: int, share: float) -> list[float]:
-    """The weights of an answer's tokens t = 1 .. T in a rehearsal row's loss, over those of the plain mean:
-    `1 - a + a T / (t H_T)`, where a is `share` and `H_T = Σ 1/t`. Their mean is 1.
+    """Returns a loss weight for each token of a rehearsal answer, so that the first tokens count the most.
+
+    Token t of T = `tokens` gets `1 - a + a T / (t H_T)`, where a is `share` and `H_T = Σ 1/t`. The weights multiply
+    those of the plain mean over tokens, and average 1.
 
     The cross-entropy of a three-token answer puts a third of its weight on the first token, the mean over a general
     answer of 128 tokens less than a hundredth; so the domain decides how every answer begins. With a = 0.5 the first of

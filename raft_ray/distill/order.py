@@ -78,7 +78,10 @@ class Capacity:
         self.ready += rows
 
     def unready(self, rows: int) -> None:
-        """`rows` that were ready are lost and have to be made again; they keep their slots, in flight."""
+        """Counts `rows` finished rows as in flight again, because their samples were lost and must be regenerated.
+
+        They still count against the limit on rows in the pipeline.
+        """
         self._take("ready", rows)
         self.in_flight += rows
 
@@ -194,7 +197,7 @@ class RowOrder:
         return own + (self.rehearsal.batch_of(step) if self.rehearsal else [])
 
     def _position(self, step: int) -> int:
-        """Where a step begins in the order of all epochs; only the last step's end is cut short."""
+        """Returns the index at which `step` begins in the shuffled data of all epochs, capped at that data's length."""
         return min(-(-step // self.every) * self.batch, self.chats * self.epochs)
 
     def _rows_at(self, position: int) -> list[SampleId]:

@@ -123,7 +123,9 @@ class Positions(NamedTuple):
 
     @classmethod
     def of(cls, spots: Sequence[tuple[int, Sequence[int]]], total: int, front_load: float) -> Positions:
-        """Builds the positions from one `(sequence, columns)` pair per row.
+        """Builds the token positions of a micro-batch at which a loss is computed, with their weights.
+
+        `spots` has one pair per training row: the index of its sequence in the batch, and its token indices in there.
 
         A position's weight is 1 / (tokens of its row · `total` rows of the step).
         """

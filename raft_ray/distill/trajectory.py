@@ -105,7 +105,10 @@ def given_trajectories(batch: RolloutBatch, table: Mapping[int, EncodedRow], ver
 
 
 def with_tokens(spans: list[tuple[int, int]], length: int) -> list[tuple[int, int]]:
-    """Drops the empty `(version, first token)` spans of a response of `length` > 0 tokens.
+    """Returns the `spans` of those weight versions that generated at least one token of a response.
+
+    The weights may be updated while a response is generated. Each span is `(weight version, index of its first token)`,
+    and `length` > 0 is the response's token count.
 
     A span is empty if the response had ended, or had not begun, while that weight version was loaded.
     """

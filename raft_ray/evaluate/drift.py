@@ -172,5 +172,9 @@ def weight_distance(base_folder: str, tuned_folder: str) -> dict[str, Any]:
 
 
 def _ratio(moved: float, size: float) -> float:
-    """Returns `sqrt(moved / size)`. An all-zero layer gives 0 if it is unchanged, and otherwise infinity."""
+    """Returns the relative L2 distance of tuned weights from the base's weights, `sqrt(moved / size)`.
+
+    `moved` is the sum of squared changes, and `size` the sum of squared base weights. An all-zero layer gives 0 if it
+    is unchanged, and otherwise infinity.
+    """
     return math.sqrt(moved / size) if size else (math.inf if moved else 0.0)

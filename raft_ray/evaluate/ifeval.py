@@ -128,7 +128,11 @@ def sample_seed(prompt: IfevalPrompt, sample: int, seed: int) -> int:
 
 
 def joined(several: Iterable[Kinds]) -> dict[str, dict[str, float]]:
-    """Sums the per-kind instruction counts of several evaluations, and recomputes the shares."""
+    """Merges several tallies of how many IFEval instructions a model followed into one tally.
+
+    A tally maps each kind of instruction, such as `punctuation`, to the number `followed` and the number asked, `n`.
+    The result has the sums of both for each kind, and their ratio as `share`.
+    """
     counts: defaultdict[str, list[float]] = defaultdict(lambda: [0, 0])
     for kinds in several:
         for kind, found in kinds.items():

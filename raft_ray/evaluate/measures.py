@@ -95,12 +95,12 @@ class Measure:
 
     @property
     def key(self) -> str:
-        """The name in `compare.json` and `compare.csv`."""
+        """The name of this evaluation measure in `compare.json` and `compare.csv`."""
         return self.compare_name or self.name
 
     @property
     def title(self) -> str:
-        """The name where it stands alone, as in the model card or above a figure."""
+        """The name of this evaluation measure as a heading, as in the model card or above a figure."""
         return self.long_label or self.label[0].upper() + self.label[1:]
 
     @property

@@ -25,7 +25,7 @@ ONLY = ""
 
 @dataclass(frozen=True)
 class ParetoPoint:
-    """A method's position in the trade-off between a gain and a loss."""
+    """A training method's benefit, such as domain accuracy, paired with its cost, such as drift from the base model."""
 
     gain: float
     """The more the better, such as domain accuracy."""

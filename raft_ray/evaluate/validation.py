@@ -85,7 +85,7 @@ class ValidationSet:
         return [asked[start : start + BATCH_SIZE] for start in range(0, len(asked), BATCH_SIZE)]
 
     def digest(self) -> str:
-        """A hash of what decides the answers and their scores."""
+        """A hash of the validation questions, their limits and right answers, the metric and the context length."""
         said = [[q.kind, q.prompt, q.limit, q.answers, q.ifeval and q.ifeval.key] for q in self.questions]
         return text_hash(json.dumps([said, self.metric, self.context]))[:16]
 

@@ -292,7 +292,9 @@ class Passage:
 
 
 def reworded(keys: Iterable[str]) -> str:
-    """Joins token keys into an alternative canonical form, used when a literal match fails.
+    """Joins a text's normalised words and numbers (`keys`) into a string with one spelling of dates, times and units.
+
+    Answer matching compares these strings when a literal match fails.
 
     Ambiguous numbers (`404 500`) are split, `third` becomes `3th`, dates become `5 mar 2024`, times use 24 hours, `m
     per s` becomes `m s`, and a unit shared by two numbers is repeated after each.

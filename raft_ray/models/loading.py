@@ -407,7 +407,10 @@ def model_context(folder: str, config: ModelConfig) -> int:
 
 
 def stretched_context(model: ModelConfig) -> int | None:
-    """Returns `model.context` if it is long enough to select the long-context rotary factors, or else None."""
+    """Returns `model.context` if it makes the model use its position scaling for long sequences, and otherwise None.
+
+    Only some models have such scaling. They switch to other rotary embedding factors above their original length.
+    """
     if model.context is None:
         return None
     short = rope.original_length(load_config(locations.source(model), model).get_text_config())

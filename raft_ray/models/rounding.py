@@ -61,7 +61,10 @@ def dither(weight: torch.Tensor, dtype: torch.dtype, noise: Noise, start: int = 
 
 @cache
 def _offsets(noise: Noise, dtype: torch.dtype, device: torch.device) -> torch.Tensor:
-    """Returns uniform rounding noise, [PERIOD] int16, in float32 ULPs."""
+    """Returns `PERIOD` random int16 offsets for rounding float32 weights stochastically to `dtype`, seeded by `noise`.
+
+    An offset counts steps between adjacent float32 values. Offsets are uniform within half a step of `dtype` each way.
+    """
     import torch
 
     half = int(torch.finfo(dtype).eps / torch.finfo(torch.float32).eps) // 2

@@ -46,7 +46,10 @@ class TokenCache:
         weakref.finalize(self, self._database.close)
 
     def around(self, encoder: PromptEncoder) -> Callable[[int, Messages, str], EncodedRow]:
-        """Returns a cached version of `encoder.row`. Encoders with the same settings share cache entries."""
+        """Returns a function that tokenizes a training row like `encoder.row`, but reuses token ids from this cache.
+
+        Encoders with the same settings share cache entries.
+        """
         settings = text_hash(repr(encoder))
 
         def row(index: int, messages: Messages, target: str) -> EncodedRow:

@@ -103,7 +103,7 @@ def _mass(run: Run) -> Figure | None:
 
 
 def tradeoff_figures(results: Sequence[tuple[str, str, Record, str]]) -> list[Figure]:
-    """Plots domain accuracy against each of the verdict's other measures.
+    """Returns scatter plots of domain accuracy against each other measure in the report's summary, such as drift.
 
     Each result is (method, grid point, the output of `measured`, label). Results without a label are small dots.
     """

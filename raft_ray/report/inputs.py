@@ -221,7 +221,10 @@ class _Step(BaseModel, extra="allow"):
 
 
 def _shape(*numbers: str, **others: Any) -> Any:
-    """Builds a schema with the numeric keys `numbers`. `others` give further keys a type, or a (type, default) pair."""
+    """Builds a pydantic model that validates a JSON object from a run's files.
+
+    `numbers` names the keys that must hold numbers. `others` give further keys a type, or a (type, default) pair.
+    """
     fields: dict[str, Any] = {**dict.fromkeys(numbers, StrictFloat), **others}
     return create_model("Shape", **fields)
 

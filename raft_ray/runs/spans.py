@@ -158,7 +158,10 @@ def step_starts(spans: Iterable[Span]) -> dict[int, float]:
 
 
 def _covered(times: array[float], since: float, until: float) -> float:
-    """Seconds between `since` and `until` that any interval covers. `times`: start and end of each in turn."""
+    """Returns how many seconds between `since` and `until` lie in at least one time interval.
+
+    `times` lists the intervals as start, end, start, end and so on. Overlaps count once.
+    """
     intervals = np.reshape(times, (-1, 2)).clip(since, until)
     starts, ends = intervals[intervals[:, 0].argsort()].T
     reached = np.maximum.accumulate(np.append(since, ends))[:-1]

@@ -99,7 +99,10 @@ def _received(client: socket.socket) -> tuple[dict[str, Any], list[int]]:
 
 
 def _become_template(listener: socket.socket, parent: int, environment: dict[str, str]) -> None:
-    """Turns this fork into a template, which imports Ray and forks workers on request. Never returns."""
+    """Turns this forked process into a server that imports Ray once and forks a Ray worker for each request.
+
+    Requests arrive on the socket `listener`. The function never returns.
+    """
     try:
         os.environ.clear()
         os.environ.update(IMPORT_ENVIRONMENT | environment)

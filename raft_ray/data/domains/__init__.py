@@ -101,7 +101,7 @@ def _tables(name: str) -> dict[str, Any]:
 def fact_records(
     facts: Iterable[Fact], wordings: Mapping[str, Wording], split: Split, *, about: str
 ) -> list[dict[str, Any]]:
-    """Builds `QUESTIONS[split]` question records per fact.
+    """Builds the question-and-answer records of a built-in data set by filling `facts` into the templates `wordings`.
 
     Fact i is in row i of the training split, and in rows 2i and 2i+1 of the test split.
 
