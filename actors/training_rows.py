@@ -75,6 +75,8 @@ def encode_training_rows(
     encoded, unfit = encode(
         encoding, prepared.folder, bars.over(f"{phase}, rows", rows, len(rows), MANY), prepared.tokens
     )
+    if not (wanted := [kind for kind in TEXT_KINDS if kind.is_wanted(config)]):
+        return TrainingRows(encoded, order, reference, unfit)
     chat = load_chat(prepared.folder, config.model)
     with writing_models(config, root) as model:
         synthesis = Synthesis(
@@ -86,9 +88,9 @@ def encode_training_rows(
             lambda name: bars.track(f"Stage 2: {name}"),
             writer_key(config, chat),
         )
-        for kind in (kind for kind in TEXT_KINDS if kind.is_wanted(config)):
+        for kind in wanted:
             if summary := provide_texts(kind, synthesis, root, run_dir):
-                console.print(f"{kind.name.capitalize()}: {plain(summary)}", highlight=False)
+                console.print(f"{plain(kind.name.capitalize())}: {plain(summary)}", highlight=False)
             order = add_written_rows(kind, synthesis, run_dir, encoded, order)
     return TrainingRows(encoded, order, reference, unfit)
 

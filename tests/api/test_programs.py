@@ -17,6 +17,7 @@ from raft_ray import api
 EXAMPLES = Path(__file__).parents[2] / "examples"
 TINY = ["model.dtype=float32", "rollout.kv_cache_gib=0.125", "refine.entailment_model=null", "rollout.threads=1"]
 SHORT = ["eval.entailment_model=null", "eval.ifeval_rows=0", "eval.general_rows=2", "eval.general_max_new_tokens=4"]
+SHORT += ["eval.facts_rows=4"]
 
 
 def test_the_table_example_runs_in_the_callers_ray_and_its_model_has_a_card(

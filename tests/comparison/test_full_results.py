@@ -15,7 +15,9 @@ def test_a_finished_training_is_in_the_table_and_is_not_repeated(ray_cluster, wo
     full_results = import_module("full_results")
     rows = [{"question": f"What is {n} + 1?", "answer": f"{n + 1}"} for n in range(8)]
     monkeypatch.setattr(full_results, "load_tables", lambda _: {"facts": Splits(rows, rows[:4])})
-    keys = "model.path=random:tiny learner.max_steps=2 eval.ifeval_rows=2 eval.ifeval_max_new_tokens=4"
+    keys = (
+        "model.path=random:tiny learner.max_steps=2 eval.ifeval_rows=2 eval.ifeval_max_new_tokens=4 eval.facts_rows=4"
+    )
     keys += " eval.general_rows=2 eval.general_max_new_tokens=4 --only 135M/facts/sft-1e-4/seed0 --out out"
     monkeypatch.setattr(sys, "argv", ["results", "data", *keys.split()])
 

@@ -64,7 +64,7 @@ NAMES = {
         "distill.rehearsal.split",
     ),
     *(f"data.columns.{name}" for name in ("prompt", "input", "answer", "answers", "choices", "messages", "reasoning")),
-    *("refine.rewriter", "refine.fuser", "refine.models.big.base_url", "refine.models.big.model"),
+    *("distill.reworder", "refine.rewriter", "refine.fuser", "refine.models.big.base_url", "refine.models.big.model"),
     *("refine.models.big.api_key_env", "learner.lora.target_modules", "compare.source"),
     "refine.entailment_model",
     "data.encoding",

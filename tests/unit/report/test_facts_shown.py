@@ -91,7 +91,7 @@ def test_drift_alone_does_not_show_that_nothing_was_lost(stored):
     assert findings(compared(blocks))[0].startswith("RAFT may have kept its promise")
 
 
-@pytest.mark.parametrize(("rank", "fix"), [(0, "the preset auto"), (64, "a higher distill.damping.rank")])
+@pytest.mark.parametrize(("rank", "fix"), [(0, "the preset auto"), (64, "a lower learner.lr")])
 def test_the_advice_after_a_loss_never_asks_for_more_training(rank, fix):
     blocks = models()
     blocks["raft"]["domain"] = blocks["base"]["domain"]

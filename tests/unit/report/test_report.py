@@ -294,7 +294,7 @@ def test_the_table_has_a_column_of_open_questions_with_what_is_left_of_the_base(
     assert "instruct. loose score words, mean" in text
     assert "29.8% 31.8% 60.0% 103" in text
     assert "29.1% 31.1% 20.0% 33% of base 94.8" in text
-    assert "Below a score: its 95% interval, and its share of the base's" in text
+    assert "Below a score are its 95% interval and its share of the base's" in text
 
     edit_evaluation(write_open(run), lambda methods: methods["sft"].update(open=None, open_answers=[]))
     edit_evaluation(run, lambda methods: methods["base"]["open"].update(score=0.0))
