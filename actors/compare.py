@@ -277,7 +277,7 @@ def _measured_before(trainings: list[Training], base: str, run_dir: Path) -> dic
 
 
 def _time_of(training: Training) -> dict[str, float] | None:
-    """Returns the total time of a training's steps, without stage 1 and start-up; None for a user-supplied model."""
+    """Returns the summed duration of a training's optimizer steps as `seconds`, or None if none are recorded."""
     steps = [at(step, "seconds.total") for step in read_metrics(training.folder / "metrics.jsonl")]
     return {"seconds": sum(steps)} if steps and None not in steps else None
 

@@ -114,7 +114,7 @@ class Validation:
         """Steps whose models were already saved at the last start. Rewriting one would risk losing it."""
 
     def begin(self) -> None:
-        """Reloads the recorded evaluations, and drops any evaluation in progress."""
+        """Prepares for a start of the learners: reloads the run's validation results and drops an unfinished one."""
         self.going = None
         self.lines = {line["step"]: line for line in read_evaluations(self._run_dir)}
         self._kept = {step for step in self.lines if Path(_folder(self._run_dir, step)).exists()}

@@ -303,7 +303,7 @@ class _Worker:
         keep_beating(setup.store.actor, f"{type(self).__name__} {actor} on {here()}")
 
     def __call__(self, table: pa.Table) -> pa.Table:
-        """Rewrites or fuses the answers in a table of training examples, batch by batch, and returns the new table."""
+        """Returns the table with each answer rewritten by a model, or with that rewrite merged with the gold answer."""
         start, size, rows = time.monotonic(), self._setup.config.refine.batch, table.to_pylist()
         for _, some in groupby(rows, key=lambda row: row["row"] // size):
             batch = list(some)

@@ -86,7 +86,7 @@ class Capacity:
         self.in_flight += rows
 
     def release(self, rows: int) -> None:
-        """Frees the slots of `rows` rows, once the step that trained on them has published its weights."""
+        """Lets `rows` more rows be sampled. Call it when the step that trained on as many has published weights."""
         self._take("ready", rows)
 
     def _take(self, name: str, rows: int) -> None:
