@@ -21,6 +21,7 @@ import math
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import cached_property, partial
+from operator import attrgetter
 from pathlib import Path
 from time import monotonic
 from typing import Any, TypeVar
@@ -517,7 +518,10 @@ class Rank:
         torch.distributed.all_reduce(found, op=torch.distributed.ReduceOp.MAX)
         return int(found)
 
-    most = all_reduce_max  # Alias for the released name.
+    # Aliases for the released names.
+    most = all_reduce_max
+    engine = property(attrgetter("deepspeed_engine"))
+    passed_over = property(attrgetter("nonfinite_steps"))
 
     def _all_reduce_sum(self, values: list[float]) -> list[float]:
         total = torch.tensor(values, dtype=torch.float64, device=self.device)
