@@ -99,6 +99,14 @@ class NliModel:
                 return Relation.contradiction
         return Relation.entailment
 
+    def entailed_share(self, text: str, gold: str) -> float:
+        """Returns the share of the statements of `gold` that `text` entails."""
+        said = statements(text)
+        wanted = statements(gold)
+        if not said or not wanted:
+            return float(text.strip() == gold.strip())
+        return sum(self._support(said, statement) is Relation.entailment for statement in wanted) / len(wanted)
+
     def _support(self, sentences: Sequence[str], statement: str) -> Relation:
         """Returns whether `sentences` entail, contradict or are neutral to `statement`.
 
