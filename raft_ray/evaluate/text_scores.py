@@ -115,14 +115,16 @@ def choose_text_score(rows: Sequence[Row], *, can_entail: bool = True) -> TextSc
     if _most(answer_kind(answer) is AnswerKind.formal or bool(_CALCULATION.search(answer)) for answer in answers):
         return None
 
-    pairs = list(zip(_without_shared_instruction([row.prompt for row in rows]), answers, strict=True))
-    if _most(_is_span(*pair) for pair in pairs):
+    # A prompt that names the few classes of a classification task contains every answer, too.
+    if len(set(answers)) ** 2 > len(rows) and _most(_is_span(_chat_text(row), row.answer) for row in rows):
         return TextScore.rouge_l if _asks(rows, _ASKS_TO_SUMMARISE) else TextScore.token_f1
 
     is_prose = not _most(answer_kind(answer) is not AnswerKind.prose for answer in answers)
     are_labels = not is_prose and 2 * len(set(answers)) <= len(answers)
     if are_labels or _most(count_words(answer) <= 2 for answer in answers):
         return None
+
+    pairs = list(zip(_without_shared_instruction([row.prompt for row in rows]), answers, strict=True))
     if _asks(rows, _ASKS_TO_SUMMARISE) or _most(_is_summary(*pair) for pair in pairs):
         return TextScore.rouge_l
     if _asks(rows, _ASKS_TO_REWRITE) or _are_translations(pairs) or _most(_is_rewrite(*pair) for pair in pairs):
@@ -214,7 +216,7 @@ def _asks(rows: Sequence[Row], instruction: re.Pattern[str]) -> bool:
 
 def _without_shared_instruction(prompts: list[str]) -> list[str]:
     """Removes an opening that all prompts share, if it ends with a colon or a line break."""
-    shared = os.path.commonprefix(prompts)
+    shared = os.path.commonprefix(prompts)  # noqa: RUF071 (These are texts, not paths.)
     start = max(map(shared.rfind, ":：\n")) + 1
     return [prompt[start:] for prompt in prompts]
 
