@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sized
 from functools import cache
 from typing import Any
@@ -108,17 +109,23 @@ def _sample(rows: RowTable) -> list[Row]:
 def unread_passages(name: str, rows: RowTable | GivenPrompts) -> str | None:
     """Returns a warning if most rows have a text field that is used in neither question nor answer.
 
+    A field that gives the answer away, such as a worked solution, is never suggested as a part of the question.
+
     Args:
         name: the config key and source of the rows, for the message.
     """
     fields = [field for field, count in rows.unread.items() if 2 * count >= min(len(rows), LOOKED_AT)]
     if not fields:
         return None
-    if isinstance(rows, RowTable) and (reasoning := next(filter(_REASONING.search, fields), None)):
-        passages = [field for field in fields if not _REASONING.search(field)]
+    revealing = rows.solutions if isinstance(rows, RowTable) else Counter[str]()
+    solutions = [field for field in fields if _REASONING.search(field) or 2 * revealing[field] > rows.unread[field]]
+    if isinstance(rows, RowTable) and solutions:
+        passages = [field for field in fields if field not in solutions]
+        solution = next(filter(_REASONING.search, solutions), solutions[0])
+        as_answer = "" if _REASONING.search(solution) else f"as the answer, set data.columns.answer={solution}, or "
         return (
-            f"{name}: nothing reads the texts in {', '.join(fields)}; to train on {reasoning} as thinking, set "
-            f"data.columns.reasoning={reasoning} model.thinking=true"
+            f"{name}: nothing reads the texts in {', '.join(fields)}; to train on {solution} {as_answer}as thinking, "
+            f"set data.columns.reasoning={solution} model.thinking=true"
         ) + (f"; if questions need {passages[0]}, set data.columns.input={passages[0]}" if passages else "")
     fix = f"name a field that has them all, such as data.columns.input={fields[0]}"
     if isinstance(rows, GivenPrompts):

@@ -13,6 +13,7 @@ ADDED_KEYS: dict[str, Any] = {
     "data.turns": "last",
     "distill.rewordings": 0,
     "refine.by_kind": False,
+    "refine.refuse_added_claims": False,
     "refine.entailment_model": None,
     "eval.entailment_model": None,
     "teacher.reference": "template",
@@ -35,5 +36,5 @@ CHANGED_IN_GPU_PRESETS: dict[str, tuple[Any, Any]] = {
 }
 """The earlier and the present value of each key. A run that began with the earlier one keeps it in the same way."""
 
-CHANGED_IN_PRESETS = CHANGED_IN_GPU_PRESETS | {"eval.facts_rows": (None, 4)}
+CHANGED_IN_PRESETS = CHANGED_IN_GPU_PRESETS | {"eval.facts_rows": (None, 4), "data.reader": (2, 3)}
 """The earlier and the present value of each key that has changed in any preset."""

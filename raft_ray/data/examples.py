@@ -12,6 +12,7 @@ from raft_ray.config import ColumnsConfig, DataConfig, Turns
 from raft_ray.data.messages import Messages, checked
 from raft_ray.data.record import is_nothing, named_fields, row_fields, with_usual_names
 from raft_ray.data.shapes import check_trainable_text, history_pairs, why_left_out, with_answer
+from raft_ray.data.shown_choices import show_choices
 from raft_ray.data.tally import Tally
 from raft_ray.data.tools import RESULT, last_question, read_tools
 from raft_ray.data.turns import Turn, TurnReader
@@ -55,11 +56,13 @@ class ExampleReader:
         self._config, self._tally, self._is_test, self._thinking = config, tally, is_test, thinking
         self._system = system_prompt(config)
 
-    def read(self, record: dict[str, Any], columns: ColumnsConfig) -> Iterator[RowFields]:
+    def read(self, record: dict[str, Any], columns: ColumnsConfig, *, is_list: bool = False) -> Iterator[RowFields]:
         """Yields one example (the chat so far and its answer) per trained assistant reply in a raw data row.
 
-        Examples come in chat order. An invalid row raises `Unusable` before anything is yielded. Raises `Unusable`
-        before the first one.
+        Examples come in chat order. An invalid row raises `Unusable` before anything is yielded.
+
+        Args:
+            is_list: the answer has several items, so it cannot be scored as one of the row's choices.
         """
         if self._config.reader == 1:
             fields = row_fields(record, columns, with_choices=self._is_test)
@@ -69,7 +72,7 @@ class ExampleReader:
         if reason := why_left_out(record, columns):
             self._tally[reason] += 1
             return
-        last, reader = self._last_example(record, columns)
+        last, reader = self._last_example(record, columns, with_choices=self._is_test and not is_list)
         chat = last["messages"]
         places = [at for at, message in enumerate(chat) if message["role"] == "assistant"]
         replies = dict(zip([*places, len(chat)], reader.replies, strict=True))
@@ -83,7 +86,9 @@ class ExampleReader:
             fields = last if at == len(chat) else _earlier_example(chat, at)
             yield fields if self._is_test else self._with_reasoning(fields, replies)
 
-    def _last_example(self, record: dict[str, Any], columns: ColumnsConfig) -> tuple[RowFields, TurnReader]:
+    def _last_example(
+        self, record: dict[str, Any], columns: ColumnsConfig, *, with_choices: bool
+    ) -> tuple[RowFields, TurnReader]:
         """Parses a raw data row into the example whose answer is the final assistant reply.
 
         Also returns the `TurnReader` that parsed it, which holds the weight and reasoning of every assistant reply.
@@ -93,7 +98,7 @@ class ExampleReader:
         check_trainable_text(record, columns)
         beside = {name: record.pop(name, None) for name in ("tools", "functions", "history") if name not in named}
         beside = {name: value for name, value in beside.items() if not is_nothing(value)}
-        fields = row_fields(record, columns, with_choices=self._is_test, reader=reader)
+        fields = row_fields(record, columns, with_choices=with_choices, reader=reader)
         chat, is_chat = fields["messages"], bool(reader.replies)
         if len(reader.replies) == sum(message["role"] == "assistant" for message in chat):
             reader.replies.append(Turn("assistant", fields["answer"]))
@@ -105,6 +110,8 @@ class ExampleReader:
             reader.replies[:0], reader.tools, is_chat = history.replies, history.tools, True
         if offered := beside.get("tools") or beside.get("functions"):
             reader.tools = read_tools(offered)
+        if self._config.reader >= 3 and fields["fused"] is None:
+            reader.tally[Tally.choices_shown] += show_choices(fields, record, columns)
         reader.tally[Tally.chats] = int(is_chat and fields["fused"] is None)
         fields["messages"] = [*filter(None, [reader.tools]), *self._with_system(chat)]
         return fields, reader

@@ -2,7 +2,7 @@
 
 | ending | read as |
 |---|---|
-| `.jsonl`, `.ndjson`, `.json` | an object on each line, or an array of objects: the first character decides |
+| `.jsonl`, `.ndjson`, `.json` | an object on each line, an array of objects, or one object that holds the rows |
 | `.csv`, `.tsv` | a header and records of as many fields; an empty field is none |
 | `.parquet`, `.arrow` | Parquet; Arrow's file or stream format |
 | `.gz` and `.zst` after one of the text ones | the same, compressed |
@@ -12,7 +12,7 @@ Endings may be in capitals.
 
 A table whose first line lacks its ending's separator has another, such as the semicolons of many spreadsheets. These
 may name it in a line of its own (`sep=;`). A space after every separator of the header is one after all of them.
-Holds no more than a batch of a file at a time.
+Holds no more than a batch of a file at a time, unless the file is one JSON object.
 """
 
 from __future__ import annotations
@@ -22,7 +22,8 @@ import csv
 import io
 import itertools
 import json
-from collections.abc import Callable, Iterator
+import re
+from collections.abc import Callable, Collection, Iterator
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice, tee
@@ -33,6 +34,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from raft_ray.compat.notices import warn_once
+from raft_ray.data.arrow_records import ArrowRecord, declared_classes
+from raft_ray.data.headers import HEADER_SEARCH_LINES, header_line
+from raft_ray.data.json_tables import wrapped_rows
 from raft_ray.data.squad import squad_questions
 from raft_ray.data.text_encodings import UNDECODED, file_encoding
 from raft_ray.errors import DataError, first_line
@@ -76,7 +80,7 @@ def has_known_ending(path: Path) -> bool:
     return ending(path) in (*_COLUMNAR, *_TEXTS)
 
 
-def read_file(path: Path, where: str, encoding: str | None = None) -> Records:
+def read_file(path: Path, where: str, encoding: str | None = None, known: Collection[str] = ()) -> Records:
     """Yields each row of a data file as its position and a dict, or an `Unusable` error if it is unreadable.
 
     The extension selects the format. The default is JSON.
@@ -84,6 +88,8 @@ def read_file(path: Path, where: str, encoding: str | None = None) -> Records:
     Args:
         where: the prefix of error messages.
         encoding: the encoding of a text file that is not UTF-8.
+        known: column names in lower case. If any are given, a table's header may follow a title, and the rows of a
+            JSON file may be wrapped in an object.
 
     Raises:
         DataError: if the file cannot be read in that format.
@@ -96,7 +102,7 @@ def read_file(path: Path, where: str, encoding: str | None = None) -> Records:
         else:
             encoding = _encoding_of(path, compression, encoding)
             with path.open("rb") as file:
-                yield from read_text(file, kind, compression, encoding)
+                yield from read_text(file, kind, compression, encoding, known)
     except Unusable as error:
         raise DataError(f"{where}: {path.name}: {error}") from error
     except UnicodeDecodeError as error:
@@ -124,16 +130,21 @@ def _encoding_of(path: Path, compression: str | None, given: str | None) -> str 
 
 
 def read_text(
-    file: io.BufferedReader, kind: str, compression: str | None = None, encoding: str | None = None
+    file: io.BufferedReader,
+    kind: str,
+    compression: str | None = None,
+    encoding: str | None = None,
+    known: Collection[str] = (),
 ) -> Records:
     """Yields the records of an open text file with the extension `kind`. Raises `Unusable` if the file is broken."""
-    return _TEXTS.get(kind, _json)(_in_utf8(file, compression, encoding))
+    return _TEXTS.get(kind, _json)(_in_utf8(file, compression, encoding), known)
 
 
 def with_labels(record: dict[str, Any], labels: dict[str, list[str]]) -> dict[str, Any]:
     """Replaces each `ClassLabel` index in `record` by its class name, if that name is one of the record's choices.
 
-    The index refers to the class names, whose order may differ from that of the choices.
+    The index refers to the class names, whose order may differ from that of the choices. The result is an
+    `ArrowRecord`, which keeps the names for an answer that has no choices.
 
     Args:
         labels: the class names by column. Single letters, as in MMLU, denote positions and are not substituted.
@@ -142,7 +153,7 @@ def with_labels(record: dict[str, Any], labels: dict[str, list[str]]) -> dict[st
         if (number := record.get(key, -1)) in range(len(names)) and any(len(name) > 1 for name in names):
             lists = (each for each in record.values() if isinstance(each, list))
             record[key] = names[number] if any(names[number] in each for each in lists) else number
-    return record
+    return ArrowRecord(record, labels)
 
 
 def read_all(path: Path, where: str, make: Callable[[dict[str, Any]], T], needs: str) -> Iterator[T]:
@@ -171,10 +182,12 @@ def _in_utf8(file: io.BufferedReader, compression: str | None, encoding: str | N
     return io.BufferedReader(pa.transcoding_input_stream(pa.PythonFile(text, "r"), encoding, "utf-8"))
 
 
-def _json(stream: io.BufferedReader) -> Records:
+def _json(stream: io.BufferedReader, known: Collection[str]) -> Records:
     begin = stream.peek(1).removeprefix(codecs.BOM_UTF8).lstrip()
     found: Records
-    if begin.partition(b"\n")[0].rstrip() == b"{":
+    if known and begin.startswith(b"{"):
+        found = _objects(stream, known)
+    elif begin.partition(b"\n")[0].rstrip() == b"{":
         if b'"paragraphs"' not in begin:  # SQuAD is a single object.
             raise Unusable("an object on several lines is no row; write each on a line of its own, or an array of them")
         found = iter([(SourceOffset(1), parse_object(stream.read().removeprefix(codecs.BOM_UTF8)))])
@@ -186,6 +199,36 @@ def _json(stream: io.BufferedReader) -> Records:
             yield place, record
         else:
             yield from ((SourceOffset(next(numbers), "question"), question) for question in questions)
+
+
+def _objects(stream: io.BufferedReader, known: Collection[str]) -> Records:
+    """Yields the records of a file that begins with an object: its lines, or the rows inside its only object."""
+    top: list[bytes] = []
+    filled: list[bytes] = []
+    while len(filled) < 2 and (line := stream.readline()):
+        top.append(line.removeprefix(codecs.BOM_UTF8))
+        filled += filter(None, [top[-1].strip()])
+    is_open = filled[0].endswith((b"{", b"[")) or not filled[-1].startswith(b"{") or filled[0].endswith(b"},")
+    if len(filled) > 1 and is_open and isinstance(parse_object(filled[0]), Unusable):
+        top += stream
+    elif len(filled) > 1:
+        yield from _lines(chain(top, stream))
+        return
+    content = b"".join(top)
+    document = parse_object(content)
+    if isinstance(document, Unusable):
+        yield from _indented_objects(content) if filled[0] == b"{" else _lines(top)
+    elif squad_questions(document) is not None or (rows := wrapped_rows(document, known)) is None:
+        yield SourceOffset(next(number for number, line in enumerate(top, start=1) if line.strip()), "line"), document
+    else:
+        for number, row in enumerate(rows, start=1):
+            yield SourceOffset(number), row if isinstance(row, dict) else Unusable("not a JSON object")
+
+
+def _indented_objects(content: bytes) -> Records:
+    """Yields objects that follow each other on several lines each, as `jq` prints them. Raises `Unusable`."""
+    elements = re.sub(rb"(?m)^\}(?=\s*\{)", b"},", content)
+    return _array(io.BufferedReader(io.BytesIO(b"[" + elements + b"]")))
 
 
 def _lines(stream: Any) -> Records:
@@ -247,15 +290,17 @@ def _array(stream: io.BufferedReader) -> Records:
         raise broken("there is extra text after the array")
 
 
-def _table(delimiter: str, stream: io.BufferedReader) -> Records:
+def _table(delimiter: str, stream: io.BufferedReader, known: Collection[str]) -> Records:
     csv.field_size_limit(_LONGEST_FIELD)
-    begin = stream.peek(1).removeprefix(codecs.BOM_UTF8).lstrip().splitlines()
-    first, header, *_ = [*(line.decode("latin-1") for line in begin[:2]), "", ""]
+    text = io.TextIOWrapper(stream, encoding="utf-8-sig", errors="surrogateescape", newline="")
+    top = list(islice(text, HEADER_SEARCH_LINES))
+    if known:
+        _blank_title(top, header_line(top, delimiter, known))
+    first, header, *_ = [*re.split(r"\r\n?|\n", "".join(top).lstrip()), ""]
     separator = delimiter if delimiter in first else max(f"{delimiter},;\t|", key=first.count)
     header = header if first.startswith("sep=") else first
     spaced = 0 < header.count(separator) == header.count(f"{separator} ")
-    text = io.TextIOWrapper(stream, encoding="utf-8-sig", errors="surrogateescape", newline="")
-    parsed, raw = tee(text)
+    parsed, raw = tee(chain(top, text))
     lines = csv.reader(parsed, delimiter=separator, skipinitialspace=spaced, strict=True)
     names: list[str] = []
     while True:
@@ -285,6 +330,15 @@ def _table(delimiter: str, stream: io.BufferedReader) -> Records:
             yield place, Unusable(_OTHER_ENCODING)
         else:
             yield place, {name: value or None for name, value in zip(names, fields, strict=True)}
+
+
+def _blank_title(lines: list[str], header: int) -> None:
+    """Empties the lines above a table's header, so that the others keep their numbers, and tells the user."""
+    title = [at for at in range(header) if not lines[at].startswith("sep=")]
+    if any(lines[at].strip(",;| \t\r\n") for at in title):
+        warn_once(f"line {header + 1} ({lines[header].strip()[:60]}) is read as the header, below a title")
+    for at in title:
+        lines[at] = "\n"
 
 
 def _check_bounds(lines: list[str], broken: str, tabbed: int, place: SourceOffset) -> None:
@@ -334,9 +388,7 @@ def _rows(batch: Any, count: int = BATCH) -> Iterator[dict[str, Any] | Unusable]
     check_distinct_columns(batch.schema.names)
     kinds = {column.name: column.type for column in batch.schema if "arrow.json" in str(column.type)}
     info = json.loads((batch.schema.metadata or {}).get(b"huggingface", "{}")).get("info", {})
-    labels = {
-        key: each["names"] for key, each in (info.get("features") or {}).items() if "_type" in each and "names" in each
-    }
+    labels = declared_classes(info.get("features") or {})
     for start in range(0, batch.num_rows, count):
         part = batch.slice(start, count)
         try:
@@ -361,6 +413,7 @@ def _decoded(value: Any, kind: Any) -> Any:
 
 
 _COLUMNAR: dict[str, Callable[[Path], Iterator[Any]]] = {".parquet": _parquet, ".arrow": _arrow}
-_TEXTS: dict[str, Callable[[io.BufferedReader], Records]] = dict.fromkeys((".jsonl", ".ndjson", ".json"), _json)
+_TEXTS: dict[str, Callable[[io.BufferedReader, Collection[str]], Records]]
+_TEXTS = dict.fromkeys((".jsonl", ".ndjson", ".json"), _json)
 _TEXTS |= {".csv": partial(_table, ","), ".tsv": partial(_table, "\t")}
 _TEXTS |= {f"{kind}{packed}": read for kind, read in _TEXTS.items() for packed in _COMPRESSION}

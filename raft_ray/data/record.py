@@ -52,6 +52,10 @@ _PASSAGE = 20
 """An unread field with at least this many words may be a passage that the question refers to."""
 
 
+class JsonText(str):
+    """An answer that has been written as JSON. It is never parsed as a chat, even if its objects have a `role`."""
+
+
 def row_fields(
     record: dict[str, Any], columns: ColumnsConfig, *, with_choices: bool, reader: TurnReader | None = None
 ) -> dict[str, Any]:
@@ -76,7 +80,7 @@ def row_fields(
         _check_chat_matches_fields(record, columns, chat or "messages", messages, said)
     if chat and columns.answer and not is_nothing(record.get(columns.answer)):
         said = said if _messages(record[columns.answer]) else None
-    question, (own, choices) = messages[-1]["content"], _offered(record, columns)
+    question, (own, choices) = messages[-1]["content"], offered_choices(record, columns)
     labels = (own or list(ascii_uppercase))[: len(choices)] if isinstance(choices, list) else []
     if others := field_for(record, columns, "answers"):
         record[others] = parsed_list(record[others])
@@ -118,7 +122,7 @@ def is_numbered(record: dict[str, Any], columns: ColumnsConfig, answer: str) -> 
     if not any(isinstance(value, str) and len(value) == 1 and value.isdecimal() for value in record.values()):
         return None
     record = with_usual_names(record, columns)
-    said, choices = record.get(field_for(record, columns, "answer") or ""), _offered(record, columns)[1]
+    said, choices = record.get(field_for(record, columns, "answer") or ""), offered_choices(record, columns)[1]
     if not (isinstance(choices, list) and isinstance(said, str) and said in map(str, range(len(choices)))):
         return None
     return said != answer if answer in choices and choices[int(said)] != said else None
@@ -276,7 +280,7 @@ def _is_false(value: Any) -> bool:
 
 def _messages(value: Any) -> list[Any]:
     """Returns `value` as a list of chat messages, parsing JSON if needed. The list is empty if it is not a chat."""
-    value = parsed_list(value)
+    value = value if isinstance(value, JsonText) else parsed_list(value)
     return value if isinstance(value, list) and any(isinstance(each, dict) and "role" in each for each in value) else []
 
 
@@ -293,7 +297,7 @@ def parsed_list(value: Any) -> Any:
     return value["text"] if isinstance(value, dict) and isinstance(value.get("text"), list) else value
 
 
-def _offered(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str], Any]:
+def offered_choices(record: dict[str, Any], columns: ColumnsConfig) -> tuple[list[str], Any]:
     """Returns the labels (such as A, B, C) and the texts of the choices in a raw multiple-choice row.
 
     They come from one field, or from one field per choice whose name ends with the label. A missing choice before the

@@ -13,16 +13,17 @@ from collections.abc import Callable, Iterable, Iterator, Sized
 from dataclasses import dataclass, field, replace
 from itertools import islice
 from pathlib import Path
-from typing import Any
 
 from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.config.references import leaves
+from raft_ray.data.answer_leaks import reveals_answer
 from raft_ray.data.examples import ExampleReader
 from raft_ray.data.messages import Messages
 from raft_ray.data.readers import SourceOffset, ending
 from raft_ray.data.record import MISCOUNTED, is_numbered, unread_fields
 from raft_ray.data.shapes import DOCUMENT
-from raft_ray.data.sources import DOMAIN, Source, Split, records
+from raft_ray.data.sources import Source, Split
+from raft_ray.data.standard_records import standard_records
 from raft_ray.data.tally import Tally
 from raft_ray.data.tools import TOOLS, last_question
 from raft_ray.errors import DataError
@@ -114,6 +115,8 @@ def iterate(
     check: Check | None = None,
     tally: Counter[Tally] | None = None,
     thinking: bool = False,
+    notices: list[str] | None = None,
+    solutions: Counter[str] | None = None,
 ) -> Iterator[Row | BadRow]:
     """Reads a data source, and yields a `Row` for each valid example and a `BadRow` for each rejected one.
 
@@ -123,33 +126,39 @@ def iterate(
         unread: updated with counts of the fields whose passages were not used.
         check: an extra validator for each row.
         tally, thinking: as for `ExampleReader`.
+        notices: extended by a line for each table whose question and answer columns were inferred.
+        solutions: updated with counts of the fields in `unread` that give the answer away.
 
     Raises:
         DataError: if the source is missing, of an unknown kind or broken.
     """
     limit = config.limit if split == "train" else None
     index, numbered = 0, dict[str, bool]()
-    reader = ExampleReader(config, Counter() if tally is None else tally, is_test=split == "test", thinking=thinking)
+    tally = Counter() if tally is None else tally
+    solutions = Counter() if solutions is None else solutions
+    reader = ExampleReader(config, tally, is_test=split == "test", thinking=thinking)
     # Validation data is read as the test split, but need not have the test data's configured columns.
     absent = _named(config.columns, split) if source == getattr(config, split) else {}
-    for place, record in records(source, config, split):
-        # Built-in domains use the default column names, whatever the user's data uses. `place.file` is empty if there
-        # is only one source.
-        columns = ColumnsConfig() if (place.file or "".join(source)).startswith(DOMAIN) else config.columns
+    for standard in standard_records(source, config, split, [] if notices is None else notices):
+        place, record, columns = standard.place, standard.fields, standard.columns
         try:
             if isinstance(record, Unusable):
                 raise record
-            record = _with_parts(record)
-            examples = list(reader.read(record, columns))
+            examples = list(reader.read(record, columns, is_list=standard.tally[Tally.whole_list] > 0))
         except (Unusable, DataError) as error:
             yield BadRow.of(place, error)
             continue
         if not examples:
             continue
-        if columns is config.columns and examples[-1]["fused"] is None:  # Domains and refined rows have fixed names.
+        if split == "test":  # Every accepted answer counts there.
+            del standard.tally[Tally.alternatives]
+        tally.update(standard.tally)
+        if not standard.is_built_in and examples[-1]["fused"] is None:  # Domains and refined rows have fixed names.
             absent = {name: key for name, key in absent.items() if name not in record}
             if place.line <= UNREAD_SAMPLE_ROWS:
-                unread.update(name for name in unread_fields(record, examples[-1]) if name != columns.reasoning)
+                names = [name for name in unread_fields(record, examples[-1]) if name != columns.reasoning]
+                unread.update(names)
+                solutions.update(name for name in names if reveals_answer(name, record[name], examples[-1]["answers"]))
         else:
             absent = {}
         for fields in examples:
@@ -180,14 +189,6 @@ def iterate(
         )
 
 
-def _with_parts(record: dict[str, Any]) -> dict[str, Any]:
-    """Returns a copy of a data row in which nested dict values also have dotted keys, such as `answer.value`."""
-    for name, value in (found := list(record.items())):
-        if isinstance(value, dict):
-            found += [(f"{name}.{part}", each) for part, each in value.items()]
-    return dict(found)
-
-
 def _named(columns: ColumnsConfig, split: Split) -> dict[str, str]:
     """Returns the optional columns that the user named for this split, as a map to their `data.columns` keys.
 
@@ -211,7 +212,7 @@ def check_rows(rows: Sized, bad: list[BadRow], config: DataConfig, source: Sourc
     if not rows:
         fix = "repair them, or name the fields to read with data.columns.prompt=NAME data.columns.answer=NAME"
         if ending(Path(bad[0].file or str(source))).startswith((".csv", ".tsv")):
-            fix += "; a table's first line is its header, with no title above it"
+            fix += "; a table needs a header that names its columns"
         if all(row.reason.startswith(DOCUMENT) for row in bad):
             fix = (
                 "write questions and answers about the documents, by hand or with a language model, and train on those"

@@ -17,6 +17,7 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.config import DataConfig
+from raft_ray.data.column_names import COMMON_NAMES
 from raft_ray.data.data_sets import read_split, records_of
 from raft_ray.data.domains import Split, domain_records
 from raft_ray.data.readers import Records, SourceOffset, ending, has_known_ending, read_file
@@ -121,6 +122,7 @@ def _is_read(path: Path) -> bool:
 
 def _files(paths: list[Path], config: DataConfig, where: str, sheet: str | None = None) -> list[tuple[str, Records]]:
     known = USUAL_FIELDS.union(map(str.lower, named_fields(config.columns)))
+    common = known | COMMON_NAMES if config.reader >= 3 else frozenset()
     encoding = config.encoding or ("utf-8" if config.reader == 1 else None)
     try:
         "".encode(encoding or "utf-8")
@@ -129,9 +131,9 @@ def _files(paths: list[Path], config: DataConfig, where: str, sheet: str | None 
     found = []
     for path in paths:
         if not is_workbook(path):
-            found.append((str(path), read_file(path, where, encoding)))
+            found.append((str(path), read_file(path, where, encoding, common)))
         elif not path.name.startswith("~$"):  # Excel's lock file lies beside an open workbook.
-            found.append((f"{path}#{sheet}" if sheet else str(path), read_workbook(path, sheet, known, where)))
+            found.append((f"{path}#{sheet}" if sheet else str(path), read_workbook(path, sheet, known, where, common)))
     return found
 
 

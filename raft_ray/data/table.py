@@ -22,6 +22,7 @@ import numpy as np
 import pyarrow as pa
 
 from raft_ray.config import DataConfig, Turns
+from raft_ray.data.contradictions import Contradictions
 from raft_ray.data.messages import Messages
 from raft_ray.data.rows import BadRow, Check, Row, check_rows, iterate
 from raft_ray.data.sources import Source, Split
@@ -86,6 +87,10 @@ class RowTable:
         """The number of rows with an accepted rewrite."""
         self.unread: Counter[str] = Counter()
         """For each unused field, the number of rows with a long text in it. Only each file's first rows count."""
+        self.solutions: Counter[str] = Counter()
+        """For each field in `unread`, the number of rows in which it gives the answer away."""
+        self.notices: list[str] = []
+        """Lines that tell the user how the source was read, and which of its rows contradict each other."""
         self.tally: Counter[Tally] = Counter()
         """Counts of the messages and rows that were changed or dropped during reading."""
         self._later_turns = array("q")
@@ -223,12 +228,23 @@ def read_table(
         (3, 'row 3', [])
     """
     table = RowTable()
-    table.write(
-        iterate(source, config, split=split, unread=table.unread, check=check, tally=table.tally, thinking=thinking)
+    contradictions = Contradictions()
+    found = iterate(
+        source,
+        config,
+        split=split,
+        unread=table.unread,
+        check=check,
+        tally=table.tally,
+        thinking=thinking,
+        notices=table.notices,
+        solutions=table.solutions,
     )
+    table.write(map(contradictions.add, found))
     if not (table or table.bad) and (reasons := describe_tally(table.tally)):
         raise DataError(f"data.{split}={source}: no example is left: {'; '.join(reasons)}; add rows to learn from")
     check_rows(table, table.bad, config, source, split)
+    table.notices += filter(None, [*describe_tally(table.tally), contradictions.describe(table.__getitem__)])
     return table
 
 

@@ -23,6 +23,14 @@ class Tally(StrEnum):
     chosen = "preference rows give their `chosen` answer, and `rejected` is not used"
     thinking = "answers are trained with their reasoning as thinking"
     reasoning_dropped = "the reasoning of answers is left out; model.thinking=true trains on it as thinking"
+    formatted = "texts with chat markers are split into their messages"
+    choices_shown = "the choices are listed below questions that do not show them"
+    whole_list = "lists are read whole, as one answer; if any one item is right, set data.columns.answers to the field"
+    alternatives = "lists are read as accepted answers, and only the first is trained; a list in `output` is read whole"
+    json_answer = "answers that are objects are read as JSON; data.columns.answer=FIELD.PART reads one part"
+    null_keys = "null keys are left out of answers, since Arrow adds those of other rows; JSON text keeps them"
+    context_dropped = "a `context` that repeats the answer is left out; naming it in data.columns.input keeps it"
+    context_is_answer = "prompts have a `context` that repeats the answer; remove it unless the model should copy it"
 
 
 def describe_tally(tally: Counter[Tally]) -> list[str]:

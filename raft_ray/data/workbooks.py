@@ -12,6 +12,7 @@ from typing import Any
 
 from raft_ray.compat.notices import warn_once
 from raft_ray.data.cell_formats import cell_text
+from raft_ray.data.headers import header_row
 from raft_ray.data.readers import Records, SourceOffset, check_distinct_columns, ending
 from raft_ray.errors import DataError, first_line
 from raft_ray.json_files import Unusable
@@ -34,12 +35,15 @@ def is_workbook(path: Path) -> bool:
     return ending(path) in (".xlsx", ".xlsm")
 
 
-def read_workbook(path: Path, sheet: str | None, known: Collection[str], where: str) -> Records:
+def read_workbook(
+    path: Path, sheet: str | None, known: Collection[str], where: str, common: Collection[str] = ()
+) -> Records:
     """Yields the records of a sheet. Raises `DataError`, beginning with `where`.
 
     Args:
         sheet: its name. By default, the first visible sheet with known columns is read.
         known: column names in lower case, by which the header is told from a title above it.
+        common: further column names, which are everyday words and may also be the text of a cell.
     """
     from openpyxl import load_workbook
 
@@ -52,7 +56,7 @@ def read_workbook(path: Path, sheet: str | None, known: Collection[str], where: 
             )
         warnings.filterwarnings("ignore", module="openpyxl")  # It warns of styles and extensions that it does not know.
         with closing(load_workbook(path, read_only=True, data_only=True, keep_links=False)) as book:
-            yield from _records(_chosen_sheet(book, path, sheet, known), known)
+            yield from _records(_chosen_sheet(book, path, sheet, known, common), known, common)
     except Unusable as error:
         raise DataError(f"{where}: {path.name}: {error}") from error
     except Exception as error:  # openpyxl passes on whatever its parsers raise.
@@ -62,7 +66,7 @@ def read_workbook(path: Path, sheet: str | None, known: Collection[str], where: 
         ) from error
 
 
-def _chosen_sheet(book: Any, path: Path, name: str | None, known: Collection[str]) -> Any:
+def _chosen_sheet(book: Any, path: Path, name: str | None, known: Collection[str], common: Collection[str]) -> Any:
     titles = ", ".join(sheet.title for sheet in book.worksheets)
     if name is not None:
         for sheet in book.worksheets:
@@ -73,7 +77,7 @@ def _chosen_sheet(book: Any, path: Path, name: str | None, known: Collection[str
     tops = {sheet: top for sheet in visible if (top := list(islice(_filled_rows(sheet), _TITLE_ROWS)))}
     if not tops:
         raise Unusable("has no visible sheet with any rows; fill one")
-    chosen = max(tops, key=lambda sheet: max(_known_columns(row, known) for row in tops[sheet]))
+    chosen = max(tops, key=lambda sheet: max(_header_rank(row, known, common) for row in tops[sheet]))
     if len(tops) > 1:
         warn_once(f"{path}: of the sheets {titles}, only '{chosen.title}' is read; name another as {path}#SHEET")
     return chosen
@@ -94,13 +98,27 @@ def _known_columns(row: SheetRow, known: Collection[str]) -> int:
     return min(2, sum(str(cell.value).strip().lower() in known for cell in row[1].values()))
 
 
-def _records(sheet: Any, known: Collection[str]) -> Records:
+def _header_rank(row: SheetRow, known: Collection[str], common: Collection[str]) -> tuple[int, ...]:
+    """Returns a sort key that is higher for a row that looks more like the header of a table."""
+    if not common:
+        return (_known_columns(row, known),)
+    return _known_columns(row, {*known, *common}), _known_columns(row, known), min(2, len(row[1]))
+
+
+def _records(sheet: Any, known: Collection[str], common: Collection[str]) -> Records:
     rows = _filled_rows(sheet)
     if not (top := list(islice(rows, _TITLE_ROWS))):
         return
     header = max(top, key=lambda row: (_known_columns(row, known), min(2, len(row[1]))))
+    if common:
+        known = {*known, *common}
+        width = 1 + max(max(cells) for _, cells in top)
+        texts = [[str(cells[at].value) if at in cells else "" for at in range(width)] for _, cells in top]
+        header = top[header_row(texts, known)]
     names = {column: _shown(cell).strip() for column, cell in header[1].items()}
     check_distinct_columns(list(names.values()))
+    if common and len(names) == 2:  # Both columns are read, whatever their names.
+        known = {name.lower() for name in names.values()}
     for number, cells in chain(top[top.index(header) + 1 :], rows):
         own = {name: cells[column] for column, name in names.items() if column in cells}
         if failed := [name for name, cell in own.items() if cell.data_type == "e" and name.lower() in known]:
