@@ -81,7 +81,14 @@ def closure(roots: list[Requirement]) -> dict[str, str]:
 
 def pinned(lock: Path = CPU_LOCK) -> dict[str, str]:
     """Name -> version in a lock."""
-    return dict(line.split("==") for line in lock.read_text().splitlines() if not line.startswith("#"))
+    lines = [line for line in lock.read_text().splitlines() if not line.startswith("#")]
+    return dict(line.partition(";")[0].split("==") for line in lines)
+
+
+def lock_line(name: str, version: str) -> str:
+    """Returns a package's line in a lock. Intel's runtime libraries exist for x86-64 only."""
+    marker = '; platform_machine == "x86_64"' if name.startswith("intel-") else ""
+    return f"{name}=={version}{marker}"
 
 
 def resolved(lines: list[str]) -> dict[str, str]:
@@ -119,7 +126,7 @@ def main() -> None:
             versions = closure([Requirement(line) for line in [*lines, *DATA]])
         else:
             versions = {name: pinned()[name] for name in DATA} | resolved(lines)
-    print(HEADERS[kind] + "\n".join(f"{name}=={version}" for name, version in sorted(versions.items())))
+    print(HEADERS[kind] + "\n".join(lock_line(name, version) for name, version in sorted(versions.items())))
 
 
 if __name__ == "__main__":

@@ -13,6 +13,7 @@ from rich.progress import track
 from rich.text import Text
 
 from raft_ray.errors import ConfigError
+from raft_ray.gpu_driver import find_driver, gpu_build_advice
 from raft_ray.printable import plain, printable
 
 
@@ -25,6 +26,12 @@ def try_devices() -> None:
 
     console = Console(soft_wrap=True, emoji=False, highlight=False)
     gpus = len(usable_machine().gpus)
+    driver = find_driver()
+    if driver and gpus and driver.problem:
+        console.print(f"The GPU build cannot run here: {plain(driver.problem)}.")
+        raise typer.Exit(1)
+    if driver and not gpus:
+        console.print(f"The GPU is unused: {plain(gpu_build_advice())}.")
     console.print(f"GPUs that vLLM can use: {plain(gpus or 'none, so these results hold for the CPU only')}")
     colours = {CheckStatus.passed: "green", CheckStatus.failed: "red", CheckStatus.impossible: "yellow"}
     folder = Path(tempfile.mkdtemp(prefix="raft-ray-doctor-"))

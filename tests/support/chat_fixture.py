@@ -2,9 +2,10 @@
 
 import json
 import shutil
+import sys
 from pathlib import Path
 
-TEMPLATES = Path(__file__).parents[2] / ".venv" / "peers" / "trl" / "chat_templates"
+TEMPLATES = Path(sys.prefix) / "peers" / "trl" / "chat_templates"
 PARAMETERS = {"type": "object", "properties": {"room": {"type": "string", "description": "Where."}}}
 TOOLS = [{"type": "function", "function": {"name": "heat", "description": "Heats.", "parameters": PARAMETERS}}]
 

@@ -9,11 +9,11 @@ import pytest
 from raft_ray.cli import doctor
 
 
-def test_the_gpu_environment_alone_is_asked_for_headers_and_nvcc(
+def test_the_gpu_environment_alone_is_asked_for_a_compiler_headers_and_nvcc(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     def verdicts() -> list[str]:
-        return [each.status for each in doctor.examine() if each.what in ("Python headers", "nvcc")]
+        return [each.status for each in doctor.examine() if each.what in ("C++ compiler", "Python headers", "nvcc")]
 
     monkeypatch.setattr(doctor, "_version", {}.get)
     assert verdicts() == []
@@ -21,8 +21,8 @@ def test_the_gpu_environment_alone_is_asked_for_headers_and_nvcc(
     monkeypatch.setattr(doctor.sysconfig, "get_path", lambda _: tmp_path)
     for name in ("CUDA_HOME", "PATH"):
         monkeypatch.setenv(name, str(tmp_path))
-    assert verdicts() == ["warn", "warn"]
+    assert verdicts() == ["warn", "warn", "warn"]
     (tmp_path / "bin").mkdir()
-    for name in ("Python.h", "bin/nvcc"):
+    for name in ("g++", "Python.h", "bin/nvcc"):
         (tmp_path / name).touch(0o755)
-    assert verdicts() == ["ok", "ok"]
+    assert verdicts() == ["ok", "ok", "ok"]
