@@ -98,7 +98,7 @@ def ask(run: Path, method: str, *arguments: Any, address: str | None = None) -> 
         os.environ.setdefault("RAY_AUTH_MODE", "token")
     import ray
 
-    from actors.runtime.cluster import check_address, loopback
+    from actors.runtime.cluster import check_address, loopback, without_uv_hook
     from actors.runtime.remote import get
 
     ours = not ray.is_initialized()
@@ -113,7 +113,7 @@ def ask(run: Path, method: str, *arguments: Any, address: str | None = None) -> 
         try:
             if ours:
                 check_address(where, "--address" if address else str(found))
-                with loopback() if where.startswith("127.0.0.1:") else nullcontext():
+                with without_uv_hook(), loopback() if where.startswith("127.0.0.1:") else nullcontext():
                     ray.init(address=where, log_to_driver=False, configure_logging=False)
             pipeline = ray.get_actor(record["pipeline"], namespace=NAMESPACE)
         except (ConnectionError, ValueError) as error:

@@ -152,12 +152,14 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes
             # Ray would measure every process again and again for a dashboard that a local run does not have.
             os.environ.setdefault("REPORTER_UPDATE_INTERVAL_MS", "600000")
             os.environ.setdefault("SCAN_EVENT_DIR_INTERVAL_SECONDS", "3600")
+            # Ray's workers would run at nice 15, and get a thirtieth of a core beside any other busy program.
+            os.environ.setdefault("RAY_worker_niceness", "0")
             private_token()
             # CPUs are logical: roles that take turns share the cores, so a laptop need not have one for each. Stage 1's
             # engines, whose memory no plan counts, get no more.
             trainings = (stage for each in (config, *others) for stage in stages(each, Scope.TRAIN))
             logical = config.run.local_cpus or max(cores(), math.ceil(required_resources(trainings)[0]))
-            with loopback(), fork_server.serving():
+            with loopback(), without_uv_hook(), fork_server.serving():
                 # The dashboard would take most of a GB, a dozen processes and a port.
                 _start_local(
                     num_cpus=logical, include_dashboard=False, object_store_memory=store_size(store_bytes), **common
@@ -234,6 +236,22 @@ def loopback() -> Iterator[None]:
         yield
     finally:
         ray_constants.ENABLE_RAY_CLUSTER = before
+
+
+@contextmanager
+def without_uv_hook() -> Iterator[None]:
+    """Makes `ray.init` inside the `with` block ignore that this process was started by `uv run`.
+
+    Ray would otherwise upload the working directory and start each worker through uv, which builds another environment
+    and bypasses the fork server. A user's own value of `RAY_ENABLE_UV_RUN_RUNTIME_ENV` is respected.
+    """
+    before = ray_constants.RAY_ENABLE_UV_RUN_RUNTIME_ENV
+    if "RAY_ENABLE_UV_RUN_RUNTIME_ENV" not in os.environ:  # Ray has read the variable when it was imported.
+        ray_constants.RAY_ENABLE_UV_RUN_RUNTIME_ENV = False
+    try:
+        yield
+    finally:
+        ray_constants.RAY_ENABLE_UV_RUN_RUNTIME_ENV = before
 
 
 def is_local() -> bool:

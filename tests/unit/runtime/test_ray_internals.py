@@ -10,6 +10,7 @@ import pytest
 from ray.train.torch import TorchTrainer
 
 from actors.runtime import ray_internals
+from actors.runtime.cluster import without_uv_hook
 
 ROOT = Path(__file__).parents[3]
 
@@ -35,6 +36,20 @@ def test_the_names_and_the_attributes_that_are_replaced_exist():
 )
 def test_a_function_takes_the_arguments_that_it_is_given(name, parameters):
     assert set(parameters.split()) <= set(inspect.signature(attrgetter(name)(ray_internals)).parameters)
+
+
+def test_uv_run_uploads_nothing_unless_the_user_asks_for_it(monkeypatch):
+    upload = {"working_dir": "."}
+    monkeypatch.setattr("ray._private.runtime_env.uv_runtime_env_hook._get_uv_run_cmdline", lambda: ["uv", "run"])
+    monkeypatch.setattr("ray._private.runtime_env.uv_runtime_env_hook.hook", lambda _: upload)
+    monkeypatch.setattr(ray_internals.ray_constants, "RAY_ENABLE_UV_RUN_RUNTIME_ENV", True)
+    monkeypatch.delenv("RAY_ENABLE_UV_RUN_RUNTIME_ENV", raising=False)
+
+    with without_uv_hook():
+        assert ray_internals.ray_worker._maybe_modify_runtime_env({}, False) == {}
+    monkeypatch.setenv("RAY_ENABLE_UV_RUN_RUNTIME_ENV", "1")
+    with without_uv_hook():
+        assert ray_internals.ray_worker._maybe_modify_runtime_env({}, False) == upload
 
 
 def test_no_other_module_imports_a_private_name_of_ray():
