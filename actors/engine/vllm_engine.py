@@ -41,7 +41,7 @@ if TYPE_CHECKING:
 ADAPTER = ("learner", 1)
 """The name and id under which vLLM holds the single LoRA adapter."""
 FREE_SHARE = 0.97
-"""The largest fraction of a GPU's free memory that a vLLM engine takes outside training."""
+"""The largest fraction of a GPU's free memory that a vLLM engine takes."""
 CPU_BLOCK_SIZE = 32
 """The fewest tokens in a block of the KV cache that vLLM's attention on the CPU supports."""
 
@@ -157,8 +157,8 @@ class Engine:
             alone.acquire(timeout=resources.timeout)
         try:
             share = resources.gpu_memory_utilization
-            if on_gpu and weight_sync is None and resources.tensor_parallel == 1:
-                # `Config.lone_engine` may count on memory that a program outside Ray holds.
+            if on_gpu and resources.tensor_parallel == 1:
+                # vLLM refuses to start if a part of its share is held by another program, such as a desktop.
                 free, total = torch.cuda.mem_get_info()
                 share = min(share, FREE_SHARE * free / total)
             self.llm = LLM(

@@ -13,7 +13,7 @@ import ray
 
 from actors.runtime.cluster import here, on_node
 from raft_ray.errors import ConfigError
-from raft_ray.machine import Machine, this_machine
+from raft_ray.machine import Machine, NodeResources, this_machine
 from raft_ray.runs.lock import LOCK
 
 NFS_DELAY = 60.0
@@ -55,7 +55,18 @@ def cluster_machine() -> Machine:
     for _ in on_each_node(this_machine, 600, machines):
         pass
     gpus = [size for machine in machines for size in machine.gpus]
-    return Machine(sum(machine.memory for machine in machines), [max(gpus) for _ in gpus])
+    return Machine(
+        sum(machine.memory for machine in machines),
+        [max(gpus) for _ in gpus],
+        pins_memory=all(machine.pins_memory for machine in machines),
+        nodes=list(node_resources().values()),
+    )
+
+
+def node_resources() -> dict[str, NodeResources]:
+    """Returns the CPUs and GPUs that each live node offers, by its id."""
+    offers = {node["NodeID"]: node["Resources"] for node in ray.nodes() if node["Alive"]}
+    return {node: NodeResources(offer.get("CPU", 0), int(offer.get("GPU", 0))) for node, offer in offers.items()}
 
 
 def check_shared(run_dir: Path) -> None:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 import re
+import sys
 from dataclasses import replace
 from operator import attrgetter
 from pathlib import Path
@@ -110,6 +111,7 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     - Resuming a run of an earlier format reads its rows and tokenizer, and rewrites files in its folder.
     - Names of the hub are pinned to commits, which may ask the hub.
     - Choosing the keys of `run.auto` reads the rows, the tokenizer and the model's config, and prints the choices.
+      A run on a cluster joins it for a moment, to ask for its nodes' memory and GPUs.
     - Except for a comparison, the workers' fork server may be started.
 
     The model and the rows are checked afterwards, by `raft_ray.checks.preflight`.
@@ -131,7 +133,8 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     if Scope.TRAIN in scope:
         check_trackers(loaded.run.trackers)
 
-    print_choices(loaded, scope, compares=command == "compare")
+    has_model = names(overrides, "model.path")
+    print_choices(loaded, scope, joined_machine(loaded), compares=command == "compare", suggests_model=not has_model)
     if command == "run":  # A stage 1 that will not run needs no models and no API keys.
         check_values(loaded)
         loaded.refine.enabled &= needs_stage1(loaded)
@@ -181,9 +184,21 @@ def _check_settled(command: str, file: str, config: Config, scope: Scope, overri
         check_repeated(config, overrides)
 
 
-def print_choices(config: Config, scope: Scope, machine: Machine | None = None, *, compares: bool = False) -> None:
+def joined_machine(config: Config) -> Machine | None:
+    """Returns the cluster for which the keys of `run.auto` are chosen, or None if they are for this machine."""
+    may_join = config.run.ray_address or os.environ.get("RAY_ADDRESS") or "ray" in sys.modules
+    if not (config.run.auto and may_join):  # A local run does not wait for the import of Ray here.
+        return None
+    from actors.runtime.survey import survey_cluster
+
+    return survey_cluster(config)
+
+
+def print_choices(
+    config: Config, scope: Scope, machine: Machine | None = None, *, compares: bool = False, suggests_model: bool = True
+) -> None:
     """Chooses the keys of `run.auto` in place, and prints their values with the reasons."""
-    for line in choose_settings(config, scope, machine, compares=compares):
+    for line in choose_settings(config, scope, machine, compares=compares, suggests_model=suggests_model):
         print(printable(line), flush=True)
 
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from raft_ray.api.command_configs import named_config, print_choices
+from raft_ray.api.command_configs import joined_machine, named_config, print_choices
 from raft_ray.checks import check
 from raft_ray.compat.old_models import available_model
 from raft_ray.config import Config
@@ -33,7 +33,7 @@ def ready_evaluation(
 
         config.model.thinking = template_thinks(config)
     settle_names(config, overrides)
-    print_choices(config, Scope.EVALUATE)
+    print_choices(config, Scope.EVALUATE, joined_machine(config))
     check(config, Scope.EVALUATE)
     check_run_dir(config)
     check_repeated(config, overrides)

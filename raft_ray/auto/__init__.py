@@ -1,9 +1,14 @@
 """Chooses the values of the keys in `run.auto`, which is how the preset `auto` fits a run to its inputs.
 
 input_profile.py  measures the rows and the model
+teaching.py       tells knowledge from a skill
+measurement.py    test questions from the table, and validation
 recipe.py         token limits, learning rate, batch size and passes
 protection.py     rehearsal, neighbours and damping, which keep what the model knew
 placement.py      devices, and LoRA where all weights do not fit
+gpu_layouts.py    the ways to put the roles on GPUs
+layout_search.py  the first of them that has room
+open_models.py    the models that are suggested for a GPU
 """
 
 from __future__ import annotations
@@ -15,7 +20,12 @@ from raft_ray.machine import Machine
 
 
 def choose_settings(
-    config: Config, scope: Scope = Scope.ALL, machine: Machine | None = None, *, compares: bool = False
+    config: Config,
+    scope: Scope = Scope.ALL,
+    machine: Machine | None = None,
+    *,
+    compares: bool = False,
+    suggests_model: bool = True,
 ) -> list[str]:
     """Fills in the keys of `config.run.auto` in place and empties that list. A resumed run keeps its stored values.
 
@@ -24,6 +34,7 @@ def choose_settings(
         scope: the parts of the run that will be done.
         machine: the machine to plan for; by default this one.
         compares: the command is a comparison, whose other methods must fit into memory as well.
+        suggests_model: name a larger model that the GPUs have room for, if the run trains the default model.
 
     Returns:
         One line for each group of chosen keys, with their values and the reason.
@@ -37,16 +48,19 @@ def choose_settings(
     # These load torch, without which the command line starts.
     from raft_ray.auto.choices import Chooser
     from raft_ray.auto.input_profile import profile_inputs
+    from raft_ray.auto.measurement import choose_held_out
     from raft_ray.auto.placement import choose_placement, usable_machine
     from raft_ray.auto.protection import choose_openings, choose_protection
-    from raft_ray.auto.recipe import choose_batches, choose_limits, choose_rate, choose_target
+    from raft_ray.auto.recipe import choose_batches, choose_limits, choose_rate, choose_target, choose_teaching
 
     chooser = Chooser(config, compares=compares)
     profile = profile_inputs(config, scope)
+    choose_teaching(chooser, profile)
+    profile = choose_held_out(chooser, profile)
     choose_target(chooser, profile, scope)
     choose_protection(chooser, profile)
     choose_limits(chooser, profile)
-    choose_placement(chooser, profile, machine or usable_machine())
+    choose_placement(chooser, profile, machine or usable_machine(), scope, suggests_model=suggests_model)
     choose_batches(chooser, profile)
     choose_openings(chooser, profile)
     choose_rate(chooser, profile)

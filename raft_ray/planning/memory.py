@@ -14,14 +14,14 @@ cache here, on a CPU they are not counted.
 
 Everything but activations is exact, so a run that cannot fit is refused. `live_memory` estimates activations. The roles
 on a device are summed even if they take turns, because PyTorch caches freed memory. Only with `rollout.sleep_mode` does
-a sleeping role release its GPU memory, and then the larger phase counts.
+a sleeping role release its GPU memory, and then the larger phase counts. The plan is for the weight sync that the
+training will use.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Callable
-from contextlib import suppress
 from dataclasses import dataclass, field, replace
 from functools import partial
 from typing import Any
@@ -29,29 +29,29 @@ from typing import Any
 import torch
 
 from raft_ray import models
-from raft_ray.config import Balance, Config, Dtype, Graphs, Offload, Optimizer, SyncBackend
+from raft_ray.config import Balance, Config, Dtype, Graphs, Offload, Optimizer, SyncAdapter, SyncBackend
 from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.order import Phase
 from raft_ray.distill.row_kinds import row_kinds
-from raft_ray.distill.student import as_trained, training_dtype
+from raft_ray.distill.student import training_dtype
 from raft_ray.errors import ConfigError
 from raft_ray.machine import GIB, Machine, take_gpus
 from raft_ray.models.adapters import adapted_layers
 from raft_ray.models.architectures import longest_sequence
-from raft_ray.models.damped_adapter import damped_inputs
 from raft_ray.models.head import Head
-from raft_ray.models.load_checks import settle_attention
-from raft_ray.models.quantised import saved_bytes
 from raft_ray.planning.learner_memory import PACKED_BYTES, LearnerBytes, learner_bytes
-from raft_ray.planning.live_memory import HostTensors, LiveTensors, scoring_bytes, training_bytes
+from raft_ray.planning.live_memory import HostTensors, scoring_bytes, training_bytes
+from raft_ray.planning.model_sizes import NEEDS_VALUES, model_size, settle_meta_attention, student, student_size
 from raft_ray.planning.parameter_counts import KnownCounts, ParameterCount
 
-_NEEDS_VALUES = (RuntimeError, TypeError, ValueError, AttributeError)
-"""The errors raised on the meta device by models that read tensor values."""
+USABLE_HOST_SHARE = 0.8
+"""The share of the main memory that an automatic choice may fill. Ray and the system need the rest."""
+MAX_ENGINE_SHARE = 0.95
+"""The largest useful `rollout.gpu_memory_utilization`. CUDA contexts need the rest."""
 _PROCESS = round(0.4 * GIB)
 """The baseline host memory of a process that has loaded torch, in bytes."""
-_CUDA = round(0.5 * GIB)
+CUDA_CONTEXT_BYTES = round(0.5 * GIB)
 """The GPU memory of a process's CUDA context and library workspaces, in bytes."""
 _HALF = "model.dtype=bfloat16 (float16 on GPUs before Ampere)"
 
@@ -120,6 +120,19 @@ class Plan:
     """The parameters of the original model; `parameters` includes those of an adapter."""
 
 
+@dataclass(frozen=True)
+class Activations:
+    """The peak temporary bytes of one process of each role. None means that they are unknown."""
+
+    learner: int | None = 0
+    teacher: int | None = 0
+    engine: int = 0
+    offloaded: int = 0
+    """The activations that a learner keeps in host memory."""
+    object_store: int = 0
+    """A second version of the weights. Without room it spills to disk, which is slow but no reason to refuse a run."""
+
+
 Peaks = list[tuple[int, int]]
 """`(tokens, peak bytes)` of measured passes, in ascending order."""
 _LARGE = 2**15
@@ -137,57 +150,28 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
     Raises:
         ModelError: if a model cannot be built.
     """
-    model = student(config, folder, settles=passes)
-    total = sum(parameter.numel() for parameter in model.parameters())
-    gradients = [parameter.numel() for parameter in model.parameters() if parameter.requires_grad]
-    trained = sum(gradients)
-    other = model if teacher == folder and not adapted_layers(model) else models.empty_model(teacher, config.model)
-    served = other if teacher == folder else models.empty_model(folder, config.model)
+    config = with_planned_sync(config, folder, teacher, machine)
+    if not passes:
+        return assemble_plan(config, folder, teacher, machine, Activations())
+    model = other = student(config, folder)
+    if teacher != folder or adapted_layers(model):
+        other = models.empty_model(teacher, config.model)
+        settle_meta_attention(other)
     length = longest_row(config, model)
-    half = training_dtype(config) is torch.bfloat16
-    held = learner_bytes(config.learner, total, trained, largest=max(gradients), half=half)
-    held = replace(held, weights=held.weights + sum(each.basis.nbytes for each in damped_inputs(model).values()))
-    if config.trains_on_quantised:
-        held = replace(held, weights=held.weights - saved_bytes(model, config.learner.lora.base))
-    # With evaluations the original's head stays in host memory.
-    head = 4 * Head.of(model).weight.numel() if config.eval.every else 0
-    heads = head * ((config.learner.num_gpus > 0) + half)
-    buffers = max(held.reduction, heads, _push_buffer_bytes(config, model))
-    held = replace(held, host_weights=held.host_weights + head, reduction=buffers)
+    held = learner_holdings(config, folder)
     tokens = {"learner": microbatch_tokens(config, length), "teacher": max(config.teacher.tokens, length)}
-    lines: dict[str, Peaks | None] = {}
-    waiting = 0
-    if passes:
-        if other is not model:
-            _settle(other)
-        lines["learner"] = _peaks(lambda n: _training(config, model, n, length, held)[0], length, tokens["learner"])
-        if config.uses_rollouts:
-            scores = partial(scoring_bytes, other, length=length, top_k=config.distill.top_k)
-            lines["teacher"] = _peaks(scores, length, tokens["teacher"])
-        if lines["learner"] and Offload.activations in config.learner.offload:
-            waiting = _training(config, model, tokens["learner"], length, held)[1]
-    activations = {role: _interpolate(line, tokens[role]) if line else None for role, line in lines.items()}
-    training, scoring = activations.get("learner", 0), activations.get("teacher", 0)
-    if config.learners_score and training and scoring:
-        training = max(training, scoring)
-    needs = {
-        "learner": _learner(config, held, training),
-        "teacher": Need(
-            "teacher", _teacher_weights(config, other), process=_process(config.teacher.num_gpus), activations=scoring
-        ),
-        "rollout": _rollout(config, served, machine),
-    }
-    on_host = Need(
-        "learner rank",
-        weights=held.host_weights,
-        optimizer=held.host_optimizer,
-        process=_PROCESS,
-        activations=waiting,
-        computes=False,
-    )
-    plan = Plan(
-        total, trained, _devices(config, needs, on_host, machine, total, passes), original=served.num_parameters()
-    )
+    lines = {"learner": _peaks(lambda n: _training(config, model, n, length, held)[0], length, tokens["learner"])}
+    if config.uses_rollouts:
+        scores = partial(scoring_bytes, other, length=length, top_k=config.distill.top_k)
+        lines["teacher"] = _peaks(scores, length, tokens["teacher"])
+    offloaded = 0
+    if lines["learner"] and Offload.activations in config.learner.offload:
+        offloaded = _training(config, model, tokens["learner"], length, held)[1]
+    traced = {role: _interpolate(line, tokens[role]) if line else None for role, line in lines.items()}
+    total = student_size(config, folder).parameters
+    second = stored_weight_bytes(config, total) - total * training_dtype(config).itemsize
+    activations = Activations(traced["learner"], traced.get("teacher", 0), offloaded=offloaded, object_store=second)
+    plan = assemble_plan(config, folder, teacher, machine, activations)
     if peaks := lines.get("learner"):
         (few, small), (many, large) = peaks[-2:]
         plan = replace(plan, bytes_per_token=(large - small) / (many - few))
@@ -195,10 +179,91 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
         line = lines.get(role)
         if line is None or (role == "learner" and _keeps_graphs(config)):
             continue  # Its passes are not known, or whole steps are kept, whatever the micro-batches.
-        most = _max_tokens(plan.devices, needs["learner" if config.learners_score else role].role, line)
+        most = _max_tokens(plan.devices, "learner rank" if role == "learner" or config.learners_score else role, line)
         if most is not None:
             plan.most[key] = most
     return plan
+
+
+def with_planned_sync(config: Config, folder: str, teacher: str, machine: Machine) -> Config:
+    """Returns a copy of `config` in which each `auto` of `sync` is replaced by the way that the training will take."""
+    return _with_fastest_sync(with_fitting_adapter(config, folder, teacher, machine), folder, machine)
+
+
+def with_fitting_adapter(config: Config, folder: str, teacher: str, machine: Machine) -> Config:
+    """Returns `config`, with `sync.adapter=merged` in place of `auto` if a hot adapter overfills the main memory.
+
+    A sleeping engine keeps a copy of its weights there under a hot adapter. Merged weights come anew at each step.
+    """
+    if config.takes_turns and config.sync.adapter is SyncAdapter.auto:
+        fastest = _with_fastest_sync(config, folder, machine)
+        host = assemble_plan(fastest, folder, teacher, machine, Activations()).devices[-1]
+        if fastest.swaps_adapters and host.sum() > USABLE_HOST_SHARE * machine.memory:
+            return replace(config, sync=replace(config.sync, adapter=SyncAdapter.merged))
+    return config
+
+
+def _with_fastest_sync(config: Config, folder: str, machine: Machine) -> Config:
+    has_adapter = models.split(folder)[1] is not None
+    return replace(config, sync=fastest_sync(config, continues_adapter=has_adapter, on_cluster=bool(machine.nodes)))
+
+
+def assemble_plan(config: Config, folder: str, teacher: str, machine: Machine, activations: Activations) -> Plan:
+    """Returns the memory plan of a training with the given activations. `config.sync` must hold no `auto`."""
+    size = student_size(config, folder)
+    served = model_size(config, folder)
+    held = learner_holdings(config, folder)
+    training = activations.learner
+    if config.learners_score and training and activations.teacher:
+        training = max(training, activations.teacher)
+    needs = {
+        "learner": _learner(config, held, training),
+        "teacher": Need(
+            "teacher",
+            _teacher_weights(config, teacher),
+            process=_process(config.teacher.num_gpus),
+            activations=activations.teacher,
+        ),
+        "rollout": replace(_rollout(config, folder), activations=activations.engine),
+    }
+    parked = backup = 0
+    if config.takes_turns:
+        parked = round(held.weights * size.pinning_factor) + held.gradients + held.optimizer
+        if config.swaps_adapters:
+            backup = served.pinned_bytes if machine.pins_memory else served.weight_bytes
+    on_host = {
+        "learner": Need(
+            "learner rank",
+            weights=held.host_weights,
+            optimizer=held.host_optimizer,
+            process=_PROCESS + parked,
+            activations=activations.offloaded,
+        ),
+        "teacher": Need("teacher", process=_PROCESS),
+        "rollout": Need("rollout engine", process=_PROCESS + backup),
+    }
+    devices = _devices(config, needs, on_host, machine)
+    if config.uses_engines:
+        version = size.parameters * training_dtype(config).itemsize
+        devices[-1].needs.append(Need("object store", version, buffers=activations.object_store))
+    return Plan(size.parameters, size.trained, devices, original=served.parameters)
+
+
+def learner_holdings(config: Config, folder: str) -> LearnerBytes:
+    """Returns a learner rank's memory without activations. `config.sync` must hold no `auto`."""
+    size = student_size(config, folder)
+    half = training_dtype(config) is torch.bfloat16
+    held = learner_bytes(config.learner, size.parameters, size.trained, largest=size.largest_trained, half=half)
+    saved = size.saved_bytes[config.learner.lora.base] if config.trains_on_quantised else 0
+    # With evaluations the original's head stays in host memory.
+    head = 4 * size.output_head if config.eval.every else 0
+    heads = head * ((config.learner.num_gpus > 0) + half)
+    return replace(
+        held,
+        weights=held.weights + size.basis_bytes - saved,
+        host_weights=held.host_weights + head,
+        reduction=max(held.reduction, heads, _push_buffer_bytes(config, folder)),
+    )
 
 
 def stored_weight_bytes(config: Config, parameters: int) -> int:
@@ -220,20 +285,27 @@ def object_store_bytes(config: Config, folder: str, counts: KnownCounts | None =
     That is the weights on their way to vLLM, plus twice `PACKED_BYTES` for samples or the model's export.
     """
     known = counts.get(config) if counts else None
-    parameters = known.original if known else models.empty_model(folder, config.model).num_parameters()
+    parameters = known.original if known else model_size(config, folder).parameters
     return stored_weight_bytes(config, parameters) + 2 * PACKED_BYTES
 
 
 def checkpoint_bytes(config: Config, folder: str, counts: KnownCounts | None = None) -> int:
     """Returns about how large a checkpoint is: the trained weights, their float32 masters, and two moments."""
     known = counts.get(config) if counts else None
-    trained = known.trained if known else student(config, folder, settles=False).num_parameters(only_trainable=True)
+    trained = known.trained if known else student_size(config, folder).trained
     return int(trained * (training_dtype(config).itemsize + 12))
 
 
 def _check_cache(config: Config, need: Need, device: str, capacity: int) -> None:
     """Raises `ConfigError` if a rollout engine's weights leave no GPU memory for its KV cache."""
     if need.role == "rollout engine" and need.weights and not need.kv_cache:
+        if need.weights >= MAX_ENGINE_SHARE * capacity:
+            half = f"set {_HALF}, " if config.model.dtype is Dtype.float32 else ""
+            raise ConfigError(
+                f"model.path={config.model.path}: the rollout engine's weights take {_gib(need.weights)} GiB of "
+                f"{device}, which has {_gib(capacity)}; take a smaller model, {half}or split the engine over more GPUs "
+                "with rollout.tensor_parallel and rollout.num_gpus"
+            )
         raise ConfigError(
             f"rollout.gpu_memory_utilization={config.rollout.gpu_memory_utilization:g}: the rollout engine's weights "
             f"take {_gib(need.weights)} GiB of {device}, which has {_gib(capacity)}: no KV cache is left; raise it"
@@ -265,39 +337,41 @@ def check_memory(
             f"GiB of {device.name} ({parts}), and there are {_gib(device.capacity)}; {_fix(config, largest, device)}, "
             "or take a smaller model or a larger machine"
         )
+    if machine.gpus:
+        _check_other_stages(config, folder, machine)
+
+
+def _check_other_stages(config: Config, folder: str, machine: Machine) -> None:
+    """Raises `ConfigError` if a process that runs before or after the training cannot hold the model on its GPUs."""
     generates = config.eval.enabled or config.keeps_answers or "self" in config.refine.roles
-    if generates and not config.uses_engines and config.rollout.num_gpus and machine.gpus:
+    if generates and not config.uses_engines and config.rollout.num_gpus:
         alone = replace(config, rollout=config.lone_engine)
-        need = _rollout(alone, models.empty_model(folder, config.model), machine)
+        need = _with_gpu_cache(alone, _rollout(alone, folder), machine.gpus[0])
         _check_cache(alone, need, "GPU 0", machine.gpus[0])
     scores = config.eval.enabled or (config.refine.enabled and config.refine.gap)
-    on_gpu = scores and config.teacher.num_gpus and machine.gpus
-    if on_gpu and (whole := _teacher_weights(config, models.empty_model(folder, config.model))) > max(machine.gpus):
+    if scores and config.teacher.num_gpus and (whole := _teacher_weights(config, folder)) > max(machine.gpus):
         raise ConfigError(
             f"model.path={config.model.path}: gap and evaluation hold its {_gib(whole)} GiB on one GPU, which has "
             f"{_gib(max(machine.gpus))}; set teacher.num_gpus=0, or refine.gap=false eval.enabled=false, or spread "
             "it over more GPUs with a higher teacher.num_gpus"
         )
-
-
-def student(config: Config, folder: str, *, settles: bool = True) -> Any:
-    """Builds the learner's model on the meta device, with its training dtype, adapter and gradient checkpointing.
-
-    Args:
-        settles: also choose the attention implementation, which takes a forward pass.
-    """
-    dtype = training_dtype(config)
-    model = models.empty_model(folder, config.model, dtype)
-    if settles:
-        _settle(model)
-    # peft makes an adapter in float32, DeepSpeed turns it into the model's dtype.
-    return as_trained(model, config, models.split(folder)[1]).to(dtype)
+    damps_on_learner = config.distill.damping.rank and not config.uses_teachers and config.learner.num_gpus
+    if damps_on_learner and (whole := model_size(config, folder).weight_bytes) > max(machine.gpus):
+        raise ConfigError(
+            f"model.path={config.model.path}: the damping holds its {_gib(whole)} GiB on one GPU, which has "
+            f"{_gib(max(machine.gpus))}; set distill.damping.rank=0, or take a smaller model"
+        )
 
 
 def longest_row(config: Config, model: Any) -> int:
     """Tokens of the longest sequence that a micro-batch can have."""
+    return row_tokens(config, longest_sequence(model.config.get_text_config()))
+
+
+def row_tokens(config: Config, model_context: int | None) -> int:
+    """Returns the tokens of the longest training sequence, for a model that reads up to `model_context` tokens."""
     data = config.data
-    context = config.model.context or longest_sequence(model.config.get_text_config()) or data.max_prompt
+    context = config.model.context or model_context or data.max_prompt
     written = config.longest_rollout if config.uses_rollouts else 0
     return int(min(context, data.max_prompt + data.max_answer + written))
 
@@ -319,22 +393,17 @@ def _keeps_graphs(config: Config) -> bool:
     return balanced and config.learner.graphs is Graphs.keep_graph
 
 
-def _push_buffer_bytes(config: Config, model: Any) -> int:
+def _push_buffer_bytes(config: Config, folder: str) -> int:
     """Returns the bytes of the buffers through which a learner sends weights to the vLLM engines.
 
     NCCL uses two buffers, CUDA IPC one, and the object store none.
     """
     if not config.samples:  # What evaluates comes by the object store.
         return 0
-    parts = {SyncBackend.nccl: 2, SyncBackend.ipc: 1}.get(fastest_sync(config).backend, 0)
-    sizes = [parameter.numel() * training_dtype(config).itemsize for parameter in model.parameters()]
-    return min(parts * max(PACKED_BYTES, *sizes), sum(sizes))  # No tensor is cut.
-
-
-def _settle(model: Any) -> None:
-    """Chooses a meta model's attention implementation, as `load_model` does for a real model."""
-    with suppress(*_NEEDS_VALUES), LiveTensors(model):
-        settle_attention(model)
+    parts = {SyncBackend.nccl: 2, SyncBackend.ipc: 1}.get(config.sync.backend, 0)
+    size = student_size(config, folder)
+    width = training_dtype(config).itemsize
+    return min(parts * max(PACKED_BYTES, width * size.largest_tensor), width * size.parameters)  # No tensor is cut.
 
 
 def _training(config: Config, model: Any, tokens: int, length: int, held: LearnerBytes) -> tuple[int, int]:
@@ -364,7 +433,7 @@ def _peaks(measure: Callable[[int], int], length: int, tokens: int) -> Peaks | N
     rows = sorted({1, min(-(-tokens // length), large), large, large + 1})
     try:
         return [(count * length, measure(count * length)) for count in rows]
-    except _NEEDS_VALUES:
+    except NEEDS_VALUES:
         return None
 
 
@@ -390,37 +459,35 @@ def _learner(config: Config, held: LearnerBytes, activations: int | None) -> Nee
 
 
 def _process(gpus: float) -> int:
-    return _CUDA if gpus else _PROCESS
+    return CUDA_CONTEXT_BYTES if gpus else _PROCESS
 
 
-def _rollout(config: Config, model: Any, machine: Machine) -> Need:
+def _rollout(config: Config, folder: str) -> Need:
     rollout = config.rollout
-    weights = _weights(model) // rollout.tensor_parallel
+    weights = model_size(config, folder).weight_bytes // rollout.tensor_parallel
     if not rollout.num_gpus:
         cache = round(rollout.kv_cache_gib * GIB)
         return Need("rollout engine", weights, kv_cache=cache, process=_PROCESS)
-    # vLLM takes its share of the whole GPU: what weights leave is KV cache and its own activations.
-    reserved = round(rollout.gpu_memory_utilization * (machine.gpus[0] if machine.gpus else 0))
-    awake = Phase.sampling if config.takes_turns else None
-    return Need("rollout engine", weights, kv_cache=max(0, reserved - weights), process=_CUDA, awake=awake)
+    return Need(
+        "rollout engine", weights, process=CUDA_CONTEXT_BYTES, awake=Phase.sampling if config.takes_turns else None
+    )
 
 
-def _weights(model: Any) -> int:
-    return sum(parameter.nbytes for parameter in model.parameters())
+def _with_gpu_cache(config: Config, engine: Need, gpu_bytes: int) -> Need:
+    """Returns an engine's need on a GPU. vLLM takes its share of the whole GPU, and fills it up with the KV cache."""
+    return replace(engine, kv_cache=max(0, round(config.rollout.gpu_memory_utilization * gpu_bytes) - engine.weights))
 
 
-def _teacher_weights(config: Config, model: Any) -> int:
+def _teacher_weights(config: Config, folder: str) -> int:
     """Returns the bytes of weights on each of a teacher's devices."""
-    return _weights(model) // max(1, int(config.teacher.num_gpus))
+    return model_size(config, folder).weight_bytes // max(1, int(config.teacher.num_gpus))
 
 
-def _devices(
-    config: Config, needs: dict[str, Need], on_host: Need, machine: Machine, total: int, passes: bool
-) -> list[Device]:
+def _devices(config: Config, needs: dict[str, Need], on_host: dict[str, Need], machine: Machine) -> list[Device]:
     """Assigns each process to host memory, or to the first GPU with room for its share.
 
     Args:
-        on_host: the host memory that a learner on a GPU needs.
+        on_host: the host memory that a process of each role needs if it computes on a GPU.
     """
     asked = [("learner", config.learner.num_workers, config.learner.num_gpus)]
     if config.uses_engines:
@@ -428,31 +495,18 @@ def _devices(
     if config.uses_teachers:
         asked.append(("teacher", config.teacher.actors, config.teacher.num_gpus))
     memory, gpus, free = list[Need](), defaultdict[int, list[Need]](list), list[float]()
+    sizes = dict(enumerate(machine.gpus))
     for role, count, share in asked:
         if not share:
             memory.append(replace(needs[role], count=count))
             continue
-        beside = on_host if role == "learner" else Need(needs[role].role, process=_PROCESS, computes=False)
-        memory.append(replace(beside, process=beside.process + _host_bytes_asleep(config, needs[role]), count=count))
+        memory.append(replace(on_host[role], count=count, computes=False))
         for _ in range(count):
             for at in take_gpus(free, share):
-                gpus[at].append(needs[role])
-    if config.uses_engines:
-        # A second version that finds no room spills to disk, which is slow but is no reason to refuse the run.
-        version = total * training_dtype(config).itemsize
-        second = stored_weight_bytes(config, total) - version if passes else 0
-        memory.append(Need("object store", version, buffers=second))
-    sizes = dict(enumerate(machine.gpus))
+                size = sizes.get(at, sizes.get(0, 0))
+                gpus[at].append(_with_gpu_cache(config, needs[role], size) if role == "rollout" else needs[role])
     devices = [Device(f"GPU {at}", sizes.get(at), on_it) for at, on_it in gpus.items()]
     return [*devices, Device("memory", machine.memory, memory)]
-
-
-def _host_bytes_asleep(config: Config, need: Need) -> int:
-    """Returns the bytes that a learner or vLLM engine offloads to host RAM while it gives up a shared GPU."""
-    if need.awake is Phase.training:
-        return need.weights + need.gradients + need.optimizer
-    # Whole weights come anew with the next version.
-    return need.weights if need.awake and config.swaps_adapters else 0
 
 
 def _max_tokens(devices: list[Device], role: str, line: Peaks) -> int | None:
@@ -474,7 +528,11 @@ def _max_tokens(devices: list[Device], role: str, line: Peaks) -> int | None:
 def _fix(config: Config, need: Need, device: Device) -> str:
     """Returns advice for an out-of-memory error: the settings that shrink `need`, the largest consumer on `device`."""
     on_gpu, learner, rollout = device.name.startswith("GPU"), config.learner, config.rollout
+    if config.takes_turns and not need.computes and config.swaps_adapters:
+        return "set sync.adapter=merged"
     if need.role == "rollout engine" and on_gpu:
+        if need.kv_cache <= device.sum() - (device.capacity or 0):  # A lower share would not hold the weights.
+            return "give it a GPU of its own with rollout.num_gpus=1"
         return f"lower rollout.gpu_memory_utilization={rollout.gpu_memory_utilization:g}"
     if need.role == "rollout engine" and need.kv_cache > need.weights:
         return f"lower rollout.kv_cache_gib={rollout.kv_cache_gib:g} or rollout.actors"

@@ -3,14 +3,14 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Any
 
 from raft_ray.config import Config
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import for_method
-from raft_ray.machine import take_gpus
+from raft_ray.machine import NodeResources, take_gpus
 
 
 def method_configs(config: Config) -> list[Config]:
@@ -49,6 +49,22 @@ def gpus_needed(stage: list[Processes]) -> int:
         for _ in range(one.count if one.gpus else 0):
             take_gpus(free, one.gpus)
     return len(free)
+
+
+def fits_nodes(stage: list[Processes], nodes: list[NodeResources]) -> bool:
+    """Returns whether a stage's processes, placed in order by first fit, each find their CPUs and GPUs on one node."""
+    placed: list[list[Processes]] = [[] for _ in nodes]
+    for group in sorted(stage, key=lambda group: not group.gpus):
+        process = replace(group, count=1)
+        for _ in range(group.count):
+            for node, others in zip(nodes, placed, strict=True):
+                together = [*others, process]
+                if required_resources([together])[0] <= node.cpus and gpus_needed(together) <= node.gpus:
+                    others.append(process)
+                    break
+            else:
+                return False
+    return True
 
 
 def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]]:

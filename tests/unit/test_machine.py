@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import subprocess
 from pathlib import Path
+from uuid import UUID
 
 import psutil
 import pytest
@@ -49,6 +50,7 @@ int cuInit(unsigned) { return 0; }
 int cuDeviceGetCount(int *count) { *count = 2; return 0; }
 int cuDeviceGet(int *device, int number) { *device = number + 5; return 0; }
 int cuDeviceTotalMem_v2(unsigned long *bytes, int device) { *bytes = (device - 4ul) << 34; return 0; }
+int cuDeviceGetUuid_v2(char *uuid, int device) { uuid[15] = device; return 0; }
 int cuDeviceGetAttribute(int *value, int of, int device) { *value = of == 75 ? device + 2 : -1; return 0; }
 }
 """
@@ -62,3 +64,19 @@ def test_gpus_are_those_that_cuda_shows_to_processes(monkeypatch: pytest.MonkeyP
     assert machine._gpus() == [(16 * GIB, 7), (32 * GIB, 8)]
     assert machine.this_machine().gpus == [16 * GIB, 32 * GIB]
     assert not machine.gpus_lack_bfloat16()
+    assert not machine.this_machine().has_bfloat16
+
+    monkeypatch.setenv("PATH", str(tmp_path))
+    assert machine.held_gpu_memory() == [0, 0]
+    # nvidia-smi has an order of its own, and lists hidden GPUs too.
+    listing = "\n".join(f"GPU-{UUID(int=device)}, {used}" for device, used in [(6, 1024), (9, 7), (5, "[N/A]")])
+    (tmp_path / "nvidia-smi").write_text(f"#!/bin/sh\necho '{listing}'\n")
+    (tmp_path / "nvidia-smi").chmod(0o755)
+    assert machine.held_gpu_memory() == [0, GIB]
+
+
+def test_memory_is_pinned_under_wsl_only_on_request(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("platform.release", lambda: "6.6.87.2-microsoft-standard-WSL2")
+    assert not machine.pins_host_memory()
+    monkeypatch.setenv("VLLM_WSL2_ENABLE_PIN_MEMORY", "1")
+    assert machine.pins_host_memory()

@@ -226,7 +226,8 @@ def test_whoever_waits_has_the_lock_when_its_holder_gives_way_or_leaves_and_erro
 
 
 @pytest.mark.parametrize(("free", "share"), [(100, 0.85), (50, 0.485)])
-def test_an_engine_outside_training_takes_no_more_memory_than_is_free(vllm, monkeypatch, free, share):
+@pytest.mark.parametrize("sync", [None, SyncBackend.object_store])
+def test_an_engine_takes_no_more_memory_than_is_free(vllm, monkeypatch, free, share, sync):
     monkeypatch.setattr(torch.cuda, "mem_get_info", lambda: (free, 100))
-    engine = Engine(TINY, ModelConfig(), RolloutConfig(num_gpus=1), context=64)
+    engine = Engine(TINY, ModelConfig(), RolloutConfig(num_gpus=1), context=64, weight_sync=sync)
     assert engine.llm.gpu_memory_utilization == pytest.approx(share)

@@ -1,0 +1,68 @@
+"""Estimates by formula the GPU memory that each kind of process needs beside its weights.
+
+`live_memory` traces the real passes, which takes seconds and fails for a mixture of experts. These formulas are quick,
+so the preset `auto` compares layouts by them. They err on the large side, and no run is refused because of them.
+"""
+
+from __future__ import annotations
+
+from raft_ray.config import Config
+from raft_ray.distill.damping import SAMPLE_TOKENS, TAUGHT_TOKENS
+from raft_ray.distill.head_products import CHUNK_SIZE, GPU_CHUNK_BYTES
+from raft_ray.machine import GIB
+from raft_ray.planning.model_sizes import ModelSize
+
+CUDA_GRAPH_BYTES = GIB // 2
+LARGE_GPU_BYTES = 70 * GIB
+"""From this size on, vLLM batches more sequences and tokens, and reserves memory for them."""
+
+
+def learner_workspace(config: Config, size: ModelSize, tokens: int, length: int, *, fuses_attention: bool) -> int:
+    """Returns the peak bytes of a forward and backward pass over `tokens` tokens, in sequences of `length`.
+
+    Args:
+        fuses_attention: PyTorch has a kernel that stores no attention scores. For bfloat16 it has one from Ampere on.
+    """
+    scores = 0 if fuses_attention else 3 * 4 * size.heads * length
+    layer = size.itemsize * (6 * size.mlp_width + 12 * _attention_width(size) + 2 * length) + scores
+    kept = size.itemsize * size.hidden if config.learner.gradient_checkpointing else layer
+    logits = 4 * max(GPU_CHUNK_BYTES, 4 * CHUNK_SIZE * size.vocabulary)
+    trains_head = not (config.learner.lora.rank or config.distill.damping.rank)
+    head_gradients = 2 * 4 * size.vocabulary * size.hidden if trains_head else 0
+    return tokens * size.layers * kept + max(tokens * layer, logits) + head_gradients
+
+
+def teacher_workspace(size: ModelSize, tokens: int) -> int:
+    """Returns the peak bytes of scoring `tokens` tokens without gradients."""
+    return max(_forward_bytes(size, tokens), 4 * 4 * CHUNK_SIZE * size.vocabulary)
+
+
+def drift_workspace(size: ModelSize, tokens: int) -> int:
+    """Returns the peak bytes of the evaluation's passes, which hold the output heads of two models in float32."""
+    return teacher_workspace(size, tokens) + 2 * 4 * size.vocabulary * size.hidden
+
+
+def damping_workspace(width: int) -> int:
+    """Returns the peak bytes of computing the basis of `distill.damping` for a layer with `width` inputs.
+
+    The layer's inputs are held in float32, beside either an eigendecomposition or the projection onto its directions.
+    """
+    directions = min(SAMPLE_TOKENS, width)
+    decomposition = 5 * directions**2
+    projection = 2 * (directions + TAUGHT_TOKENS) * width + directions**2
+    return 4 * ((SAMPLE_TOKENS + TAUGHT_TOKENS) * width + max(decomposition, projection))
+
+
+def engine_workspace(size: ModelSize, gpu_bytes: int) -> int:
+    """Returns the bytes of its share that vLLM sets aside for activations, its sampler and CUDA graphs."""
+    sequences, tokens = (1024, 16384) if gpu_bytes >= LARGE_GPU_BYTES else (256, 8192)
+    sampler = 10 * 4 * sequences * size.vocabulary  # Sorting takes several float32 copies of the logits.
+    return max(_forward_bytes(size, tokens), sampler) + CUDA_GRAPH_BYTES
+
+
+def _forward_bytes(size: ModelSize, tokens: int) -> int:
+    return tokens * size.itemsize * (3 * size.mlp_width + 6 * _attention_width(size))
+
+
+def _attention_width(size: ModelSize) -> int:
+    return max(size.hidden, size.heads * size.head_width)
