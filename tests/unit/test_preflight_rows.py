@@ -253,7 +253,7 @@ def test_questions_that_are_in_another_set_as_well_are_known_by_their_rows(tmp_p
     with pytest.raises(DataError, match=r"eval\.validation=\S+: 1 of 2 rows .* \(line 2: a test question \(data\.test"):
         preflight(_tested(tmp_path, [PLAIN], *keys))
     (question,) = preflight(_tested(tmp_path, [PLAIN], *keys, "data.on_bad_row=skip")).validation
-    assert question.prompt == QUESTION["prompt"]
+    assert question.prompt == f"{QUESTION['prompt']}\nA. red\nB. green"
 
 
 def test_a_choice_that_fills_the_context_is_refused(tmp_path: Path) -> None:

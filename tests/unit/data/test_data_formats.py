@@ -66,11 +66,14 @@ LINE = encoded(GOOD)
         ({"prompt": None, "answer": None, "instruction": "q", "output": "a"}, [("q", "a")]),
         ({"question": "q", "answers": {"text": ["a", "b"], "answer_start": [3, 7]}}, [("q", "a")]),
         ({"question": "q", "answers": '["a", "b"]'}, [("q", "a")]),
-        ({"question": "q", "choices": ["a", "b"], "answer": 1}, [("q", "b")]),
-        ({"question": "q", "choices": ["a", "b"], "answer": "B"}, [("q", "b")]),
-        ({"question": "q", "choices": {"A": "a", "B": "b"}, "answer": "B"}, [("q", "b")]),
-        ({"question": "q", "choices": {"text": ["a", "b"], "label": ["1", "2"]}, "answer": "2"}, [("q", "b")]),
-        ({"question": "q", "choices": ["A", "C", "B"], "answer": "B"}, [("q", "B")]),
+        ({"question": "q", "choices": ["a", "b"], "answer": 1}, [("q\nA. a\nB. b", "b")]),
+        ({"question": "q", "choices": ["a", "b"], "answer": "B"}, [("q\nA. a\nB. b", "b")]),
+        ({"question": "q", "choices": {"A": "a", "B": "b"}, "answer": "B"}, [("q\nA. a\nB. b", "b")]),
+        (
+            {"question": "q", "choices": {"text": ["a", "b"], "label": ["1", "2"]}, "answer": "2"},
+            [("q\nA. a\nB. b", "b")],
+        ),
+        ({"question": "q", "choices": ["A", "C", "B"], "answer": "B"}, [("q\nA. A\nB. C\nC. B", "B")]),
         ({"question": "q (A) a (B) b", "choices": ["a", "b"], "answer": "B"}, [("q (A) a (B) b", "B")]),
         (chat(USER, REPLY), [("Hi", "Hello")]),
         (chat({**USER, "weight": 0}, {**REPLY, "weight": 1}), [("Hi", "Hello")]),
@@ -121,14 +124,9 @@ BAD_LINES = [
     ({"prompt": "q", "answer": None, "response": "a"}, "field 'answer' is empty beside 'response'"),
     ({"instruction": "q", "input": None, "output": None, "solution": "a"}, "field 'output' is empty beside 'solution'"),
     ({"prompt": "q", "messages": None, "answer": None, "response": "a"}, "field 'answer' is empty beside 'response'"),
-    ({"instruction": None, "input": "passage", "output": "a"}, "field 'instruction' is empty beside 'input'"),
-    ({"prompt": "q", "answer": [4, 5]}, "answer is not text (list)"),
     ({"prompt": "q", "answer": []}, "answer is not text (list)"),
     ({"prompt": "q", "answer": ["a", " "]}, "item 2 of 'answer' is empty"),
     ({"question": "a", "context": {"title": ["b"]}, "answer": "c"}, "context is not text (dict)"),
-    ({"instruction": "a", "input": 4, "output": "c"}, "input is not text (int)"),
-    ({"prompt": "q", "answer": 4}, "answer is not text (int); write it in quotes"),
-    ({"prompt": "q", "answer": True}, "answer is not text (bool); write it in quotes"),
     ({"prompt": "q", "answer": None}, "field 'answer' is empty (fields there: prompt)"),
     ({"question": None, "output": "a"}, "field 'question' is empty (fields there: output)"),
     ({"question": "q", "output": None}, "field 'output' is empty (fields there: question)"),
@@ -137,15 +135,13 @@ BAD_LINES = [
     (b'{"prompt": "a", ', "not JSON: "),
     (b"[" * 100_000, "not JSON: "),
     (b"[1, 2]", "not a JSON object"),
-    (b'{"prompt": ' + b"9" * 5000 + b"}", "prompt is not text"),
     ({**GOOD, "answers": "4"}, "field 'answers' is not a list of texts"),
     ({**GOOD, "fused": ""}, "fused is empty"),
     ({"messages": "hello"}, "field 'messages' is not a list of messages"),
     ({"messages": ["hello"]}, "message 1 is not an object"),
-    (chat(USER, {**REPLY, "content": [{"text": "4"}]}), "part 1 of message 2 is of type None"),
     ({"prompt": "q", "answers": {"text": []}}, "answers is not text (list); it is empty"),
     (
-        {"prompt": "q", "answer": 2},
+        {"prompt": "q", "endings": ["a", "b", "c"], "answer": 2},
         "answer is not text (int); write it in quotes, or name the choices that it numbers from 0 on with",
     ),
     ({"prompt": "q", "choices": ["a", "b"], "answer": 2}, "'2' is the number of no choice; they count from 0 on"),
@@ -225,7 +221,7 @@ def test_what_no_row_can_honour_is_one_line_with_file_line_and_field(tmp_path: P
         ("data.json", b'[\n{"prompt": "q\n', "data.json: line 2: not JSON: Invalid control character"),
         ("data.json", b"[" * 100_000, "data.json: line 1: not JSON: nested too deeply"),
         ("data.json", b"[]", "the data set is empty"),
-        ("data.json", b'{\r\n  "data": [{"prompt": "q"}]\r\n}', "data.json: an object on several lines is no row"),
+        ("data.json", b'{\r\n  "data": [{"prompt": "q"]\r\n}', "data.json: line 2: not JSON"),
         ("data.csv", b"", "the data set is empty"),
         ("data.csv", b"prompt,answer,prompt\nq,a,b\n", "data.csv: there are two columns 'prompt'; remove"),
         ("data.csv", b"\xef\xbb\xbfprompt,gr\xf6\xdfe\nq,a\n", "data.csv: line 1: the header is not UTF-8"),
@@ -355,10 +351,27 @@ def test_a_system_message_may_stand_beside_the_chat(tmp_path: Path, field: str) 
 
 
 @pytest.mark.parametrize("above", ["Our FAQ,", "# Exported today", "```csv"])
-def test_a_title_above_a_tables_header_is_named_as_a_cause(tmp_path: Path, above: str) -> None:
-    (tmp_path / "rows.csv").write_text(f"{above}\nprompt,answer\nq,a\n")
-    with pytest.raises(DataError, match="first line is its header, with no title above it"):
-        read_rows(str(tmp_path / "rows.csv"), DataConfig(), split="train")
+def test_a_title_above_a_tables_header_is_skipped(tmp_path: Path, above: str) -> None:
+    assert read(tmp_path, f"{above}\nprompt,answer\nq,a\n".encode(), "rows.csv") == [("q", "a")]
+
+
+@pytest.mark.parametrize(
+    ("content", "reason"),
+    [
+        ({"instruction": None, "input": "passage", "output": "a"}, "field 'instruction' is empty beside 'input'"),
+        ({"prompt": "q", "answer": [4, 5]}, "answer is not text (list)"),
+        ({"instruction": "a", "input": 4, "output": "c"}, "input is not text (int)"),
+        ({"prompt": "q", "answer": 4}, "answer is not text (int); write it in quotes"),
+        ({"prompt": "q", "answer": True}, "answer is not text (bool); write it in quotes"),
+        (b'{"prompt": ' + b"9" * 5000 + b"}", "prompt is not text"),
+        (chat(USER, {**REPLY, "content": [{"text": "4"}]}), "part 1 of message 2 is of type None"),
+    ],
+)
+def test_the_second_reader_refuses_the_rows_that_its_runs_skipped(tmp_path: Path, content: Any, reason: str) -> None:
+    path = tmp_path / "data.jsonl"
+    path.write_bytes(LINE + encoded(content))
+    _, (bad,) = read_rows(str(path), DataConfig(reader=2), split="train")
+    assert bad.reason.startswith(reason)
 
 
 @pytest.mark.parametrize(

@@ -64,7 +64,13 @@ DATA_SETS: list[tuple[str, dict[str, Any], str, str, dict[str, Any]]] = [
         "a|b",
         {},
     ),
-    ("with small letters", {"question": "u", "option_a": "x", "option_b": "a", "answer": "b"}, "u", "a", {}),
+    (
+        "with small letters",
+        {"question": "u", "option_a": "x", "option_b": "a", "answer": "b"},
+        "u\nA. x\nB. a",
+        "a",
+        {},
+    ),
     ("Natural Questions", {"question": "u", "answer": ["a", "b"]}, "u", "a|b", {}),
     ("WebQuestions", {"url": "x", "question": "u", "answers": ["a", "b"]}, "u", "a|b", {}),
     ("TriviaQA", {"question": "u", "answer": {"aliases": ["b", "a"], "type": "x", "value": "a"}}, "u", "a|b", {}),
@@ -142,7 +148,7 @@ REFUSED: list[tuple[dict[str, Any], dict[str, Any], str]] = [
     ({"question": "u", **FOUR, "answer": "E"}, {}, "'E' names a choice that is missing"),
     ({"question": "Vitamin?", "A": "C", "B": "A", "answer": "A"}, {}, "'A' is the label of one choice and the text"),
     ({"question": "3 + 3?", "option1": "2", "option2": "6", "answer": "2"}, {}, "'2' is the label of one choice and"),
-    ({"prompt": str([USER]), "completion": str([REPLY])}, {}, "field 'prompt' is a chat as Python prints it"),
+    ({"prompt": str([USER])[:-1], "completion": str([REPLY])}, {}, "field 'prompt' is a chat as Python prints it"),
 ]
 
 
@@ -170,7 +176,8 @@ def test_a_question_of_a_known_data_set_has_the_text_of_its_right_choice(
     tmp_path: Path, record: dict[str, Any], columns: dict[str, Any], split: str
 ) -> None:
     row = read(tmp_path, record, columns, split)
-    assert (row.prompt, row.answers) == ("u", ["b"])
+    assert row.prompt.startswith("u\nA. a\nB. b")
+    assert row.answers == ["b"]
     assert split == "train" or row.choices in (["a", "b"], [*"abc"], [*"abcd"])
 
 

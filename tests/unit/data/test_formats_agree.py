@@ -258,7 +258,7 @@ def test_what_is_plainly_no_data_is_left_out_of_a_folder(tmp_path: Path, names: 
 
 def test_a_label_in_a_table_is_its_choice_or_refused(tmp_path: Path) -> None:
     (tmp_path / "a.csv").write_text("question,option1,option2,answer\nSky?,green,blue,B\nSea?,blue,red,(a)\n")
-    (tmp_path / "b.csv").write_text("question,choices,answer\nSky?,\"['green', 'blue']\",1\n")
+    (tmp_path / "b.csv").write_text("question,choices,answer\nSky?,green; blue,1\n")
     rows, (bad,) = read_rows(str(tmp_path), DataConfig(on_bad_row=OnBadRow.skip), split="train")
     assert [row.answer for row in rows] == ["blue", "blue"]
     assert "may name a choice" in bad.reason
