@@ -17,10 +17,10 @@ MAX_ENGINES = 6
 MAX_TEACHERS = 2
 """A step has 8 to 32 rows, which keep no more processes than these busy."""
 
-Layout = dict[str, Any]
+LayoutKeys = dict[str, Any]
 """Values by dotted config key."""
 
-_ON_GPU: Layout = {
+_ON_GPU: LayoutKeys = {
     "learner.zero_stage": 2,
     "learner.gradient_checkpointing": True,
     "sync.backend": SyncBackend.auto,
@@ -30,7 +30,9 @@ _ON_GPU: Layout = {
 }
 
 
-def candidate_layouts(config: Config, kind: Layout, gpus: int, engine_gpus: int, teacher_gpus: int) -> Iterator[Layout]:
+def candidate_layouts(
+    config: Config, kind: LayoutKeys, gpus: int, engine_gpus: int, teacher_gpus: int
+) -> Iterator[LayoutKeys]:
     """Yields the layouts of one kind of training on `gpus` GPUs, from the fastest to the smallest.
 
     Args:
@@ -52,12 +54,12 @@ def candidate_layouts(config: Config, kind: Layout, gpus: int, engine_gpus: int,
         yield _ON_GPU | kind | shares | {"teacher.place": place} | turns
 
 
-def training_kinds(adapter: Layout) -> list[Layout]:
+def training_kinds(adapter: LayoutKeys) -> list[LayoutKeys]:
     """Returns the settings of the configured training, of `adapter`, and of `adapter` on 4-bit weights."""
     return [{}, adapter, adapter | {"learner.lora.base": LoraBase.nf4}]
 
 
-def inference_layout(engine_gpus: int, teacher_gpus: int) -> Layout:
+def inference_layout(engine_gpus: int, teacher_gpus: int) -> LayoutKeys:
     """Returns the layout of a command that trains nothing, in which each process has whole GPUs."""
     return _ON_GPU | _whole_gpus(engine_gpus, teacher_gpus)
 
@@ -73,7 +75,7 @@ def _learner_counts(config: Config, gpus: int) -> list[int]:
 
 def _other_roles(
     config: Config, gpus: int, place: TeacherPlace, engine_gpus: int, teacher_gpus: int
-) -> Iterator[Layout]:
+) -> Iterator[LayoutKeys]:
     """Yields the ways to put engines and teachers on the `gpus` GPUs that the learners leave."""
     whole = _whole_gpus(engine_gpus, teacher_gpus)
     most_teachers = 0
@@ -89,7 +91,7 @@ def _other_roles(
         yield {"rollout.num_gpus": 0.6, "teacher.num_gpus": 0.4}
 
 
-def _whole_gpus(engine_gpus: int, teacher_gpus: int) -> Layout:
+def _whole_gpus(engine_gpus: int, teacher_gpus: int) -> LayoutKeys:
     return {
         "rollout.num_gpus": float(engine_gpus),
         "rollout.tensor_parallel": engine_gpus,

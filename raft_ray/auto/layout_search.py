@@ -9,7 +9,7 @@ from dataclasses import dataclass, replace
 from itertools import chain, product
 from operator import attrgetter
 
-from raft_ray.auto.gpu_layouts import Layout, candidate_layouts, inference_layout, training_kinds
+from raft_ray.auto.gpu_layouts import LayoutKeys, candidate_layouts, inference_layout, training_kinds
 from raft_ray.config import Config, Dtype, Method, RolloutConfig, settings
 from raft_ray.config.conflicts import conflicts
 from raft_ray.config.scope import Scope
@@ -33,7 +33,7 @@ UNSTABLE_IN_FLOAT16 = ("gemma2", "gemma3", "gemma3_text", "glm4")
 class RatedLayout:
     """A layout with the config that results from it, and the demands of its stages for memory."""
 
-    values: Layout
+    values: LayoutKeys
     config: Config
     demands: list[Demand]
 
@@ -53,7 +53,7 @@ class RatedLayout:
         return not self.excess
 
 
-def with_layout(config: Config, values: Layout) -> Config:
+def with_layout(config: Config, values: LayoutKeys) -> Config:
     """Returns a copy of `config` with the `values` of the keys that the user has not set.
 
     Sections without such values are shared with `config`.
@@ -96,7 +96,7 @@ class LayoutSearch:
     config: Config
     folder: str
     machine: Machine
-    adapter: Layout
+    adapter: LayoutKeys
     scope: Scope = Scope.ALL
     compares: bool = False
 
@@ -112,7 +112,7 @@ class LayoutSearch:
         # The user's keys rule out every layout. The run's checks will name the conflict.
         return self.rate(next(candidate_layouts(self.config, {}, 1, 1, 1)))
 
-    def rate(self, values: Layout, *, trains: bool = True) -> RatedLayout:
+    def rate(self, values: LayoutKeys, *, trains: bool = True) -> RatedLayout:
         """Completes a layout with the precision, vLLM's share and the weight sync, and compares it with the memory."""
         folder = self.folder
         machine = self.machine

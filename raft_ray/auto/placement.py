@@ -7,7 +7,7 @@ from copy import deepcopy
 from dataclasses import replace
 
 from raft_ray.auto.choices import Chooser
-from raft_ray.auto.gpu_layouts import MAX_LEARNERS, Layout  # noqa: F401 (MAX_LEARNERS was released here.)
+from raft_ray.auto.gpu_layouts import MAX_LEARNERS, LayoutKeys  # noqa: F401 (MAX_LEARNERS was released here.)
 from raft_ray.auto.input_profile import InputProfile
 from raft_ray.auto.layout_search import LayoutSearch, RatedLayout, contradicts_user
 from raft_ray.auto.open_models import OPEN_MODELS, fitting_models
@@ -25,7 +25,7 @@ USABLE = USABLE_HOST_SHARE
 """The share of a CPU's memory that weights and optimizer states may take. Activations need the rest."""
 CPU_STALENESS = 3
 
-Placement = tuple[str, Layout]
+Placement = tuple[str, LayoutKeys]
 
 _SHORT_EVALUATION = {"eval.ifeval_rows": 100, "eval.ifeval_max_new_tokens": 192, "eval.general_max_new_tokens": 128}
 
@@ -51,7 +51,7 @@ def choose_placement(
         suggests_model: name a larger model that the GPUs have room for, if the run trains the default model.
     """
     config = chooser.config
-    adapter: Layout = {"learner.lora.rank": 16}
+    adapter: LayoutKeys = {"learner.lora.rank": 16}
     if config.distill.damping.rank and "learner.lora.rank" in config.run.auto:
         adapter["learner.lora.target_modules"] = list(profile.mlp_outputs)
     search = LayoutSearch(deepcopy(config), profile.folder, machine, adapter, scope, chooser.compares)
@@ -127,7 +127,7 @@ def _suggest_model(chooser: Chooser, search: LayoutSearch) -> None:
         )
 
 
-def _place_on_cpus(chooser: Chooser, folder: str, machine: Machine, adapter: Layout) -> None:
+def _place_on_cpus(chooser: Chooser, folder: str, machine: Machine, adapter: LayoutKeys) -> None:
     no_gpu = "The cluster has no GPU for vLLM" if machine.nodes else "There is no GPU for vLLM"
     layouts: list[Placement] = [
         (f"{no_gpu}, and the training fits into memory", {"learner.num_gpus": 0.0}),
