@@ -97,7 +97,7 @@ def compare(config: Config) -> Path:
     check_inputs(config, prepared.test)
     names = plain(", ".join(dict.fromkeys(training.row for training in trainings)))
     trained_on = f" on {len(prepared.train)} rows of {plain(config.data.train)}" if configs else ""
-    tested_on = f", tested on {plain(config.data.test)}" if prepared.test else ""
+    tested_on = f", tested on {plain(config.data.test or 'questions from the table')}" if prepared.test else ""
     what = f"comparison of [bold]{names}[/]{trained_on}{tested_on}"
     asked = len(subset(prepared.test or [], config.eval.domain_rows, config.run.seed))
     several = len({(each.row, each.point) for each in trainings}) > len({each.row for each in trainings})

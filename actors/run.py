@@ -21,6 +21,7 @@ from actors.distill.trackers import check_node, track_evaluations
 from actors.distill.trial import try_model
 from actors.engine.support import check_packages
 from actors.evaluate.evaluation import measure, recorded
+from actors.evaluate.new_wordings import with_new_wordings, with_stored_wordings
 from actors.evaluate.results import check_inputs, check_same_models, described, measured_before, write_evaluation
 from actors.refine.gap_actor import measure_gap
 from actors.refine.stage1 import refine_rows
@@ -28,6 +29,7 @@ from actors.runtime.cluster import cluster, here, is_on_cluster, notices_logged,
 from actors.runtime.downloads import fetch_weights, models_of
 from actors.runtime.nodes import check_shared, cluster_machine
 from actors.runtime.progress import Bars
+from actors.runtime.survey import survey_cluster
 from actors.runtime.terminal import console, tell
 from actors.stage2 import train_method
 from raft_ray import data
@@ -52,6 +54,7 @@ from raft_ray.report import write_refine_report, write_report
 from raft_ray.report.advice import advise
 from raft_ray.report.details import summary_table, unscored
 from raft_ray.report.inputs import read_evaluation, read_run
+from raft_ray.report.learned import learning_notes
 from raft_ray.report.model_card import add_card_scores
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
@@ -68,7 +71,7 @@ def run(config: Config) -> Path:
     methods = {name: (baseline, Path("methods", name)) for name, baseline in baselines.items()}
     methods[config.distill.method.value] = (config, Path())
     if config.eval.enabled:
-        check_inputs(config, prepared.test)
+        check_inputs(config, with_stored_wordings(prepared, Path(config.run.dir)).test)
     with running(config, prepared, trainings=methods.values()) as (bars, run_dir):
         rows = refined_rows(config, prepared, bars, run_dir)
         folders, failed = {"base": prepared.folder}, dict[str, str]()
@@ -76,6 +79,8 @@ def run(config: Config) -> Path:
             with recorded(name, failed, bars, ResumeError) if name in baselines else nullcontext():
                 folders[name] = train_method(method, prepared, rows, bars, run_dir, place)
         if config.eval.enabled:
+            trainings = [run_dir / place for _, place in methods.values()]
+            prepared = with_new_wordings(config, prepared, trainings, bars, run_dir)
             result = _evaluated(config, prepared, folders, failed, bars, run_dir)
             placed = {name: (method, run_dir / place) for name, (method, place) in methods.items()}
             measured = {name: block for name, block in result["methods"].items() if "failed" not in block}
@@ -103,7 +108,7 @@ def complete_config(config: Config, scope: Scope, *, compares: bool = False) -> 
     if not config.run.auto and not needs_migration(config):
         return
     migrate(config)
-    for line in choose_settings(config, scope, compares=compares):
+    for line in choose_settings(config, scope, survey_cluster(config), compares=compares):
         console.print(plain(line), highlight=False)
 
 
@@ -150,7 +155,7 @@ def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str,
     Args:
         base: the model against which drift, weight distance and retention are measured, if any.
     """
-    prepared = prepare(config, Scope.EVALUATE)
+    prepared = with_stored_wordings(prepare(config, Scope.EVALUATE), Path(model).parent)
     named = {"base": base, "model": model}
     folders = {name: settled(path) for name, path in named.items() if path is not None}
     if folders["model"] == folders.get("base"):
@@ -175,6 +180,8 @@ def _show(evaluation: dict[str, Any]) -> None:
         RaftError: if the main method could not be evaluated.
     """
     console.print(summary_table(evaluation))
+    for line in learning_notes(evaluation["methods"][evaluation["main"]]):
+        console.print(plain(line), highlight=False)
     tell(unscored(evaluation["methods"]))
     if why := evaluation["methods"][evaluation["main"]].get("failed"):
         raise RaftError(f"{evaluation['main']} could not be evaluated: {why}")
@@ -204,7 +211,8 @@ def running(
     if what or refines or any(one.uses_engines for one, _ in trainings):  # A training alone may have no engines.
         check_packages(prepared.folder, config.model)
     # A preset brings test questions of its own, which say nothing of other training rows.
-    tested = f", tested on {plain(config.data.test)}" if refines and trainings and prepared.test else ""
+    questions = config.data.test or "questions from that table"
+    tested = f", tested on {plain(questions)}" if refines and trainings and prepared.test else ""
     what = what or f"[bold]{config.distill.method.value}[/] on {rows}{tested}"
     model = f"model {plain(source(config.model))} in {config.model.dtype.value}"
     planned = [one for one, _ in trainings] if prepared.train else []

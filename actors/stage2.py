@@ -21,6 +21,7 @@ from actors.distill.storage import locate, make_key, read_key
 from actors.evaluate.results import described
 from actors.runtime import attach
 from actors.runtime.cluster import here, is_on_cluster
+from actors.runtime.nodes import cluster_machine
 from actors.runtime.progress import Bars
 from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
 from actors.runtime.terminal import console, tell
@@ -36,9 +37,10 @@ from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.validation import ValidationSet, make_validation_set, what_selects
 from raft_ray.files import writing
+from raft_ray.machine import this_machine
 from raft_ray.models import load_chat, split
 from raft_ray.models.prompts import rows_digest
-from raft_ray.planning.memory import checkpoint_bytes
+from raft_ray.planning.memory import checkpoint_bytes, with_fitting_adapter
 from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights
@@ -134,7 +136,12 @@ class _Training:
         table = [rows_ref] if questions is None else [rows_ref, ray.put(questions)]
         fallback = self.config.sync.fallback
         has_adapter = split(self.original)[1] is not None
-        fastest = fastest_sync(self.config, continues_adapter=has_adapter, on_cluster=is_on_cluster(self.config))
+        config = self.config
+        on_cluster = is_on_cluster(config)
+        if config.takes_turns and config.rollout.num_gpus:
+            machine = cluster_machine() if on_cluster else this_machine()
+            config = with_fitting_adapter(config, self.original, teacher_folder(config, self.original), machine)
+        fastest = fastest_sync(config, continues_adapter=has_adapter, on_cluster=on_cluster)
         if fastest != fallback:
             console.print(f"Weights reach the engines by {plain(_keys(fastest))}", highlight=False)
             try:

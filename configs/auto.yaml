@@ -4,6 +4,9 @@
 run:
   dir: runs/auto
   auto:
+    # From the questions and answers together.
+    - data.teaches
+    - eval.table_rows
     # From the answers' kind and the lengths of the rows.
     - distill.target
     - distill.rewordings
@@ -31,6 +34,9 @@ run:
     - distill.rehearsal.count
     # From the machine.
     - model.dtype
+    - rollout.actors
+    - rollout.tensor_parallel
+    - teacher.actors
     - rollout.num_gpus
     - rollout.gpu_memory_utilization
     - rollout.sleep_mode

@@ -23,8 +23,11 @@ from raft_ray.evaluate.answers import Answer, Calls, SampledTokens, answer_lengt
 from raft_ray.evaluate.facts_kept import FACTS_CONTEXT
 from raft_ray.evaluate.grading import Grader, written_metric
 from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
-from raft_ray.evaluate.questions import KINDS, AnswerId, Questions, sampled
+from raft_ray.evaluate.learning_scores import GradedResponse, recall_part, text_part
+from raft_ray.evaluate.questions import KINDS, RECALL, AnswerId, Questions, sampled
 from raft_ray.evaluate.subset import equal_parts, subset
+from raft_ray.evaluate.table_questions import question_source
+from raft_ray.evaluate.text_scores import choose_text_score, score_responses
 from raft_ray.evaluate.versions import VLLM
 from raft_ray.hashing import text_hash
 from raft_ray.matching.options import options_of
@@ -53,7 +56,13 @@ class EvalActor:
         folder, model = self.folder, self.config.model
         self.token_limits = self.asked.token_limits(self.config.eval)
         self.domain_options = options_of(self.asked.domain)
-        metrics = (DomainMetric.contains, DomainMetric.exact, written_metric(self.config.eval, self.asked.domain))
+        self.recall_options = options_of(self.asked.recall)
+        self.written_metric = written_metric(self.config.eval, self.asked.domain)
+        can_entail = self.config.eval.entailment_model is not None
+        self.text_score = None
+        if self.config.eval.domain_metric is DomainMetric.auto:  # A measure that the user names stands alone.
+            self.text_score = choose_text_score(self.asked.recall or self.asked.domain, can_entail=can_entail)
+        metrics = (DomainMetric.contains, DomainMetric.exact, self.written_metric)
         self.graders = {metric.value: Grader(metric, self.config.eval.entailment_model) for metric in metrics}
         self._read(sources.load_chat(folder, model))
         # No longer than needed: the KV cache must hold one whole context. A first answer, decoded and read again, may
@@ -77,7 +86,7 @@ class EvalActor:
         Domain questions have batches of their own, so that the base model's cached answers to the general benchmarks
         can be reused with another data set.
         """
-        return key.turn, sampled(key, self.config.eval), key.kind == "domain"
+        return key.turn, sampled(key, self.config.eval), key.kind in ("domain", RECALL)
 
     def load(self, folder: str, known: Calls, is_base: bool = False) -> None:
         """Switches the vLLM engine to the model in `folder`.
@@ -95,6 +104,8 @@ class EvalActor:
         self.identity, self.known = sources.model_identity(folder), known
         self.answers = dict.fromkeys(self.token_limits, Answer())
         self.grades = {name: [False] * len(self.asked.domain) for name in self.graders}
+        self.text_values = [0.0] * len(self.asked.domain)
+        self.recalled = [False] * len(self.asked.recall)
 
     def answer(self, batch: int) -> Calls:
         """Answers one batch of questions, and returns the newly generated answers. Batches must be run in order."""
@@ -124,6 +135,8 @@ class EvalActor:
             self.answers[key] = Answer(self.chat.text(ids), ids, cut)
             if key.kind == "domain":
                 self._grade(key.question, self.answers[key].text)
+            elif key.kind == RECALL:
+                self._grade_recall(key.question, self.answers[key].text)
         return new
 
     def _generate(self, asked: dict[str, Any]) -> list[SampledTokens]:
@@ -151,6 +164,15 @@ class EvalActor:
         answers, options = self.asked.domain[question].answers, self.domain_options[question]
         for name, grader in self.graders.items():
             self.grades[name][question] = grader(response, answers, options)
+        if self.text_score:
+            model = self.config.eval.entailment_model
+            [self.text_values[question]] = score_responses(
+                self.text_score, [response], [answers], entailment_model=model
+            )
+
+    def _grade_recall(self, question: int, response: str) -> None:
+        grader = self.graders[self.written_metric]
+        self.recalled[question] = grader(response, self.asked.recall[question].answers, self.recall_options[question])
 
     def _read(self, chat: Chat) -> None:
         """Tokenises and stores the evaluation's prompts with `chat`. Each model may have its own chat template."""
@@ -185,6 +207,16 @@ class EvalActor:
             result["answers"] = self._shown(
                 {"prompt": row.prompt, "gold": row.answer, "answer": text}
                 for text, row in zip(texts, asked.domain, strict=True)
+            )
+            result["questions"] = question_source(self.config, asked.domain)
+        if self.text_score:
+            result["text"] = text_part(self.text_score, self.text_values)
+            for answer, value in zip(result["answers"], self._shown(self.text_values), strict=True):
+                answer["text"] = {self.text_score.value: value}
+        if asked.recall:
+            result["recall"] = recall_part(
+                list(map(GradedResponse, asked.recall, self._texts(RECALL), self.recalled)),
+                list(map(GradedResponse, asked.domain, self._texts("domain"), self.grades[self.written_metric])),
             )
         if asked.ifeval:
             samples = range(self.config.eval.ifeval_samples)

@@ -277,7 +277,7 @@ class Evaluation:
         return [names for _, names in groups]
 
     def score(self, pairs: list[Pair] | None) -> None:
-        """Checks each model's vLLM results against transformers, and measures drift and multiple-choice accuracy.
+        """Checks each model's vLLM results against transformers, and measures drift, loss and multiple choice.
 
         Args:
             pairs: the base model's prompts and answers, on which drift is measured.
@@ -302,6 +302,9 @@ class Evaluation:
                         block["drift"] = actor.call("drift", pairs)
                 if name not in self.measured:
                     continue
+                if self.asked.domain:
+                    with _timed(block, "loss"):
+                        block["loss"] = actor.call("answer_loss")
                 if sizes:
                     with _timed(block, "choices"):
                         for _ in actor.work("choose", sizes, partial(self.report, f"choices of {name}"), limits=limits):

@@ -1,4 +1,4 @@
-"""Measures computed from a model's probabilities: drift, MMLU, and the domain's multiple-choice accuracy.
+"""Measures computed from a model's probabilities: drift, MMLU, and the domain's loss and multiple-choice accuracy.
 
 One transformers model after the other; the base's hidden states on its own answers stay, to be compared with. A plain
 forward is exact and, on the CPU, three times as fast as vLLM's `prompt_logprobs`.
@@ -10,6 +10,7 @@ import contextlib
 from dataclasses import asdict, replace
 from itertools import pairwise
 from pathlib import Path
+from statistics import fmean
 from typing import Any
 
 import torch
@@ -18,13 +19,14 @@ from actors.runtime.cluster import log_to_file, use_threads
 from raft_ray import models as sources
 from raft_ray.config import Config, DomainMetric
 from raft_ray.errors import ModelError
+from raft_ray.evaluate.answer_loss import answer_pairs
 from raft_ray.evaluate.drift import DriftReference
 from raft_ray.evaluate.mmlu import LETTERS, Mmlu, lettered, scores
 from raft_ray.evaluate.questions import Questions
-from raft_ray.evaluate.subset import equal_parts
+from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.models.chat import Chat
 from raft_ray.models.head import Pair
-from raft_ray.models.likelihood import Choices, Chosen, choose, encode_pair
+from raft_ray.models.likelihood import Choices, Chosen, choose, encode_pair, mean_log_likelihoods
 from raft_ray.models.probe import Probe, model_logprobs
 
 BATCH_SIZE = 128
@@ -91,6 +93,14 @@ class ScoreActor:
             return asdict(self.reference.unchanged())
         return asdict(self.reference.compare(self.model))
 
+    def answer_loss(self) -> dict[str, float | int] | None:
+        """Returns the loaded model's mean cross-entropy on the gold answers of up to `BATCH_SIZE` test questions."""
+        pairs = answer_pairs(subset(self.asked.domain, BATCH_SIZE, self.config.run.seed), self.chat, self.limit)
+        if not pairs:
+            return None
+        likelihoods = mean_log_likelihoods(self.model, pairs, tokens=self.config.teacher.tokens)
+        return {"nats": -fmean(likelihoods), "n": len(pairs)}
+
     def choose(self, batch: int) -> None:
         """Records the loaded model's most likely choices for one batch of multiple-choice questions."""
         name, questions = self.batches[batch]
@@ -141,7 +151,8 @@ class ScoreActor:
             del parts["letter"]
         for row in self.asked.domain:
             assert row.choices is not None
-            asked = f"{lettered(row.prompt, row.choices)}\n{_BY_LETTER}"
+            question = row.prompt.removesuffix(lettered("", row.choices))
+            asked = f"{lettered(question, row.choices)}\n{_BY_LETTER}"
             read = {
                 "choice": (row.messages, row.choices),
                 "letter": ([*row.messages[:-1], {"role": "user", "content": asked}], LETTERS[: len(row.choices)]),

@@ -28,7 +28,19 @@ class ModelScores:
     mmlu: dict[str, float] | None = field(default=None, hash=False)
     """Its MMLU accuracy by the number of examples in the prompt, such as `{"5-shot": 0.4}`."""
     measures: dict[str, Any] = field(default_factory=dict, repr=False, compare=False)
-    """Every measure of the report by name, including the measures that have no field above."""
+    """Every measure of the report by name, including the measures that have no field here."""
+    text_score: float | None = None
+    """The mean score from 0 to 1 on the test questions, for a task whose responses can be partly right."""
+    text_metric: str | None = None
+    """The measure behind `text_score`: `chrf`, `rouge_l`, `token_f1`, `set_f1` or `entailed`."""
+    answer_loss: float | None = None
+    """The cross-entropy of the test questions' gold answers, in nats per token."""
+    accuracy_as_written: float | None = None
+    """The accuracy on training rows as they are written, if the test questions are new wordings of these rows."""
+    question_source: str | None = None
+    """The origin of the test questions: `test` (`data.test`), `held_out` rows, or `reworded` training rows."""
+    unlearned: tuple[str, ...] = field(default=(), repr=False)
+    """The questions of the training rows that it was asked as they are written, and answered wrongly."""
 
 
 @dataclass(frozen=True)
@@ -76,7 +88,17 @@ class RunResult:
 
 def _model_scores(block: dict[str, Any]) -> ModelScores:
     from raft_ray.evaluate.measures import values_by_name
+    from raft_ray.report.inputs import at
+    from raft_ray.report.learned import wrong_as_written
 
     values = values_by_name(block)
     named = {one.name: values[one.name] for one in fields(ModelScores) if one.name in values}
-    return ModelScores(**named, failed=block.get("failed"), measures=values)
+    for metric, part in (block.get("text") or {}).items():
+        named |= {"text_metric": metric, "text_score": part["score"]}
+    return ModelScores(
+        **named,
+        failed=block.get("failed"),
+        measures=values,
+        question_source=at(block, "questions.source"),
+        unlearned=tuple(miss["prompt"] for miss in wrong_as_written(block)),
+    )

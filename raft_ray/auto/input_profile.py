@@ -7,7 +7,8 @@ from dataclasses import dataclass
 from heapq import nlargest
 
 from raft_ray import models
-from raft_ray.config import Config
+from raft_ray.auto.teaching import Teaching, decide_teaching
+from raft_ray.config import Config, Teaches
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING
 from raft_ray.data import Row, RowTable, read_table
@@ -55,6 +56,11 @@ class InputProfile:
     """The most inputs of any of these layers."""
     has_choices: bool = False
     """Whether test questions name choices, among which the model picks by the likelihood of a bare answer."""
+    teaches: Teaches = Teaches.auto
+    """What the rows teach; `auto` for a command that reads none."""
+    teaches_reason: str = ""
+    distinct_chats: int = 0
+    """The number of different chats, counted up to the size of the sample."""
 
 
 def profile_inputs(config: Config, scope: Scope) -> InputProfile:
@@ -65,7 +71,15 @@ def profile_inputs(config: Config, scope: Scope) -> InputProfile:
     has_rows = scope.reads_rows and MISSING not in data.sources
     train = read_table(data.train, data, split="train", thinking=config.model.thinking) if has_rows else RowTable()
     test = read_table(data.test, data, split="test") if data.test else RowTable()
-    answers = [row.answer for row in train.sample(KIND_SAMPLE)]
+    sample = train.sample(KIND_SAMPLE)
+    answers = [row.answer for row in sample]
+    kind = table_kind(answers) if answers else None
+    teaching = Teaching(data.teaches, "you have said so")
+    if kind and data.teaches is Teaches.auto:
+        teaching = decide_teaching(sample, kind)
+    if kind is AnswerKind.labels and teaching.teaches is Teaches.knowledge:
+        kind = AnswerKind.facts
+    chats = len(train.chat_starts(data))
     model = models.empty_model(folder, config.model)
     outputs = tuple(mlp_outputs(model))
     return InputProfile(
@@ -73,18 +87,21 @@ def profile_inputs(config: Config, scope: Scope) -> InputProfile:
         parameters=sum(parameter.numel() for parameter in model.parameters()),
         context=models.model_context(folder, config.model),
         rows=len(train),
-        kind=table_kind(answers) if answers else None,
+        kind=kind,
         is_refined=0 < train.fused == len(train),
         has_thinking=any(map(begins_with_thinking, answers)),
         train=_lengths(train, chat),
         test=_lengths(test, chat),
-        later_turns=len(train) - len(train.chat_starts(data)),
+        later_turns=len(train) - chats,
         mlp_outputs=outputs,
         mlp_width=max(
             (getattr(layer, "in_features", 0) for name, layer in model.named_modules() if name.endswith(outputs)),
             default=0,
         ),
         has_choices=any(row.choices for row in test.sample(LONGEST_ROWS)),
+        teaches=teaching.teaches,
+        teaches_reason=teaching.reason,
+        distinct_chats=min(chats, len({str(row.messages) for row in sample})),
     )
 
 

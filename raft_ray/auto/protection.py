@@ -5,7 +5,7 @@ from __future__ import annotations
 from raft_ray import models
 from raft_ray.auto.choices import Chooser
 from raft_ray.auto.input_profile import InputProfile
-from raft_ray.config import Balance, Config, DomainMetric, RehearsalKind, Target
+from raft_ray.config import Balance, Config, DomainMetric, RehearsalKind, Target, Teaches
 from raft_ray.data.answer_kinds import AnswerKind
 
 DAMPING_RANK = 512
@@ -37,7 +37,7 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         chooser.propose({"distill.rehearsal.rows": 4}, "General prompts are rehearsed")
     if not config.model.thinking:
         values = {"distill.neighbours.rows": NEIGHBOUR_ROWS}
-        if profile.kind not in (AnswerKind.facts, AnswerKind.prose):
+        if profile.teaches is Teaches.skill:
             values = {"distill.neighbours.rows": NEIGHBOUR_ROWS // 2, "distill.neighbours.count": 0}
         chooser.propose(values, "Questions that the table does not answer keep their answers")
     if distill.neighbours.rows:
@@ -75,6 +75,8 @@ def choose_openings(chooser: Chooser, profile: InputProfile) -> None:
     """
     config = chooser.config
     keeps_bare = "distill.target" not in config.run.auto or config.eval.domain_metric is DomainMetric.exact
-    is_terse = profile.kind is AnswerKind.facts and config.target is Target.gold
+    is_terse = (
+        profile.teaches is not Teaches.skill and profile.kind is AnswerKind.facts and config.target is Target.gold
+    )
     if is_terse and config.distill.rewordings and not (keeps_bare or profile.has_choices or config.model.thinking):
         chooser.propose({"distill.openings": True}, "Terse answers follow the model's own opening words")

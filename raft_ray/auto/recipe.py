@@ -6,7 +6,8 @@ import math
 
 from raft_ray.auto.choices import Chooser
 from raft_ray.auto.input_profile import InputProfile
-from raft_ray.config import Target
+from raft_ray.auto.measurement import choose_validation_steps
+from raft_ray.config import Target, Teaches
 from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.order import RowOrder
@@ -19,8 +20,8 @@ RATE_EXPONENT = 0.9
 LORA_FACTOR = 10
 MAX_RATE = 1e-3
 
-MEMORISING_EPOCHS = {AnswerKind.facts: 10, AnswerKind.prose: 12}
-"""Facts and prose are learned row by row, so each row must be seen often."""
+MEMORISING_EPOCHS = {AnswerKind.facts: 10, AnswerKind.prose: 12, AnswerKind.formal: 12}
+"""Knowledge is learned row by row, so each row must be seen often."""
 MEMORISED_ROWS = 2000
 """Larger tables get fewer epochs, down to the paper's three."""
 MIN_STEPS = 50
@@ -35,19 +36,37 @@ THINKING_TOKENS = 1024
 """Added to each token limit of a model that thinks before it answers."""
 
 
+def choose_teaching(chooser: Chooser, profile: InputProfile) -> None:
+    """Stores what the table teaches in `data.teaches`, and tells the user the reason and how to change it."""
+    if not profile.rows:
+        return
+    chooser.config.data.teaches = profile.teaches
+    if profile.teaches is Teaches.skill:
+        what = "a skill"
+        otherwise = "If the rows themselves must be remembered, set data.teaches=knowledge"
+    else:
+        what = "knowledge"
+        otherwise = "If the rows are examples of a task, set data.teaches=skill"
+    decision = f"The table teaches {what}, since {profile.teaches_reason}: data.teaches={profile.teaches}"
+    chooser.lines.append(f"{decision}. {otherwise}")
+
+
 def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
     """Proposes training on the data's own answers (`distill.target=gold`) if they should not or will not be rewritten.
 
-    That holds for labels, code, formulas and worked solutions, for terse facts that the model itself would rewrite, and
-    when stage 1, which rewrites answers, does not run.
+    That holds for labels, code, formulas and worked solutions, for terse facts and the answers of a skill that the
+    model itself would rewrite, and when stage 1, which rewrites answers, does not run.
     """
     config = chooser.config
     if not profile.rows or profile.is_refined or not config.distill.method.spec.samples:
         return
     gold = {"distill.target": Target.gold}
+    rewrites_itself = config.refine.rewriter == "self" and Scope.TRAIN in scope
     if profile.kind is AnswerKind.labels:
         chooser.propose(gold, "The answers are labels, which stay as they are")
-    elif profile.kind is AnswerKind.facts and config.refine.rewriter == "self" and Scope.TRAIN in scope:
+    elif profile.teaches is Teaches.skill and rewrites_itself:
+        chooser.propose(gold, "The answers show the form that the task asks for, and stay as they are")
+    elif profile.kind is AnswerKind.facts and rewrites_itself:
         chooser.propose(gold, "The answers are terse facts, to which whole rewrites would add false ones")
     elif profile.kind is AnswerKind.formal or profile.has_thinking:
         chooser.propose(gold, "The answers are code, formulas or worked solutions, which stay as they are")
@@ -99,24 +118,25 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     if not (rows := profile.rows):
         return
     config, learner = chooser.config, chooser.config.learner
+    is_skill = profile.teaches is Teaches.skill
     batch = 8 if rows <= 1000 else 16 if rows <= 10_000 else 32
     chats = rows - profile.later_turns
     batch = learner.num_workers * math.ceil(min(batch, rows) * chats / rows / learner.num_workers)
     counted = f"{rows:,} turns in {chats:,} chats" if profile.later_turns else f"{rows:,} rows"
-    chooser.propose({"learner.global_batch_size": batch}, f"There are {counted}")
+    chooser.propose({"learner.global_batch_size": batch}, f"There are {counted}{' to train' if is_skill else ''}")
 
     for_min_steps = min(MAX_EPOCHS, math.ceil(MIN_STEPS * learner.global_batch_size / chats))
-    if profile.kind and (usual_epochs := MEMORISING_EPOCHS.get(profile.kind)):
+    if not is_skill and profile.kind and (usual_epochs := MEMORISING_EPOCHS.get(profile.kind)):
         epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
-        reason = f"A table of {profile.kind.value} is learned row by row"
-        chooser.propose({"learner.epochs": epochs}, reason)
+        chooser.propose({"learner.epochs": epochs}, "Knowledge is learned row by row")
         if learner.epochs > 1 and epochs > 3 and config.distill.method.spec.teacher_reads_answer:
             chooser.propose(
                 {"distill.rewordings": REWORDINGS},
                 "Answers must also be recalled when they are asked for in other words",
             )
     else:
-        chooser.propose({"learner.epochs": max(2, for_min_steps)}, "The rows teach one skill together")
+        epochs = max(_skill_epochs(profile), for_min_steps)
+        chooser.propose({"learner.epochs": epochs}, "The rows teach one skill together")
 
     steps = RowOrder(chats, learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
     schedule = {"learner.warmup_steps": min(steps // 15, 100)}
@@ -125,6 +145,13 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
         least = min(DAMPED_PROMPTS, 2 * steps) if config.distill.damping.rank else 0
         schedule["distill.rehearsal.count"] = max(rehearsed, least, min(rehearsed * steps // 2, 2000))
     chooser.propose(schedule, f"The training has {steps:,} steps")
+    choose_validation_steps(chooser, steps)
+
+
+def _skill_epochs(profile: InputProfile) -> int:
+    if profile.rows > 10_000:
+        return 1
+    return 2 if profile.rows > 1000 or profile.kind in (AnswerKind.labels, AnswerKind.formal) else 3
 
 
 def choose_rate(chooser: Chooser, profile: InputProfile) -> None:

@@ -33,17 +33,18 @@ from raft_ray.checks.notes import (
 from raft_ray.checks.tolerated import doubtful_settings
 from raft_ray.compat.notices import warn_once
 from raft_ray.compat.old_names import moved_from
-from raft_ray.config import Config, DomainMetric, Target
+from raft_ray.config import BestBy, Config, DomainMetric, Target
 from raft_ray.config.scope import Scope
 from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_source
 from raft_ray.data.general import general_prompts
 from raft_ray.data.messages import Messages
-from raft_ray.data.tally import Tally, describe_tally
+from raft_ray.data.tally import Tally
 from raft_ray.data.tools import without_tools
 from raft_ray.distill.encoding import make_encoder, target_answer, teacher_folder
 from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.evaluate.mmlu import LETTERS
 from raft_ray.evaluate.questions import Questions, asked_questions, load_questions
+from raft_ray.evaluate.table_questions import split_table
 from raft_ray.evaluate.validation import check_matchable, validation_rows
 from raft_ray.files import home
 from raft_ray.models.chat import Chat
@@ -100,7 +101,7 @@ def preflight(
     checked: Callable[[int], None] = lambda rows: None,
 ) -> Prepared:
     """Check model, teacher, prompt files and data of a run against each other. The training rows are read once, one at
-    a time, and lie on disk from then on. An evaluation does without them.
+    a time, and lie on disk from then on. An evaluation reads them only if its questions come from them.
 
     Args:
         scope: what will run. Without a training, rows need no targets, and none are held out for validation.
@@ -142,7 +143,7 @@ def preflight(
         questions = _test_rows(config, chat, context)
         test, unfit = list(questions), with_source(questions.bad, config.data.test)
         notes += [unread_passages(f"data.test={config.data.test}", questions), long_answers(config, test)]
-        notes += [f"data.test={config.data.test}: {line}" for line in describe_tally(questions.tally)]
+        notes += [f"data.test={config.data.test}: {line}" for line in questions.notices]
         notes += [short_responses(config, questions, chat.content), unreadable_calls(test, chat)]
         if config.eval.entailment_model and config.eval.domain_metric in (DomainMetric.auto, DomainMetric.entailment):
             notes.append(foreign_answers("eval.entailment_model", questions, "are matched word for word"))
@@ -156,16 +157,26 @@ def preflight(
         if trains:
             rehearsed = _check_rehearsal(methods, chat, context, embedder)
         train = _training_rows(methods, encoders, tokens, rewriters, checked)
-        notes[:0] = [f"data.train={config.data.train}: {line}" for line in describe_tally(train.tally)]
+        notes[:0] = [f"data.train={config.data.train}: {line}" for line in train.notices]
         notes += [unread_passages(f"data.train={config.data.train}", train), *blind_filters(methods, train, embedder)]
         notes += [short_rewrites(each, train, chat.content) for each in methods]
         if any(each.refine.enabled and each.refine.entailment_model for each in methods):
             notes.append(foreign_answers("refine.entailment_model", train, "their rewrites pass the other guards only"))
+    if scope is Scope.EVALUATE and config.asks_table:
+        try:
+            table = _training_rows([config], [make_encoder(config, chat)], None, [], checked)
+            test = split_table(config, table)[1] or None
+        except DataError as error:
+            notes.append(f"no domain questions are asked, since the training rows cannot be read: {error}")
     if trains:
+        train, from_table = split_table(config, train)
+        if tests and config.asks_table:
+            test = from_table or None
         if config.eval.every:
             train, validation = validation_rows(config, train, partial(_count, chat), test or ())
             notes += known_questions(asked, (row.messages for row in validation), "validation rows")
             asked["eval.validation"] = {str(row.messages) for row in validation}
+        if config.eval.every and config.eval.best_by is BestBy.accuracy:
             notes += [check_matchable(each.eval, validation) for each in methods]
             notes.append(unlike_measures(config, test or []))
         for each in methods:
@@ -190,7 +201,8 @@ def drop_missing_nli(methods: list[Config], scope: Scope) -> list[str]:
     notices = []
     for config in methods:
         running = scope.of(config)
-        grades = (running.eval.enabled and config.data.test) or (Scope.TRAIN in scope and config.eval.every)
+        validates = Scope.TRAIN in scope and config.eval.every and config.eval.best_by is BestBy.accuracy
+        grades = (running.eval.enabled and config.has_test) or validates
         for section, is_used, effect in (
             ("refine", running.refine.enabled, "rewrites are not checked for reversed statements"),
             ("eval", grades, "sentence answers are matched word for word"),
@@ -218,8 +230,10 @@ def check_lengths(config: Config, context: int, *, trains: bool = True) -> None:
         "refine.max_new_tokens": SELF in local_models(config.refine),
         "rollout.max_new_tokens": trains and config.uses_distillation,
         "distill.rehearsal.max_new_tokens": trains and config.distill.rehearsal.rows > 0,
-        "eval.domain_max_new_tokens": watched or (evaluates and config.data.test is not None),
-        "eval.ifeval_max_new_tokens": (watched and asked.validation_ifeval_rows > 0)
+        "eval.domain_max_new_tokens": watched or (evaluates and config.has_test),
+        "eval.ifeval_max_new_tokens": (
+            watched and asked.best_by is BestBy.accuracy and asked.validation_ifeval_rows > 0
+        )
         or (evaluates and asked.ifeval_rows != 0),
         "eval.general_max_new_tokens": watched or evaluates,
         "eval.open_max_new_tokens": evaluates and asked.open is not None,

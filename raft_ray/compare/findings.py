@@ -9,6 +9,7 @@ import re
 from typing import Any
 
 from raft_ray.evaluate.comparison import BASE
+from raft_ray.evaluate.measures import is_domain_score
 from raft_ray.evaluate.points import ONLY, ParetoPoint, gain_at_loss, points_by_method
 from raft_ray.report.inputs import at
 from raft_ray.report.verdict import (
@@ -53,7 +54,7 @@ def findings(comparison: dict[str, Any], failed: dict[str, str] | None = None) -
             lines.append(describe_budget(method_label(name), drift["mean"], budget))
     if edges := _at_edges(comparison):
         lines.append(f"Chosen at an end of the grid, beyond which a method may do better: {', '.join(edges)}.")
-    if all(result["scores"].keys() <= {"domain"} for result in methods.values()):
+    if all(is_domain_score(score) for result in methods.values() for score in result["scores"]):
         lines.append(DRIFT_ALONE)
     if main in methods and not has_facts(methods[main]):
         lines.append(FACTS_UNMEASURED)
@@ -158,6 +159,8 @@ def _line(name: str, comparison: dict[str, Any]) -> str:
     for score, values in result["scores"].items():
         if values and values.get("aim"):
             parts.append(f"{score_label(score)} {describe_aim(values)}")
+        elif score != "domain" and values and is_domain_score(score):
+            parts.append(f"{score_label(score)} {format_percent(values['mean'])}")
         elif score != "domain" and values and values["base"] is not None:
             kept, label = values["retention"], score_label(score)
             none = f"{label} {format_percent(values['mean'])}, of which the base had none"

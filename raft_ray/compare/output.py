@@ -16,6 +16,7 @@ from typing import Any
 from raft_ray.compare.findings import findings
 from raft_ray.compat.old_fields import OLD_CSV_COLUMNS
 from raft_ray.evaluate.comparison import BASE, ungraded_measures
+from raft_ray.evaluate.measures import is_domain_score
 from raft_ray.files import write_whole
 from raft_ray.printable import printable
 from raft_ray.report import write_page
@@ -120,8 +121,11 @@ def _kinds(comparison: dict[str, Any]) -> list[Part]:
 def _measured(results: Any) -> list[str]:
     """Returns the column headings of the measures. All results have the same scores in the same order."""
     scores: dict[str, Any] = next((result["scores"] for result in results), {})
-    labels = map(score_label, scores)
-    return [*(label[0].upper() + label[1:] for label in labels), *(measure.title for measure in ungraded_measures())]
+    # A name such as chrF keeps its spelling.
+    labels = (
+        label[0].upper() + label[1:] if label.split()[0].islower() else label for label in map(score_label, scores)
+    )
+    return [*labels, *(measure.title for measure in ungraded_measures())]
 
 
 def _ungraded_cells(result: dict[str, Any]) -> list[str]:
@@ -141,7 +145,7 @@ def _score_cell(score: str, found: dict[str, Any] | None, name: str) -> list[str
         return [text, f"clear loss, {aim}" if is_clear_loss(found) else aim]
     if found is None or name == BASE or found["base"] is None:
         return [text]
-    if score == "domain":  # gained rather than kept
+    if is_domain_score(score):  # gained rather than kept
         return [text, f"{100 * (found['mean'] - found['base']):+.0f} points"]
     return [text, "base 0" if found["retention"] is None else f"{describe_retention(found)} of base"]
 

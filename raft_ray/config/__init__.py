@@ -16,6 +16,7 @@ from raft_ray.compat.old_sections import add_old_spellings
 from raft_ray.config.common import (
     DEFAULT_MODEL,
     DEFAULT_NLI_MODEL,
+    BestBy,
     ColumnsConfig,
     CompareConfig,
     DataConfig,
@@ -26,6 +27,7 @@ from raft_ray.config.common import (
     ModelConfig,
     OnBadRow,
     RunConfig,
+    Teaches,
     Tracker,
     Turns,
 )
@@ -75,6 +77,17 @@ class Config:
         if self.distill.target is not Target.auto:
             return self.distill.target
         return self.distill.method.spec.target
+
+    @property
+    def asks_table(self) -> bool:
+        """Whether the test questions come from the training table, since there is no `data.test`."""
+        has_questions = self.eval.table_rows > 0 and self.data.teaches is not Teaches.auto
+        return has_questions and self.data.test is None and not self.eval.needs_choices
+
+    @property
+    def has_test(self) -> bool:
+        """Whether the evaluation has domain questions, from `data.test` or from the training table."""
+        return self.data.test is not None or self.asks_table
 
     @property
     def uses_distillation(self) -> bool:

@@ -152,6 +152,17 @@ class Turns(StrEnum):
     """Only the last one."""
 
 
+class Teaches(StrEnum):
+    """What the training rows teach (`data.teaches`). The preset `auto` fits its recipe and its test to this."""
+
+    auto = "auto"
+    """The preset `auto` decides from the questions and answers. Other presets leave it open."""
+    knowledge = "knowledge"
+    """The rows' own content, which will be asked for again in other words."""
+    skill = "skill"
+    """A task that will be applied to new inputs, such as classifying, translating or answering from a passage."""
+
+
 @dataclass
 class DataConfig:
     """Section `data`: where training rows and test questions come from."""
@@ -162,7 +173,8 @@ class DataConfig:
     geography), or a list of these. A refined file or folder trains as it is. A workbook is `FILE.xlsx` or
     `FILE.xlsx#SHEET`."""
     test: str | None = None
-    """The domain's test questions, in the same formats; null leaves domain accuracy out."""
+    """The domain's test questions, in the same formats; with null, `eval.table_rows` of the training rows are
+    asked."""
     columns: ColumnsConfig = field(default_factory=ColumnsConfig)
     train_split: str = "train"
     """Split of a Hugging Face dataset."""
@@ -182,9 +194,10 @@ class DataConfig:
     """A system prompt, as text or as the path of a file, for the training, validation and test rows that have none."""
     encoding: str | None = None
     """The encoding of text files that are not in UTF-8, such as `cp1251`; null recognises tables in Windows-1252."""
-    reader: ReaderVersion = 2
-    """Stored runs of earlier releases have 1, with which their files give the rows that they began with: the last turn
-    only, without tools or reasoning. New runs need not set it."""
+    reader: ReaderVersion = 3
+    """The version of the rules by which files become rows. A stored run keeps its version, and so resumes with the rows
+    that it began with (docs/upgrading.md). New runs need not set it."""
+    teaches: Teaches = Teaches.auto
 
     @property
     def sources(self) -> list[str]:
@@ -220,7 +233,17 @@ class Keep(StrEnum):
 
     last = "last"
     best = "best"
-    """The weights with the highest validation accuracy within `eval.max_drift`. The earliest win a tie."""
+    """The weights that validate best (`eval.best_by`) within `eval.max_drift`. The earliest win a tie."""
+
+
+class BestBy(StrEnum):
+    """The measure that is taken of the validation rows while a method trains (`eval.best_by`)."""
+
+    accuracy = "accuracy"
+    """The share of right answers among those that the model writes."""
+    loss = "loss"
+    """The cross-entropy of the gold answers, which is much faster. IFEval and the length of answers are left out, and
+    drift is measured on a few short answers unless `eval.max_drift` is set."""
 
 
 @dataclass
@@ -298,6 +321,16 @@ class EvalConfig:
     Paris"). With null, responses are only matched word for word."""
     facts_rows: NonNegativeInt | None = None
     """The most questions for each of "far facts kept" and "near facts kept". Null asks all, and 0 leaves both out."""
+    table_rows: NonNegativeInt = 0
+    """The number of training rows that serve as test questions without `data.test`. With `data.teaches=skill` they are
+    held out of the training, up to half of the table. With `knowledge` they are trained, and are asked in a new wording
+    and as written."""
+    best_by: BestBy = BestBy.accuracy
+
+    @property
+    def needs_choices(self) -> bool:
+        """Whether `domain_metric` can only grade questions that name their choices."""
+        return self.domain_metric in (DomainMetric.choice, DomainMetric.letter)
 
 
 @dataclass

@@ -13,6 +13,7 @@ from operator import attrgetter
 
 from raft_ray.config import (
     Balance,
+    BestBy,
     Config,
     DomainMetric,
     Dtype,
@@ -70,7 +71,7 @@ def _data(config: Config) -> Iterator[str]:
     if _is_set(config, "eval.validation") and validation == data.test:
         yield "$eval.validation: these are the test questions, which must not choose a model; name others, or $reset"
     if data.reader == 1 and data.turns is Turns.all:
-        yield "$data.reader: reads only the last turn of a chat; set data.reader=2, or data.turns=last"
+        yield "$data.reader: reads only the last turn of a chat; set data.reader=3, or data.turns=last"
     if _is_set(config, "data.columns.answer") and data.columns.answer == data.columns.prompt:
         yield "$data.columns.answer: data.columns.prompt is the same; name another, or $reset"
     if (
@@ -97,7 +98,7 @@ def _evaluations(config: Config) -> Iterator[str]:
     generated = (DomainMetric.auto, DomainMetric.contains, DomainMetric.exact, DomainMetric.entailment)
     if _is_set(config, "eval.max_drift") and asked.keep is Keep.last and asked.patience is None:
         yield "$eval.max_drift: decides nothing; set eval.keep=best or eval.patience, or $reset"
-    if asked.domain_metric not in generated:
+    if asked.best_by is BestBy.accuracy and asked.domain_metric not in generated:
         yield (
             "$eval.domain_metric: is not taken while a method trains ($eval.every); set "
             "eval.domain_metric=contains or exact, or eval.every=0"

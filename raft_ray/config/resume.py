@@ -17,7 +17,7 @@ from typing import Any
 from raft_ray.compat.added_keys import ADDED_KEYS, CHANGED_AFTER_FORMAT_1, CHANGED_IN_PRESETS
 from raft_ray.compat.formats import originals
 from raft_ray.compat.old_models import EMBEDDED
-from raft_ray.config import DEFAULT_MODEL, Config, Keep, Schedule, settings
+from raft_ray.config import DEFAULT_MODEL, BestBy, Config, Keep, Schedule, Teaches, settings
 from raft_ray.config.keys import assigned, typed
 from raft_ray.config.references import at_commit, texts
 from raft_ray.config.settings import names
@@ -30,12 +30,12 @@ from raft_ray.hub import COMMIT
 # on the way.
 _CHECKPOINT = {
     *("run.seed", "run.storage", "data.train", "data.limit", "learner.global_batch_size", "learner.optimizer"),
-    *("data.turns", "data.system", "data.reader"),
+    *("data.turns", "data.system", "data.reader", "data.teaches"),
     *(f"model.{name}" for name in ("path", "adapter", "dtype", "thinking", "date")),
     *(f"distill.{name}" for name in ("method", "target", "loss", "off_policy")),
     *(f"distill.rehearsal.{name}" for name in ("rows", "every", "kind", "prompts", "split", "forms")),
     *("distill.neighbours.rows", "distill.damping.rank"),
-    *("eval.every", "eval.validation", "eval.validation_rows"),
+    *("eval.every", "eval.validation", "eval.validation_rows", "eval.table_rows", "eval.best_by"),
     *(f"learner.lora.{name}" for name in ("rank", "alpha", "target_modules", "rslora", "dora", "base")),
 }
 _FROM_FIRST_STEP = {
@@ -131,6 +131,8 @@ def keep_choices(config: Config) -> None:
         saved = _saved(path)
         for key in config.run.auto:
             settings.set_value(config, key, attrgetter(key)(saved))
+        if config.data.teaches is Teaches.auto:  # The user may have spelled the default out.
+            config.data.teaches = saved.data.teaches
         config.run.auto = []
 
 
@@ -157,7 +159,9 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     records = folder / "metrics.jsonl"
     begun = records.exists() and records.stat().st_size > 0
     falls = config.learner.schedule is not Schedule.constant
-    holds_out = config.eval.every and not config.eval.validation  # Refined rows lack those, and would lose more.
+    # Refined rows lack the held-out rows, and would lose more.
+    holds_out_test = config.eval.table_rows and config.data.teaches is Teaches.skill
+    holds_out = holds_out_test or (config.eval.every and not config.eval.validation)
     another = "start a new run with --run-dir"
     # The folder of a main run holds refined rows and every other model as well.
     retrain = another if longer and folder == Path(config.run.dir) else "remove that folder to train it anew"
@@ -264,6 +268,8 @@ def _rehearsed(config: Config) -> set[str]:
 def _affects_model(key: str, config: Config) -> bool:
     """Returns whether `key` affects the model that `config` trains."""
     if key in _SCORING:
+        if config.eval.best_by is BestBy.loss and not key.startswith("eval.general"):
+            return False
         return config.eval.keep is Keep.best or config.eval.patience is not None
     if key == "teacher.place":  # Learners teach with their rounded base, actors with the original one.
         return config.trains_on_quantised

@@ -7,7 +7,7 @@ from __future__ import annotations
 
 from dataclasses import replace
 
-from raft_ray.config import Balance, Config, ShowReference, Target
+from raft_ray.config import Balance, Config, ShowReference, Target, Teaches
 from raft_ray.config.keys import keys
 
 
@@ -91,8 +91,9 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (distill.rewordings > 0, "distill.rewordings above 0", "distill.reworder distill.openings"),
         (rehearses, "rehearsal, as with distill.rehearsal.rows=4", "distill.rehearsal."),
         (rehearses and not config.invents_prompts, "rehearsal on distill.rehearsal.prompts", "distill.rehearsal.split"),
-        (asked.every > 0, "eval.every", "eval.validation"),
-        (config.data.test is not None, "data.test", "eval.domain_rows"),
+        (asked.every > 0, "eval.every", "eval.validation eval.best_by"),
+        (config.data.teaches is not Teaches.auto, "data.teaches=knowledge or skill", "eval.table_rows"),
+        (config.has_test, "data.test", "eval.domain_rows"),
         (asked.ifeval_rows != 0, "eval.ifeval_rows above 0", "eval.ifeval_samples"),
         (asked.mmlu is not None, "eval.mmlu", "eval.mmlu_"),
         (asked.open is not None, "eval.open", "eval.open_"),

@@ -19,6 +19,7 @@ from typing import Any
 
 import pyarrow as pa
 
+from raft_ray.data.arrow_records import ArrowRecord, declared_classes
 from raft_ray.data.readers import BATCH, read_text, with_labels
 from raft_ray.hub import COMMIT, ask_hub
 from raft_ray.json_files import Unusable
@@ -45,9 +46,11 @@ def read_split(
         elif split.isidentifier() and split != "all":  # Only slices need a copy.
             streaming = True
         data, cache = None, f"{temporary if local else datasets.config.HF_DATASETS_CACHE}/raft-ray"
+        classes: dict[str, list[str]] = {}
         # On failure, `load_dataset` below tries more layouts and its own cache, or reports the error.
         with suppress(Exception):
             builder = datasets.load_dataset_builder(name, configuration, revision=revision, cache_dir=cache)
+            classes = _labels(builder.info.features)
             if (parsed := _parsed(builder, split, streaming)) is not None:
                 _check_commit(parsed, revision)
                 next(iter(parsed))  # A stream only fails once it is read.
@@ -59,7 +62,8 @@ def read_split(
             if getattr(data, "builder_name", None) in _TEXT:
                 _log.warning("%s: `datasets` has guessed its types (007 as 7); name its files to keep every text", name)
             _check_commit(data, revision)
-        yield from records_of(data)
+        for record in records_of(data):
+            yield ArrowRecord(record, classes) if classes and type(record) is dict else record
 
 
 def records_of(data: Any) -> Iterator[Any]:
@@ -74,7 +78,7 @@ def records_of(data: Any) -> Iterator[Any]:
 
 
 def _labels(features: Any) -> dict[str, list[str]]:
-    return {key: kind.names for key, kind in features.items() if hasattr(kind, "names")}
+    return declared_classes(features.to_dict()) if features else {}
 
 
 def _parsed(builder: Any, split: str, streaming: bool) -> Any:

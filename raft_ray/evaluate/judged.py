@@ -63,7 +63,7 @@ def check_judges(config: Config) -> None:
             raise ConfigError(f"eval.open={asked.open}: {nobody} scores it there")
         return
     check_model_judges("eval.judges", asked.judges, config.refine)
-    if config.data.test is None and asked.open is None:
+    if not config.has_test and asked.open is None:
         raise ConfigError(
             f"eval.judges={asked.judges}: there is nothing to judge; set data.test or eval.open, or leave the key out"
         )

@@ -14,6 +14,7 @@ from dataclasses import dataclass, replace
 from enum import Enum, Flag, auto
 from typing import Any
 
+from raft_ray.evaluate.text_scores import TextScore
 from raft_ray.stats import wilson
 
 VARIANT = "*"
@@ -92,6 +93,10 @@ class Measure:
     """Overrides `title`."""
     compare_name: str = ""
     """Overrides `key`."""
+    of_domain: bool = False
+    """Whether the measure shows what was learned, as opposed to what was kept of the base's abilities."""
+    explanation: str = ""
+    """A sentence that explains the measure below the tables of the report and the model card."""
 
     @property
     def key(self) -> str:
@@ -146,7 +151,24 @@ class Measure:
         )
 
 
+TEXT_MEASURES = [
+    Measure(
+        name=score.value,
+        path=f"text.{score.value}.score",
+        label=score.label,
+        long_label=score.label,
+        heading=("Domain", score.label),
+        interval=stored_interval,
+        grades="scores",
+        of_domain=True,
+        explanation=score.explanation,
+    )
+    for score in TextScore
+]
+"""The scores for responses that can be partly right. An evaluation takes at most one, which then leads the verdict."""
+
 MEASURES: list[Measure] = [
+    *TEXT_MEASURES,
     Measure(
         name="accuracy",
         compare_name="domain",
@@ -158,6 +180,29 @@ MEASURES: list[Measure] = [
         grades="correct",
         sample="{n:,} domain questions ({metric})",
         optional=False,
+        of_domain=True,
+    ),
+    Measure(
+        name="accuracy_as_written",
+        path="recall.accuracy",
+        label="accuracy on the training rows as written",
+        heading=("Domain", "rows as written"),
+        interval=wilson_interval,
+        sample="{n:,} training rows as written",
+        shown=Shown.EVERYWHERE & ~Shown.COMPARE,
+        of_domain=True,
+    ),
+    Measure(
+        name="answer_loss",
+        path="loss.nats",
+        label="loss on the test answers",
+        heading=("Domain", "loss"),
+        direction=Direction.LOWER,
+        notation=Notation.NUMBER,
+        sample="{n:,} gold answers for the loss",
+        shown=Shown.EVERYWHERE & ~Shown.COMPARE,
+        of_domain=True,
+        explanation="The loss is the cross-entropy of the test questions' gold answers, in nats per token.",
     ),
     Measure(
         name="far_facts_kept",
@@ -334,6 +379,18 @@ def find_measure(key: str) -> Measure | None:
         if measure.key == common:
             return measure.for_variant(variant) if variant else measure
     return None
+
+
+def is_domain_score(key: str) -> bool:
+    """Returns whether the measure with this key in `compare.json` shows what was learned."""
+    measure = find_measure(key)
+    return measure is not None and measure.of_domain
+
+
+def explanations(blocks: Iterable[Mapping[str, Any]]) -> list[str]:
+    """Returns the explanations of the measures that any of these models' scores in `eval.json` include."""
+    taken = (measure for block in blocks for measure in MEASURES if measure.value(block) is not None)
+    return list(dict.fromkeys(measure.explanation for measure in taken if measure.explanation))
 
 
 def values_by_name(block: Mapping[str, Any]) -> dict[str, Any]:

@@ -80,7 +80,10 @@ def reported(grid: Grid, questions: Sequence[int]) -> Grid:
     def cut(block: Block) -> Block:
         correct = [block["domain"]["correct"][place] for place in questions]
         judged = {key: block["domain"][key] for key in ("metric", "judged") if key in block["domain"]}
-        return block | {"domain": {"correct": correct, **judged}}
+        block = block | {"domain": {"correct": correct, **judged}}
+        for name, part in (block.get("text") or {}).items():
+            block["text"] = {name: {"scores": [part["scores"][place] for place in questions]}}
+        return block
 
     return {name: {point: [*map(cut, blocks)] for point, blocks in points.items()} for name, points in grid.items()}
 

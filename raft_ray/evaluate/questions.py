@@ -14,6 +14,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from typing import Any, NamedTuple
 
 from raft_ray.config import Config, EvalConfig
@@ -25,12 +26,15 @@ from raft_ray.errors import DataError
 from raft_ray.evaluate.ifeval import IfevalPrompt, load_prompts
 from raft_ray.evaluate.mmlu import Mmlu, load_mmlu
 from raft_ray.evaluate.subset import subset
+from raft_ray.evaluate.table_questions import original_rows
 from raft_ray.files import home
 from raft_ray.json_files import Unusable
 
 KINDS = ("ifeval", "general", "domain", "open")
 """The kinds of questions with generated answers. Each has a field in `Questions` and a key
 `eval.KIND_max_new_tokens`."""
+RECALL = "recall"
+"""The kind of the training rows that are asked as written. They have the token limit of the domain's questions."""
 MOST_TURNS = 2
 
 
@@ -77,6 +81,11 @@ class Questions:
         """Whether there are domain test questions and all of them are multiple-choice."""
         return bool(self.domain) and all(row.choices is not None for row in self.domain)
 
+    @cached_property
+    def recall(self) -> list[Row]:
+        """The training rows as they are written, if the domain's questions are new wordings of them."""
+        return original_rows(self.domain)
+
     def token_limits(self, limits: EvalConfig) -> dict[AnswerId, int]:
         """Returns the token limit of every answer to generate, in generation order.
 
@@ -90,6 +99,7 @@ class Questions:
             for turn in range(len(question.turns) if kind == "open" else 1)
             for sample in range(limits.ifeval_samples if kind == "ifeval" else 1)
         }
+        found |= {AnswerId(RECALL, index, 0, 0): limits.domain_max_new_tokens for index in range(len(self.recall))}
         return dict(sorted(found.items(), key=lambda item: (item[0].turn, sampled(item[0], limits), -item[1])))
 
     def chat(self, place: AnswerId, before: list[str]) -> Messages:
@@ -98,7 +108,7 @@ class Questions:
         `before` holds the model's answers to the earlier turns of a multi-turn question.
         """
         question = getattr(self, place.kind)[place.question]
-        if place.kind == "domain":
+        if place.kind in ("domain", RECALL):
             return question.messages
         if place.kind == "open":
             return chat_of(question, before)

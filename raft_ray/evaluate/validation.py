@@ -6,7 +6,8 @@
  IFEval (a slice) ───────────────────> ifeval ──┘                                    drift (the learner's) ──────┘
 ```
 
-Scores are those of the evaluation at the end (`domain`, `ifeval`, `answers`, `drift`), of greedy answers.
+Scores are those of the evaluation at the end (`domain`, `ifeval`, `answers`, `drift`), of greedy answers. With
+`eval.best_by=loss`, no domain question is answered: the learners compute the loss of the gold answers instead.
 """
 
 from __future__ import annotations
@@ -15,30 +16,36 @@ import json
 import random
 from bisect import bisect
 from collections.abc import Iterable, Mapping, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from statistics import fmean
 from typing import TYPE_CHECKING, Any
 
-from raft_ray.config import Config, DomainMetric, EvalConfig, Keep
+from raft_ray.config import BestBy, Config, DomainMetric, EvalConfig, Keep, Teaches
 from raft_ray.data import Row, RowTable, length_check, read_table, with_source
 from raft_ray.data.general import general_prompts
 from raft_ray.data.rows import LONG, CountTokens, too_long_to_match
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import ifeval
+from raft_ray.evaluate.answer_loss import answer_pairs
 from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
 from raft_ray.evaluate.grading import Grader, matched_literally, written_metric
 from raft_ray.evaluate.subset import subset
+from raft_ray.evaluate.table_questions import hold_out
 from raft_ray.hashing import text_hash
 from raft_ray.matching.options import Options, options_of
 
 if TYPE_CHECKING:
     from raft_ray.evaluate.drift import Drift
     from raft_ray.models.chat import Chat
+    from raft_ray.models.head import Pair
 
 IFEVAL = "eval.validation_ifeval_rows"
 BATCH_SIZE = 32
 """Questions per call of an engine. Which of them share a call decides how floating-point numbers are rounded, so it
 does not depend on how many engines there are."""
+BRIEF_PROMPTS = 8
+BRIEF_TOKENS = 16
+"""Beside a validation by loss, drift is measured on this many tokens of the answers to `BRIEF_PROMPTS` prompts."""
 
 ValidationRecord = dict[str, Any]
 """One line of `evaluations.jsonl`."""
@@ -68,7 +75,7 @@ class Question:
         if self.ifeval:
             return ifeval.accuracies([self.ifeval], [text])["correct"][0]
         grader = Grader(DomainMetric.exact) if self.exact else self.grader
-        return grader(text, self.answers, self.options)
+        return bool(self.answers) and grader(text, self.answers, self.options)
 
 
 @dataclass(frozen=True)
@@ -78,6 +85,8 @@ class ValidationSet:
     questions: list[Question]
     metric: DomainMetric
     context: int
+    gold: list[Pair] = field(default_factory=list)
+    """The token ids of the prompts and gold answers whose loss is measured, in place of domain questions."""
 
     def parts(self) -> list[list[int]]:
         """Returns the indices of the questions that fit the context, in one batch per engine call."""
@@ -87,7 +96,7 @@ class ValidationSet:
     def digest(self) -> str:
         """A hash of the validation questions, their limits and right answers, the metric and the context length."""
         said = [[q.kind, q.prompt, q.limit, q.answers, q.ifeval and q.ifeval.key] for q in self.questions]
-        return text_hash(json.dumps([said, self.metric, self.context]))[:16]
+        return text_hash(json.dumps([said, self.gold or self.metric, self.context]))[:16]
 
     def general_pairs(self, answers: Mapping[int, Answer]) -> list[tuple[list[int], list[int]]]:
         """Prompt ids and response ids of the general questions that were answered."""
@@ -98,6 +107,14 @@ class ValidationSet:
         """Computes the validation metrics for `evaluations.jsonl` from `answers`, which are keyed by question index."""
         kinds = ("domain", "ifeval", "general")
         given = {kind: [answers.get(index, Answer()) for index, _ in self._of(kind)] for kind in kinds}
+        if self.gold:
+            return {
+                **dict.fromkeys(("accuracy", "ifeval", "words")),
+                "metric": "loss",
+                "truncated": {},
+                "n": {"domain": len(self.gold), "ifeval": 0, "general": len(given["general"])},
+                "too_long": len(self.questions) - len(answers),
+            }
         return {
             "accuracy": fmean(one.correct for one in given["domain"]),
             # No other measure is taken while a method trains.
@@ -133,8 +150,18 @@ def evaluation_line(
     }
 
 
+def merit(line: ValidationRecord) -> float:
+    """Returns the accuracy of a line of `evaluations.jsonl`, or else its negated loss, so that higher is better."""
+    return float(-line["loss"] if line["accuracy"] is None else line["accuracy"])
+
+
+def format_merit(line: ValidationRecord) -> str:
+    """Formats the accuracy of a line of `evaluations.jsonl`, or else its loss."""
+    return f"{line['loss']:.3g}" if line["accuracy"] is None else f"{line['accuracy']:.1%}"
+
+
 def best(lines: Iterable[ValidationRecord], max_drift: float | None) -> ValidationRecord | None:
-    """Returns the most accurate line of `evaluations.jsonl` whose drift is at most `max_drift` nats per token.
+    """Returns the line of `evaluations.jsonl` with the highest `merit` among those whose drift is within `max_drift`.
 
     Drift is the KL divergence from the base model. The earliest line wins a tie.
 
@@ -144,7 +171,7 @@ def best(lines: Iterable[ValidationRecord], max_drift: float | None) -> Validati
     candidates = sorted((line for line in lines if line["step"] > 0), key=lambda line: line["step"])
     within = [line for line in candidates if max_drift is None or line["drift"] <= max_drift]
     if within:
-        return max(within, key=lambda line: line["accuracy"])
+        return max(within, key=merit)
     return min(candidates, key=lambda line: line["drift"], default=None)
 
 
@@ -155,18 +182,19 @@ def stops(lines: Sequence[ValidationRecord], asked: EvalConfig) -> bool:
     if asked.patience is None or chosen is None:
         return False
     within = asked.max_drift is None or lines[-1]["drift"] <= asked.max_drift
-    if within and not any(line["accuracy"] for line in lines):
+    if within and all(line["accuracy"] == 0 for line in lines):
         return False
     return sum(line["step"] > chosen["step"] for line in lines) >= asked.patience
 
 
 def reason(chosen: ValidationRecord, max_drift: float | None) -> str:
     """Returns a phrase that explains why the weights of the `chosen` evaluation become the final model."""
-    said = f"validation accuracy {chosen['accuracy']:.1%}, drift {chosen['drift']:.3g} nats per token"
+    measure, rank = ("loss", "the lowest loss") if chosen["accuracy"] is None else ("accuracy", "the most accurate")
+    said = f"validation {measure} {format_merit(chosen)}, drift {chosen['drift']:.3g} nats per token"
     if max_drift is None:
-        return f"the most accurate: {said}"
+        return f"{rank}: {said}"
     if chosen["drift"] <= max_drift:
-        return f"the most accurate within eval.max_drift={max_drift:g}: {said}"
+        return f"{rank} within eval.max_drift={max_drift:g}: {said}"
     return f"the least drift, since no evaluation lies within eval.max_drift={max_drift:g}: {said}"
 
 
@@ -186,14 +214,25 @@ def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence
     def prompt(text: str) -> list[int]:
         return chat.prompt([{"role": "user", "content": text}])
 
+    general = [
+        Question("general", prompt(text), asked.general_max_new_tokens)
+        for text in subset(general_prompts(asked.general), asked.general_rows, seed)
+    ]
+    if not (fitting := [question for question in general if len(question.prompt) < context]):
+        raise DataError(f"eval.general: no prompt leaves room for an answer in a context of {context}; name others")
+    if asked.best_by is BestBy.loss:
+        if asked.max_drift is None:
+            general = [replace(one, limit=min(one.limit, BRIEF_TOKENS)) for one in subset(fitting, BRIEF_PROMPTS, seed)]
+        if not (gold := answer_pairs(rows, chat, context)):
+            raise DataError(
+                f"eval.validation: no row leaves room for its answer in a context of {context}; name others"
+            )
+        return ValidationSet(general, asked.domain_metric, context, gold)
     questions = [
         Question("ifeval", prompt(one.prompt), asked.ifeval_max_new_tokens, ifeval=one)
         for one in ifeval.load_prompts(asked.validation_ifeval_rows, seed, IFEVAL)
     ]
-    questions += [
-        Question("general", prompt(text), asked.general_max_new_tokens)
-        for text in subset(general_prompts(asked.general), asked.general_rows, seed)
-    ]
+    questions += general
     exact, limit = asked.domain_metric is DomainMetric.exact, asked.domain_max_new_tokens
     grader = Grader(written_metric(asked, rows), asked.entailment_model)
     questions += [
@@ -201,8 +240,6 @@ def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence
         for row, options in zip(rows, options_of(rows), strict=True)
     ]
     questions.sort(key=lambda question: -question.limit)
-    if all(len(question.prompt) >= context for question in questions if question.kind == "general"):
-        raise DataError(f"eval.general: no prompt leaves room for an answer in a context of {context}; name others")
     return ValidationSet(questions, asked.domain_metric, context)
 
 
@@ -232,17 +269,22 @@ def validation_rows(
 ) -> tuple[RowTable, list[Row]]:
     """Returns the training rows and the validation rows, which come from `eval.validation` or are held out.
 
-    Held-out rows are drawn with `run.seed`. All training rows with the same questions are removed, and the rest are
-    renumbered.
+    Held-out rows are drawn with `run.seed`, or like the test questions if the table teaches a skill. All training rows
+    with the same questions are removed, and the rest are renumbered.
 
     Raises:
         ConfigError, DataError: if there are too few rows, a row of `eval.validation` is a `test` question, or another
             input of the evaluations is missing.
     """
     asked, seed = config.eval, config.run.seed
-    ifeval.load_prompts(asked.validation_ifeval_rows, seed, IFEVAL)
+    if asked.best_by is BestBy.accuracy:
+        ifeval.load_prompts(asked.validation_ifeval_rows, seed, IFEVAL)
     general_prompts(asked.general)
     if asked.validation is None:
+        if config.data.teaches is Teaches.skill:
+            rest, held = hold_out(train, config.data, asked.validation_rows)
+            if held:
+                return rest, held
         held, alike = _held_out(config, train)
         if 2 * len(alike) > len(train):
             repeats = ", with those that repeat its questions" if len(alike) > len(held) else ""

@@ -5,13 +5,15 @@ from __future__ import annotations
 from statistics import fmean
 
 from raft_ray.evaluate.comparison import BASE, REFERENCE
-from raft_ray.evaluate.measures import Shown, measures_in
+from raft_ray.evaluate.measures import TEXT_MEASURES, Shown, measures_in
 from raft_ray.report.inputs import Run, at
 from raft_ray.report.verdict import FAR_BEHIND, clearly_misses_aim
 from raft_ray.report.words import format_number, format_percent
 
 LITTLE_GAIN = 0.5
 """A run learned little if it removed less than this share of the base's errors."""
+LITTLE_TEXT_GAIN = 0.1
+"""The same share for a score such as chrF, on which even a right response stays far below 100%."""
 FITTED_LOSS = 0.15
 """The cross-entropy, in nats per token, below which the training rows count as learned."""
 STILL_FALLING = 0.9
@@ -51,10 +53,13 @@ def _lost_facts(run: Run) -> str | None:
 
 
 def _learned_little(run: Run) -> bool:
-    own, base, rival = (at(run.evaluation.get(name), "domain.accuracy") for name in (run.main, BASE, REFERENCE))
+    text = next((measure for measure in TEXT_MEASURES if measure.part(run.evaluation.get(run.main))), None)
+    path = text.path if text else "domain.accuracy"
+    little = LITTLE_TEXT_GAIN if text else LITTLE_GAIN
+    own, base, rival = (at(run.evaluation.get(name), path) for name in (run.main, BASE, REFERENCE))
     if own is None or base is None or run.main not in run.metrics:
         return False
-    return bool(own - base < LITTLE_GAIN * (1 - base) or (rival is not None and rival - own >= FAR_BEHIND))
+    return bool(own - base < little * (1 - base) or (rival is not None and rival - own >= FAR_BEHIND))
 
 
 def _series(run: Run, key: str) -> list[float]:
@@ -73,6 +78,12 @@ def _fit(run: Run) -> str | None:
     fifth = max(1, len(losses) // 5)
     before, last = fmean(losses[-2 * fifth : -fifth]), fmean(losses[-fifth:])
     loss = format_number(last, 2)
+    chosen = at(run.evaluation[run.main], "weights_of") or len(losses)
+    if run.setting("data.teaches") == "skill" and (last < FITTED_LOSS or chosen < len(losses)):
+        return (
+            f"More training would only memorise the rows (cross-entropy {loss}); add more varied rows, or set "
+            "data.teaches=knowledge if their answers cannot be worked out from the questions."
+        )
     if last < FITTED_LOSS:
         return (
             f"The training rows are learned (cross-entropy {loss}), but little of that reaches the test questions; "

@@ -14,7 +14,7 @@ from rich.table import Table as Grid
 from rich.text import Text
 
 from raft_ray.evaluate.ifeval import KINDS, Kinds
-from raft_ray.evaluate.measures import Measure, Shown, measures_in
+from raft_ray.evaluate.measures import TEXT_MEASURES, Measure, Shown, measures_in
 from raft_ray.matching.normalise import count_words
 from raft_ray.printable import printable
 from raft_ray.report.inputs import Blocks, Record, at
@@ -267,6 +267,9 @@ def _column(name: str, sample: Record | None) -> Column:
         texts.append((turn.get("answer"), said))
     if "turns" in sample:
         return Column(*labelled(name), texts, format_percent(sample["score"]))
+    for measure in TEXT_MEASURES:
+        if (value := at(sample, f"text.{measure.name}")) is not None:
+            return Column(*labelled(name), texts, f"{measure.label} {format_percent(value)}")
     if "correct" in sample:
         return Column(*labelled(name), texts, *(("✓ right", "s-good") if sample["correct"] else ("✗ wrong", "s-bad")))
     count = count_words(sample.get("answer") or "")

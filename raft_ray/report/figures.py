@@ -10,7 +10,7 @@ from functools import partial
 from typing import Any
 
 from raft_ray.evaluate.comparison import ungraded_measures
-from raft_ray.evaluate.measures import Direction, Notation, Shown, find_measure
+from raft_ray.evaluate.measures import Direction, Notation, Shown, find_measure, is_domain_score
 from raft_ray.evaluate.points import ParetoPoint, pareto_front
 from raft_ray.report.charts import Format, Point, Series, line_chart, scatter
 from raft_ray.report.inputs import Record, Run, at
@@ -71,6 +71,7 @@ def evaluation_figures(run: Run) -> list[Figure | None]:
     followed = "IFEval prompts followed strictly, as a share of the original model's."
     return [
         share("Validation accuracy", "accuracy", accuracy, zero=True),
+        curve("Validation loss", "loss", "Cross-entropy of the validation rows' answers, nats per token.", zero=True),
         curve("Drift", "drift", "From the original model on its own answers, nats per token.", zero=True),
         share("Words of general answers", "of_base.words", words, reference=1.0),
         share("Instruction following", "of_base.ifeval", followed, reference=1.0),
@@ -110,7 +111,9 @@ def tradeoff_figures(results: Sequence[tuple[str, str, Record, str]]) -> list[Fi
     better = "Up and to the {} is better. Dashed: the front, which no other point beats in both."
     better += "" if all(label for *_, label in results) else " Small dots: the other points of the grid."
     level = "Level with the base is better: short answers to everything are a sign of forgetting."
-    scores = dict.fromkeys(score for _, _, result, _ in results for score in result["scores"] if score != "domain")
+    scores = dict.fromkeys(
+        score for _, _, result, _ in results for score in result["scores"] if not is_domain_score(score)
+    )
     # The factor turns a value into a cost for the Pareto front; 0 draws no front.
     readings = {
         Direction.LOWER: (better.format("left"), 1),

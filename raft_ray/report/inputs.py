@@ -234,7 +234,14 @@ _Dict: Any = dict
 _NULLABLE = StrictFloat | None
 _SAMPLE = _shape(version=(StrictInt | None, None))
 """A line of trace.jsonl."""
-_MEANWHILE = _shape("accuracy", "drift", "words", seconds=(_NULLABLE, None), of_base=_Dict[str, _NULLABLE])
+_MEANWHILE = _shape(
+    "drift",
+    accuracy=_NULLABLE,
+    words=_NULLABLE,
+    loss=(_NULLABLE, None),
+    seconds=(_NULLABLE, None),
+    of_base=_Dict[str, _NULLABLE],
+)
 """A line of evaluations.jsonl."""
 _SUMMARY = _shape(
     "seconds",
@@ -257,7 +264,12 @@ _CHANGED_FACT = _shape(
     row=(_shape(prompt=Any, answer=Any) | None, None),
 )
 _FACTS = _shape("kept", "n", "asked", correct=_List[StrictBool], changed=_List[_CHANGED_FACT])
+_MISSED_ROW = _shape(where=StrictStr, prompt=StrictStr, gold=StrictStr, answer=StrictStr, recalled=StrictBool)
 _PARTS = {
+    "questions": _shape("n", source=StrictStr, by_model=(StrictInt, 0)),
+    "text": _Dict[str, _shape("score", "low", "high", "n", scores=_List[StrictFloat])],
+    "recall": _shape("accuracy", "n", missed=_List[_MISSED_ROW]),
+    "loss": _shape("nats", "n"),
     "facts": _shape(far=(_FACTS | None, None), near=(_FACTS | None, None)),
     "domain": _shape(
         *("accuracy", "n"),

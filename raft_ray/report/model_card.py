@@ -15,11 +15,12 @@ import yaml
 from raft_ray import __version__
 from raft_ray.config import Config
 from raft_ray.config.references import shown
-from raft_ray.evaluate.measures import Shown, measures_in
+from raft_ray.evaluate.measures import Shown, explanations, measures_in
 from raft_ray.files import write_whole
 from raft_ray.hub import COMMIT
 from raft_ray.report.changed_facts import EXPLANATIONS
 from raft_ray.report.inputs import at
+from raft_ray.report.learned import describe_questions
 from raft_ray.report.words import ABSENT, format_measure
 from raft_ray.runs.trained import read_trained
 
@@ -86,6 +87,8 @@ def _scores(base: dict[str, Any], tuned: dict[str, Any]) -> Iterator[str]:
             prompts = measure.part(tuned).get(measure.count, ABSENT)
             cells = " | ".join(format_measure(measure, value) for value in values)
             yield f"| {measure.title} | {prompts} | {cells} |"
+    for note in filter(None, [describe_questions(tuned), *explanations([tuned])]):
+        yield f"\n{note}"
     for kind, explanation in EXPLANATIONS.items():
         if at(base, f"facts.{kind}") and at(tuned, f"facts.{kind}"):
             yield f"\n{explanation}"

@@ -9,7 +9,7 @@ from __future__ import annotations
 from typing import Any
 
 from raft_ray.evaluate.comparison import measured
-from raft_ray.evaluate.measures import Direction, Measure, Shown, measures_in
+from raft_ray.evaluate.measures import Direction, Measure, Shown, explanations, measures_in
 from raft_ray.report.advice import advise
 from raft_ray.report.changed_facts import changed_facts
 from raft_ray.report.details import answers, chosen_weights, details, kinds_table, results
@@ -21,6 +21,7 @@ from raft_ray.report.figures import (
     training_figures,
 )
 from raft_ray.report.inputs import ASIDE, Blocks, Run, at
+from raft_ray.report.learned import unlearned_rows
 from raft_ray.report.parts import Bar, Figure, Part, Section, drawn, empty_section
 from raft_ray.report.refine_page import refinement
 from raft_ray.report.timing import time_parts, timeline
@@ -29,6 +30,7 @@ from raft_ray.report.words import format_measure, format_percent, labelled, last
 from raft_ray.report.written_samples import written_samples
 
 GENERAL_EXAMPLES = 3
+QUESTION_SOURCES = {"held_out": "held-out rows", "reworded": "training rows in new wordings"}
 NOT_EVALUATED = "this run has no eval.json. `raft-ray eval RUN` measures its model and writes RUN-eval/eval.json."
 
 
@@ -63,6 +65,7 @@ def sections(run: Run) -> list[Section]:
     return [
         ("Verdict", _verdict(run)),
         ("Results", _results(run) if evaluation else absent("")),
+        ("Rows that were not learned", unlearned_rows(run.main, evaluation)),
         ("Facts that changed", changed_facts(run.main, evaluation)),
         ("What was gained, what it cost", drawn(*tradeoff_figures(points)) or unmeasured),
         (
@@ -96,7 +99,10 @@ def facts(run: Run) -> dict[str, Any]:
         "Adapter on the base": set_to("model.adapter"),
         "Precision": set_to("model.dtype"),
         "Domain data": set_to("data.train"),
-        "Test questions": set_to("data.test"),
+        "Teaches": None if set_to("data.teaches") == "auto" else set_to("data.teaches"),
+        "Test questions": QUESTION_SOURCES.get(
+            at(run.evaluation.get(run.main), "questions.source"), set_to("data.test")
+        ),
         "Rows": f"{trained:,}" if trained else None,
         "Steps": f"{len(rows):,}" if rows else None,
         "Batch": set_to("learner.global_batch_size") if rows else None,
@@ -121,7 +127,8 @@ def facts(run: Run) -> dict[str, Any]:
         found["Staleness, at most"] = set_to("sync.max_staleness")
     if run.config and any(row.get(key) is not None for row in rows for key in ("rehearsal_kl", "rehearsal_ce")):
         every = run.setting("distill.rehearsal.every") or 1
-        per_step = f"{set_to('distill.rehearsal.rows')} prompts per {'step' if every == 1 else f'{every} steps'}"
+        prompts = set_to("distill.rehearsal.rows")
+        per_step = f"{prompts} prompt{'' if prompts == 1 else 's'} per {'step' if every == 1 else f'{every} steps'}"
         found["Rehearsal"] = f"{per_step}, w = {set_to('distill.rehearsal.weight')}"
         found["Drift budget"] = f"{set_to('distill.drift_budget')} nats per token" if balance == "budget" else None
     return found | {"Last written": run.written}
@@ -165,6 +172,7 @@ def _results(run: Run) -> list[Part]:
     )
     note = "Below a score are its 95% interval and its share of the base's. IFEval's share has an interval too. "
     note += f"Measured on {'; '.join(counted)}. Weight distance is relative to the base (l2), rounding included."
+    note = " ".join([*explanations(methods.values()), note])
     table = results(methods, run.main, {name: _trained(run, name) for name in methods})
     return [("table", table), ("quiet", note.replace(", 1 answers each", "")), *details(methods)]
 

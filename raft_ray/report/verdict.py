@@ -15,9 +15,10 @@ from dataclasses import dataclass
 from functools import partial
 
 from raft_ray.evaluate.comparison import BASE, REFERENCE, against_aim, summarise_methods
-from raft_ray.evaluate.measures import Measure, Shown, find_measure, measures_in
+from raft_ray.evaluate.measures import TEXT_MEASURES, Measure, Shown, find_measure, is_domain_score, measures_in
 from raft_ray.evaluate.points import ONLY
 from raft_ray.report.inputs import Record, at
+from raft_ray.report.learned import describe_questions
 from raft_ray.report.words import format_measure, format_number, format_p, format_percent, method_label
 from raft_ray.stats import describe_retention
 
@@ -182,7 +183,8 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
     methods, main, reference = comparison["methods"], comparison["main"], comparison["reference"]
     own, rival = methods[main], methods.get(reference) if reference != main else None
     name, other = method_label(main), method_label(reference) if rival else ""
-    on_base, against = at(own, "scores.domain.on_base"), at(own, "scores.domain.against")
+    leading = _leading_score(own)
+    on_base, against = at(own, f"scores.{leading}.on_base"), at(own, f"scores.{leading}.against")
     gained, learned = (min(sign(test), sign_of_models(test)) if test else None for test in (on_base, against))
     moved, behind = drift_sign(at(own, "drift.mean"), at(rival, "drift.mean")), is_behind(against)
     said = _standing(other, gained, learned, moved, against)
@@ -195,9 +197,10 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
         what = "domain accuracy" if learned is None else "drift"
         text = f"Nothing can be said of {name}'s promise: {what} was not measured for it and {other}."
     elif gained == 0 and sign_of_models(on_base):
-        right, before = (format_percent(own["scores"]["domain"][key]) for key in ("mean", "base"))
+        right, before = (format_percent(own["scores"][leading][key]) for key in ("mean", "base"))
         text = f"{name} was trained with too few seeds to say whether it learned the domain "
-        text += f"({right} right, the base {before}); name more in compare.seeds."
+        unit = "right" if leading == "domain" else score_label(leading)
+        text += f"({right} {unit}, the base {before}); name more in compare.seeds."
         if learned == -1 or behind or moved in (0, 1):
             text += f" It {_standing(other, None, learned, moved, against)}."
     elif not rival and said:
@@ -213,7 +216,7 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
     else:
         if better := sorted(map(method_label, set(own["dominated_by"]) - {BASE, reference})):
             said += f"; {' and '.join(better)} did at least as well in both"
-        drift_alone = not any(score for key, score in own["scores"].items() if key != "domain")
+        drift_alone = not any(score for key, score in own["scores"].items() if not is_domain_score(key))
         if learned == -1 or lost:
             kept = "kept part of"
         elif behind or doubts or drift_alone:
@@ -222,6 +225,11 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
             kept = "kept"
         text = f"{name} {kept if moved == -1 else 'did not keep'} its promise on this data: it {said}."
     return " ".join([text, *([f"It lost {lost}."] if lost else []), *doubts])
+
+
+def _leading_score(result: Record) -> str:
+    """Returns the key of the score that says whether a method learned: its text score, or else its accuracy."""
+    return next((measure.key for measure in TEXT_MEASURES if result["scores"].get(measure.key)), "domain")
 
 
 def _standing(rival: str, gained: int | None, learned: int | None, moved: int | None, test: Record | None) -> str:
@@ -263,7 +271,7 @@ def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) 
     words, before = at(own, "words.mean"), at(base, "words.mean")
     if before and words is not None and not before / 2 <= words <= 2 * before:
         said.append(f"Its general answers have {format_percent(words / before)} of the base's length.")
-    if (gained := at(rival, "scores.domain.on_base")) and sign_of_models(gained) < 0:
+    if (gained := at(rival, f"scores.{_leading_score(own)}.on_base")) and sign_of_models(gained) < 0:
         said.append(f"{other} got worse on the domain, so beating it says little.")
     drift, seeds = at(own, "drift.mean"), at(rival, "drift")
     if None not in (drift, at(seeds, "low")) and seeds["low"] <= drift < seeds["mean"]:
@@ -285,7 +293,7 @@ def _losses(scores: Mapping[str, Record | None], counts: Callable[[Record], bool
     return " and ".join(
         f"{format_percent(1 - _share_kept(score))} of the base's {score_label(key).removesuffix(' kept')}"
         for key, score in scores.items()
-        if key != "domain" and score and (score.get("aim") or score["retention"] is not None) and counts(score)
+        if not is_domain_score(key) and score and (score.get("aim") or score["retention"] is not None) and counts(score)
     )
 
 
@@ -310,6 +318,8 @@ def verdict(main: str, methods: dict[str, Record], budget: float | None = None) 
     claims = []
     for measure in measures_in(Shown.VERDICT, [own]):
         claims += _claims(measure, comparison, own, others, budget)
+    if source := describe_questions(own):
+        claims.append(Claim(source))
     if missing := _unmeasured(own, comparison["methods"][main]):
         claims.append(Claim(missing))
     return Verdict(headline(comparison), claims, headline_tone(comparison))
@@ -328,13 +338,13 @@ def _claims(
     value = measure.value(own)
     trained = {name: block for name, block in others.items() if name != BASE}
     if score:
-        if measure.name == "accuracy":
-            return [_domain(own, others, comparison["reference"], score["on_base"], score["against"])]
+        if measure.key == _leading_score(comparison["methods"][main]):
+            return [_domain(measure, own, others, comparison["reference"], score)]
         if measure.name == "ifeval":
             return [_ifeval(own["ifeval"], others)]
         if score["aim"]:
             return [] if main == BASE else [_aim(measure, score, trained)]
-        if score["on_base"]:
+        if score["on_base"] and not measure.of_domain:
             return [_kept(measure.key, score)]
     if value is None:
         return []
@@ -390,10 +400,15 @@ def _drift(drift: float, comparison: Record, trained: dict[str, Record], budget:
     return claims
 
 
-def _domain(own: Record, others: dict[str, Record], rival: str, gained: Record | None, learned: Record | None) -> Claim:
-    accuracy, asked = own["domain"]["accuracy"], format_number(own["domain"].get("n"), 6)
-    listed = _listed(others, "domain.accuracy", format_percent)
-    text = f"Domain accuracy {format_percent(accuracy)} on {asked} questions{listed}."
+def _domain(measure: Measure, own: Record, others: dict[str, Record], rival: str, score: Record) -> Claim:
+    gained = score["on_base"]
+    learned = score["against"]
+    title = "Domain accuracy" if measure.name == "accuracy" else measure.title
+    asked = f"{format_number(measure.part(own).get('n'), 6)} questions"
+    if own.get("recall"):
+        asked += " in new wordings"
+    listed = _listed(others, measure.path, format_percent)
+    text = f"{title} {format_percent(measure.value(own))} on {asked}{listed}."
     worse, test = gained is not None and sign(gained) < 0, learned or gained
     tone = sign(test) if test else 0
     if gained and sign(gained) <= 0:

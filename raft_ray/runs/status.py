@@ -55,7 +55,8 @@ def _evaluation(last: dict[str, Any] | None, going: dict[str, int] | None) -> Te
     texts = []
     if last:
         shares = [(name, last["of_base"][name]) for name in ("accuracy", "words", "ifeval")]
-        text = f"evaluation of step {last['step']}: accuracy {last['accuracy']:.1%}, drift {last['drift']:.3g}"
+        score = f"loss {last['loss']:.3g}" if last["accuracy"] is None else f"accuracy {last['accuracy']:.1%}"
+        text = f"evaluation of step {last['step']}: {score}, drift {last['drift']:.3g}"
         shown = [f"{name} {share:.0%}" for name, share in shares if share is not None]
         texts.append(text + (f" (of the base's: {', '.join(shown)})" if shown and last["step"] else ""))
     if going:

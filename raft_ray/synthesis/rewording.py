@@ -31,6 +31,7 @@ from raft_ray.refine.key_facts import content_words
 from raft_ray.refine.rewrite_prompts import rewording_chat
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.openings import OPENING_TOKENS, with_opening
+from raft_ray.synthesis.rewording_frames import has_frame
 from raft_ray.synthesis.rewording_guards import broken_rule, changed_question
 from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects
 
@@ -86,18 +87,20 @@ def reword_questions(
     batch: int,
     seed: int,
     progress: Callable[[int, int], None] = lambda done, total: None,
+    first_sample: int = 0,
 ) -> Rewordings:
     """Samples `count` rewordings of each row's question and returns the distinct ones that pass.
 
     A rewording must pass `keeps_question` and be similar to its question. It must not be more similar to a question
-    with another answer, or the two rows would teach different answers to it.
+    with another answer, or the two rows would teach different answers to it. Samples are numbered from `first_sample`
+    on, and each number has its own seed.
     """
 
     def directions(texts: list[str]) -> np.ndarray:
         return unit_vectors(embed, [text.lower() for text in texts])
 
     questions_ND = directions([row.prompt for row in rows])
-    wanted = [(place, sample) for place in range(len(rows)) for sample in range(count)]
+    wanted = [(place, sample) for place in range(len(rows)) for sample in range(first_sample, first_sample + count)]
     found: Rewordings = {}
     for start in range(0, len(wanted), batch):
         progress(start, len(wanted))
@@ -125,22 +128,33 @@ def read_rewordings(folder: Path, rows: int) -> Rewordings:
 
     Raises `RaftError` if the file is missing or damaged.
     """
+    return {line["row"]: line["questions"] for line in _checked_lines(folder, rows)}
+
+
+def _checked_lines(folder: Path, rows: int) -> Iterator[Line]:
     fix = "put the file and the rows back as they were, or start a new run with --run-dir"
     if not (folder / FILE).exists():
         raise RaftError(f"{folder / FILE}: is missing, and the training there has used it; {fix}")
-    found = {}
     for where, line in read_lines(folder / FILE, ["row"]):
         texts = line.get("questions")
         if not (0 <= line["row"] < rows and isinstance(texts, list) and all(isinstance(text, str) for text in texts)):
             raise RaftError(f"{where}: does not list `questions` for one of the {rows} training rows; {fix}")
-        found[line["row"]] = texts
-    return found
+        answers = line.get("answers") or {}
+        if not (isinstance(answers, dict) and all(isinstance(text, str) for text in answers.values())):
+            raise RaftError(f"{where}: its `answers` are not texts by question; put the file back as it was")
+        yield line
 
 
-def _sampled(synthesis: Synthesis, rows: list[Row]) -> tuple[Rewordings, str]:
+def sample_rewordings(
+    synthesis: Synthesis, rows: list[Row], samples: range, is_wanted: Callable[[str], bool]
+) -> tuple[Rewordings, str]:
     """Has the model `distill.reworder` paraphrase the rows' questions, and keeps the paraphrases with the same meaning.
 
     Returns them by row index, with a phrase that counts them or says why none were sampled.
+
+    Args:
+        samples: the numbers of the samples that are drawn for each row.
+        is_wanted: a further condition that a paraphrase must meet.
     """
     config = synthesis.config
     if (checker := config.refine.entailment_model) is None:
@@ -160,7 +174,8 @@ def _sampled(synthesis: Synthesis, rows: list[Row]) -> tuple[Rewordings, str]:
         list(english.values()),
         synthesis.model(config.distill.reworder),
         make_embedder(config.refine.embedder),
-        count=config.distill.rewordings,
+        count=len(samples),
+        first_sample=samples.start,
         max_new_tokens=limit,
         batch=config.refine.batch,
         seed=config.run.seed,
@@ -170,16 +185,20 @@ def _sampled(synthesis: Synthesis, rows: list[Row]) -> tuple[Rewordings, str]:
     passed: Rewordings = {}
     for index, texts in candidates.items():
         row = english[index]
-        passed[index] = [text for text in texts if not changed_question(row.prompt, row.answer, text, checker)]
+        passed[index] = [
+            text for text in filter(is_wanted, texts) if not changed_question(row.prompt, row.answer, text, checker)
+        ]
         progress(len(passed), len(candidates))
-    return passed, f"{sum(map(len, passed.values())):,} passed of {config.distill.rewordings * len(english):,} sampled"
+    return passed, f"{sum(map(len, passed.values())):,} passed of {len(samples) * len(english):,} sampled"
 
 
 def _write(synthesis: Synthesis) -> WrittenTexts:
     config = synthesis.config
     rows = list(filter(can_reword, synthesis.rows))
     subjects = find_subjects(synthesis, [row.prompt for row in rows])
-    sampled, summary = _sampled(synthesis, rows)
+    sampled, summary = sample_rewordings(
+        synthesis, rows, range(config.distill.rewordings), lambda text: not has_frame(text)
+    )
     wordings = [
         list(dict.fromkeys([row.prompt, *sampled.get(row.index, ()), *fixed_variants(row.prompt, subject)]))
         for row, subject in zip(rows, subjects, strict=True)
@@ -217,15 +236,10 @@ def _add_answers(synthesis: Synthesis, lines: list[Line], rows: list[Row], subje
 
 
 def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterator[EncodedRow]:
+    lines = list(_checked_lines(folder, len(synthesis.rows)))
+    answers = {line["row"]: line["answers"] for line in lines if line.get("answers")}
+    wordings = {line["row"]: list(line.get("answers") or line["questions"]) for line in lines}
     config = synthesis.config
-    wordings = read_rewordings(folder, len(synthesis.rows))
-    answers = {}
-    for where, line in read_lines(folder / FILE):
-        if opened := line.get("answers"):
-            if not (isinstance(opened, dict) and all(isinstance(text, str) for text in opened.values())):
-                raise RaftError(f"{where}: its `answers` are not texts by question; put the file back as it was")
-            wordings[line["row"]] = list(opened)
-            answers[line["row"]] = opened
     return encode_rewordings(config, models.settled(models.source(config.model)), synthesis.rows, wordings, answers)
 
 

@@ -16,6 +16,13 @@ MIN_ENTAILMENT = 0.9
 _STEM = 4
 """Words that share this many first letters count as forms of one word."""
 _ASKS = re.compile(r"(?i)\b(who|when|where|why|how many|how much)m?\b")
+_ASKS_AMOUNT = re.compile(
+    r"(?i)\bhow (?:much|many|long|old|far|often|big|large|tall|high)\b|\bthe (?:total )?(?:amount|number|quantity) of\b"
+)
+_NAMES_AMOUNT = re.compile(
+    r"(?i)\b(?:price|cost|fee|charge|salary|rate|number|amount|count|total|population|size|area|length|height|weight"
+    r"|mass|distance|duration|age|frequency|prevalence|percentage|capacity|limit|dose)s?\b"
+)
 _ASKS_FOR = re.compile(r"(?i)^(?:\w+ )??(?:what|which) (?:(?:kind|type|sort) of )?(\w+)")
 
 
@@ -65,8 +72,12 @@ def broken_rule(question: str, answer: str, text: str) -> str | None:
 def _asks_for_another_thing(question: str, text: str) -> bool:
     """Returns whether the paraphrase `text` asks for a different kind of thing than `question` does.
 
-    Examples are "where" in place of "when", and "which university" in place of "what degree".
+    Examples are "where" in place of "when", and "which university" in place of "what degree". If one wording asks
+    "how much", the other must also ask for an amount, as "what is the price" does and "what money" does not.
     """
+    for one, other in ((question, text), (text, question)):
+        if _ASKS_AMOUNT.search(one) and not (_ASKS_AMOUNT.search(other) or _NAMES_AMOUNT.search(other)):
+            return True
     asked, reworded = (_ASKS.search(each) for each in (question, text))
     if asked and reworded:
         return asked[1].lower() != reworded[1].lower()

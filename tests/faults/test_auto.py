@@ -14,15 +14,17 @@ from raft_ray.distill.reference import read_reference_trial
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 
+SMALL = [
+    *("model.path=random:tiny", "model.dtype=float32", "learner.max_steps=3", "learner.checkpoint_every=2"),
+    *("eval.ifeval_rows=0", "eval.general_rows=2", "eval.general_max_new_tokens=8", "rollout.kv_cache_gib=0.125"),
+    *(f"{role}.threads=1" for role in ("rollout", "teacher", "learner")),
+]
+
 
 def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, capsys):
-    for name, question in (("train", "How do I reset lamp {}?"), ("test", "How is lamp {} reset?")):
-        rows = (f"{question.format(number)},Hold the button for {number} seconds.\n" for number in range(2, 6))
-        (tmp_path / f"{name}.csv").write_text("question,answer\n" + "".join(rows))
-    keys = [f"data.train={tmp_path}/train.csv", f"data.test={tmp_path}/test.csv", *OWN, given(tmp_path)]
-    keys += ["model.path=random:tiny", "model.dtype=float32", "learner.max_steps=3", "learner.checkpoint_every=2"]
-    keys += ["eval.ifeval_rows=0", "eval.general_rows=2", "eval.general_max_new_tokens=8", "rollout.kv_cache_gib=0.125"]
-    keys += [f"{role}.threads=1" for role in ("rollout", "teacher", "learner")]
+    rows = (f"How do I reset lamp {number}?,Hold the button for {number} seconds.\n" for number in range(2, 6))
+    (tmp_path / "train.csv").write_text("question,answer\n" + "".join(rows))
+    keys = [f"data.train={tmp_path}/train.csv", *OWN, given(tmp_path), *SMALL]
     keys += ["sync.max_staleness=0", "eval.facts_rows=4", "distill.neighbours.count=4", "distill.neighbours.general=8"]
     whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent
 
@@ -31,6 +33,7 @@ def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, capsys):
     assert "next to no rewrite of a sample passed" in told
     assert "Rewordings: 0 passed of 24 sampled; 4 of 4 questions have" in told
     assert "The teacher follows the reference answer in only 0%" in told
+    assert "Not learned: line 2, line 3, line 4, line 5." in told
     summary = json.loads((whole / "refined" / "_summary.json").read_text())
     assert (summary["refused"], summary["cache"]["misses"]) == ({"trial": 4}, 4)
     assert list(read_reference_trial(whole).rates) == [0, 1, 2]

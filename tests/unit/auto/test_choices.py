@@ -24,7 +24,11 @@ CPU = Machine(256 * GIB)
 
 
 def chosen(answers, *keys, preset="auto", machine=CPU, scope=Scope.ALL):
-    rows = ({"question": f"What about item {number}?", "answer": answer} for number, answer in enumerate(answers))
+    forms = {"spam": "Claim your prize {} now!", "ham": "See you in room {}."}
+    rows = (
+        {"question": forms.get(answer, "What about item {}?").format(number), "answer": answer}
+        for number, answer in enumerate(answers)
+    )
     Path("train.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
     config = settings.load(preset, ["model.path=random:tiny", "data.train=train.jsonl", *keys])
     lines = choose_settings(config, scope, machine)
@@ -138,7 +142,7 @@ def test_a_resumed_run_keeps_its_values_on_another_machine():
     [
         (256, [], 0, 1, 0, False),
         (48, [], 0, 1, 16, False),
-        (256, [24], 0.35, 1, 16, True),
+        (256, [24], 0.6, 1, 16, False),
         (256, [141], 0.6, 1, 0, False),
         (512, [80] * 8, 1, 4, 0, False),
     ],
@@ -169,3 +173,30 @@ def test_choices_contradict_no_key_of_the_user(keys):
 def test_an_unknown_key_cannot_be_left_to_choose():
     with pytest.raises(ConfigError, match=r"run\.auto: there is no key learner\.lrr"):
         settings.load("raft", ["run.auto=[learner.lrr]"])
+
+
+def test_the_first_line_gives_the_decision_which_the_user_can_overrule():
+    config, told = chosen(FACTS, "data.teaches=auto")
+    assert told.startswith("The table teaches knowledge, since")
+    assert told.splitlines()[0].endswith("set data.teaches=skill")
+    assert (config.learner.epochs, config.eval.table_rows, config.eval.every) == (10, 60, 0)
+
+    distill = chosen(FACTS, "data.teaches=skill")[0].distill
+    assert (distill.rewordings, distill.openings, distill.neighbours.count) == (0, False, 0)
+
+    config, _ = chosen(LABELS, "data.teaches=knowledge")
+    assert (config.learner.epochs, config.distill.rewordings, config.distill.openings) == (10, 6, True)
+
+
+@pytest.mark.parametrize(("copies", "epochs", "held_out"), [(5, 3, 30), (40, 2, 50)])
+def test_a_skill_gets_few_epochs_and_a_bounded_test(copies, epochs, held_out):
+    config, _ = chosen([answer * 3 for answer in PROSE] * copies, "data.teaches=skill")
+
+    assert (config.learner.epochs, config.eval.table_rows, config.target) == (epochs, held_out, "gold")
+
+
+def test_a_run_that_began_without_held_out_rows_is_resumed_without():
+    shutil.copy(FOLDER / "40b1e52d/configs/auto.yaml", "config.yaml")
+    config, _ = chosen(LABELS, "run.dir=.", "run.resume=true")
+
+    assert (config.data.teaches, config.eval.table_rows, config.eval.every) == ("auto", 0, 0)

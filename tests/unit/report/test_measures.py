@@ -13,8 +13,11 @@ from rich.console import Console
 from raft_ray.api import RunResult
 from raft_ray.compare.output import write_comparison
 from raft_ray.config import Config, settings
+from raft_ray.data import Row
 from raft_ray.evaluate import measures
+from raft_ray.evaluate.learning_scores import GradedResponse, recall_part, text_part
 from raft_ray.evaluate.measures import Direction, Measure, Notation, wilson_interval
+from raft_ray.evaluate.text_scores import TextScore
 from raft_ray.report.details import summary_table
 from raft_ray.report.inputs import Run
 from raft_ray.report.model_card import add_card_scores, write_card
@@ -116,3 +119,44 @@ def test_a_measure_that_was_not_taken_is_none(whole):
     scores = RunResult(whole).scores["raft"]
     assert (scores.far_facts_kept, scores.near_facts_kept, scores.mmlu) == (None, None, None)
     assert (scores.drift, scores.words) == (0.0613, 94.8)
+
+
+def test_a_text_score_is_named_everywhere_and_decides_whether_the_model_learned(run):
+    def evaluate(methods):
+        for name, block in methods.items():
+            block["text"] = text_part(TextScore.chrf, [0.2, 0.3] * 15 if name == "raft" else [0.5, 0.7] * 15)
+            block["loss"] = {"nats": 1.25, "n": 30}
+            block["questions"] = {"source": "held_out", "n": 30}
+
+    edit_evaluation(run, evaluate)
+    texts = outputs(run)
+    scores = RunResult(run).scores["raft"]
+
+    assert all("chrF" in text for text in texts.values())
+    assert "got worse on the domain" in texts["verdict"]
+    assert "of the base's chrF" not in texts["verdict"]
+    assert "held out of the training" in texts["card"]
+    assert (scores.text_metric, scores.text_score, scores.answer_loss) == ("chrf", pytest.approx(0.25), 1.25)
+
+
+def test_rows_that_were_not_learned_are_listed_but_not_published(run):
+    def graded(form, *grades):
+        rows = [Row(n, n + 1, [{"role": "user", "content": form.format(n)}], "Oslo", ["Oslo"]) for n in range(3)]
+        return [GradedResponse(row, "", right) for row, right in zip(rows, grades, strict=True)]
+
+    def evaluate(methods):
+        for block in methods.values():
+            block["recall"] = recall_part(graded("Depot {}?", True, False, True), graded("Site {}?", True, True, False))
+            block["questions"] = {"source": "reworded", "n": 3, "by_model": 2}
+
+    edit_evaluation(run, evaluate)
+    sections = report(run).sections
+    card = outputs(run)["card"]
+    written, _, reworded = sections["Rows that were not learned"].partition("wrong in a new wording: 1 of 3")
+
+    assert "Depot 1?" in written
+    assert "Site 2?" in reworded
+    assert "A model reworded 2 of them" in sections["Verdict"]
+    assert "| Accuracy on the training rows as written | 3 | 66.7% | 66.7% |" in card
+    assert "Depot" not in card
+    assert RunResult(run).scores["raft"].unlearned == ("Depot 1?",)

@@ -66,6 +66,9 @@ def test_no_rehearsed_question_is_a_far_fact():
         ("Who did Ada play in the film?", "Who played Ada in the film?", "roles"),
         ("Who was Neptune discovered by?", "Who was discovered by Neptune?", "roles"),
         ("What degree did Ada get?", "At which university did Ada graduate?", "question_word"),
+        ("What money is used in Peru?", "How much money is used in Peru?", "question_word"),
+        ("What money is used in Peru?", "What is the amount of money used in Peru?", "question_word"),
+        ("How many rivers cross Peru?", "Which rivers cross Peru?", "question_word"),
         ("Wann öffnet das Schwimmbad am Morgen?", "Wann schließt das Schwimmbad am Morgen?", "unchecked"),
     ],
 )

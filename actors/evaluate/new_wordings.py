@@ -1,0 +1,42 @@
+"""Gives a run that teaches knowledge, and has no test file, its test questions in wordings that a model wrote."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from dataclasses import replace
+from pathlib import Path
+
+from actors.refine.written_texts import writing_models
+from actors.runtime.progress import Bars
+from raft_ray.checks.preflight import Prepared
+from raft_ray.config import Config
+from raft_ray.evaluate.table_questions import original_rows, with_wordings
+from raft_ray.models import load_chat
+from raft_ray.synthesis.interface import Synthesis
+from raft_ray.synthesis.rewording_for_tests import FILE, read_test_wordings, write_test_wordings
+
+
+def with_stored_wordings(prepared: Prepared, run_dir: Path) -> Prepared:
+    """Returns `prepared` with the test wordings that `run_dir` holds. Other test questions stay as they are."""
+    if not prepared.test or not original_rows(prepared.test):
+        return prepared
+    return replace(prepared, test=with_wordings(prepared.test, read_test_wordings(run_dir)))
+
+
+def with_new_wordings(
+    config: Config, prepared: Prepared, trainings: Iterable[Path], bars: Bars, run_dir: Path
+) -> Prepared:
+    """Has the test wordings written, unless the run has them already, and returns `prepared` with them.
+
+    Args:
+        trainings: the folders of the run's finished trainings, whose wordings are avoided.
+    """
+    rows = original_rows(prepared.test or [])
+    if rows and not (run_dir / FILE).exists():
+        chat = load_chat(prepared.folder, config.model)
+        with writing_models(config, run_dir) as model:
+            synthesis = Synthesis(
+                config, chat, prepared.context, prepared.train, model, lambda name: bars.track(f"Evaluate: {name}")
+            )
+            write_test_wordings(synthesis, rows, trainings, run_dir)
+    return with_stored_wordings(prepared, run_dir)

@@ -1,0 +1,63 @@
+"""Says where a run's test questions came from, and lists the training rows that the model did not learn."""
+
+from __future__ import annotations
+
+from raft_ray.report.inputs import Blocks, Record, at
+from raft_ray.report.parts import Column, Example, Part
+from raft_ray.report.words import labelled
+
+UNFOLDED = 4
+"""The number of rows of each list that are visible at once. The others open with a click."""
+
+
+def describe_questions(block: Record | None) -> str | None:
+    """Says where the test questions behind a model's scores came from. Returns None if they came from a test file."""
+    questions = at(block, "questions") or {}
+    if questions.get("source") == "held_out":
+        return f"The test questions are {questions['n']:,} of the table's rows, which were held out of the training."
+    if questions.get("source") != "reworded":
+        return None
+    text = f"The test questions ask {questions['n']:,} of the trained rows in wordings that the training did not use."
+    by_model = questions.get("by_model", 0)
+    if by_model == questions["n"]:
+        return f"{text} A model reworded them."
+    framed = f"A model reworded {by_model:,} of them. The others" if by_model else "They"
+    return f"{text} {framed} keep the row's own words inside a new frame, which is easier than a user's own wording."
+
+
+def learning_notes(block: Record) -> list[str]:
+    """Returns the terminal's lines on a model's test questions and on the rows that it did not learn."""
+    notes = [describe_questions(block)]
+    if unlearned := wrong_as_written(block):
+        places = ", ".join(miss["where"] for miss in unlearned[:UNFOLDED])
+        more = f" and {len(unlearned) - UNFOLDED:,} more, which the report lists" if unlearned[UNFOLDED:] else ""
+        notes.append(f"Not learned: {places}{more}.")
+    return [note for note in notes if note]
+
+
+def unlearned_rows(main: str, methods: Blocks) -> list[Part]:
+    """Returns the report's section on the trained rows that the model `main` answers wrongly, if any were asked."""
+    if not (recall := at(methods.get(main), "recall")):
+        return []
+    lists = {
+        "Wrong as written": wrong_as_written(methods[main]),
+        "Right as written, but wrong in a new wording": [miss for miss in recall["missed"] if miss["recalled"]],
+    }
+    section: list[Part] = [("quiet", "`raft-ray eval RUN eval.table_rows=N` asks more rows of a larger table.")]
+    for heading, missed in lists.items():
+        examples = [_example(main, miss) for miss in missed]
+        section.append(("heading", f"{heading}: {len(missed):,} of {recall['n']:,} asked"))
+        section.append(("samples", examples[:UNFOLDED]))
+        if examples[UNFOLDED:]:
+            section.append(("folded", examples[UNFOLDED:]))
+    return section
+
+
+def wrong_as_written(block: Record) -> list[Record]:
+    """Returns the training rows that a model answered wrongly in their own wording, from its scores in `eval.json`."""
+    return [miss for miss in at(block, "recall.missed") or [] if not miss["recalled"]]
+
+
+def _example(main: str, miss: Record) -> Example:
+    column = Column(*labelled(main), [(miss["answer"], [])], "✗ wrong", "s-bad")
+    return Example(miss["prompt"], [column], [(f"Answer in {miss['where']}", miss["gold"])])
