@@ -16,10 +16,11 @@ def grade(
     """Returns whether a response is right, as the evaluation decides with `eval.domain_metric=auto`.
 
     A response must contain a terse answer. If all answers are English sentences, it must instead entail every statement
-    of one of them and contradict none.
+    of one of them and contradict none. A list is compared as a set unless the question asks for an order, and a copy of
+    the question's passage is no answer.
 
     Args:
-        question: the question, from which any listed options are read.
+        question: the question, from which any listed options and any passage are read.
         response: the text to grade.
         answers: the right answer, or several alternatives.
         entailment_model: the NLI model's name or folder. If it cannot be loaded, or the answers are in another
@@ -63,12 +64,16 @@ def check_rewrite(
         'contradiction'
     """
     from raft_ray.matching.code import marked_results
+    from raft_ray.refine.added_claims import added_claim
     from raft_ray.refine.guards import fired_guard
     from raft_ray.refine.judges import Case
     from raft_ray.refine.meaning import changed_meaning
 
     case = Case(question, gold, rewrite, right=tuple(marked_results(gold)))
-    return fired_guard(case, RefineConfig()) or changed_meaning(case, _usable(entailment_model, gold))
+    if reason := fired_guard(case, RefineConfig()):
+        return reason
+    model = _usable(entailment_model, gold)
+    return changed_meaning(case, model) or added_claim(case, model)
 
 
 def check_rewording(

@@ -168,6 +168,9 @@ class RefineConfig:
     entailment_model: str | None = DEFAULT_NLI_MODEL
     """The NLI model, by name or folder, that refuses an English rewrite or fused answer which contradicts the gold
     answer or drops one of its statements. It runs on the CPU in each of `refine.workers`. Null turns this guard off."""
+    refuse_added_claims: bool = True
+    """With `refuse_invented`, also refuse a rewrite or fused answer with a statement that follows neither from the gold
+    answer nor from the chat. English texts are checked by `entailment_model`."""
 
     @property
     def roles(self) -> list[str]:

@@ -1,6 +1,7 @@
 """Grades a written response to a domain question by each measure of `eval.domain_metric` that reads text.
 
-The matching rules are in `raft_ray.evaluate.domain`. This module adds the measures that need a model or a library.
+The matching rules are in `raft_ray.evaluate.domain`. This module adds the measures that need a model or a library,
+compares lists as sets, and gives no credit for a copied passage or a stray mention of the answer.
 """
 
 from __future__ import annotations
@@ -15,9 +16,12 @@ from raft_ray.data.tools import split_calls
 from raft_ray.evaluate import domain
 from raft_ray.evaluate.tool_calls import makes_calls
 from raft_ray.matching.code import marked_results
+from raft_ray.matching.copied_passages import without_copied_passage
+from raft_ray.matching.item_lists import lists_same_items, split_items
 from raft_ray.matching.languages import may_be_english
 from raft_ray.matching.options import Options
 from raft_ray.matching.sentences import split_sentences
+from raft_ray.matching.stray_mentions import without_stray_mentions
 from raft_ray.models.entailment import Relation, nli_model
 from raft_ray.refine.key_facts import negated_parts
 
@@ -41,9 +45,32 @@ class Grader:
             return domain.exact(response, answers)
         if self.metric is DomainMetric.math:
             return _same_value(response, answers)
+
+        options = Options(()) if options is None else options
+        if any(map(options.is_choice, answers)):
+            return self._states(response, answers, options)
+        if not any(answer_kind(answer) is AnswerKind.formal for answer in answers):
+            response = max((without_copied_passage(response, options.prompt, answer) for answer in answers), key=len)
+
+        as_lists = {answer: _same_items(response, answer, options.prompt) for answer in answers}
+        for answer in answers:
+            # A list in the answer's own order may be a single label, which must also be chosen over the other options.
+            is_reworded = as_lists[answer] and not domain.contains(response, [answer])
+            if is_reworded and all(self._mentions(response, [item]) for item in split_items(answer)):
+                return True
+        possible = [answer for answer in answers if as_lists[answer] is not False]
+        return bool(possible) and self._states(response, possible, options)
+
+    def _states(self, response: str, answers: Sequence[str], options: Options) -> bool:
+        """Returns whether the response entails an answer that is English prose, or else mentions an answer."""
         if self.metric is DomainMetric.entailment and self.model and is_english_prose(answers):
             return any(nli_model(self.model).compare(response, answer) is Relation.entailment for answer in answers)
-        return domain.contains(response, answers, options) and not self._denies(response, answers)
+        return self._mentions(response, answers, options)
+
+    def _mentions(self, response: str, answers: Sequence[str], options: Options | None = None) -> bool:
+        """Returns whether the response contains an answer, other than in a stray phrase or a denial."""
+        readings = {without_stray_mentions(response, answer) for answer in answers}
+        return any(domain.contains(text, answers, options) for text in readings) and not self._denies(response, answers)
 
     def _denies(self, response: str, answers: Sequence[str]) -> bool:
         """Returns whether the response mentions right answers only to deny them, as in "It is not in Paris"."""
@@ -85,6 +112,14 @@ def matched_literally(config: EvalConfig, rows: Sequence[Row]) -> list[Row]:
         return []
     rows = [row for row in rows if not split_calls(row.answer)[1]]
     return [row for row in rows if metric is not DomainMetric.entailment or not is_english_prose(row.answers)]
+
+
+def _same_items(response: str, answer: str, prompt: str) -> bool | None:
+    """Compares two lists as `lists_same_items` does. Code and formulas are no lists, but JSON arrays of strings are."""
+    are_arrays = all("".join(text.split()).startswith('["') for text in (response, answer))
+    if answer_kind(answer) is AnswerKind.formal and not are_arrays:
+        return None
+    return lists_same_items(response, answer, prompt)
 
 
 def _same_value(response: str, answers: Sequence[str]) -> bool:

@@ -20,7 +20,7 @@ from raft_ray.config import DEFAULT_NLI_MODEL
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.evaluate.subset import subset
-from raft_ray.matching.item_lists import is_item_list, item_key, split_items
+from raft_ray.matching.item_lists import is_item_list, item_key, said_items, split_items
 from raft_ray.matching.languages import likelihoods, may_be_english
 from raft_ray.matching.normalise import Passage, count_words, token_keys, tokens
 from raft_ray.matching.options import offered
@@ -172,7 +172,7 @@ def _score_pair(score: TextScore, response: str, reference: str, model: str | No
     if score is TextScore.token_f1:
         return _f1(token_keys(response, answer=True), token_keys(reference, answer=True))
     if score is TextScore.set_f1:
-        return _f1({*map(item_key, split_items(response))}, {*map(item_key, split_items(reference))})
+        return _f1(said_items(response, reference), {*map(item_key, split_items(reference))})
     if model is None:
         raise ValueError("the score `entailed` needs an NLI model; set eval.entailment_model")
     return nli_model(model).entailed_share(response, reference)

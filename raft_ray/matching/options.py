@@ -15,6 +15,7 @@ from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
+from copy import copy
 from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
@@ -86,6 +87,9 @@ class Options:
         lettered: maps letters to option texts, so that a response may answer with the letter.
     """
 
+    prompt: str = ""
+    """The text of the question's chat, if known. It is set even if the question has no options."""
+
     def __init__(self, texts: Iterable[str], *, exclusive: bool = True, lettered: Mapping[str, str] = {}) -> None:
         self._texts = {keys: text for text in texts if (keys := _keys(text))}
         if any(self._texts.keys() <= {(word,) for word in pair} for pair in OPPOSITES):
@@ -95,6 +99,17 @@ class Options:
 
     def __bool__(self) -> bool:
         return bool(self._texts)
+
+    def for_prompt(self, prompt: str) -> Options:
+        """Returns a copy of these options that belongs to the question with the chat text `prompt`."""
+        options = copy(self)
+        options.prompt = prompt
+        return options
+
+    def is_choice(self, answer: str) -> bool:
+        """Returns whether `answer` is one option of a lettered list, given by its letter, its text or both."""
+        both = [f"({letter}) {text}" for letter, text in self._lettered.items()]
+        return _keys(answer) in map(_keys, (*self._lettered, *self._lettered.values(), *both))
 
     def grade(self, response: str, answers: Sequence[str]) -> bool | None:
         """Grades `response` by the option that it chooses.
@@ -146,7 +161,7 @@ def options_of(rows: Sequence[Row]) -> list[Options]:
     for row in rows:
         chat = "\n".join(message["content"] for message in row.messages)
         own = row.choices and Options([*row.choices, *row.answers], exclusive=all(one in chat for one in row.choices))
-        found.append(offered(chat, row.answers) or own or labels)
+        found.append((offered(chat, row.answers) or own or labels).for_prompt(chat))
     return found
 
 
@@ -155,12 +170,13 @@ def offered(chat: str, answers: Sequence[str]) -> Options:
 
     Only lists that contain one of the correct `answers` count, so the result may be empty.
     """
+    prompt = chat
     chat, right = fold(chat), {*map(_keys, answers)}
     lettered = _lettered(chat)
     lists = [[*lettered], [*lettered.values()], [f"({letter}) {text}" for letter, text in lettered.items()]]
     lists += _lists(chat, min(len(answer.split()) for answer in answers))
     items = [item for items in lists if len(items) > 1 and right & {*map(_keys, items)} for item in items]
-    return Options([*items, *answers] if items else (), lettered=lettered)
+    return Options([*items, *answers] if items else (), lettered=lettered).for_prompt(prompt)
 
 
 def stated_answer(response: str, *, number: bool) -> str | None:

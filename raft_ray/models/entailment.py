@@ -17,7 +17,7 @@ from raft_ray.files import home
 from raft_ray.hub import fetch
 from raft_ray.json_files import read_json
 from raft_ray.matching.normalise import token_keys
-from raft_ray.matching.sentences import statements
+from raft_ray.matching.sentences import split_yes_or_no, statements
 
 PREMISE_SENTENCES = 3
 """The largest number of sentences in a premise."""
@@ -85,7 +85,9 @@ class NliModel:
     def compare(self, text: str, gold: str) -> Relation:
         """Returns `entailment` if `text` entails every statement of `gold` and contradicts none of them. Otherwise
         returns the relation of the first statement that fails."""
-        said, wanted = statements(text), statements(gold)
+        if _opposite_openings(text, gold):
+            return Relation.contradiction
+        said, wanted = _claims(text), _claims(gold)
         if not said:
             return Relation.neutral
         for statement in wanted:
@@ -100,9 +102,11 @@ class NliModel:
         return Relation.entailment
 
     def entailed_share(self, text: str, gold: str) -> float:
-        """Returns the share of the statements of `gold` that `text` entails."""
-        said = statements(text)
-        wanted = statements(gold)
+        """Returns the share of the statements of `gold` that `text` entails, or 0 if it says Yes for No."""
+        if _opposite_openings(text, gold):
+            return 0.0
+        said = _claims(text)
+        wanted = _claims(gold)
         if not said or not wanted:
             return float(text.strip() == gold.strip())
         return sum(self._support(said, statement) is Relation.entailment for statement in wanted) / len(wanted)
@@ -115,12 +119,16 @@ class NliModel:
         """
         if statement in sentences:
             return Relation.entailment
-        nearest = sorted(range(len(sentences)), key=lambda index: -_overlap(sentences[index], statement))
-        relation = self.relation(sentences[nearest[0]], statement)
+        relation = self.relation(nearest_premise(sentences, statement, 1), statement)
         if relation is not Relation.neutral:
             return relation
-        premise = " ".join(sentences[index] for index in sorted(nearest[:PREMISE_SENTENCES]))
-        return self.relation(premise, statement)
+        return self.relation(nearest_premise(sentences, statement), statement)
+
+
+def nearest_premise(sentences: Sequence[str], statement: str, count: int = PREMISE_SENTENCES) -> str:
+    """Joins the `count` sentences that share the most words with `statement`, in their original order."""
+    nearest = sorted(range(len(sentences)), key=lambda index: -_overlap(sentences[index], statement))
+    return " ".join(sentences[index] for index in sorted(nearest[:count]))
 
 
 def nli_folder(name: str) -> str:
@@ -158,6 +166,15 @@ def _load_classifier(folder: str) -> tuple[Any, Any]:
         if had_bars:
             logging.enable_progress_bar()
     return tokenizer, model.eval()
+
+
+def _claims(text: str) -> list[str]:
+    """Returns the statements of `text` without an opening Yes or No, which an NLI model cannot judge by itself."""
+    return statements(split_yes_or_no(text)[1])
+
+
+def _opposite_openings(text: str, gold: str) -> bool:
+    return {split_yes_or_no(text)[0], split_yes_or_no(gold)[0]} == {"yes", "no"}
 
 
 def _overlap(premise: str, hypothesis: str) -> float:

@@ -20,6 +20,7 @@ from raft_ray.matching.code import has_bare_code
 from raft_ray.matching.normalise import count_words
 from raft_ray.models.templates import asking
 from raft_ray.models.thinking import begins_with_thinking, without_thinking
+from raft_ray.refine.added_claims import added_claim
 from raft_ray.refine.embed import Embed
 from raft_ray.refine.generation import Completion, Generate, Request
 from raft_ray.refine.guards import fired_guard
@@ -98,7 +99,7 @@ class Refiner:
             row["rewrite"] = case.candidate or None
             row["similarity"] = float(similarity)
             unusable = completion.trouble or fired_guard(case, self.config)
-            row["refused"] = unusable or (changed_meaning(case, self.config.entailment_model) if passed else BELOW_TAU)
+            row["refused"] = unusable or (self._unfaithful(case) if passed else BELOW_TAU)
             row["accepted"] = row["refused"] is None
             row["fused"] = case.candidate if row["accepted"] else row["answer"]
 
@@ -124,9 +125,17 @@ class Refiner:
             row["candidates"].append(candidate)
             case = _case(row, candidate["text"], template)
             unusable = completion.trouble or fired_guard(case, self.config)
-            if not (unusable or changed_meaning(case, self.config.entailment_model)):
+            if not (unusable or self._unfaithful(case)):
                 usable.append((row, candidate))
         self._judge(usable)
+
+    def _unfaithful(self, case: Case) -> str | None:
+        """Returns the reason if a candidate changes, drops or adds a statement. These guards are slow, and run last."""
+        model = self.config.entailment_model
+        reason = changed_meaning(case, model)
+        if reason is None and self.config.refuse_invented and self.config.refuse_added_claims:
+            return added_claim(case, model)
+        return reason
 
     def _ask(self, role: str, requests: list[Request], temperature: float) -> list[Completion]:
         model, limit = self.model(role, getattr(self.config, role)), self.config.max_new_tokens

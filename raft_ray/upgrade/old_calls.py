@@ -138,7 +138,8 @@ class _Refiner:
             asks = [SimpleNamespace(**vars(request), draw=request.sample_index) for request in requests]
             return {"rewriter": rewriter, "fuser": fuser}[role](asks, **sampling)
 
-        config, embed = replace(config, entailment_model=None), getattr(embedder, "embed", embedder)
+        config = replace(config, entailment_model=None, refuse_added_claims=False)
+        embed = getattr(embedder, "embed", embedder)
         self._refiner = Refiner(config, seed, embed, asdict(prompts), lambda role, _: partial(generate, role))
         vars(self._refiner)["_judges"] = {judge.name: judge.score for judge in judges}
         self._fuses = fuser is not None

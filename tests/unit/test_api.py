@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import numpy as np
 import pytest
 
 from raft_ray.api import check_rewrite, grade
@@ -12,6 +13,9 @@ from raft_ray.config.resume import settle_names
 from raft_ray.data import Row
 from raft_ray.errors import DataError, ModelError
 from raft_ray.evaluate.grading import Grader, written_metric
+from raft_ray.evaluate.text_scores import TextScore, score_responses
+from raft_ray.refine.generation import Completion
+from raft_ray.refine.refiner import Refiner, unrefined
 
 OVEN = "Open the vent before you light the oven."
 FEES = "Members pay 12 euros a month, and guests pay 30 euros a month."
@@ -29,6 +33,11 @@ FILLER = " ".join(f"Shelf {number} holds the parts for the orders of week {numbe
         (OVEN, f"{OVEN} {FEES}", False),
         (OVEN, f"How do I start? {OVEN}", True),
         ("", OVEN, False),
+        ("Yes, we mend boots.", "Yes! We mend boots.", True),
+        ("Yes we repair boots.", "Yes. We repair boots.", True),
+        ("No - boots cannot be dyed.", "No. Boots cannot be dyed.", True),
+        ("No! We mend boots.", "Yes, we mend boots.", False),
+        ("Dogs may enter the shop.", "No dogs may enter the shop.", False),
         ("It is not in Paris.", "Paris", False),
         ("It isn't in Lyon but in Paris.", "Paris", True),
         ("There is no doubt that it is in Paris.", "Paris", True),
@@ -56,10 +65,46 @@ def test_a_response_is_graded_by_what_it_states(response, answer, right):
         (f"{OVEN} Bread tastes best when it has cooled.", OVEN, "not_entailed"),
         pytest.param(f"{FILLER} {OVEN}", f"{FILLER} {OVEN.replace('before', 'after')}", "contradiction", id="long"),
         ("Helena", "Helena is the capital of Montana.", None),
+        ("Helena", "Helena is the capital of Montana, and it is famous for its cheese.", "added_claim"),
+        (OVEN, f"{OVEN} Gloves are recommended.", "added_claim"),
+        (OVEN, f"{OVEN} The oven cleans itself.", "added_claim"),
+        (OVEN, f"{OVEN} I hope that helps.", None),
+        ("We mend boots at the counter.", "We mend boots at the counter for a small fee.", "added_claim"),
     ],
 )
 def test_a_rewrite_that_changes_the_meaning_is_refused(gold, rewrite, reason):
     assert check_rewrite("What is the capital of Montana?", gold, rewrite) == reason
+
+
+def test_a_rewrite_may_draw_on_the_prompt_but_adds_no_sentence_in_any_language():
+    question = "This oven is very old. How do I start it?"
+    assert check_rewrite(question, OVEN, f"{OVEN} The appliance is old.") is None
+    assert check_rewrite("Wie?", GERMAN, f"{GERMAN} Das kostet extra.", entailment_model=None) == "added_claim"
+
+
+def test_a_long_answer_earns_the_share_of_its_statements_that_a_response_makes():
+    responses = [f"{FEES} {OVEN}", "Open up the vent before lighting the oven.", ""]
+    assert score_responses(TextScore.entailed, responses, [[f"{OVEN} {FEES}"]] * 3) == [1.0, 0.5, 0.0]
+
+
+@pytest.mark.usefixtures("workspace")
+def test_stage_1_keeps_the_gold_answer_for_an_added_claim_unless_the_run_began_without_that_guard():
+    rewrite = f"{OVEN} Gloves are recommended."
+
+    def generate(requests, **sampling):
+        return [Completion(rewrite) for _ in requests]
+
+    def trained(config):
+        row = unrefined(Row(0, 1, [{"role": "user", "content": "How?"}], OVEN, [OVEN]))
+        prompts = {"rewrite": "{prompt} {answer}"}
+        Refiner(config.refine, 0, lambda texts: np.ones((len(texts), 1)), prompts, lambda *_: generate).rewrite([row])
+        return row["fused"]
+
+    stored = settings.to_yaml(settings.load("raft")).splitlines()
+    Path("config.yaml").write_text("\n".join(line for line in stored if "refuse_added_claims" not in line))
+
+    assert trained(settings.load("raft")) == OVEN
+    assert trained(settings.load(".")) == rewrite
 
 
 def test_without_a_usable_model_sentences_are_matched_literally_with_a_warning(tiny_model):

@@ -1,0 +1,85 @@
+"""Removes the phrases in which a response has the words of a short answer without giving that answer.
+
+| answer | stray mention |
+|---|---|
+| yes, no, true or false | `I have no idea`, `at no charge`, `whether that is true` |
+| a number | the bound of a scale: `3 out of 5`, `on a scale of 1 to 5` |
+| any other | a denial in another language than English: `nicht in Bremen`, `pas à Lyon`, `不在北京` |
+
+English denials are left to the NLI model (`raft_ray.evaluate.grading`).
+"""
+
+from __future__ import annotations
+
+import re
+
+from raft_ray.matching.normalise import OPPOSITES, tokens
+from raft_ray.matching.number_words import SAME, in_digits
+
+_NO_VERDICT = re.compile(
+    r"""(?ix)
+      \bno[ -](?:idea|clue|one|information|comment|answer|problem(?!\ \w)|worries|way\ (?:to|of)|(?:lo\ )?sé|tengo\ ni)\b
+    | (?:\b(?:have|has|had|is|are|was|were|be|at|with|of|in|by|sees?|needs?|makes?)|['’](?:s|ve))
+        \ no(?=\ (?!(?:because|since|as|and|but|for|in|if|to|here|unless|given|based|according)\b)\w)
+    | \b(?:whether|if)\ (?:[\w'’]+\ ){1,4}(?:yes|no|true|false)\b
+    | (?:\bcannot|n['’]t)\ say\ (?:yes|no)\b(?!\ or\b)
+    """
+)
+_SCALE_BOUND = re.compile(
+    r"""(?ix)
+      \bout\ of\ (?:a\ (?:possible|maximum\ of)\ )?\d+(?:[.,]\d+)*
+    | (?:(?<=\d)|(?<=\d\ stars))\ (?:of|von|sur|de|su|van|из)\ \d+(?:[.,]\d+)*
+    | \bscale\ (?:of|from)\ \d+(?:(?:\ to\ |\ ?[-–]\ ?)\d+)
+    | \b\d{1,3}(?:(?:[ -]to[ -]|[-–])\d+|[ -](?:point|star))\ scale\b
+    """
+)
+_NEGATIONS_AND_LINKS = {
+    "nicht|nie|niemals|weder": "mehr|in|im|aus|bei|nach|von|vom|an|am|auf|um|zu[mr]?|mit|de[mnrs]|die|das",
+    "niet|nooit": "in|uit|op|naar|van|bij|de|het",
+    "pas(?! de Calais)|jamais": "à|aux?|en|dans|de|du|par|les?|la|une?",
+    "no (?:es|est[áa]|fue|son|queda|se encuentra|en)": "en|de|a|el|la|una?",
+    "non (?:è|si trova|a|in)": "a|in|di|da|il|la",
+    "não": "é|foi|fica|está|em|n[oa]|d[eoa]|[oa]",
+    "inte|ikke": "i|på|fra|från",
+    "nie (?:jest|we?|na)": "we?|na",
+    "не": "во?|на|из|у",
+}
+"""For each language, its negations, and the verbs, prepositions and articles that may precede the denied word."""
+_DENIAL = re.compile(
+    "|".join(
+        rf"(?<!warum )(?<!pourquoi )\b(?:{negations})(?: (?:{links})){{0,3}} \**\w+"
+        for negations, links in _NEGATIONS_AND_LINKS.items()
+    )
+    + r"|不[是在][^\W而是在]{1,8}|[^\Wはで]{1,8}(?:では|じゃ)(?:な[いく]|ありません)",
+    re.IGNORECASE,
+)
+_REMOVED = " … "
+
+
+def without_stray_mentions(response: str, answer: str) -> str:
+    """Returns `response` without the phrases that could be mistaken for `answer`.
+
+    Example:
+        >>> "5" in without_stray_mentions("3 out of 5", "5")
+        False
+    """
+    wanted = tokens(answer)
+    if len(wanted) == 1 and any(wanted[0].key in pair for pair in OPPOSITES):
+        return _NO_VERDICT.sub(_REMOVED, response)
+    is_count = 1 <= len(wanted) <= 2 and (wanted[0].is_number or wanted[0].key.isdigit())
+    if is_count:
+        response = _without_scales(response)
+    # An answer may have a negation of its own, as in `Nicht verfügbar`.
+    return response if _DENIAL.search(f"{answer} x") else _DENIAL.sub(" not ", response)
+
+
+def _without_scales(response: str) -> str:
+    """Removes the bounds of scales, unless they are the only numbers, as in `It is marked out of 20`."""
+    digits = re.sub(r"[A-Za-z]+", lambda word: _as_digits(word[0]), in_digits(response))
+    rest, count = _SCALE_BOUND.subn("", digits)
+    return rest if count and any(map(str.isdigit, rest)) else response
+
+
+def _as_digits(word: str) -> str:
+    value = SAME.get(word.lower(), "")
+    return value if value.isdigit() else word
