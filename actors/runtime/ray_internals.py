@@ -11,6 +11,9 @@ from typing import Any
 
 PRIVATE_NAMES = {
     "available_resources_per_node": "ray._private.state:available_resources_per_node",
+    "kv_get": "ray.experimental.internal_kv:_internal_kv_get",
+    "kv_put": "ray.experimental.internal_kv:_internal_kv_put",
+    "kv_del": "ray.experimental.internal_kv:_internal_kv_del",
     "ray_constants": "ray._private.ray_constants:",
     "ray_worker": "ray._private.worker:",
     "worker_scripts": "ray._private.workers:",

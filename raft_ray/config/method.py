@@ -143,7 +143,8 @@ class NeighboursConfig:
     """Neighbours per step. The original model writes and answers them before training, and `neighbours.jsonl` lists
     them. 0 is off."""
     count: NonNegativeInt = 128
-    """The most neighbours to write from the table. Set 0 for a skill, which shall carry over to new inputs."""
+    """The neighbours that are spread over the table's rows. Up to three quarters as many follow in the forms that the
+    model answers surely. Set 0 for a skill, which shall carry over to new inputs."""
     general: NonNegativeInt | None = None
     """How many of the shipped general-knowledge questions are rehearsed among them; null takes all."""
     weight: PositiveFloat = 1.0

@@ -15,7 +15,8 @@ Shapes: N tokens, I inputs of a layer, R rank, M principal directions.
 from __future__ import annotations
 
 import random
-from collections.abc import Iterator, Mapping, Sequence
+from collections import Counter
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
 from typing import Any
 
@@ -30,7 +31,9 @@ from raft_ray.models.prompts import EncodedRow
 from raft_ray.sequences import common_prefix_length
 
 SAMPLE_TOKENS = 12288
-"""About the most tokens that are read of the rehearsed text, and of the table."""
+"""About the most tokens that are read of the rehearsed text."""
+TAUGHT_TOKENS = 6144
+"""About the most tokens that are read of the table, of which only the principal directions are needed."""
 PASS_TOKENS = 512
 """The tokens of a forward pass. Each pass reads the chat template's opening again, which gives it its weight in C."""
 MAX_BYTES = 2**32
@@ -40,24 +43,39 @@ GAIN = 28.0
 WHITENING = 0.25
 """Each of the table's directions is divided by this power of its variance, so that single rows are learned as early as
 what all rows share."""
+STRESSED_SHARE = 0.4
+"""The share of C that the stressed rows get, which are those that the rehearsed text repeats."""
+MAX_STRESS = 12
+"""A token of a stressed row counts at most this many times."""
 
 
-def sample_pairs(table: Mapping[int, EncodedRow], indices: Sequence[int]) -> list[Pair]:
+def sample_pairs(table: Mapping[int, EncodedRow], indices: Sequence[int], limit: int = SAMPLE_TOKENS) -> list[Pair]:
     """Returns the prompt and answer token ids of a reproducible random sample of the rows at `indices`.
 
-    Rows are added until they reach `SAMPLE_TOKENS` tokens. A prefix shared with the previous prompt is not counted.
+    Rows are added until they reach `limit` tokens. A prefix shared with the previous prompt is not counted.
     """
     pairs: list[Pair] = []
     tokens = 0
-    for index in random.Random(0).sample(indices, min(len(indices), SAMPLE_TOKENS)):
+    for index in random.Random(0).sample(indices, min(len(indices), limit)):
         row = table[index]
         # The last token of a pair is not read, so a row that has no answer yet gets a dummy.
         answer = list(row.response or row.answer or [0])
         tokens += len(row.prompt) + len(answer) - (common_prefix_length(pairs[-1][0], row.prompt) if pairs else 0)
         pairs.append((row.prompt, answer))
-        if tokens >= SAMPLE_TOKENS:
+        if tokens >= limit:
             break
     return pairs
+
+
+def split_repeated(table: Mapping[int, EncodedRow], indices: Sequence[int]) -> tuple[list[int], list[int]]:
+    """Returns those `indices` whose row occurs once among them, and one index for each row that is repeated."""
+    rows = (table[index] for index in indices)
+    keys = [(*row.prompt, *row.answer, *row.response) for row in rows]
+    counts = Counter(keys)
+    distinct = dict(zip(keys, indices, strict=True))
+    once = [index for key, index in distinct.items() if counts[key] == 1]
+    repeated = [index for key, index in distinct.items() if counts[key] > 1]
+    return (once, repeated) if once else (repeated, [])
 
 
 def damped_basis(kept_NI: Tensor, taught_NI: Tensor, rank: int) -> Tensor:
@@ -70,7 +88,8 @@ def damped_basis(kept_NI: Tensor, taught_NI: Tensor, rank: int) -> Tensor:
     shrink_M = 1 - (variance_M / variance_M.median() + 1).reciprocal()
 
     def damp(vectors_NI: Tensor) -> Tensor:
-        return vectors_NI - (vectors_NI @ directions_MI.T * shrink_M) @ directions_MI
+        # With more tokens than inputs, it is cheaper to multiply the last two factors first.
+        return vectors_NI - torch.linalg.multi_dot([vectors_NI, directions_MI.T * shrink_M, directions_MI])
 
     variance_R, directions_RI = (each[:rank] for each in _principal(damp(taught_NI)))
     basis_RI = damp(directions_RI) * (variance_R.mean() / variance_R).pow(WHITENING).clamp(max=2)[:, None]
@@ -86,34 +105,67 @@ def _principal(inputs_NI: Tensor) -> tuple[Tensor, Tensor]:
     Returns the M eigenvalues of XᵀX that exceed rounding error, [M] in falling order, and their eigenvectors, [M, I].
     """
     is_wide = inputs_NI.shape[1] > len(inputs_NI)
-    values, vectors = torch.linalg.eigh(inputs_NI @ inputs_NI.T if is_wide else inputs_NI.T @ inputs_NI)
+    values, vectors = torch.linalg.eigh(inputs_NI @ inputs_NI.T if is_wide else _lower_gram(inputs_NI))
     # An attention sink's input can be thousands of times longer than the others, so the median sets the scale.
     counts = values > 1e-4 * inputs_NI.square().sum(1).median()
     values, vectors = values[counts].flip(0), vectors.T[counts].flip(0)
     return values, torch.nn.functional.normalize(vectors @ inputs_NI) if is_wide else vectors
 
 
+def _lower_gram(inputs_NI: Tensor, block: int = 256) -> Tensor:
+    """Returns XᵀX without the blocks above the diagonal, which `torch.linalg.eigh` does not read."""
+    width = inputs_NI.shape[1]
+    gram_II = inputs_NI.new_zeros(width, width)
+    for start in range(0, width, block):
+        gram_II[start:, start : start + block] = inputs_NI[:, start:].T @ inputs_NI[:, start : start + block]
+    return gram_II
+
+
 @torch.no_grad()
 def damped_bases(
-    model: Any, layers: Sequence[str], kept: Sequence[Pair], taught: Sequence[Pair], rank: int
+    model: Any,
+    layers: Sequence[str],
+    kept: Sequence[Pair],
+    taught: Sequence[Pair],
+    rank: int,
+    progress: Callable[[float], None] = lambda share: None,
+    stressed: Sequence[Pair] = (),
 ) -> Iterator[tuple[str, np.ndarray]]:
     """Yields the name of each of the original model's `layers`, and the input directions that its updates may use.
 
     The directions, [rank, features] float16, let the layer learn the (prompt, answer) pairs in `taught` while its
     outputs on those in `kept` change little.
+
+    Args:
+        progress: is called with the share of the work that is done.
+        stressed: further pairs to keep, whose tokens count more than those of `kept`.
     """
     widest = max(model.get_submodule(name).in_features for name in layers)
     together = max(1, MAX_BYTES // (2 * SAMPLE_TOKENS * widest * model.dtype.itemsize))
+    done = 0.0
+
+    def advance(share: float) -> None:
+        nonlocal done
+        done += share
+        progress(done)
+
     for start in range(0, len(layers), together):
         names = layers[start : start + together]
-        recorded = [_layer_inputs(model, names, pairs) for pairs in (kept, taught)]
+        # Reading the pairs and decomposing the inputs each count as half of the work.
+        read_pair = partial(advance, len(names) / (2 * len(layers) * (len(kept) + len(taught) + len(stressed))))
+        recorded = [_layer_inputs(model, names, pairs, read_pair) for pairs in (kept, taught, stressed)]
         for name in names:
             device = model.get_submodule(name).weight.device
-            kept_NI, taught_NI = (torch.cat(each.pop(name)).to(device, torch.float32) for each in recorded)
+            kept_NI, taught_NI, stressed_NI = (torch.cat(each.pop(name)).to(device, torch.float32) for each in recorded)
+            stress = STRESSED_SHARE / (1 - STRESSED_SHARE) * len(kept_NI) / max(1, len(stressed_NI))
+            kept_NI = torch.cat([kept_NI, min(max(stress, 1), MAX_STRESS) ** 0.5 * stressed_NI])
             yield name, damped_basis(kept_NI, taught_NI, rank).half().cpu().numpy()
+            advance(1 / (2 * len(layers)))
 
 
-def _layer_inputs(model: Any, names: Sequence[str], pairs: Sequence[Pair]) -> dict[str, list[Tensor]]:
+def _layer_inputs(
+    model: Any, names: Sequence[str], pairs: Sequence[Pair], read_pair: Callable[[], None]
+) -> dict[str, list[Tensor]]:
     inputs = {name: [torch.empty(0, model.get_submodule(name).in_features, dtype=model.dtype)] for name in names}
 
     def record(name: str, layer: Any, arguments: tuple[Tensor, ...]) -> None:
@@ -122,11 +174,13 @@ def _layer_inputs(model: Any, names: Sequence[str], pairs: Sequence[Pair]) -> di
     depth = tree_depth(model)
     as_trees = all(len(prompt) + len(answer) <= depth for prompt, answer in pairs)
     # Without a tree each row is read alone, since padding would be recorded too.
-    budget = PASS_TOKENS + min(len(prompt) for prompt, _ in pairs) if as_trees else 1
+    budget = PASS_TOKENS + min((len(prompt) for prompt, _ in pairs), default=0) if as_trees else 1
     hooks = [model.get_submodule(name).register_forward_pre_hook(partial(record, name)) for name in names]
     try:
         for group in forward_passes(pairs, budget, depth):
             predicting_hidden(model, [pairs[index] for index in group])
+            for _ in group:
+                read_pair()
             if sum(map(len, inputs[names[0]])) >= 2 * SAMPLE_TOKENS:
                 break
     finally:

@@ -19,22 +19,20 @@ from raft_ray.data.general import general_facts
 from raft_ray.data.messages import Messages
 from raft_ray.evaluate.domain import contains
 from raft_ray.evaluate.subset import subset
-from raft_ray.matching.sentences import split_sentences
 from raft_ray.refine.generation import Completion, Request
-from raft_ray.refine.key_facts import content_words, invented_facts
+from raft_ray.refine.key_facts import content_words
 from raft_ray.synthesis.interface import Synthesis
-from raft_ray.synthesis.neighbours import write_neighbours
+from raft_ray.synthesis.neighbours import answered_neighbours
+from raft_ray.synthesis.stated_facts import SURE
 from raft_ray.synthesis.subjects import taught_questions
 
-SURE = 0.5
-"""The least probability with which the base must write a fact's tokens, after its own words before them."""
-NEAR_QUESTIONS = 160
+NEAR_QUESTIONS = 112
+"""The near questions that are spread over all rows. More follow in the forms that the base answers surely."""
 BASE_TOKENS = 24
 TUNED_TOKENS = 32
 """A trained model has more tokens than the base, so that a longer opening does not count as a loss."""
 FACTS_CONTEXT = 512
 """The context that the engine needs for these questions, and for the prompts that write them."""
-_FIRST_PERSON = re.compile(r"\b(?:I|AI)\b")
 _COPIED_WORDS = 6
 """An answer is taken from a row if it has this many of the first words of the row's answer, or all of them."""
 
@@ -83,33 +81,13 @@ def _near_facts(base: Synthesis) -> FactSet:
     if not gold or table_kind(gold) not in (AnswerKind.facts, AnswerKind.prose):
         return FactSet(0, [])
     count = min(NEAR_QUESTIONS, base.config.eval.facts_rows or NEAR_QUESTIONS, 8 * len(gold))
-    neighbours = write_neighbours(base, count, held_out=True)
-    requests = [Request(neighbour.messages, scored=True) for neighbour in neighbours]
-    answers = base.ask(requests, "near facts", temperature=0.0, limit=_limit(base, BASE_TOKENS))
-    known = []
-    for neighbour, answer in zip(neighbours, answers, strict=True):
-        fact = stated_fact(neighbour.question, answer)
-        if fact and _is_sure(answer, [fact]):
-            known.append(KnownFact(neighbour.messages, answer.text, [fact]))
+    neighbours = answered_neighbours(base, count, "near facts", held_out=True, limit=_limit(base, BASE_TOKENS))
+    known = [
+        KnownFact(each.neighbour.messages, each.answer.text, [each.fact[0]])
+        for each in neighbours
+        if each.fact and contains(each.answer.text, [each.fact[0]])
+    ]
     return FactSet(len(neighbours), known)
-
-
-def stated_fact(question: str, answer: Completion) -> str | None:
-    """Returns the first name or number that an answer's first sentence adds to the question, or its only new word.
-
-    Example:
-        >>> stated_fact("What is the currency of Japan?", Completion("The currency of Japan is the yen."))
-        'yen'
-    """
-    sentence = next(iter(split_sentences(answer.text)), "")
-    if _FIRST_PERSON.search(sentence):  # The model speaks of itself, or declines.
-        return None
-    asked = set(content_words(question))
-    new_words = [word for word in re.findall(r"\w+", sentence) if not asked.issuperset(content_words(word))]
-    facts = new_words if len(new_words) == 1 else invented_facts(question, re.sub(r"\([^)]*\)", "", sentence))
-    if not facts or (answer.truncated and answer.text.endswith(facts[0])):
-        return None
-    return facts[0]
 
 
 def _is_sure(answer: Completion, facts: Sequence[str]) -> bool:

@@ -4,6 +4,9 @@ A student that learns "What is the capital of Iowa?" tends to give that row's an
 model lists things like each question's subject, and answers the question about them. Training holds the student to
 these answers. A hash of the new subject holds a share of all neighbours out for the evaluation's near facts.
 
+Most of a small model's answers are guesses, and only a few forms of question reach what it knows. A second round
+therefore asks more questions of those forms, and a neighbour whose answer the model is sure of is rehearsed more often.
+
 The questions of `general_questions.txt` are rehearsed in the same way. None of them asks one of the far facts.
 """
 
@@ -12,6 +15,7 @@ from __future__ import annotations
 import math
 import re
 from collections.abc import Iterable, Sequence
+from dataclasses import replace
 from itertools import chain, cycle, islice, zip_longest
 from pathlib import Path
 from typing import NamedTuple
@@ -20,17 +24,29 @@ from raft_ray.data import Row
 from raft_ray.data.general import general_facts
 from raft_ray.data.messages import Messages
 from raft_ray.hashing import text_seed
+from raft_ray.json_files import read_lines
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.refine.embed import make_embedder, unit_vectors
 from raft_ray.refine.generation import Completion, Request
 from raft_ray.refine.key_facts import content_words, invented_facts
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.rehearsal import encode_prompts, read_answers, read_prompts, show_prompt
+from raft_ray.synthesis.stated_facts import sure_fact
 from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects, mentioned, taught_questions
 
 FILE = "neighbours.jsonl"
 ANSWER_TOKENS = 16
-"""The token limit of a rehearsed answer. The fact stands in the first sentence."""
+"""The token limit of an answer to a general-knowledge question. The fact stands in the first sentence."""
+NEIGHBOUR_TOKENS = 20
+"""The token limit of a neighbour's answer, which is rehearsed up to the end of its fact."""
+GUESS_WORDS = 9
+"""Of an answer without a sure fact, only this many words are rehearsed."""
+SECOND_ROUND = 0.75
+"""The most questions of the second round, as a share of the first."""
+QUESTIONS_PER_FACT = 10
+"""The most questions of the second round for each sure answer of the first."""
+SURE_REPEATS = 3
+"""A neighbour with a sure answer stands this many times among the rehearsed rows."""
 LIST_TOKENS = 24
 LIST_TEMPERATURE = 0.9
 HELD_OUT_EVERY = 2
@@ -52,11 +68,25 @@ class Neighbour(NamedTuple):
 
     row: Row
     name: str
-    question: str
+    subject: Subject
+
+    @property
+    def question(self) -> str:
+        return self.subject.question(self.name)
 
     @property
     def messages(self) -> Messages:
         return [*self.row.messages[:-1], {"role": "user", "content": self.question}]
+
+
+class AnsweredNeighbour(NamedTuple):
+    """A neighbour, the original model's answer, and the place of the answer's fact if the model is sure of it."""
+
+    neighbour: Neighbour
+    answer: Completion
+    fact: re.Match[str] | None
+    is_follow_up: bool
+    """It was asked in the second round."""
 
 
 def is_held_out(name: str) -> bool:
@@ -75,26 +105,75 @@ def write_neighbours(synthesis: Synthesis, count: int, *, held_out: bool) -> lis
 
     No training question mentions a neighbour's subject, so a neighbour never asks what a row answers.
     """
-    lists = math.ceil(count / NAMES_PER_LIST)
-    rows = list(filter(can_reword, synthesis.rows.sample(lists)))
+    rows = list(filter(can_reword, synthesis.rows.sample(math.ceil(count / NAMES_PER_LIST))))
     subjects = find_subjects(synthesis, [row.prompt for row in rows])
     sources = [(row, subject) for row, subject in zip(rows, subjects, strict=True) if subject]
-    sources = list(islice(cycle(sources), lists))
-    requests = [Request([], index, text=f"{_LISTS}{subject.name},") for index, (_, subject) in enumerate(sources)]
+    return _swap_subjects(synthesis, sources, count, held_out=held_out)[:count]
+
+
+def answered_neighbours(
+    synthesis: Synthesis, count: int, phase: str, *, held_out: bool, limit: int
+) -> list[AnsweredNeighbour]:
+    """Has the original model answer up to `count` neighbours, and then more of the forms that it answered surely.
+
+    Args:
+        phase: the name of the progress bar.
+        held_out: as for `write_neighbours`.
+        limit: the most tokens of an answer.
+    """
+
+    def answered(neighbours: list[Neighbour], is_follow_up: bool) -> list[AnsweredNeighbour]:
+        requests = [Request(each.messages, scored=True) for each in neighbours]
+        answers = synthesis.ask(requests, phase, temperature=0.0, limit=limit)
+        return [
+            AnsweredNeighbour(each, answer, sure_fact(each.question, answer), is_follow_up)
+            for each, answer in zip(neighbours, answers, strict=True)
+        ]
+
+    first = write_neighbours(synthesis, count, held_out=held_out)
+    found = answered(first, is_follow_up=False)
+    sources = [(each.neighbour.row, each.neighbour.subject) for each in found if each.fact]
+    if not (more := min(int(SECOND_ROUND * count), QUESTIONS_PER_FACT * len(sources))):
+        return found
+    second = _swap_subjects(synthesis, sources, more, held_out=held_out, earlier=first, first_list=count)
+    return found + answered(second[:more], is_follow_up=True)
+
+
+def _swap_subjects(
+    synthesis: Synthesis,
+    sources: list[tuple[Row, Subject]],
+    count: int,
+    *,
+    held_out: bool,
+    earlier: Sequence[Neighbour] = (),
+    first_list: int = 0,
+) -> list[Neighbour]:
+    """Lets the model list things like the subjects of `sources`, and returns about `count` questions about them.
+
+    Args:
+        earlier: neighbours that are not returned again.
+        first_list: the number of the first list, from which its seed is derived.
+    """
+    sources = list(islice(cycle(sources), math.ceil(count / NAMES_PER_LIST)))
+    requests = [
+        Request([], index, text=f"{_LISTS}{subject.name},") for index, (_, subject) in enumerate(sources, first_list)
+    ]
     completions = synthesis.ask(requests, "neighbours", temperature=LIST_TEMPERATURE, limit=LIST_TOKENS)
     listed = [
         [name for name in _names(completion.text, completion.truncated) if is_held_out(name) == held_out]
         for completion in completions
     ]
-    taken = _taken(synthesis, sorted(set(chain(*listed))), [subject for _, subject in sources])
+    subjects = [*(subject for _, subject in sources), *(each.subject for each in earlier)]
+    taken = _taken(synthesis, sorted(set(chain(*listed))), subjects)
     by_list = [
-        [Neighbour(row, name, subject.question(name)) for name in names if name not in taken]
+        [Neighbour(row, name, subject) for name in names if name not in taken]
         for (row, subject), names in zip(sources, listed, strict=True)
     ]
     distinct = {neighbour.question.lower(): neighbour for neighbour in chain(*zip_longest(*by_list)) if neighbour}
     # An answer may state the fact too, as in "We ship to Norway, but not to Sweden".
     answered = mentioned(distinct, (f"{row.prompt}\n{row.answer}" for row in synthesis.rows))
-    return _without_far_facts(neighbour for key, neighbour in distinct.items() if key not in answered)[:count]
+    answered |= {each.question.lower() for each in earlier}
+    return _without_far_facts(neighbour for key, neighbour in distinct.items() if key not in answered)
 
 
 def _names(text: str, truncated: bool) -> list[str]:
@@ -135,15 +214,23 @@ def _without_far_facts(neighbours: Iterable[Neighbour]) -> list[Neighbour]:
 
 
 def _write(synthesis: Synthesis) -> WrittenTexts:
-    neighbours = write_neighbours(synthesis, synthesis.config.distill.neighbours.count, held_out=False)
-    requests = [Request(neighbour.messages) for neighbour in neighbours]
-    answers = synthesis.ask(requests, "neighbours' answers", temperature=0.0, limit=ANSWER_TOKENS)
-    near = [_line(each.messages, answer, each.row.index) for each, answer in zip(neighbours, answers, strict=True)]
+    count = synthesis.config.distill.neighbours.count
+    found = answered_neighbours(synthesis, count, "neighbours' answers", held_out=False, limit=NEIGHBOUR_TOKENS)
+    near = [_near_line(each) for each in found if each.fact or not each.is_follow_up]
     lines = [line for line in (*near, *_general_lines(synthesis)) if line["answer"].strip()]
     general = sum(line["row"] is None for line in lines)
     return WrittenTexts(
         lines, f"{len(lines) - general:,} questions like the table's, and {general:,} of general knowledge"
     )
+
+
+def _near_line(answered: AnsweredNeighbour) -> Line:
+    """Returns a neighbour's line of the file. Its answer ends with a sure fact, or else after a few words."""
+    neighbour, answer, fact, _ = answered
+    words = list(re.finditer(r"\S+", answer.text))
+    if last := fact or (words[GUESS_WORDS - 1] if len(words) > GUESS_WORDS else None):
+        answer = replace(answer, text=answer.text[: last.end()], truncated=True)
+    return _line(neighbour.messages, answer, neighbour.row.index) | ({"fact": fact[0]} if fact else {})
 
 
 def general_questions() -> list[str]:
@@ -171,15 +258,18 @@ def _line(messages: Messages, answer: Completion, row: int | None) -> Line:
 
 
 def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterable[EncodedRow]:
-    return encode_prompts(
+    sure = [place for place, (_, line) in enumerate(read_lines(folder / FILE)) if line.get("fact")]
+    rows = encode_prompts(
         read_prompts(folder, None, FILE),
         synthesis.chat,
         context=synthesis.context,
-        max_new_tokens=ANSWER_TOKENS,
+        max_new_tokens=NEIGHBOUR_TOKENS if sure else ANSWER_TOKENS,
         first=first,
         answers=read_answers(folder, FILE),
         scored=synthesis.config.uses_rollouts,
-    ).values()
+    )
+    repeated = enumerate(sure * (SURE_REPEATS - 1), first + len(rows))
+    return [*rows.values(), *(replace(rows[first + place], row=index) for index, place in repeated)]
 
 
 NEIGHBOURS = TextKind(

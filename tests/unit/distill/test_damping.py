@@ -10,6 +10,7 @@ from raft_ray.config import Config
 from raft_ray.distill import damping
 from raft_ray.errors import RaftError
 from raft_ray.models.damped_adapter import add_damped_adapter, damped_inputs, read_bases, set_bases
+from raft_ray.models.prompts import EncodedRow
 
 PAIRS = [([1, 2, 3 + index], [4, 5 + index, 6]) for index in range(12)]
 
@@ -72,3 +73,23 @@ def test_a_damaged_file_is_named(tmp_path):
     (tmp_path / "damping.safetensors").write_text("broken")
     with pytest.raises(RaftError, match=r"damping\.safetensors: cannot be read .* put it back"):
         read_bases(tmp_path)
+
+
+def test_a_repeated_row_is_damped_more_than_one_that_occurs_once():
+    table = dict(enumerate(EncodedRow(0, prompt, answer, []) for prompt, answer in [*PAIRS, PAIRS[0]]))
+    assert damping.split_repeated(table, list(table)) == (list(range(1, 12)), [12])
+    model, layer, shares = tiny_model(0), "model.layers.1.mlp.down_proj", []
+    plain = dict(damping.damped_bases(model, [layer], PAIRS, PAIRS, 16))
+    stressed = dict(damping.damped_bases(model, [layer], PAIRS[1:], PAIRS, 16, shares.append, PAIRS[:1]))
+    inputs = []
+    model.get_submodule(layer).register_forward_pre_hook(lambda _, given: inputs.append(given[0].detach().numpy()))
+    model(torch.tensor([PAIRS[0][0] + PAIRS[0][1][:-1]]))
+
+    assert np.linalg.norm(inputs[0] @ stressed[layer].T) < 0.7 * np.linalg.norm(inputs[0] @ plain[layer].T)
+    assert shares == sorted(shares)
+    assert shares[-1] == pytest.approx(1)
+
+
+def test_the_lower_triangle_of_the_gram_matrix_is_whole():
+    inputs = torch.randn(20, 10, generator=torch.Generator().manual_seed(0))
+    torch.testing.assert_close(damping._lower_gram(inputs, block=4).tril(), (inputs.T @ inputs).tril())

@@ -3,9 +3,10 @@
 import pytest
 from scripted_writer import CAPITALS, PLACES, scripted, stating
 
-from raft_ray.evaluate.facts_kept import find_known_facts, score_facts, stated_fact
+from raft_ray.evaluate.facts_kept import find_known_facts, score_facts
 from raft_ray.refine.generation import Completion
 from raft_ray.synthesis.neighbours import is_held_out
+from raft_ray.synthesis.stated_facts import stated_fact
 
 pytestmark = pytest.mark.usefixtures("workspace")
 

@@ -1,0 +1,37 @@
+"""The forms of question that reach what the model knows get more neighbours, which are rehearsed more often."""
+
+from collections import Counter
+from itertools import count
+from pathlib import Path
+
+import pytest
+from scripted_writer import scripted, stating
+
+from raft_ray.json_files import write_lines
+from raft_ray.synthesis.neighbours import FILE, GUESS_WORDS, NEIGHBOURS, SURE_REPEATS
+
+TABLE = {"What is the capital of Iowa?": "Des Moines", "Who taught Ada Byron?": "Mary Somerville"}
+
+
+@pytest.mark.usefixtures("workspace")
+def test_a_second_round_follows_the_sure_answers():
+    numbers = count()
+
+    def reply(text):
+        if text.startswith("Lists"):
+            return ", ".join(f"Zone{next(numbers)}" for _ in range(6))
+        return stating("It is", "Springfield", 0.8) if "capital" in text else "I wonder. " * 8
+
+    synthesis = scripted(TABLE, reply, "distill.neighbours.count=8", "distill.neighbours.general=0")
+    lines = NEIGHBOURS.write(synthesis).lines
+    sure = [line for line in lines if "fact" in line]
+
+    assert [line["row"] for line in lines[8:]] == [0] * 6
+    assert {(line["answer"], line["truncated"]) for line in sure} == {("It is Springfield", True)}
+    assert {len(line["answer"].split()) for line in lines if line not in sure} == {GUESS_WORDS}
+
+    write_lines(Path(FILE), lines)
+    rows = NEIGHBOURS.encode(synthesis, Path(), 2)
+    assert [row.row for row in rows] == list(range(2, 2 + len(rows)))
+    uses = Counter(tuple(row.prompt) for row in rows)
+    assert list(uses.values()) == [SURE_REPEATS if line in sure else 1 for line in lines]
