@@ -18,7 +18,8 @@ from raft_ray.matching.number_words import SAME, in_digits
 
 _NO_VERDICT = re.compile(
     r"""(?ix)
-      \bno[ -](?:idea|clue|one|information|comment|answer|problem(?!\ \w)|worries|way\ (?:to|of)|(?:lo\ )?sé|tengo\ ni)\b
+      \bno[ -](?:idea|clue|one|information|comment|answer|problem(?!\ \w)|worries|way\ (?:to|of)
+        |(?:lo\ )?sé|tengo\ ni)\b
     | (?:\b(?:have|has|had|is|are|was|were|be|at|with|of|in|by|sees?|needs?|makes?)|['’](?:s|ve))
         \ no(?=\ (?!(?:because|since|as|and|but|for|in|if|to|here|unless|given|based|according)\b)\w)
     | \b(?:whether|if)\ (?:[\w'’]+\ ){1,4}(?:yes|no|true|false)\b
