@@ -394,7 +394,8 @@ def _drift(drift: float, comparison: Record, trained: dict[str, Record], budget:
     claims = [Claim(f"D{text[1:]}{listed}.", _tone(-(drift_sign(drift, other) or 0)))]
     if budget is not None:
         claims.append(Claim(describe_budget(method_label(main), drift, budget), "bad" if drift > budget else "good"))
-    claims += _front(main, comparison["methods"])
+    if _leading_score(comparison["methods"][main]) == "domain":  # The front goes by accuracy.
+        claims += _front(main, comparison["methods"])
     if headline_tone(comparison) == "bad":
         return [Claim(claim.text) if claim.tone == "good" else claim for claim in claims]
     return claims
