@@ -1,7 +1,8 @@
 """The checks of `raft-ray doctor --gpu`: each feature that depends on the devices, tried on the tiny model.
 
 Most checks are real trainings of a few steps. A training verifies every weight version by its checksum, and compares
-the engine's log-probabilities with the learner's. Without a GPU, the checks that need none run on the CPU.
+the engine's log-probabilities with the learner's. The last check is a whole run in the layout that the preset `auto`
+chooses. Without a GPU, the checks that need none run on the CPU.
 """
 
 from __future__ import annotations
@@ -17,7 +18,7 @@ from pathlib import Path
 
 import torch
 
-from actors.run import train
+from actors.run import run, train
 from actors.runtime.cluster import cluster, role_options
 from actors.runtime.remote import run_task
 from actors.runtime.terminal import console
@@ -26,8 +27,10 @@ from raft_ray.config.scope import Scope
 from raft_ray.data.general import general_prompts
 from raft_ray.distill.device_losses import compare_losses, wrong_losses
 from raft_ray.errors import RaftError, first_line
-from raft_ray.json_files import write_lines
-from raft_ray.report.inputs import read_metrics
+from raft_ray.json_files import read_lines, write_lines
+from raft_ray.machine import gpus_lack_bfloat16
+from raft_ray.models.tree_attention import branches_agree
+from raft_ray.report.inputs import read_evaluation, read_metrics
 
 STEPS = 4
 RESUME_TOLERANCE = 0.01
@@ -54,6 +57,32 @@ _ON_ONE_GPU = (
     "rollout.gpu_memory_utilization=0.2",
 )
 _HOT_ADAPTER = ("learner.lora.rank=8", "learner.lr=0.01", "sync.adapter=hot")
+_WHOLE_RUN = (
+    "model.path=random:tiny",
+    # The learner can be the teacher only while it trains an adapter.
+    "teacher.place=learner",
+    "learner.lora.rank=16",
+    # Stage 1 runs only if the training needs its answers.
+    "distill.target=fused",
+    # The remaining keys keep the run short, and let it download nothing.
+    f"learner.max_steps={STEPS}",
+    "distill.rewordings=0",
+    "distill.neighbours.rows=0",
+    "distill.rehearsal.count=16",
+    "refine.attempts=1",
+    "refine.entailment_model=null",
+    "eval.entailment_model=null",
+    "eval.ifeval_rows=0",
+    "eval.facts_rows=0",
+    "eval.general_rows=4",
+    *(f"{section}.max_new_tokens=8" for section in ("refine", "rollout", "distill.rehearsal")),
+    *(f"eval.{measure}_max_new_tokens=8" for measure in ("domain", "general")),
+    "sync.timeout=120",
+    "rollout.max_restarts=0",
+    "learner.max_restarts=0",
+)
+_HEAD_SIZES = (32, 64, 128)
+"""The attention head sizes of the tiny model and of common models. Each size has a kernel of its own."""
 
 
 class CheckStatus(StrEnum):
@@ -87,6 +116,34 @@ def _losses_agree(config: Config) -> None:
         raise RaftError(f"the GPU differs from the CPU in {', '.join(wrong)}")
 
 
+def _try_attention(device: torch.device) -> list[int]:
+    """Returns the head sizes for which the variable-length attention kernel is missing or wrong on `device`."""
+    return [
+        size for size in _HEAD_SIZES if not branches_agree(((4, size), (2, size), (2, size)), torch.bfloat16, device)
+    ]
+
+
+def _attention_agrees(config: Config) -> None:
+    """Tries the attention kernel by itself, since a training would fall back to padded batches and succeed."""
+    work = partial(_try_attention, torch.device("cuda"))
+    if sizes := run_task(work, role_options(config, "learner"), 600, "the attention", retries=0, own_process=True):
+        raise RaftError(
+            f"the kernel is missing or differs from the CPU for heads of size {', '.join(map(str, sizes))}, so "
+            "trainings fall back to padded batches, which are slower"
+        )
+
+
+def _runs_whole(config: Config) -> None:
+    """Refines, trains and evaluates. Raises `RaftError` for the faults that an ordinary run would survive, too."""
+    folder = run(config).parent
+    for _, event in read_lines(folder / "events.jsonl"):
+        if event["what"] == "changed":  # The weight sync has fallen back.
+            raise RaftError(event["text"])
+    for name, scores in read_evaluation(folder / "eval.json")["methods"].items():
+        if "failed" in scores:
+            raise RaftError(f"{name} could not be evaluated: {scores['failed']}")
+
+
 @dataclass(frozen=True)
 class DeviceCheck:
     """One self-test of `raft-ray doctor --gpu`, which tries a feature such as NCCL weight sync on a tiny model."""
@@ -98,10 +155,15 @@ class DeviceCheck:
     avoid: str
     """The setting that avoids the feature if its check fails."""
     work: Callable[[Config], object] = _trains
+    uses_auto: bool = False
+    """The preset `auto` places the roles, and the run starts a Ray of its own, as a user's run does."""
 
     def config(self, gpus: int, folder: Path) -> Config:
         """Returns the config of this self-test's short training on `gpus` GPUs, with a run folder in `folder`."""
         files = f"data.train={folder / 'rows.jsonl'}", f"run.dir={folder / self.name.replace(' ', '-')}"
+        if self.uses_auto:
+            preset = str(settings.configs_dir() / "auto.yaml")
+            return settings.load(preset, [*self.keys, *files, f"data.test={folder / 'test.jsonl'}"])
         preset = str(settings.configs_dir() / "smoke.yaml")
         return settings.load(preset, [*_TRAINING, *(_ON_ONE_GPU if gpus else ()), *self.keys, *files])
 
@@ -129,6 +191,15 @@ CHECKS = (
     DeviceCheck(
         "resume", 0, ("distill.method=sft", "learner.checkpoint_every=2"), "another learner.zero_stage", _resumes
     ),
+    DeviceCheck("variable-length attention", 1, (), "learner.share_prompt=false", _attention_agrees),
+    DeviceCheck(
+        "whole run",
+        0,
+        _WHOLE_RUN,
+        "sync.backend=object_store sync.adapter=merged, or teacher.place=own",
+        _runs_whole,
+        uses_auto=True,
+    ),
 )
 
 
@@ -141,10 +212,21 @@ def run_checks(gpus: int, folder: Path) -> Iterator[tuple[DeviceCheck, CheckStat
         gpus: the number of GPUs that the installed vLLM can use.
         folder: an empty folder for the trainings and their logs.
     """
-    write_lines(folder / "rows.jsonl", [{"prompt": text, "answer": text} for text in general_prompts()[:16]])
+    _write_rows(folder)
     with cluster(CHECKS[0].config(gpus, folder), scope=Scope.TRAIN):
         for check in CHECKS:
+            if not check.uses_auto:
+                yield check, *_result(check, gpus, folder)
+    for check in CHECKS:
+        if check.uses_auto:
             yield check, *_result(check, gpus, folder)
+
+
+def _write_rows(folder: Path) -> None:
+    """Writes the training and test rows that all checks read."""
+    rows = [{"prompt": text, "answer": text} for text in general_prompts()[:20]]
+    write_lines(folder / "rows.jsonl", rows[:16])
+    write_lines(folder / "test.jsonl", rows[16:])
 
 
 def _result(check: DeviceCheck, gpus: int, folder: Path) -> tuple[CheckStatus, str]:
@@ -155,6 +237,8 @@ def _result(check: DeviceCheck, gpus: int, folder: Path) -> tuple[CheckStatus, s
         return CheckStatus.impossible, "needs the package peft"
     if config.swaps_adapters and gpus and config.model.dtype is Dtype.float32:
         return CheckStatus.impossible, "needs a GPU that computes in bfloat16"
+    if check.work is _attention_agrees and gpus_lack_bfloat16():
+        return CheckStatus.impossible, "needs a GPU that computes in bfloat16, so trainings use padded batches"
     console.quiet = True
     try:
         check.work(config)

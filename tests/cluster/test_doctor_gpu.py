@@ -36,7 +36,9 @@ def test_a_failure_names_the_setting_that_avoids_it_and_ends_no_other_check(ray_
     assert re.search(r"CUDA.*; to avoid it, set model.dtype=float32", done.output)
 
 
-@pytest.mark.parametrize("check", self_test.CHECKS, ids=lambda check: check.name)
+@pytest.mark.parametrize(
+    "check", [each for each in self_test.CHECKS if not each.uses_auto], ids=lambda check: check.name
+)
 def test_each_check_is_a_valid_training_on_the_gpus_that_it_asks_for(check, tmp_path):
     gpus = max(1, check.gpus)
     config = check.config(gpus, tmp_path)
