@@ -247,7 +247,10 @@ def for_method(config: Config, method: str, overrides: dict[str, Any] | None = N
     baseline = replace(config, run=replace(config.run, baselines=[], overrides={}), distill=distill)
     own = (f"run.overrides.{method}: ", shown(config.run.overrides.get(method) or {}))
     where, values = own if overrides is None else ("", shown(overrides))
-    made = make(baseline, [(where, modernised(values, where))])
+    values = modernised(values, where)
+    if dict(leaves(values)).get(("distill", "rehearsal", "rows")) == 0:
+        baseline.distill = _without_rehearsal(distill)
+    made = make(baseline, [(where, values)])
     made.refine.enabled &= made.target is not Target.gold
     return made
 
@@ -258,9 +261,18 @@ def as_named(distill: DistillConfig) -> DistillConfig:
     These are a custom target or loss, rehearsal, neighbours, damping, rewordings, a drift budget and `off_policy`.
     """
     balance = Balance.ema if distill.balance is Balance.budget else distill.balance
-    distill = replace(distill, balance=balance, rehearsal=replace(distill.rehearsal, rows=0))
-    distill = replace(distill, neighbours=replace(distill.neighbours, rows=0), damping=replace(distill.damping, rank=0))
+    distill = _without_rehearsal(replace(distill, balance=balance))
     return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False, rewordings=0)
+
+
+def _without_rehearsal(distill: DistillConfig) -> DistillConfig:
+    """Returns a copy of the `distill` settings without rehearsal, and without neighbours and damping, which need it."""
+    return replace(
+        distill,
+        rehearsal=replace(distill.rehearsal, rows=0),
+        neighbours=replace(distill.neighbours, rows=0),
+        damping=replace(distill.damping, rank=0),
+    )
 
 
 def make(below: Config, layers: list[_Layer]) -> Config:
