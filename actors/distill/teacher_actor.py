@@ -26,13 +26,16 @@ class TeacherActor:
         log_to_file(Path(run_dir), name)
         import torch
 
+        from raft_ray.distill.reused_targets import ReusingTeacher
         from raft_ray.distill.target_cache import cached_targets
         from raft_ray.distill.teacher import load_teacher
+        from raft_ray.models.output_identity import output_identity
 
         self.name, self._config, self._table = name, config, table
         with starting_threads(config.teacher.threads):
             self._model = load_teacher(config, folder, on_gpu=config.teacher.num_gpus > 0)
         self._cached = cached_targets(self._model, config, table)
+        self._score = ReusingTeacher(self._model, config, table, output_identity(self._model, folder))
         torch.set_grad_enabled(False)
 
     def ready(self) -> str:
@@ -45,17 +48,15 @@ class TeacherActor:
         Returns `[(infos, seconds), sample, sample, ...]`: all responses' metadata with the time taken, and then one
         `Sample` per response.
         """
-        from raft_ray.distill.teacher import score, teacher_prompt
+        from raft_ray.distill.teacher import teacher_prompt
 
         announce(self.name, "scoring")
         start = time.perf_counter()
-        prompts = [teacher_prompt(self._table, t.info.sample_id, self._config) for t in trajectories]
-        responses = [t.token_ids for t in trajectories]
         if self._cached is not None:
-            scored = list(map(self._cached, map(tuple, prompts), (tuple(ids.tolist()) for ids in responses)))
+            prompts = [tuple(teacher_prompt(self._table, t.info.sample_id, self._config)) for t in trajectories]
+            scored = list(map(self._cached, prompts, (tuple(t.token_ids.tolist()) for t in trajectories)))
         else:
-            top_k, tokens = self._config.distill.top_k, self._config.teacher.tokens
-            scored = score(self._model, prompts, responses, top_k=top_k, tokens=tokens)
+            scored = self._score(trajectories)
         samples = [Sample(t, ids, values) for t, (ids, values, _) in zip(trajectories, scored, strict=True)]
         infos = [sample.info(mass) for sample, (_, _, mass) in zip(samples, scored, strict=True)]
         return [(infos, time.perf_counter() - start), *samples]

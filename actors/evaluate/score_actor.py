@@ -27,6 +27,7 @@ from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.models.chat import Chat
 from raft_ray.models.head import Pair
 from raft_ray.models.likelihood import Choices, Chosen, choose, encode_pair, mean_log_likelihoods
+from raft_ray.models.output_identity import output_identity
 from raft_ray.models.probe import Probe, model_logprobs
 
 BATCH_SIZE = 128
@@ -72,7 +73,10 @@ class ScoreActor:
         # Before the next is loaded: two models need not fit at a time.
         self.model: Any = None
         gpus = self.config.teacher.num_gpus if torch.cuda.is_available() else 0
-        self.model = sources.load_frozen(folder, self.config.model, gpus)
+        self.model = sources.load_frozen(
+            folder, self.config.model, gpus, trees=self.config.learner.share_prompt is not False
+        )
+        self.identity = output_identity(self.model, folder)
         if probe and (by := probe.difference(model_logprobs(self.model, probe.prompt, probe.answer))):
             raise ModelError(
                 f"{folder}: vLLM and transformers compute it differently, {by}, so its answers cannot be trusted; try "
@@ -89,7 +93,9 @@ class ScoreActor:
         the hidden states that later models are compared with.
         """
         if self.reference is None:
-            self.reference = DriftReference(self.model, pairs, tokens=self.config.teacher.tokens)
+            self.reference = DriftReference(
+                self.model, pairs, tokens=self.config.teacher.tokens, identity=self.identity
+            )
             return asdict(self.reference.unchanged())
         return asdict(self.reference.compare(self.model))
 

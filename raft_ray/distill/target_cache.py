@@ -18,7 +18,8 @@ from raft_ray.models.prompts import EncodedRow
 
 MAX_BYTES = 2**29
 """The most host memory that a teacher's cached targets take."""
-_BYTES_PER_TARGET = 6
+BYTES_PER_TARGET = 6
+"""The size of a token's id and log-probability."""
 
 CachedTargets = Callable[[tuple[int, ...], tuple[int, ...]], TopK]
 
@@ -36,7 +37,7 @@ def cached_targets(model: Any, config: Config, table: Mapping[int, EncodedRow]) 
         if row.response or config.uses_distillation:
             entries += 1
             longest = max(longest, len(row.response or row.answer))
-        if entries * longest * config.distill.top_k * _BYTES_PER_TARGET > MAX_BYTES:
+        if entries * longest * config.distill.top_k * BYTES_PER_TARGET > MAX_BYTES:
             return None
 
     @lru_cache(maxsize=entries)

@@ -21,13 +21,16 @@ from dataclasses import dataclass
 from itertools import accumulate
 from typing import TYPE_CHECKING, Any
 
+import numpy as np
 import torch
 from safetensors import safe_open
 
 from raft_ray.errors import ModelError
 from raft_ray.models.architectures import LAYER
 from raft_ray.models.head import Head, Pair, response_hidden
+from raft_ray.models.prefix_tree import predicting_hidden, tree_depth, tree_groups
 from raft_ray.models.weight_files import matched_files, ties_head, unused_tensors, weight_files
+from raft_ray.user_cache import reused_arrays
 
 if TYPE_CHECKING:
     from transformers import PreTrainedModel
@@ -64,18 +67,39 @@ class DriftReference:
         sequences: `(prompt_ids, response_ids)` of the base's answers. Prompts must not be empty; empty answers are
             skipped.
         tokens: the limit of padded tokens per forward pass.
+        identity: the base model's `output_identity`. With it, the hidden states are kept in the user's cache.
 
     Raises:
         ValueError: if there is no response token.
     """
 
-    def __init__(self, base_model: PreTrainedModel, sequences: Sequence[Pair], *, tokens: int = 4096) -> None:
+    def __init__(
+        self, base_model: PreTrainedModel, sequences: Sequence[Pair], *, tokens: int = 4096, identity: Any = None
+    ) -> None:
         self.sequences = [pair for pair in sequences if pair[1]]
         if not self.sequences:
             raise ValueError("drift needs at least one response token")
         self.tokens = tokens
         self.head = Head.of(base_model).in_float32()
-        self.hidden_nD = response_hidden(base_model, self.sequences, tokens=tokens)
+
+        def compute() -> dict[str, np.ndarray]:
+            return {"hidden": self._hidden(base_model).float().cpu().numpy()}
+
+        arrays = compute() if identity is None else reused_arrays(["drift", identity, tokens, self.sequences], compute)
+        self.hidden_nD = torch.tensor(arrays["hidden"], device=self.head.weight.device)
+
+    @torch.inference_mode()
+    def _hidden(self, model: PreTrainedModel) -> torch.Tensor:
+        """Returns the hidden states [n, D] that predict the responses, read as prefix trees if the model can."""
+        lengths = [len(prompt) + len(response) for prompt, response in self.sequences]
+        if max(lengths) > tree_depth(model):
+            return response_hidden(model, self.sequences, tokens=self.tokens)
+        found: dict[int, torch.Tensor] = {}
+        for group in tree_groups([list(prompt) for prompt, _ in self.sequences], lengths, self.tokens):
+            pairs = [self.sequences[index] for index in group]
+            parts = predicting_hidden(model, pairs).split([len(response) for _, response in pairs])
+            found |= zip(group, parts, strict=True)
+        return torch.cat([found[index] for index in range(len(lengths))])
 
     def unchanged(self) -> Drift:
         """Returns the result of comparing the base model with itself (a KL of 0), without a forward pass."""
@@ -88,7 +112,7 @@ class DriftReference:
         if the tuned model's are not finite.
         """
         head = Head.of(tuned_model).in_float32()
-        tuned_nD = response_hidden(tuned_model, self.sequences, tokens=self.tokens)
+        tuned_nD = self._hidden(tuned_model)
         lengths = [len(response) for _, response in self.sequences]
         return drift_between(self.head, self.hidden_nD, head, tuned_nD, lengths, chunk_size=chunk_size)
 

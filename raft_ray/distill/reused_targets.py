@@ -1,0 +1,114 @@
+"""Spares the teacher the responses that it has scored before, in a training whose student also samples.
+
+Stored responses (`replay_kl`, neighbours) are scored once, in fixed groups, and kept in the user's cache. Which rows
+share a forward pass decides how its results are rounded, so fixed groups give a restarted teacher the same bits.
+
+A sampled response is kept if it is exactly the row's answer, which the student repeats once it has learned the row. The
+teacher reads that answer, so its targets serve every wording of the question. A hit changes the rounding of the other
+rows, so sampled responses are kept only with `sync.max_staleness` above 0, where no run is repeated bit for bit.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from functools import partial
+from typing import Any
+
+import numpy as np
+
+from raft_ray.config import Config
+from raft_ray.distill.target_cache import BYTES_PER_TARGET, MAX_BYTES
+from raft_ray.distill.teacher import TopK, score, teacher_prompt
+from raft_ray.distill.trajectory import Trajectory
+from raft_ray.hashing import text_seed
+from raft_ray.models.prompts import EncodedRow, row_in_epoch
+from raft_ray.user_cache import reused_arrays
+
+GROUP_ROWS = 8
+"""The mean number of stored responses in a group."""
+
+_Key = tuple[int, tuple[int, ...]]
+"""A row's index and a response's token ids."""
+
+
+class ReusingTeacher:
+    """Computes the teacher's top-K targets, and reuses those of responses that recur.
+
+    Args:
+        model: the frozen teacher.
+        table: the encoded training rows by index.
+        identity: identifies the teacher's weights and arithmetic in the user's cache.
+    """
+
+    def __init__(self, model: Any, config: Config, table: Mapping[int, EncodedRow], identity: Any) -> None:
+        self._config, self._table, self._identity = config, table, identity
+        self._score = partial(score, model, top_k=config.distill.top_k, tokens=config.teacher.tokens)
+        self._known: dict[_Key, TopK] = {}
+        self._free_tokens = MAX_BYTES // (BYTES_PER_TARGET * config.distill.top_k)
+        self._groups: dict[int, list[EncodedRow]] = {}
+        # Each of several teachers would score every group.
+        if config.teacher.actors == 1 and (config.keeps_answers or config.distill.neighbours.rows):
+            self._group_stored_rows()
+
+    def __call__(self, trajectories: Sequence[Trajectory]) -> list[TopK]:
+        """Returns the targets of each trajectory, in order."""
+        keys = [self._key(each) for each in trajectories]
+        for key in keys:
+            if key and key not in self._known and key[0] in self._groups:
+                self._score_group(self._groups[key[0]])
+        found = {place: self._known[key] for place, key in enumerate(keys) if key in self._known}
+        missing = {place: each for place, each in enumerate(trajectories) if place not in found}
+        prompts = [teacher_prompt(self._table, each.info.sample_id, self._config) for each in missing.values()]
+        found |= zip(missing, self._score(prompts, [each.token_ids for each in missing.values()]), strict=True)
+        for place in missing:
+            if (key := keys[place]) and len(key[1]) <= self._free_tokens:
+                ids, logprobs, mass = found[place]
+                self._known[key] = ids.copy(), logprobs.copy(), mass  # A view would keep its whole forward pass.
+                self._free_tokens -= len(ids)
+        return [found[place] for place in range(len(trajectories))]
+
+    def _key(self, trajectory: Trajectory) -> _Key | None:
+        """Returns the key under which a trajectory's targets are kept, or None if they are always computed anew."""
+        config, sample = self._config, trajectory.info.sample_id
+        response = trajectory.token_ids.tolist()
+        if sample.row in self._groups:
+            return sample.row, tuple(response)
+        if not (config.sync.max_staleness and config.shows_reference) or config.teacher.reference_dropout:
+            return None
+        answer = row_in_epoch(self._table, sample.row, sample.epoch).answer
+        return (sample.row, tuple(response)) if response == answer[: len(response)] else None
+
+    def _group_stored_rows(self) -> None:
+        """Cuts the rows that have a stored response into groups, as far as their targets fit into memory.
+
+        A hash of a row's prompt decides whether a group ends with it. Runs on different tables leave different general
+        questions out, and still have most groups in common.
+        """
+        group: list[EncodedRow] = []
+        by_prompt: dict[tuple[int, ...], list[EncodedRow]] = {}
+        for row in self._table.values():
+            if not 0 < len(row.response) <= self._free_tokens:
+                continue
+            if group and (group[-1].kind != row.kind or text_seed(str(group[-1].prompt)) % GROUP_ROWS == 0):
+                group = []
+            # A repeated row joins its first copy, with which it shares the forward pass.
+            self._groups[row.row] = by_prompt.setdefault(tuple(row.prompt), group)
+            self._groups[row.row].append(row)
+            self._free_tokens -= len(row.response)
+
+    def _score_group(self, rows: list[EncodedRow]) -> None:
+        prompts = [row.teacher_prompt for row in rows]
+        responses = [row.response for row in rows]
+
+        def compute() -> dict[str, np.ndarray]:
+            ids, logprobs, masses = zip(*self._score(prompts, list(map(np.array, responses))), strict=True)
+            return {"ids": np.concatenate(ids), "logprobs": np.concatenate(logprobs), "masses": np.array(masses)}
+
+        config = self._config
+        layout = [config.distill.top_k, config.teacher.tokens, config.learner.share_prompt]
+        arrays = reused_arrays(["targets", self._identity, layout, prompts, responses], compute)
+        start = 0
+        for row, mass in zip(rows, arrays["masses"], strict=True):
+            own = slice(start, start + len(row.response))
+            self._known[row.row, row.response] = arrays["ids"][own], arrays["logprobs"][own], float(mass)
+            start = own.stop
