@@ -13,24 +13,18 @@ from __future__ import annotations
 
 import argparse
 import json
-import os
-import subprocess
 import sys
 import tempfile
-import time
 import timeit
-from contextlib import suppress
-from dataclasses import dataclass
+from functools import partial
 from itertools import product
 from pathlib import Path
-from statistics import fmean, median
-from typing import Any
+from statistics import fmean
 
-import psutil
 import torch
 from rich.console import Console
 from rich.progress import track
-from rich.table import Table
+from timed_commands import Figures, Measurements, Rounds, median_ratio, medians_table, phase_seconds, watch
 
 from actors.runtime.cpu_settings import cpu_environment
 from raft_ray import models
@@ -44,51 +38,6 @@ SYSTEM = " ".join(["Answer each question briefly, and say so if in doubt."] * 20
 WORKLOADS = {"short": [], "system": [{"role": "system", "content": SYSTEM}]}
 KEYS = ["refine.enabled=false", "distill.target=gold", "rollout.max_new_tokens=64"]
 STALENESS = 3
-PHASES = {
-    "sampling": ["rollout"],
-    "teacher": ["teacher"],
-    "learner": ["forward_backward"],
-    "optimizer": ["optimizer"],
-    "weight sync": ["sync", "load"],
-    "step": ["total"],
-}
-MEMORY_SECONDS = 5
-"""Reading the memory walks every page table, so it is done rarely."""
-
-Figures = dict[str, float]
-
-
-@dataclass
-class Watched:
-    """What was seen of a command from outside."""
-
-    seconds: float = 0.0
-    first_line: float = 0.0
-    """Seconds until the first step's metrics were written."""
-    memory: int = 0
-
-
-def watch(command: list[str], variables: dict[str, str], metrics: Path, checkout: Path | None) -> Watched:
-    """Runs a command to its end. Exits with its output if it fails. Ray's workers import from the driver's working
-    directory, so the command of another `checkout` runs in that folder."""
-    seen, start, next_reading = Watched(), time.perf_counter(), 0.0
-    with tempfile.TemporaryFile("w+") as log:
-        process = psutil.Popen(command, cwd=checkout, env=os.environ | variables, stdout=log, stderr=subprocess.STDOUT)
-        while process.poll() is None:
-            time.sleep(0.2)
-            seen.seconds = time.perf_counter() - start
-            if not seen.first_line and metrics.exists() and metrics.stat().st_size:
-                seen.first_line = seen.seconds
-            if seen.seconds > next_reading:
-                with suppress(psutil.NoSuchProcess):
-                    family = [process, *process.children(recursive=True)]
-                    alive = (each for each in family if each.status() != psutil.STATUS_ZOMBIE)
-                    seen.memory = max(seen.memory, sum(each.memory_full_info().pss for each in alive))
-                    next_reading = seen.seconds + MEMORY_SECONDS
-        if process.wait():
-            log.seek(0)
-            sys.exit(f"{' '.join(command)} failed:\n{log.read()}")
-    return seen
 
 
 def product_rate(config: Config) -> float:
@@ -135,11 +84,7 @@ def measure(trainer: str, workload: str, arguments: argparse.Namespace, folder: 
 
     steps = [json.loads(line) for line in (run_dir / "metrics.jsonl").read_text().splitlines()]
     timed = steps if trainer == "stale" else steps[1:]
-    figures = {
-        f"{phase}, s": fmean(sum(step["seconds"].get(part, 0) for part in parts) for step in timed)
-        for phase, parts in PHASES.items()
-    }
-    figures |= {
+    figures = phase_seconds(timed) | {
         "generated tokens per step": fmean(step["rows"] * step["response_length"] for step in timed),
         "until the first step begins, s": seen.first_line - steps[0]["seconds"]["total"],
         "outside steps, s": seen.seconds - sum(step["seconds"]["total"] for step in steps),
@@ -151,18 +96,12 @@ def measure(trainer: str, workload: str, arguments: argparse.Namespace, folder: 
     return figures
 
 
-def show(workload: str, rounds: dict[str, list[Figures]]) -> None:
-    """Prints one workload's table. `rounds` has each trainer's figures, round by round."""
-    table = Table(workload, *rounds)
-    for name in dict.fromkeys(name for own in rounds.values() for name in own[0]):
-        cells = (f"{median(each[name] for each in own):.2f}" if name in own[0] else "" for own in rounds.values())
-        table.add_row(name, *cells)
+def show(workload: str, rounds: Rounds) -> None:
+    """Prints one workload's table."""
+    table = medians_table(workload, rounds)
     if "trl" in rounds:
-        ratios = (
-            median(theirs["step, s"] / ours["step, s"] for theirs, ours in zip(rounds["trl"], own, strict=False))
-            for own in rounds.values()
-        )
-        table.add_row("steps per step of TRL", *(f"{ratio:.2f}" for ratio in ratios))
+        ratios = (median_ratio("step, s", rounds["trl"], own) for own in rounds.values())
+        table.add_row("steps per step of TRL", *ratios)
     Console(width=120).print(table)
 
 
@@ -182,27 +121,18 @@ def main() -> None:
         parser.error("--steps must be at least 2, since the first step is not timed")
     trainers = arguments.trainers + ["release"] * bool(arguments.release)
     options = {"overrides": arguments.overrides, "steps": arguments.steps, "rows": Path(arguments.rows).name}
-    saved: dict[str, Any] = {"options": options, "workloads": {}}
-    if arguments.out and arguments.out.exists():
-        saved = json.loads(arguments.out.read_text())
-        if saved["options"] != options:
-            parser.error(f"{arguments.out} was measured with {saved['options']}; name another file")
+    saved = Measurements(arguments.out, options)
     turns = [
         (index, workload, trainer)
         for index, workload, trainer in product(range(arguments.rounds), arguments.workloads, trainers)
         if workload == "short" or trainer in ("trl", "raft-ray")
     ]
     for index, workload, trainer in track(turns, "measuring", refresh_per_second=1):
-        rounds = saved["workloads"].setdefault(workload, {}).setdefault(trainer, [])
-        if index < len(rounds):
-            continue
         with tempfile.TemporaryDirectory() as folder:
-            rounds.append(measure(trainer, workload, arguments, Path(folder)))
-        print(f"round {index + 1}, {workload}, {trainer}: {rounds[-1]['step, s']:.1f} s per step", flush=True)
-        if arguments.out:
-            arguments.out.write_text(json.dumps(saved, indent=1) + "\n")
-    for workload, measured in saved["workloads"].items():
+            saved.take(index, workload, trainer, partial(measure, trainer, workload, arguments, Path(folder)))
+    for workload, measured in saved.workloads.items():
         show(workload, measured)
+    saved.exit_if_incomplete()
 
 
 if __name__ == "__main__":

@@ -19,7 +19,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-sys.path.insert(0, str(Path(__file__).parents[2] / ".venv" / "peers"))
+sys.path.insert(0, str(Path(sys.prefix) / "peers"))
 
 import torch
 from datasets import Dataset

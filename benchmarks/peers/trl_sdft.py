@@ -19,7 +19,7 @@ import time
 from pathlib import Path
 from typing import Any
 
-PACKAGES = Path(__file__).parents[2] / ".venv" / "peers"
+PACKAGES = Path(sys.prefix) / "peers"
 """`make env` installs TRL here, beside what it requires."""
 sys.path.insert(0, str(PACKAGES))
 

@@ -1,0 +1,151 @@
+"""Times the whole default command, in turn with an earlier release and TRL's plain SFT (`make bench`).
+
+    python benchmarks/default_command.py [KEY=VALUE ...] [--train FILE --test FILE] [--release COMMIT]
+                                         [--rounds 1] [--trainers ...] [--out FILE] [--keep FOLDER]
+
+A cold run begins with an empty cache of generations, and the warm run after it finds what the cold one has left.
+Neither downloads a model that this machine has used before. TRL trains all weights on the same rows, with the batch
+size and steps that `auto` chooses. It has no rewordings, rehearsal, teacher, checkpoints or evaluation.
+"""
+
+from __future__ import annotations
+
+import argparse
+import json
+import shutil
+import subprocess
+import sys
+import tempfile
+from functools import partial
+from itertools import product
+from pathlib import Path
+from statistics import fmean
+
+from rich.console import Console
+from rich.progress import track
+from timed_commands import (
+    Figures,
+    Measurements,
+    Rounds,
+    TrainerFailed,
+    median_ratio,
+    medians_table,
+    phase_seconds,
+    watch,
+)
+
+from actors.runtime.cpu_settings import cpu_environment
+from raft_ray.auto import choose_settings
+from raft_ray.config import settings
+from raft_ray.config.scope import Scope
+from raft_ray.files import cached_models
+
+ROOT = Path(__file__).parents[1]
+TRAINERS = ("cold", "release cold", "warm", "release warm", "trl")
+WHOLE = "whole command, s"
+
+
+def checked_out(commit: str, folder: Path) -> Path:
+    """Returns a folder with the files of `commit`. Raises `TrainerFailed` if this repository lacks it."""
+    if not folder.exists():
+        archive = folder.with_suffix(".tar")
+        done = subprocess.run(["git", "archive", "-o", archive, commit], cwd=ROOT, capture_output=True, text=True)
+        if done.returncode:
+            raise TrainerFailed(f"--release {commit}: {done.stderr.strip()}; run it in a whole clone")
+        shutil.unpack_archive(archive, folder)
+    return folder
+
+
+def prepare_cache(cache: Path, *, cold: bool) -> None:
+    """Empties the cache of generations for a cold run, and checks that there is one for a warm run."""
+    if not cold:
+        if not (cache / "generations").exists():
+            raise TrainerFailed("no cold run has filled its cache; measure both, or use the same --keep FOLDER")
+        return
+    shutil.rmtree(cache, ignore_errors=True)
+    cache.mkdir()
+    cached_models().mkdir(parents=True, exist_ok=True)
+    for entry in cached_models().parent.iterdir():  # Models and downloads stay.
+        if entry.name != "generations":
+            (cache / entry.name).symlink_to(entry)
+
+
+def measure(trainer: str, keys: list[str], release: str, folder: Path) -> Figures:
+    """Runs one trainer in `folder`, and returns the figures by the names of the table's rows."""
+    run_dir = Path(tempfile.mkdtemp(prefix=f"{trainer.replace(' ', '-')}-", dir=folder)) / "run"
+    keys = [*keys, f"run.dir={run_dir}"]
+    checkout = checked_out(release, folder / "release") if trainer.startswith("release") else None
+    if trainer == "trl":
+        config = settings.load("auto", keys)
+        choose_settings(config, Scope.ALL)
+        settings.save(config, run_dir.with_suffix(".yaml"))
+        command = [sys.executable, str(ROOT / "benchmarks" / "peers" / "trl_sft.py"), str(run_dir.with_suffix(".yaml"))]
+        variables = cpu_environment(keep_memory=True)
+    else:
+        cache = folder / ("release-cache" if checkout else "cache")
+        prepare_cache(cache, cold=trainer.endswith("cold"))
+        command = [sys.executable, "-m", "raft_ray", "run", "auto", *keys]
+        variables = {"RAFT_RAY_CACHE": str(cache), "RAFT_RAY_REUSE": "1"}
+    seen = watch(command, variables, run_dir / "metrics.jsonl", checkout)
+    steps = [json.loads(line) for line in (run_dir / "metrics.jsonl").read_text().splitlines()]
+    before = seen.first_line - steps[0]["seconds"]["total"]
+    return {
+        WHOLE: seen.seconds,
+        "before the first step, s": before,
+        "after the last step, s": seen.seconds - before - sum(step["seconds"]["total"] for step in steps),
+        "steps": len(steps),
+        **phase_seconds(steps),
+        "peak memory, GiB": seen.memory / 2**30,
+        **quality(run_dir / "eval.json"),
+    }
+
+
+def quality(path: Path) -> Figures:
+    """Returns the trained model's accuracy and the facts that it kept, as far as the run has measured them."""
+    if not path.exists():
+        return {}
+    evaluation = json.loads(path.read_text())
+    model = evaluation["methods"][evaluation["main"]]
+    blocks = {"accuracy, %": model.get("domain")}
+    blocks |= {f"{kind} facts kept, %": block for kind, block in (model.get("facts") or {}).items()}
+    return {name: 100 * fmean(block["correct"]) for name, block in blocks.items() if block}
+
+
+def show(rounds: Rounds) -> None:
+    table = medians_table("default command", rounds)
+    of_release = (median_ratio(WHOLE, own, rounds.get(f"release {name}", [])) for name, own in rounds.items())
+    table.add_row("time against the release", *of_release)
+    table.add_row(
+        "step against TRL's", *(median_ratio("step, s", own, rounds.get("trl", [])) for own in rounds.values())
+    )
+    Console(width=120).print(table)
+
+
+def main() -> None:
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser.add_argument("overrides", nargs="*", metavar="KEY=VALUE")
+    parser.add_argument("--train", default="domain:geography:15", help="the training rows")
+    parser.add_argument("--test", help="the test questions; by default those of --train")
+    parser.add_argument("--release", default="40b1e52d", help="the commit to measure beside this checkout")
+    parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--trainers", nargs="+", choices=TRAINERS, default=TRAINERS)
+    parser.add_argument("--out", type=Path, help="a JSON file that keeps the measurements")
+    parser.add_argument("--keep", type=Path, help="a folder that keeps the runs and their caches")
+    arguments = parser.parse_args()
+    sources = {"train": arguments.train, "test": arguments.test or arguments.train}
+    keys = [f"data.{split}={Path(name).absolute() if Path(name).exists() else name}" for split, name in sources.items()]
+    keys += arguments.overrides
+    options = {"overrides": arguments.overrides, "rows": Path(arguments.train).name, "release": arguments.release}
+    saved = Measurements(arguments.out, options)
+    turns = list(product(range(arguments.rounds), arguments.trainers))
+    with tempfile.TemporaryDirectory() as temporary:
+        folder = Path(arguments.keep or temporary).absolute()
+        folder.mkdir(parents=True, exist_ok=True)
+        for index, trainer in track(turns, "measuring", refresh_per_second=1):
+            saved.take(index, "auto", trainer, partial(measure, trainer, keys, arguments.release, folder))
+    show(saved.workloads["auto"])
+    saved.exit_if_incomplete()
+
+
+if __name__ == "__main__":
+    main()
