@@ -6,7 +6,7 @@ Measures computed from probabilities are in `actors.evaluate.score_actor`.
 from __future__ import annotations
 
 import json
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from itertools import groupby
 from pathlib import Path
@@ -14,6 +14,7 @@ from typing import Any
 
 from actors.engine.completions import Completer
 from actors.runtime.cluster import log_to_file
+from actors.runtime.remote_counts import RemoteCount
 from raft_ray import models as sources
 from raft_ray.announce import announce
 from raft_ray.config import Config, DomainMetric
@@ -38,6 +39,21 @@ from raft_ray.user_cache import reused
 
 _TEMPLATE = 128
 """Spare context tokens, since later models' chat templates may be longer than the first model's."""
+
+
+def _counting(done: RemoteCount, limits: list[int]) -> Callable[[list[int]], None]:
+    """Returns a `before_step` for `Engine.generate` that sets `done` to the sum of the answers' finished shares."""
+    before = [0] * len(limits)
+
+    def count(written: list[int]) -> None:
+        # An answer that has stopped growing has ended.
+        shares = (
+            1 if 0 < now == last else now / limit for now, last, limit in zip(written, before, limits, strict=True)
+        )
+        done.set(min(int(sum(shares)), len(limits) - 1))
+        before[:] = written
+
+    return count
 
 
 class EvalActor:
@@ -107,8 +123,11 @@ class EvalActor:
         self.text_values = [0.0] * len(self.asked.domain)
         self.recalled = [False] * len(self.asked.recall)
 
-    def answer(self, batch: int) -> Calls:
-        """Answers one batch of questions, and returns the newly generated answers. Batches must be run in order."""
+    def answer(self, batch: int, done: RemoteCount | None = None) -> Calls:
+        """Answers one batch of questions, and returns the newly generated answers. Batches must be run in order.
+
+        `done` is set to the number of answers that are written so far, counting unfinished ones in part.
+        """
         announce("evaluate", "answering", batch)
         prompts = {key: self._prompt(key) for key in self.batches[batch]}
         prompts = {key: ids for key, ids in prompts.items() if len(ids) < self.context}
@@ -129,7 +148,7 @@ class EvalActor:
         # Saved answers are reused only for an identical call, since a batch's composition affects rounding.
         model = [self.identity, self.context, shown(self.config.model), VLLM]
         call = text_hash(json.dumps([model, list(prompts), asked]))
-        new = {} if call in self.known else {call: self._generate(asked)}
+        new = {} if call in self.known else {call: self._generate(asked, done)}
         written = self.known.pop(call, None) or new[call]
         for key, (ids, cut) in zip(prompts, written, strict=True):
             self.answers[key] = Answer(self.chat.text(ids), ids, cut)
@@ -139,8 +158,10 @@ class EvalActor:
                 self._grade_recall(key.question, self.answers[key].text)
         return new
 
-    def _generate(self, asked: dict[str, Any]) -> list[SampledTokens]:
+    def _generate(self, asked: dict[str, Any], done: RemoteCount | None) -> list[SampledTokens]:
         generate = partial(self.engine.generate, **asked)
+        if done:
+            generate = partial(generate, before_step=_counting(done, asked["max_new_tokens"]))
         if not self.is_base:
             return generate()
         decisive = asked if asked["temperature"] else asked | {"seed": 0}  # Greedy answers do not depend on the seed.

@@ -245,7 +245,8 @@ class Evaluation:
                     with _timed(block, "load"):
                         actor.call("load", self.models[name], read_kept(run_dir, name), name == "base")
                     with _timed(block, "answers"):
-                        for new in actor.work("answer", sizes, partial(self.report, f"answers of {name}")):
+                        report = partial(self.report, f"answers of {name}")
+                        for new in actor.work("answer", sizes, report, counts_items=True):
                             keep(run_dir, name, new)
                     if unused := actor.call("unused"):
                         why = "of other weights, questions, settings or vLLM, and were generated anew"

@@ -10,13 +10,15 @@ from __future__ import annotations
 
 import os
 from collections.abc import Callable, Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
+from functools import partial
 from typing import Any
 
 import ray
 
 from actors.runtime.cluster import here
 from actors.runtime.remote import Limits, get, paced
+from actors.runtime.remote_counts import remote_count
 from raft_ray.interrupts import interrupts
 
 
@@ -34,18 +36,32 @@ class Process:
         return get(getattr(self.actor, method).remote(*arguments), self.timeout, self.who)
 
     def work(
-        self, method: str, sizes: list[int], report: Callable[[int, int], None], limits: Limits | None = None
+        self,
+        method: str,
+        sizes: list[int],
+        report: Callable[[int, int], None],
+        limits: Limits | None = None,
+        counts_items: bool = False,
     ) -> Iterator[Any]:
         """Calls an actor method with each batch index in order, yields the results, and reports progress.
 
         Args:
             sizes: the number of items in each batch.
             limits: timeouts learned from the same batches of earlier models, if all models take about as long.
+            counts_items: the method also takes a `RemoteCount`, which it sets to the batch's items that are done.
         """
+
+        def report_after(before: int, done: int) -> None:
+            report(before + done, sum(sizes))
+
         for batch in range(len(sizes)):
-            report(sum(sizes[:batch]), sum(sizes))
-            ref = getattr(self.actor, method).remote(batch)
-            yield paced(limits or Limits(), f"{method} {batch}", ref, self.timeout, self.who)
+            before = sum(sizes[:batch])
+            report(before, sum(sizes))
+            call = partial(getattr(self.actor, method).remote, batch)
+            with remote_count(partial(report_after, before)) if counts_items else nullcontext() as count:
+                ref = call(count) if count else call()
+                result = paced(limits or Limits(), f"{method} {batch}", ref, self.timeout, self.who)
+            yield result
         if sizes:
             report(sum(sizes), sum(sizes))
 

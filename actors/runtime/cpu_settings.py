@@ -24,9 +24,9 @@ def cpu_environment(*, overlapped: bool = False, keep_memory: bool = False) -> d
             "MALLOC_TRIM_THRESHOLD_": str(2**34),
             "GLIBC_TUNABLES": "glibc.malloc.hugetlb=1",
         }
-    if overlapped:
-        # libgomp's threads spin while they wait; with several torch processes on the same cores that costs 5-8x.
-        variables["GOMP_SPINCOUNT"] = "1000"
+    # libgomp's threads spin while they wait, by default for many milliseconds. Beside another busy process they would
+    # keep the core from the very thread that they wait for.
+    variables["GOMP_SPINCOUNT"] = "1000" if overlapped else "3000"
     return variables
 
 

@@ -11,7 +11,7 @@ from raft_ray.auto.gpu_layouts import MAX_LEARNERS, LayoutKeys  # noqa: F401 (MA
 from raft_ray.auto.input_profile import InputProfile
 from raft_ray.auto.layout_search import LayoutSearch, RatedLayout, contradicts_user
 from raft_ray.auto.open_models import OPEN_MODELS, fitting_models
-from raft_ray.config import DEFAULT_MODEL, Config, Dtype, settings
+from raft_ray.config import DEFAULT_MODEL, Config, Dtype, Target, settings
 from raft_ray.config.scope import Scope
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.gpu_driver import gpu_build_advice
@@ -24,6 +24,12 @@ from raft_ray.planning.resources import gpus_needed, stage2
 USABLE = USABLE_HOST_SHARE
 """The share of a CPU's memory that weights and optimizer states may take. Activations need the rest."""
 CPU_STALENESS = 3
+QUICK_STALENESS = 7
+QUICK_BATCH = 256
+QUICK_WORK = 4e10
+"""Up to this product of a model's parameters and a row's tokens, a call with `QUICK_BATCH` rows ends within minutes."""
+ROOMY_MEMORY = 15 * GIB
+"""A machine with this much memory can spare a second GiB for the KV cache."""
 
 Placement = tuple[str, LayoutKeys]
 
@@ -67,12 +73,26 @@ def choose_placement(
             chooser.lines.append(f"The GPU is unused, since the CPU build of vLLM is installed: {gpu_build_advice()}")
         _place_on_cpus(chooser, profile.folder, machine, adapter)
     if not config.rollout.num_gpus:
-        if config.samples and not config.takes_turns:
-            chooser.propose({"sync.max_staleness": CPU_STALENESS}, "A CPU samples several steps faster in one call")
+        _fill_cpu_engine(chooser, profile, machine)
         chooser.propose(_SHORT_EVALUATION, "A CPU generates slowly, so the evaluation is short")
         cache = model_size(config, profile.folder).cache_bytes(2 * (config.model.context or profile.context))
         if (needed := math.ceil(cache / GIB)) > config.rollout.kv_cache_gib:
             chooser.propose({"rollout.kv_cache_gib": float(needed)}, "The KV cache shall hold two whole contexts")
+
+
+def _fill_cpu_engine(chooser: Chooser, profile: InputProfile, machine: Machine) -> None:
+    """Proposes large calls of the engine, since a CPU reads all weights for each token of even a single prompt."""
+    config = chooser.config
+    is_quick = 0 < profile.parameters * (profile.train.longest_prompt + profile.train.usual_answer) <= QUICK_WORK
+    if config.samples and not config.takes_turns:
+        staleness = QUICK_STALENESS if is_quick else CPU_STALENESS
+        chooser.propose({"sync.max_staleness": staleness}, "A CPU samples several steps faster in one call")
+    batches: dict[str, object] = {}
+    if is_quick and config.target is Target.gold:  # Stage 1 has long prompts.
+        batches["refine.batch"] = QUICK_BATCH
+    if is_quick and machine.memory >= ROOMY_MEMORY:
+        batches |= {"eval.batch": QUICK_BATCH, "rollout.kv_cache_gib": 2.0}
+    chooser.propose(batches, "Short rows are answered in large batches")
 
 
 def _place_on_gpus(chooser: Chooser, search: LayoutSearch) -> None:

@@ -134,9 +134,6 @@ def first_tokens(likeliest: Mapping[int, float], stop_ids: Collection[int], seed
     `likeliest` maps token ids to log-probabilities. Tokens are drawn from it at `FIRST_TEMPERATURE`, excluding
     `stop_ids`. At temperature 1, SmolLM2-135M-Instruct begins nine prompts in ten with "Can" or "I", unlike its users,
     and vLLM does not sample above 2.
-
-    At temperature 1 SmolLM2-135M-Instruct begins nine prompts in ten with "Can" or "I", unlike its users. vLLM does
-    not sample above 2.
     """
     tokens = sorted(likeliest.keys() - stop_ids)
     weights = np.exp(np.array([likeliest[token] for token in tokens]) / FIRST_TEMPERATURE)

@@ -1,12 +1,13 @@
 """Writes `rehearsal.jsonl`: general prompts from a source or by the original model, and perhaps its answers to them.
 
 To write a prompt, the model is given the opening of a user's turn and nothing else. The first token is drawn at a
-higher temperature than the others, so that prompts begin in many ways. A text depends on the run's seed and its number
-alone, so later runs of the same model take it from the user's cache.
+higher temperature than the others, so that prompts begin in many ways. A text does not depend on the table,
+so later runs of the same model take it from the user's cache.
 """
 
 from __future__ import annotations
 
+import math
 from collections.abc import Iterable
 from pathlib import Path
 
@@ -31,6 +32,10 @@ from raft_ray.synthesis.rehearsal import (
 
 TURN_TOKENS = 256
 """The token limit of a prompt, unless that is more than half of the context."""
+USUAL_TURN_TOKENS = 64
+"""The limit that is tried first. A few long prompts would keep a nearly empty engine busy, and slow every step."""
+SAMPLES_PER_PROMPT = 1.5
+"""About how many texts it takes to get one usable prompt."""
 PATIENCE = 8
 """The model may write this many texts for each prompt that is wanted."""
 
@@ -69,12 +74,15 @@ def _self_written(synthesis: Synthesis) -> tuple[list[str], str]:
             return False
 
     sieve = Sieve(fits, make_embedder(config.refine.embedder))
-    limit = min(TURN_TOKENS, synthesis.context // 2)
+    limit = min(USUAL_TURN_TOKENS, synthesis.context // 2)
     progress = synthesis.track("prompts")
     asked = 0
     progress(0, count)
     while len(sieve.kept) < count and asked < PATIENCE * count:
-        requests = [Request([], index) for index in range(asked, asked + config.refine.batch)]
+        if 2 * sieve.refused["cut off"] > asked:  # This model writes long prompts.
+            limit = min(TURN_TOKENS, synthesis.context // 2)
+        size = min(config.refine.batch, math.ceil(SAMPLES_PER_PROMPT * count))
+        requests = [Request([], index) for index in range(asked, asked + size)]
         texts = synthesis.ask(requests, None, temperature=1.0, limit=limit, shared=True)
         sieve.add((text.text, text.truncated) for text in texts)
         asked += len(texts)

@@ -164,7 +164,7 @@ def test_a_model_that_computes_otherwise_with_the_same_weights_has_an_engine_of_
         loaded.append([arguments[0]])
         calls = {"load": lambda folder, *_: loaded[-1].append(folder), "measure": dict}
         call = lambda method, *given: calls.get(method, list)(*given)  # noqa: E731
-        yield SimpleNamespace(call=call, work=lambda *_: [], timeout=1.0)
+        yield SimpleNamespace(call=call, work=lambda *_, **__: [], timeout=1.0)
 
     monkeypatch.setattr(evaluation, "process", start)
     blocks: dict[str, Any] = {name: {"seconds": {}} for name in folders}
@@ -364,3 +364,11 @@ def test_a_base_model_answers_general_prompts_once_for_all_tables(config, tiny_m
     assert [calls("One?"), calls("One?")] == [2, 0]
     config.run.seed += 1
     assert calls("One?") == 2
+
+
+def test_the_bar_moves_with_each_answers_tokens_and_counts_an_ended_answer_whole():
+    shown = []
+    before_step = eval_actor._counting(SimpleNamespace(set=shown.append), [4] * 8)
+    for written in ([0] * 8, [1] * 8, [1] * 4 + [2] * 4, [1] * 4 + [3] * 4):
+        before_step(written)
+    assert shown == [0, 2, 6, 7]

@@ -13,8 +13,8 @@ from raft_ray.config import settings
 @pytest.mark.parametrize(
     ("keys", "spins"),
     [
-        ([], [None]),
-        (["sync.max_staleness=2"], [None]),
+        ([], ["3000"]),
+        (["sync.max_staleness=2"], ["3000"]),
         (["sync.max_staleness=2", "rollout.actors=2"], ["1000"]),
         (["teacher.num_gpus=1"], []),
         (["run.ray_address=auto"], []),
