@@ -27,6 +27,7 @@ from actors.refine.gap_actor import measure_gap
 from actors.refine.stage1 import refine_rows
 from actors.runtime.cluster import cluster, here, is_on_cluster, notices_logged, own_tmp
 from actors.runtime.downloads import fetch_weights, models_of
+from actors.runtime.forecast import first_forecast
 from actors.runtime.nodes import check_shared, cluster_machine
 from actors.runtime.progress import Bars
 from actors.runtime.survey import survey_cluster
@@ -79,6 +80,7 @@ def run(config: Config) -> Path:
             with recorded(name, failed, bars, ResumeError) if name in baselines else nullcontext():
                 folders[name] = train_method(method, prepared, rows, bars, run_dir, place)
         if config.eval.enabled:
+            console.print(f"The model is in {plain(run_dir / 'model')}; its evaluation follows", highlight=False)
             trainings = [run_dir / place for _, place in methods.values()]
             prepared = with_new_wordings(config, prepared, trainings, bars, run_dir)
             result = _evaluated(config, prepared, folders, failed, bars, run_dir)
@@ -232,6 +234,8 @@ def running(
         if config.run.resume and is_new(run_dir):
             tell([f"{run_dir}: no run to resume there yet; a new one begins"])
         tell(prepared.notes)
+        if planned and not on_cluster and is_new(run_dir):
+            _print_forecast(planned, prepared)
         with Bars(console) as bars:
             bars.update("Ray starts", 0, 1)
             configs = [one for one, _ in trainings] or [config]
@@ -239,6 +243,8 @@ def running(
                 bars.update("Ray starts", 1, 1)
                 if planned and on_cluster:
                     _check_memory(planned, prepared, cluster_machine())
+                    if is_new(run_dir):
+                        _print_forecast(planned, prepared)
                 if trainings and Scope.EVALUATE in scope and config.eval.enabled and on_cluster:
                     check_shared(run_dir)
                 fetch_weights(chain.from_iterable(models_of(each, scope) for each in configs), bars)
@@ -248,6 +254,11 @@ def running(
                     if bad := len(prepared.train.bad):
                         tell([f"left out: {bad} of the rows, listed in {run_dir / 'bad_rows.jsonl'}"])
                     yield bars, run_dir
+
+
+def _print_forecast(trainings: list[Config], prepared: Prepared) -> None:
+    for line in first_forecast(trainings, prepared):
+        console.print(plain(line), highlight=False)
 
 
 def _check_memory(trainings: Iterable[Config], prepared: Prepared, machine: Machine) -> None:

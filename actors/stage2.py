@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace
 from functools import partial
@@ -21,6 +22,7 @@ from actors.distill.storage import locate, make_key, read_key
 from actors.evaluate.results import described
 from actors.runtime import attach
 from actors.runtime.cluster import here, is_on_cluster
+from actors.runtime.forecast import Forecast
 from actors.runtime.nodes import cluster_machine
 from actors.runtime.progress import Bars
 from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
@@ -87,6 +89,7 @@ def train_method(
     made.write_records(run_dir)
     if config.distill.damping.rank:
         training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, run_dir, bars))
+    training.forecast = Forecast.of(config, prepared).corrected
     rows_ref = ray.put(made.encoded)
     del made
     questions = None
@@ -116,6 +119,7 @@ class _Training:
     bars: Bars
     phase: str
     bases: ray.ObjectRef | None = None
+    forecast: Callable[[int, int, float], list[str]] | None = None
 
     @property
     def model(self) -> Path:
@@ -160,7 +164,7 @@ class _Training:
         try:
             self.bars.update(self.phase, 0, self.order.steps, "engines start")
             task = self._task(config, pipeline, table, questions)
-            watch = Watch(pipeline, self.bars, self.phase, config.learner.timeout)
+            watch = Watch(pipeline, self.bars, self.phase, config.learner.timeout, self.forecast)
             if failure := self._supervise(task, watch):
                 proven_at = task.step + probed_versions(config) + sync.max_staleness + 1
                 if task.may_fall_back and watch.step <= proven_at:

@@ -7,6 +7,10 @@ run:
     # From the questions and answers together.
     - data.teaches
     - eval.table_rows
+    - eval.every
+    - eval.keep
+    - eval.best_by
+    - eval.validation_rows
     # From the answers' kind and the lengths of the rows.
     - distill.target
     - distill.rewordings

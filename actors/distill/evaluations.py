@@ -29,7 +29,17 @@ from actors.distill.model_export import adapter_beside, move_model
 from raft_ray.config import Config, Keep
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.evaluate.answers import Answer
-from raft_ray.evaluate.validation import Question, ValidationSet, best, evaluation_line, kept_steps, reason, stops
+from raft_ray.evaluate.validation import (
+    Question,
+    ValidationSet,
+    best,
+    evaluation_line,
+    format_merit,
+    kept_steps,
+    merit,
+    reason,
+    stops,
+)
 from raft_ray.files import write_whole, writing
 from raft_ray.json_files import read_json
 from raft_ray.runs.records import EVALUATIONS, RunRecords, read_evaluations
@@ -143,11 +153,13 @@ class Validation:
         write_whole(file, json.dumps({"questions": going.asked.digest(), "answers": pairs}))
         return pairs
 
-    def record(self, drift: Drift) -> None:
+    def record(self, drift: Drift, loss: float | None = None) -> None:
         """Scores the completed evaluation and appends it to the run's records."""
         assert self.going is not None
         going, self.going = self.going, None
         seconds, found = time.perf_counter() - going.begun, going.asked.measure(going.answers)
+        if loss is not None:
+            found["loss"] = loss
         line = evaluation_line(going.version, found, drift, self.lines.get(0), seconds=seconds)
         self._records.add_evaluation(line)
         self.lines[going.version] = line
@@ -159,9 +171,9 @@ class Validation:
         ends = version < self._steps and stops(lines, self._asked)
         if self._asked.keep is Keep.best and chosen is not None:
             keeps = _folder(self._run_dir, version) if chosen["step"] == version and version not in self._kept else None
-            said, before = reason(chosen, self._asked.max_drift), self.lines[0]["accuracy"]
-            if chosen["accuracy"] <= before:
-                said += f"; no better than the original model's {before:.1%}"
+            said, before = reason(chosen, self._asked.max_drift), self.lines[0]
+            if merit(chosen) <= merit(before):
+                said += f"; no better than the original model's {format_merit(before)}"
             return Decision(keeps, ends, chosen["step"], said)
         why, most = [], self._asked.max_drift
         if ends and chosen is not None:

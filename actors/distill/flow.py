@@ -147,6 +147,14 @@ class Flow:
         self._dispatch()
         self.loops.notify()
 
+    def needs_weights(self, version: int) -> bool:
+        """Returns whether a rollout actor may load `version`, which the learners are about to publish.
+
+        A single actor that samples several steps in one call loads nothing until all of those steps are trained.
+        """
+        rests = self._in_bursts and self._rollouts.wanted == 1 and not self._working()
+        return not (rests and self.ledger.scored_whole(version))
+
     def regenerate(self, step: int, lost: list[SampleId]) -> None:
         self.ledger.regenerate(step, lost)
         self._dispatch()

@@ -42,6 +42,7 @@ from actors.distill.student_engine import bind_device, make_engine
 from actors.engine.weight_sync import Publisher, WeightVersion
 from actors.engine.weights import adapter_tensors
 from actors.runtime.cluster import here, log_to_file, on_node, starting_threads, use_threads
+from actors.runtime.cpu_settings import takes_all_cores
 from actors.runtime.remote import ActorLost, DataLost, Hung, across_restarts, root_cause, timeout_of, waited
 from raft_ray import models
 from raft_ray.announce import announce
@@ -367,7 +368,7 @@ class Rank:
     def _weights(self, version: int) -> WeightVersion:
         """Publishes the weights if rollouts or an evaluation need them; otherwise returns only the version number."""
         steps = self.task.order.steps
-        if self.config.samples and version < steps:
+        if self.config.samples and version < steps and self._is_needed(version):
             weights = self._publish(version)
         elif self.config.evaluates(version, steps):
             weights = self.publisher.offer(version)
@@ -379,6 +380,13 @@ class Rank:
             weights = self._with_probe(weights)
             self.probes_left -= 1
         return weights
+
+    def _is_needed(self, version: int) -> bool:
+        """Returns whether a rollout actor may load `version`. All ranks decide alike."""
+        if not (self.config.merges_steps and takes_all_cores(self.config)):
+            return True
+        is_needed = self.rank == 0 and self._call(self.task.pipeline.needs_weights.remote(version))
+        return bool(self.all_reduce_max(int(is_needed)))
 
     def _publish(self, version: int) -> WeightVersion:
         try:
@@ -445,8 +453,12 @@ class Rank:
         if self.drift is None:  # This is the evaluation of the original model.
             self.drift = DriftMeter(self.deepspeed_engine, self.config, self._call(pipeline.known_base.remote()))
         drift = self.drift.measure()
+        validation = TableRefs(*self.task.table).validation
+        gold = ray.get(validation, timeout=self.config.learner.timeout).gold if validation else []
+        loss = self.drift.answer_loss(gold) if gold else None
         self._unless_interrupted(self._wait_for_answers(version), version)
-        decision: Decision = self._call(pipeline.evaluated.remote(version, self.rank, None if self.rank else drift))
+        reported = None if self.rank else drift
+        decision: Decision = self._call(pipeline.evaluated.remote(version, self.rank, reported, loss))
         self.trained = replace(self.trained, weights_of=decision.weights_of, why=decision.why)
         if decision.keeps is not None:
             self._export(version, decision.keeps)

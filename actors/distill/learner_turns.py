@@ -25,6 +25,7 @@ from torch.utils._pytree import tree_leaves
 
 from raft_ray.config import Config
 from raft_ray.distill.order import Phase
+from raft_ray.machine import pins_host_memory
 
 PIECE = 2**28
 """The block size in bytes for copies to host memory. PyTorch rounds pinned allocations up to a power of two, which
@@ -86,7 +87,7 @@ def park(engine: Any, unchanged: Parked | None = None) -> Parked:
     parked = []
     for storage in {storage.data_ptr(): storage for storage in _storages(engine)}.values():
         copies = known.get(id(storage)) or [
-            torch.empty_like(piece, device="cpu", pin_memory=storage.is_cuda).copy_(piece)
+            torch.empty_like(piece, device="cpu", pin_memory=storage.is_cuda and pins_host_memory()).copy_(piece)
             for piece in _bytes(storage).split(PIECE)
         ]
         storage.resize_(0)

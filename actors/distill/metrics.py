@@ -22,6 +22,7 @@ from raft_ray.runs.records import RunRecords
 from raft_ray.runs.spans import Span, loads
 from raft_ray.runs.trackers import scalars_of
 
+MIN_TIMED_STEPS = 3
 RECENT_STEPS = 20
 """The number of recent steps used for throughput and bottleneck advice."""
 RECENT = RECENT_STEPS  # Alias for the released name.
@@ -115,6 +116,17 @@ class Metrics:
             "rows_per_second": sum(metrics["rows"] for metrics in done) / seconds,
             "tokens_per_second": sum(metrics["tokens"] for metrics in done) / seconds,
         }
+
+    def seconds_per_step(self, together: int) -> float | None:
+        """Returns the mean duration of the last steps, or None while too few are done.
+
+        Args:
+            together: the number of steps that may be sampled in one call. Only the first of them waits for it, so the
+                mean is taken over whole groups.
+        """
+        together = min(together, RECENT_STEPS - 1)
+        count = (len(self._steps) - 1) // together * together
+        return (self._steps[-1][0] - self._steps[-1 - count][0]) / count if count >= MIN_TIMED_STEPS else None
 
     def advice(self, config: Config) -> str | None:
         """Returns advice on the role that is the bottleneck of recent steps, or None before two steps are done.

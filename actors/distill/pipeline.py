@@ -231,6 +231,10 @@ class PipelineActor:
         """
         return await self._flow.hold(version)
 
+    def needs_weights(self, version: int) -> bool:
+        """Returns whether a rollout actor may load `version`. If not, the learners publish only its number."""
+        return self._flow.needs_weights(version)
+
     async def publish(self, weights: WeightVersion, record: dict[str, Any]) -> None:
         """Records a finished optimizer step, and makes its new weights available to the rollout actors.
 
@@ -248,7 +252,7 @@ class PipelineActor:
         record["object_store_peak"] = self._flow.ledger.nbytes
         infos = self._flow.ledger.done(step)
         if self._config.samples:
-            # All versions have one size, and the last is not packed where no engine takes it up.
+            # All versions have one size, and those that no engine takes up are not packed.
             before = self._flow.published
             record["object_store_peak"] += before.nbytes + before.bytes_to_load
             record["sync_bytes"] = before.nbytes
@@ -268,16 +272,17 @@ class PipelineActor:
         """
         return self._validation.base_pairs()
 
-    async def evaluated(self, version: int, rank: int, drift: Drift | None) -> Decision:
+    async def evaluated(self, version: int, rank: int, drift: Drift | None, loss: float | None = None) -> Decision:
         """Waits for the evaluation of `version`, and returns whether to keep the weights and whether to stop.
 
-        Every rank calls it, and rank 0 passes the drift. Raises `RaftError` after `learner.timeout`.
+        Every rank calls it, and rank 0 passes the drift and any validation loss. Raises `RaftError` after
+        `learner.timeout`.
         """
         while await self.answered(version, rank) is False:
             pass
         lines = self._validation.lines
         if drift is not None and version not in lines:
-            self._validation.record(drift)
+            self._validation.record(drift, loss)
             self._flow.loops.notify()
         await self._wait(lambda: version in lines, f"the evaluation of version {version}", version)
         self._metrics.rank_does(rank, f"goes on from version {version}")
@@ -340,12 +345,20 @@ class PipelineActor:
         return {
             "step": self._current_flow.published.version if self._current_flow else None,
             "steps": self._order.steps,
+            "seconds_left": self._seconds_left(),
             "last": self._records.last,
             "error": self._stopped or (str(error) if error else None),
             "notices": self._records.notices,
             "pid": os.getpid(),
             **self._validation.status(),
         }
+
+    def _seconds_left(self) -> float | None:
+        """Returns the time that the remaining steps take at the pace of the last ones, once that is known."""
+        if self._current_flow is None:
+            return None
+        step = self._metrics.seconds_per_step(self._config.sync.max_staleness + 1)
+        return None if step is None else step * (self._order.steps - self._flow.published.version)
 
     def status(self) -> dict[str, Any]:
         """Returns the state of actors, ranks and queue for `raft_ray.runs.status`. Raises `RaftError` during a

@@ -21,6 +21,7 @@ from raft_ray import models
 from raft_ray.config import Config, Dtype
 from raft_ray.distill.student import sharing_error
 from raft_ray.errors import ModelError
+from raft_ray.evaluate.answer_loss import mean_answer_loss
 from raft_ray.evaluate.drift import Drift, drift_between
 from raft_ray.models.architectures import attention_window
 from raft_ray.models.head import Head, Pair, response_hidden
@@ -128,21 +129,27 @@ class DriftMeter:
 
     def __init__(self, engine: Any, config: Config, pairs: Sequence[Pair]) -> None:
         self._engine, self._learner, self._pairs = engine, config.learner, pairs
-        self._hidden_nD = self._hidden().to("cpu")
+        self._hidden_nD = self._hidden(pairs).to("cpu")
         with self._head() as head:
             # In float32 `in_float32` is the parameter itself, which training changes.
             self._base = _on(head, "cpu", copy=True)
 
     def measure(self) -> Drift:
-        tuned_nD, lengths = self._hidden(), [len(response) for _, response in self._pairs]
+        tuned_nD, lengths = self._hidden(self._pairs), [len(response) for _, response in self._pairs]
         base, base_nD = _on(self._base, tuned_nD.device), self._hidden_nD.to(tuned_nD.device)
         with self._head() as head:
             return drift_between(base, base_nD, head, tuned_nD, lengths)
 
-    def _hidden(self) -> torch.Tensor:
+    def answer_loss(self, pairs: Sequence[Pair]) -> float:
+        """Returns the student's cross-entropy on the answers of `pairs`, in nats per token."""
+        hidden_nD = self._hidden(pairs)
+        with self._head() as head:
+            return mean_answer_loss(head, hidden_nD, pairs)
+
+    def _hidden(self, pairs: Sequence[Pair]) -> torch.Tensor:
         tokens = self._learner.max_tokens_per_microbatch
         with evaluating(self._engine):
-            hidden = self._engine(lambda student: response_hidden(student.model, self._pairs, tokens=tokens)).float()
+            hidden = self._engine(lambda student: response_hidden(student.model, pairs, tokens=tokens)).float()
         # ZeRO-3 has prefetched parameters for a backward pass. None can be gathered until they are released.
         self._engine.empty_partition_cache()
         return hidden

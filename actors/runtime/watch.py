@@ -27,6 +27,7 @@ from actors.runtime.room import placements
 from raft_ray.errors import RaftError
 from raft_ray.interrupts import interrupts
 from raft_ray.printable import plain
+from raft_ray.runs.time_left import rough_time
 
 SILENCE = 60.0
 """The pipeline actor counts as hung after this many seconds without an answer, or `learner.timeout` if lower."""
@@ -61,9 +62,18 @@ class Watch:
 
     Args:
         limit: `learner.timeout`, in seconds.
+        forecast: returns the lines to print once the pace is known, from the step, all steps and the seconds left.
     """
 
-    def __init__(self, pipeline: Any, bars: Bars, phase: str, limit: float) -> None:
+    def __init__(
+        self,
+        pipeline: Any,
+        bars: Bars,
+        phase: str,
+        limit: float,
+        forecast: Callable[[int, int, float], list[str]] | None = None,
+    ) -> None:
+        self._forecast = forecast
         self.trouble: list[str] = []
         """A message for each process killed as hung, to include in the error if training fails."""
         self._pipeline, self._bars, self._phase = pipeline, bars, phase
@@ -163,7 +173,7 @@ class Watch:
         self._told[progress["pid"]] = len(progress["notices"])
         if progress["step"] is not None:
             self.step = max(self.step, progress["step"])
-            self._bars.update(self._phase, progress["step"], progress["steps"], _note(progress["last"]))
+            self._draw_steps(progress)
         before, going, phase = self._evaluating, progress.get("evaluating"), f"{self._phase}: evaluation"
         if (before or {}).get("step") != (going or {}).get("step"):  # Evaluations mostly end between two polls.
             if before:
@@ -173,6 +183,17 @@ class Watch:
         if going:
             self._bars.update(phase, going["done"], going["total"], f"step {going['step']}")
         self._evaluating = going
+
+    def _draw_steps(self, progress: dict[str, Any]) -> None:
+        step, steps, note = progress["step"], progress["steps"], _note(progress["last"])
+        if seconds_left := progress.get("seconds_left"):
+            if self._forecast:
+                for line in self._forecast(step, steps, seconds_left):
+                    self._bars.console.print(plain(line), highlight=False)
+                self._forecast = None
+            if not self._bars.console.is_terminal:  # A bar has a column for it.
+                note += f"  about {rough_time(seconds_left)} left"
+        self._bars.update(self._phase, step, steps, note)
 
 
 def _note(last: dict[str, Any] | None) -> str:

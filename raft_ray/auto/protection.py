@@ -10,7 +10,7 @@ from raft_ray.data.answer_kinds import AnswerKind
 
 DAMPING_RANK = 512
 NEIGHBOUR_ROWS = 6
-NEIGHBOUR_WEIGHT = 1.5
+NEIGHBOUR_WEIGHT = 1.0
 SHORT_TOKENS = 16
 """Beside longer answers the weights fall in proportion, since each token has a smaller share of the cross-entropy."""
 MIN_WEIGHT_SHARE = 0.25

@@ -80,7 +80,7 @@ def encode(
 
 def encode_rewordings(
     config: Config,
-    folder: str,
+    folder: str | Chat,
     rows: RowTable,
     rewordings: Mapping[int, list[str]],
     answers: Mapping[int, Mapping[str, str]] | None = None,
@@ -88,9 +88,9 @@ def encode_rewordings(
     """Yields a tokenized training row for each paraphrased question in `rewordings` that fits the context.
 
     It keeps the index and the answer of its original row, unless `answers` has another answer for that index and
-    question.
+    question. `folder` is the original model's folder, or its chat template if that is loaded already.
     """
-    encoder = make_encoder(config, models.load_chat(folder, config.model))
+    encoder = make_encoder(config, folder if isinstance(folder, Chat) else models.load_chat(folder, config.model))
     for index, questions in rewordings.items():
         row = rows[index]
         for question in questions:

@@ -243,6 +243,11 @@ class Ledger:
             return any(batch.step == step for batch in self._back)
         return step < self.order.steps and bool(self.order.batch_of(step))
 
+    def scored_whole(self, step: int) -> bool:
+        """Returns whether every row of a step has its teacher's targets, or is quarantined."""
+        record = self._records.get(step)
+        return record is not None and not record.missing
+
     def generated_whole(self, step: int) -> bool:
         """Returns whether every row of a step has a known length, which sharding requires."""
         record = self._records.get(step)

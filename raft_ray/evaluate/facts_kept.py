@@ -13,6 +13,7 @@ from dataclasses import dataclass
 from statistics import fmean
 from typing import Any
 
+from raft_ray.config import Teaches
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
 from raft_ray.data.general import general_facts
@@ -77,8 +78,11 @@ def _far_facts(base: Synthesis) -> FactSet:
 
 def _near_facts(base: Synthesis) -> FactSet:
     gold = [row.answer for row in base.rows.sample(KIND_SAMPLE)]
-    # Labels and code are skills, which the model shall apply to questions about other things too.
-    if not gold or table_kind(gold) not in (AnswerKind.facts, AnswerKind.prose):
+    teaches = base.config.data.teaches
+    # A skill shall carry over to questions about other things. Without a decision, labels and code count as skills.
+    if not gold or teaches is Teaches.skill:
+        return FactSet(0, [])
+    if teaches is Teaches.auto and table_kind(gold) not in (AnswerKind.facts, AnswerKind.prose):
         return FactSet(0, [])
     count = min(NEAR_QUESTIONS, base.config.eval.facts_rows or NEAR_QUESTIONS, 8 * len(gold))
     neighbours = answered_neighbours(base, count, "near facts", held_out=True, limit=_limit(base, BASE_TOKENS))

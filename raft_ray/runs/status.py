@@ -9,6 +9,7 @@ from rich.table import Table
 from rich.text import Text
 
 from raft_ray.printable import plain, printable
+from raft_ray.runs.time_left import rough_time
 
 
 def status_view(status: dict[str, Any]) -> RenderableType:
@@ -42,6 +43,8 @@ def _progress(status: dict[str, Any]) -> Text:
             f": {rates['steps_per_minute']:.1f} steps/min, {rates['rows_per_second']:.2f} rows/s, "
             f"{rates['tokens_per_second']:.0f} tokens/s"
         )
+    if seconds_left := status.get("seconds_left"):
+        text += f", about {rough_time(seconds_left)} left"
     if (last := status["last"]) and last.get("staleness") is not None:
         text += f", staleness {last['staleness']:.1f} (most {last['staleness_max']})"
     if last and last.get("rehearsal_kl") is not None:

@@ -15,7 +15,6 @@ from pathlib import Path
 
 import numpy as np
 
-from raft_ray import models
 from raft_ray.config.refine import SELF
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
@@ -239,8 +238,7 @@ def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterator[EncodedR
     lines = list(_checked_lines(folder, len(synthesis.rows)))
     answers = {line["row"]: line["answers"] for line in lines if line.get("answers")}
     wordings = {line["row"]: list(line.get("answers") or line["questions"]) for line in lines}
-    config = synthesis.config
-    return encode_rewordings(config, models.settled(models.source(config.model)), synthesis.rows, wordings, answers)
+    return encode_rewordings(synthesis.config, synthesis.chat, synthesis.rows, wordings, answers)
 
 
 def _show(line: Line) -> dict[str, str]:

@@ -9,6 +9,7 @@ from rehearsal_fixture import OWN, given
 from run_files import cut_back, lines, outcome
 
 from actors.run import run
+from raft_ray.api import RunResult
 from raft_ray.config import settings
 from raft_ray.distill.reference import read_reference_trial
 
@@ -53,6 +54,22 @@ def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, capsys):
     run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))
     assert outcome(resumed) == outcome(whole)
     assert "Trial of the teacher" not in capsys.readouterr().out
+
+
+def test_a_skill_is_validated_by_its_loss_and_scored_on_other_held_out_rows(tmp_path):
+    rows = (f"What broke?,The log says that pump {number} broke at noon.,pump {number}\n" for number in range(20))
+    (tmp_path / "train.csv").write_text("question,context,answer\n" + "".join(rows))
+    keys = [f"data.train={tmp_path}/train.csv", f"run.dir={tmp_path}/run", "distill.method=sft", *SMALL]
+    folder = run(settings.load("auto", [*keys, "distill.rehearsal.rows=0", "eval.facts_rows=0"])).parent
+
+    losses = [line["loss"] for line in lines(folder / "evaluations.jsonl")]
+    result = RunResult(folder)
+    scores = result.scores["sft"]
+    assert result.evaluation["methods"]["sft"]["weights_of"] == losses.index(min(losses))
+    assert (result.evaluation["data"]["rows"], result.evaluation["data"]["test_rows"]) == (13, 3)
+    assert (scores.question_source, scores.text_metric) == ("held_out", "token_f1")
+    assert scores.answer_loss < result.scores["base"].answer_loss
+    assert "Validation loss" in result.report.read_text()
 
 
 def test_labels_stay_as_they_are_without_an_engine(tmp_path):

@@ -200,3 +200,12 @@ def test_a_run_that_began_without_held_out_rows_is_resumed_without():
     config, _ = chosen(LABELS, "run.dir=.", "run.resume=true")
 
     assert (config.data.teaches, config.eval.table_rows, config.eval.every) == ("auto", 0, 0)
+
+
+def test_a_skill_is_validated_by_its_loss_unless_the_user_sets_the_validation():
+    asked = chosen(LABELS)[0].eval
+    assert (asked.every, asked.keep, asked.best_by, asked.validation_rows) == (17, "best", "loss", 24)
+
+    for every in (0, 5):
+        asked = chosen(LABELS, f"eval.every={every}")[0].eval
+        assert (asked.every, asked.keep, asked.best_by) == (every, "last", "accuracy")

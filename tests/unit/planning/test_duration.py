@@ -1,0 +1,41 @@
+"""A run says how long it will take, and how to make it shorter."""
+
+import re
+from dataclasses import replace
+
+import pytest
+
+from actors.runtime.forecast import Forecast
+from raft_ray.config import settings
+from raft_ray.config.scope import Scope
+from raft_ray.planning.duration import Duration, Workload, estimate_duration, own_tokens
+from raft_ray.runs.time_left import shortening_keys
+
+WORKLOAD = Workload(parameters=135_000_000, chats=64, rows=64, test_rows=60, prompt_tokens=16, answer_tokens=8)
+KEYS = ["learner.epochs=10", "distill.rewordings=6"]
+
+
+def estimate(*keys, workload=WORKLOAD, scope=Scope.ALL):
+    config = settings.load("raft", [*KEYS, *keys])
+    return estimate_duration(settings.for_method(config, "raft"), scope, workload, rate=1e11)
+
+
+def test_the_estimate_follows_the_model_the_rows_and_the_stages():
+    assert estimate(workload=replace(WORKLOAD, parameters=1_350_000_000)).step == pytest.approx(10 * estimate().step)
+    assert estimate(workload=replace(WORKLOAD, chats=640, rows=640)).steps == 10 * estimate().steps
+    assert estimate(scope=Scope.TRAIN).evaluation == 0 < estimate().evaluation
+    assert own_tokens([[1, 2, 3], [1, 2, 4, 5, 6]]) == 2
+
+
+def test_every_advised_key_shortens_the_run():
+    keys = re.findall(r"[\w.]+=\w+", shortening_keys(settings.load("raft", KEYS), 40))
+    assert len(keys) == 4
+    assert all(estimate(key).total < estimate().total for key in keys)
+
+
+def test_slow_steps_lengthen_the_evaluation_too_and_a_long_run_gets_advice():
+    forecast = Forecast(settings.load("raft", KEYS), Duration(preparation=0, steps=70, step=5, evaluation=120))
+    assert forecast.corrected(10, 70, 600) == [
+        "The remaining 60 steps take about 10 minutes, and the evaluation up to 4 minutes"
+    ]
+    assert "learner.epochs=5" in forecast.corrected(10, 70, 3000)[1]
