@@ -85,7 +85,9 @@ def _near_facts(base: Synthesis) -> FactSet:
     if teaches is Teaches.auto and table_kind(gold) not in (AnswerKind.facts, AnswerKind.prose):
         return FactSet(0, [])
     count = min(NEAR_QUESTIONS, base.config.eval.facts_rows or NEAR_QUESTIONS, 8 * len(gold))
-    neighbours = answered_neighbours(base, count, "near facts", held_out=True, limit=_limit(base, BASE_TOKENS))
+    neighbours = answered_neighbours(
+        base, count, "near facts", held_out=True, limit=_limit(base, BASE_TOKENS), most=base.config.eval.facts_rows
+    )
     known = [
         KnownFact(each.neighbour.messages, each.answer.text, [each.fact[0]])
         for each in neighbours

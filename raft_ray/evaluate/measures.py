@@ -202,7 +202,8 @@ MEASURES: list[Measure] = [
         sample="{n:,} gold answers for the loss",
         shown=Shown.EVERYWHERE & ~Shown.COMPARE,
         of_domain=True,
-        explanation="The loss is the cross-entropy of the test questions' gold answers, in nats per token.",
+        explanation="The loss is the cross-entropy of the test questions' gold answers, in nats per token. It can "
+        "rise for a model that has learned to give those answers in its own words.",
     ),
     Measure(
         name="far_facts_kept",

@@ -129,7 +129,8 @@ def choose_text_score(rows: Sequence[Row], *, can_entail: bool = True) -> TextSc
         return TextScore.rouge_l
     if _asks(rows, _ASKS_TO_REWRITE) or _are_translations(pairs) or _most(_is_rewrite(*pair) for pair in pairs):
         return TextScore.chrf
-    if not is_prose:
+    # A row may train a sentence and accept the bare fact, which is right or wrong.
+    if not is_prose or _most(AnswerKind.facts in map(answer_kind, row.answers) for row in rows):
         return None
     if not can_entail or not may_be_english(" ".join(answers)):
         return TextScore.chrf

@@ -112,7 +112,7 @@ def write_neighbours(synthesis: Synthesis, count: int, *, held_out: bool) -> lis
 
 
 def answered_neighbours(
-    synthesis: Synthesis, count: int, phase: str, *, held_out: bool, limit: int
+    synthesis: Synthesis, count: int, phase: str, *, held_out: bool, limit: int, most: int | None = None
 ) -> list[AnsweredNeighbour]:
     """Has the original model answer up to `count` neighbours, and then more of the forms that it answered surely.
 
@@ -120,6 +120,7 @@ def answered_neighbours(
         phase: the name of the progress bar.
         held_out: as for `write_neighbours`.
         limit: the most tokens of an answer.
+        most: limits the questions of both rounds together.
     """
 
     def answered(neighbours: list[Neighbour], is_follow_up: bool) -> list[AnsweredNeighbour]:
@@ -133,7 +134,10 @@ def answered_neighbours(
     first = write_neighbours(synthesis, count, held_out=held_out)
     found = answered(first, is_follow_up=False)
     sources = [(each.neighbour.row, each.neighbour.subject) for each in found if each.fact]
-    if not (more := min(int(SECOND_ROUND * count), QUESTIONS_PER_FACT * len(sources))):
+    more = min(int(SECOND_ROUND * count), QUESTIONS_PER_FACT * len(sources))
+    if most is not None:
+        more = min(more, most - len(first))
+    if more <= 0:
         return found
     second = _swap_subjects(synthesis, sources, more, held_out=held_out, earlier=first, first_list=count)
     return found + answered(second[:more], is_follow_up=True)

@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from raft_ray.data import Row
+from raft_ray.config import DataConfig
+from raft_ray.data import Row, read_table
 from raft_ray.evaluate.text_scores import TextScore, choose_text_score, score_responses
 
 NOTICE = (
@@ -82,3 +83,9 @@ def test_long_answers_are_scored_without_an_nli_model_too() -> None:
 def test_a_nearer_response_scores_higher(score: TextScore, reference: str, near: str, far: str) -> None:
     scores = score_responses(score, [reference, near, far, ""], [["42", reference]] * 4)
     assert 1.0 == scores[0] > scores[1] > scores[2] >= scores[3] == 0.0
+
+
+@pytest.mark.parametrize("can_entail", [True, False])
+def test_sentences_whose_bare_fact_is_accepted_keep_accuracy(can_entail):
+    rows = list(read_table("domain:chemistry:16", DataConfig(), split="test"))
+    assert choose_text_score(rows, can_entail=can_entail) is None
