@@ -16,6 +16,8 @@ from importlib.metadata import PackageNotFoundError, distributions, version
 from itertools import zip_longest
 from pathlib import Path
 
+SPIN_COUNT = 3000
+"""How often a waiting OpenMP thread spins before it sleeps. The default holds a core for many milliseconds."""
 GIB = 2**30
 
 _GROUPS, _OWN_GROUPS = Path("/sys/fs/cgroup"), Path("/proc/self/cgroup")

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from raft_ray.config import Config
+from raft_ray.machine import SPIN_COUNT
 
 
 def cpu_environment(*, overlapped: bool = False, keep_memory: bool = False) -> dict[str, str]:
@@ -26,7 +27,7 @@ def cpu_environment(*, overlapped: bool = False, keep_memory: bool = False) -> d
         }
     # libgomp's threads spin while they wait, by default for many milliseconds. Beside another busy process they would
     # keep the core from the very thread that they wait for.
-    variables["GOMP_SPINCOUNT"] = "1000" if overlapped else "3000"
+    variables["GOMP_SPINCOUNT"] = "1000" if overlapped else str(SPIN_COUNT)
     return variables
 
 

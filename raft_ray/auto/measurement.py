@@ -13,6 +13,8 @@ MAX_QUESTIONS = 100
 """The most rows that are asked. Half as many are asked if answers have more than `LONG_TOKENS` tokens."""
 LONG_TOKENS = 64
 TEST_SHARE = 0.15
+MIN_TESTED_CHATS = 7
+"""A smaller table would give more than `TEST_SHARE` of its chats to a single test question."""
 VALIDATION_SHARE = 0.1
 MIN_VALIDATION_ROWS = 4
 MAX_VALIDATION_ROWS = 64
@@ -56,9 +58,11 @@ def _choose_questions(chooser: Chooser, profile: InputProfile) -> None:
     if profile.teaches is Teaches.knowledge:
         rows = profile.rows
         reason = "Without data.test, trained rows are asked in new wordings and as written"
-    elif rows := round(TEST_SHARE * profile.rows):
+    elif profile.distinct_chats >= MIN_TESTED_CHATS:
+        rows = round(TEST_SHARE * profile.rows)
         reason = "Without data.test, rows are held out of the training as test questions"
     else:
+        rows = 0
         reason = "Too few rows to hold any out, so only data.test can measure the skill"
     chooser.propose({"eval.table_rows": min(most, rows)}, reason)
 

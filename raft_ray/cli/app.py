@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import gc
+import os
 import sys
 from collections.abc import Callable
 from io import TextIOWrapper
@@ -17,6 +18,7 @@ from raft_ray.api.command_configs import named_config, print_choices, ready  # n
 from raft_ray.api.user_errors import user_error
 from raft_ray.errors import ConfigError
 from raft_ray.interrupts import interrupts
+from raft_ray.machine import SPIN_COUNT
 from raft_ray.printable import one_line, printable
 
 WORK, BEFORE, DURING = "Commands that do the work", "Before a run", "While a run goes on"
@@ -125,6 +127,8 @@ def _top(version: Annotated[bool, typer.Option("--version", help="Print the vers
     if version:
         print(f"raft-ray {__version__}")
         raise typer.Exit
+    # The driver runs the NLI model. OpenMP reads this when torch is imported.
+    os.environ.setdefault("GOMP_SPINCOUNT", str(SPIN_COUNT))
 
 
 def say(what: str, path: Path) -> None:

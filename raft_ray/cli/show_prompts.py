@@ -49,9 +49,15 @@ def show_prompts(
     loaded = named_config(config, overrides)
     for model in loaded.refine.models.values():
         model.api_key_env = None  # No endpoint is asked.
+    left_to_choose = set(loaded.run.auto)
     with redirect_stdout(sys.stderr if as_json else sys.stdout):
         print_choices(loaded, _SHOWN)
     check(loaded, _SHOWN)
+    # The rows that `auto` would hold out are shown too, since the user checks here how the whole table is read.
+    if "eval.table_rows" in left_to_choose:
+        loaded.eval.table_rows = 0
+    if "eval.every" in left_to_choose:
+        loaded.eval.every = 0
     if as_json:
         print_examples(loaded)
     else:

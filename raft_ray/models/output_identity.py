@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
+from importlib.metadata import version
 from typing import Any
 
 import torch
-import transformers
 
 from raft_ray.models.locations import model_identity
 
@@ -21,5 +21,5 @@ def output_identity(model: Any, folder: str) -> list[Any]:
         model.config.to_json_string(),
         arithmetic,
         torch.__version__,
-        transformers.__version__,
+        version("transformers"),
     ]

@@ -33,7 +33,8 @@ else:
 @app.command()
 def work(resume: bool = False):
     try:
-        exec(inside)
+        # CPython takes an interrupt that leaves exec() of a string for unhandled, and may end by SIGINT for it.
+        exec(compile(inside, "<case>", "exec"))
         print("went on", flush=True)
     finally:
         print("ended in order", flush=True)
