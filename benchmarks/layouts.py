@@ -62,6 +62,7 @@ def plan_run(folder: str, machine: Machine, *keys: str, prompt: int = 100, scope
     """Returns the choices of `auto` for 1,000 rows of prose, whose prompts have up to `prompt` tokens."""
     chooser = Chooser(settings.load("auto", [f"model.path={folder}", "data.train=rows.jsonl", *keys]))
     size = model_size(chooser.config, folder)
+    assert size.context is not None  # Every shape states one.
     lengths = Lengths(longest_prompt=prompt, longest_answer=200, usual_answer=100)
     profile = InputProfile(
         folder=folder,

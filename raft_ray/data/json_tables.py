@@ -42,7 +42,7 @@ def wrapped_rows(document: dict[str, Any], known: Collection[str]) -> list[Any] 
 
 def _row_lists(document: dict[str, Any], prefix: str = "") -> dict[str, list[Any]]:
     """Returns the lists of objects in `document` and in the objects inside it, by their dotted names."""
-    found = {}
+    found: dict[str, list[Any]] = {}
     for name, value in document.items():
         if isinstance(value, dict):
             found |= _row_lists(value, f"{prefix}{name}.")
