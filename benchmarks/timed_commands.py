@@ -6,7 +6,6 @@ import json
 import os
 import subprocess
 import sys
-import tempfile
 import time
 from collections.abc import Callable
 from contextlib import suppress
@@ -50,9 +49,10 @@ def watch(command: list[str], variables: dict[str, str], metrics: Path, checkout
     """Runs a command to its end. Raises `TrainerFailed` with the end of its output if it fails.
 
     Ray's workers import from the driver's working directory, so the command of another `checkout` runs in that folder.
+    The output is kept beside the run folder.
     """
     seen, start, next_reading = Watched(), time.perf_counter(), 0.0
-    with tempfile.TemporaryFile("w+") as log:
+    with metrics.parent.with_suffix(".log").open("w+") as log:
         process = psutil.Popen(command, cwd=checkout, env=os.environ | variables, stdout=log, stderr=subprocess.STDOUT)
         while process.poll() is None:
             time.sleep(0.2)

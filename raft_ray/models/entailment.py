@@ -25,6 +25,7 @@ SAME_SUBJECT = 0.5
 """The share of its words that a sentence must have in common with a statement to count as contradicting it. NLI models
 tend to call unrelated sentences contradictory."""
 MAX_TOKENS = 512
+BATCH_PAIRS = 32
 
 
 class Relation(StrEnum):
@@ -67,20 +68,25 @@ class NliModel:
         """
         if premise == hypothesis:
             return Relation.entailment
-        return self._relations[int(self._logits(premise, hypothesis).argmax())]
+        return self._relations[int(self._logits([(premise, hypothesis)])[0].argmax())]
 
     def entailment(self, premise: str, hypothesis: str) -> float:
         """Returns the probability that `premise` entails `hypothesis`."""
-        index = next(index for index, relation in self._relations.items() if relation is Relation.entailment)
-        return float(self._logits(premise, hypothesis).softmax(-1)[index])
+        return self.entailments([(premise, hypothesis)])[0]
 
-    def _logits(self, premise: str, hypothesis: str) -> Any:
+    def entailments(self, pairs: Sequence[tuple[str, str]]) -> list[float]:
+        """Returns the probability of entailment for each (premise, hypothesis). Short pairs are faster in batches."""
+        index = next(index for index, relation in self._relations.items() if relation is Relation.entailment)
+        batches = (pairs[start : start + BATCH_PAIRS] for start in range(0, len(pairs), BATCH_PAIRS))
+        return [each for batch in batches for each in self._logits(batch).softmax(-1)[:, index].tolist()]
+
+    def _logits(self, pairs: Sequence[tuple[str, str]]) -> Any:
         import torch
 
         tokenizer, model = _load_classifier(self._folder)
-        inputs = tokenizer(premise, hypothesis, truncation=True, max_length=MAX_TOKENS, return_tensors="pt")
+        inputs = tokenizer(list(pairs), padding=True, truncation=True, max_length=MAX_TOKENS, return_tensors="pt")
         with torch.inference_mode():
-            return model(**inputs).logits[0]
+            return model(**inputs).logits
 
     def compare(self, text: str, gold: str) -> Relation:
         """Returns `entailment` if `text` entails every statement of `gold` and contradicts none of them. Otherwise

@@ -22,7 +22,7 @@ from raft_ray.distill.encoding import encode_rewordings, target_answer
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.json_files import read_lines, write_lines
 from raft_ray.matching.languages import may_be_english
-from raft_ray.models.entailment import nli_model
+from raft_ray.models.entailment import BATCH_PAIRS, nli_model
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.refine.embed import Embed, make_embedder, unit_vectors
 from raft_ray.refine.generation import Generate, Request
@@ -31,7 +31,7 @@ from raft_ray.refine.rewrite_prompts import rewording_chat
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.openings import OPENING_TOKENS, with_opening
 from raft_ray.synthesis.rewording_frames import has_frame
-from raft_ray.synthesis.rewording_guards import broken_rule, changed_question
+from raft_ray.synthesis.rewording_guards import broken_rule, changed_questions
 from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects
 
 FILE = "rewordings.jsonl"
@@ -181,13 +181,15 @@ def sample_rewordings(
         progress=synthesis.track("rewordings"),
     )
     progress = synthesis.track("check of rewordings")
-    passed: Rewordings = {}
-    for index, texts in candidates.items():
-        row = english[index]
-        passed[index] = [
-            text for text in filter(is_wanted, texts) if not changed_question(row.prompt, row.answer, text, checker)
-        ]
-        progress(len(passed), len(candidates))
+    passed: Rewordings = {index: [] for index in candidates}
+    cases = [(english[index], text) for index, texts in candidates.items() for text in filter(is_wanted, texts)]
+    for start in range(0, len(cases), BATCH_PAIRS):
+        batch = cases[start : start + BATCH_PAIRS]
+        reasons = changed_questions([(row.prompt, row.answer, text) for row, text in batch], checker)
+        for (row, text), reason in zip(batch, reasons, strict=True):
+            if reason is None:
+                passed[row.index].append(text)
+        progress(start + len(batch), len(cases))
     return passed, f"{sum(map(len, passed.values())):,} passed of {len(samples) * len(english):,} sampled"
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections.abc import Sequence
 
 from raft_ray.data.messages import checked
 from raft_ray.json_files import Unusable
@@ -31,17 +32,30 @@ def changed_question(question: str, answer: str, text: str, entailment_model: st
 
     Without an NLI model, or in another language than English, only case and punctuation may differ.
     """
-    if reason := broken_rule(question, answer, text):
-        return reason
-    if token_keys(question) == token_keys(text):
-        return None
-    if entailment_model is None or not may_be_english(question):
-        return "unchecked"
-    # The model takes a lower-case name and a capitalised one for different things.
-    pair = question.lower(), text.lower()
-    model = nli_model(entailment_model)
-    is_same = model.entailment(*pair) >= MIN_ENTAILMENT and model.entailment(*reversed(pair)) >= MIN_ENTAILMENT
-    return None if is_same else "meaning"
+    return changed_questions([(question, answer, text)], entailment_model)[0]
+
+
+def changed_questions(cases: Sequence[tuple[str, str, str]], entailment_model: str | None) -> list[str | None]:
+    """Returns the result of `changed_question` for each (question, answer, text), with batched NLI calls."""
+    reasons = [broken_rule(*case) for case in cases]
+    pairs = {}
+    for index, (question, _, text) in enumerate(cases):
+        if reasons[index] or token_keys(question) == token_keys(text):
+            continue
+        if entailment_model is None or not may_be_english(question):
+            reasons[index] = "unchecked"
+        else:  # The model takes a lower-case name and a capitalised one for different things.
+            pairs[index] = question.lower(), text.lower()
+    if entailment_model is None or not pairs:
+        return reasons
+    for _direction in range(2):
+        for index, probability in zip(
+            pairs, nli_model(entailment_model).entailments(list(pairs.values())), strict=True
+        ):
+            if probability < MIN_ENTAILMENT:
+                reasons[index] = "meaning"
+        pairs = {index: (second, first) for index, (first, second) in pairs.items() if not reasons[index]}
+    return reasons
 
 
 def broken_rule(question: str, answer: str, text: str) -> str | None:
