@@ -36,7 +36,7 @@ from actors.stage2 import train_method
 from raft_ray import data
 from raft_ray.auto import choose_settings
 from raft_ray.checks import needs_stage1
-from raft_ray.checks.notes import rounded_models, rounded_serving
+from raft_ray.checks.notes import rounded_models
 from raft_ray.checks.preflight import MANY, Prepared, preflight
 from raft_ray.compat.old_names import moved_from
 from raft_ray.config import Config, OnBadRow, settings
@@ -48,6 +48,7 @@ from raft_ray.evaluate.answers import keep, remove_answers
 from raft_ray.json_files import read_json
 from raft_ray.machine import Machine, this_machine
 from raft_ray.models import other_base, settled, source
+from raft_ray.models.locations import whole_path
 from raft_ray.planning.memory import check_memory, object_store_bytes
 from raft_ray.printable import plain
 from raft_ray.refine.schema import SUMMARY, describe_summary
@@ -57,9 +58,11 @@ from raft_ray.report.details import summary_table, unscored
 from raft_ray.report.inputs import read_evaluation, read_run
 from raft_ray.report.learned import learning_notes
 from raft_ray.report.model_card import add_card_scores
+from raft_ray.report.next_commands import next_commands
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
 from raft_ray.runs.records import write_event
+from raft_ray.synthesis.earlier_run import record_taught
 from raft_ray.upgrade.migration import migrate, needs_migration
 
 
@@ -75,7 +78,8 @@ def run(config: Config) -> Path:
         check_inputs(config, with_stored_wordings(prepared, Path(config.run.dir)).test)
     with running(config, prepared, trainings=methods.values()) as (bars, run_dir):
         rows = refined_rows(config, prepared, bars, run_dir)
-        folders, failed = {"base": prepared.folder}, dict[str, str]()
+        folders = {"base": whole_path(settled(config.eval.base)) if config.eval.base else prepared.folder}
+        failed: dict[str, str] = {}
         for name, (method, place) in methods.items():
             with recorded(name, failed, bars, ResumeError) if name in baselines else nullcontext():
                 folders[name] = train_method(method, prepared, rows, bars, run_dir, place)
@@ -83,13 +87,14 @@ def run(config: Config) -> Path:
             console.print(f"The model is in {plain(run_dir / 'model')}; its evaluation follows", highlight=False)
             trainings = [run_dir / place for _, place in methods.values()]
             prepared = with_new_wordings(config, prepared, trainings, bars, run_dir)
+        record_taught(config, rows, prepared.test, run_dir)
+        if config.eval.enabled:
             result = _evaluated(config, prepared, folders, failed, bars, run_dir)
             placed = {name: (method, run_dir / place) for name, (method, place) in methods.items()}
             measured = {name: block for name, block in result["methods"].items() if "failed" not in block}
             for name, (method, folder) in placed.items():
                 add_card_scores(method, folder, measured.get("base"), measured.get(name))
             tell(track_evaluations(placed, measured, run_dir))
-    tell(rounded_serving(config))
     with console.status("writes the report"):
         content = read_run(run_dir)
         report = write_report(run_dir, content)
@@ -98,6 +103,7 @@ def run(config: Config) -> Path:
     if (run_dir / "eval.json").exists():
         _show(read_evaluation(run_dir / "eval.json"))
         tell(advise(content))
+    _print_lines(next_commands(config, run_dir))
     return report
 
 
@@ -147,7 +153,8 @@ def train(config: Config) -> Path:
     prepared = prepare(config, Scope.TRAIN)
     with running(config, prepared, trainings=[(config, Path())]) as (bars, run_dir):
         folder = train_method(config, prepared, prepared.train, bars, run_dir)
-    tell(rounded_serving(config))
+        record_taught(config, prepared.train, prepared.test, run_dir)
+    _print_lines(next_commands(config, run_dir))
     return Path(folder)
 
 
@@ -182,8 +189,7 @@ def _show(evaluation: dict[str, Any]) -> None:
         RaftError: if the main method could not be evaluated.
     """
     console.print(summary_table(evaluation))
-    for line in learning_notes(evaluation["methods"][evaluation["main"]]):
-        console.print(plain(line), highlight=False)
+    _print_lines(learning_notes(evaluation["methods"][evaluation["main"]]))
     tell(unscored(evaluation["methods"]))
     if why := evaluation["methods"][evaluation["main"]].get("failed"):
         raise RaftError(f"{evaluation['main']} could not be evaluated: {why}")
@@ -235,7 +241,7 @@ def running(
             tell([f"{run_dir}: no run to resume there yet; a new one begins"])
         tell(prepared.notes)
         if planned and not on_cluster and is_new(run_dir):
-            _print_forecast(planned, prepared)
+            _print_lines(first_forecast(planned, prepared))
         with Bars(console) as bars:
             bars.update("Ray starts", 0, 1)
             configs = [one for one, _ in trainings] or [config]
@@ -244,7 +250,7 @@ def running(
                 if planned and on_cluster:
                     _check_memory(planned, prepared, cluster_machine())
                     if is_new(run_dir):
-                        _print_forecast(planned, prepared)
+                        _print_lines(first_forecast(planned, prepared))
                 if trainings and Scope.EVALUATE in scope and config.eval.enabled and on_cluster:
                     check_shared(run_dir)
                 fetch_weights(chain.from_iterable(models_of(each, scope) for each in configs), bars)
@@ -256,8 +262,8 @@ def running(
                     yield bars, run_dir
 
 
-def _print_forecast(trainings: list[Config], prepared: Prepared) -> None:
-    for line in first_forecast(trainings, prepared):
+def _print_lines(lines: Iterable[str]) -> None:
+    for line in lines:
         console.print(plain(line), highlight=False)
 
 

@@ -13,6 +13,7 @@ from actors.runtime.remote import run_task, timeout_of
 from actors.runtime.remote_counts import RemoteCount, remote_count
 from raft_ray.config import Config
 from raft_ray.distill.damping import TAUGHT_TOKENS, damped_bases, sample_pairs, split_repeated
+from raft_ray.distill.row_kinds import EARLIER
 from raft_ray.distill.teacher import load_teacher
 from raft_ray.files import write_whole
 from raft_ray.models.damped_adapter import FILE, Bases, damped_inputs, read_bases
@@ -34,8 +35,10 @@ def training_bases(config: Config, folder: str, table: EncodedRows, run_dir: Pat
         RaftError: if the task fails, or the stored file is missing or damaged.
     """
     if not has_begun(run_dir):
-        once, repeated = split_repeated(table, table.indices(rehearses=True))
-        kept, stressed = sample_pairs(table, once), sample_pairs(table, repeated, TAUGHT_TOKENS)
+        earlier = table.indices_of_kind(EARLIER)
+        once, repeated = split_repeated(table, sorted(set(table.indices(rehearses=True)).difference(earlier)))
+        kept = sample_pairs(table, once)
+        stressed = sample_pairs(table, [*repeated, *earlier], TAUGHT_TOKENS)
         taught = sample_pairs(table, table.indices(rehearses=False), TAUGHT_TOKENS)
         options = role_options(config, "teacher" if config.uses_teachers else "learner")
         work = partial(_compute, config, folder, kept, taught, stressed, options["num_gpus"] > 0, run_dir)

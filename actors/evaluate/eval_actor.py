@@ -37,6 +37,8 @@ from raft_ray.models.probe import PROBE_TOKENS, Probe, shortened
 from raft_ray.refine.generation import Completion, Request, Sampling
 from raft_ray.user_cache import reused
 
+_OPENING = 32
+"""Spare tokens of an answer, for the words with which a model opens it."""
 _TEMPLATE = 128
 """Spare context tokens, since later models' chat templates may be longer than the first model's."""
 
@@ -88,6 +90,11 @@ class EvalActor:
         )
         if self.config.eval.facts_rows != 0:
             needed = max(needed, FACTS_CONTEXT + (self.config.eval.ifeval_max_new_tokens if model.thinking else 0))
+        if earlier := self.asked.earlier:
+            longest_answer = max(len(self.chat.content(row.answer)) for row in earlier)
+            self.earlier_limit = max(self.config.eval.domain_max_new_tokens, int(1.25 * longest_answer) + _OPENING)
+            longest_prompt = max(len(self.chat.prompt(row.messages)) for row in earlier)
+            needed = max(needed, longest_prompt + self.earlier_limit)
         self.context = min(sources.model_context(folder, model), needed)
         several = self.config.eval.ifeval_samples > 1
         self.engine = Engine(folder, model, self.config.lone_engine, context=self.context, own_seeds=several)
@@ -179,6 +186,17 @@ class EvalActor:
         This serves prompts that are made during the evaluation, such as the questions on fact retention.
         """
         return Completer(self.engine, self.chat, self.context, own_seeds=False)(requests, **sampling)
+
+    def answer_earlier(self) -> list[GradedResponse]:
+        """Answers and grades the questions of `run.earlier` with the loaded model."""
+        rows = self.asked.earlier
+        sampling = Sampling(temperature=0.0, max_new_tokens=self.earlier_limit, seed=0)
+        completions = self.complete([Request(row.messages) for row in rows], sampling)
+        grader = Grader(written_metric(self.config.eval, rows), self.config.eval.entailment_model)
+        return [
+            GradedResponse(row, completion.text, grader(completion.text, row.answers, options))
+            for row, completion, options in zip(rows, completions, options_of(rows), strict=True)
+        ]
 
     def _grade(self, question: int, response: str) -> None:
         """Grades a response as soon as it is written, so that a slow measure counts toward its batch's time limit."""

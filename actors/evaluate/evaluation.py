@@ -24,15 +24,16 @@ import logging
 import time
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any
 
 from actors.evaluate.eval_actor import EvalActor
 from actors.evaluate.fact_probe import FILE as FACTS_FILE
 from actors.evaluate.fact_probe import FactProbe
-from actors.evaluate.process import process
+from actors.evaluate.process import Process, process
 from actors.evaluate.results import described
 from actors.evaluate.score_actor import ScoreActor
 from actors.refine.engines import identity, single_model
@@ -43,14 +44,16 @@ from actors.runtime.remote import Died, Limits, last_line, root_cause, run_task,
 from raft_ray import models as sources
 from raft_ray.config import Config, ModelConfig
 from raft_ray.data import Row, RowTable
+from raft_ray.data.taught_rows import as_rows
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.evaluate import domain
 from raft_ray.evaluate.answers import keep, read_kept
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_answers, load_judge_prompts, open_part
+from raft_ray.evaluate.learning_scores import GradedResponse, earlier_part
 from raft_ray.evaluate.questions import Questions, load_questions
 from raft_ray.evaluate.subset import subset
-from raft_ray.files import write_whole
+from raft_ray.files import home, write_whole
 from raft_ray.interrupts import interrupts
 from raft_ray.json_files import read_json
 from raft_ray.models.architectures import computes_alike
@@ -59,8 +62,12 @@ from raft_ray.models.probe import Probe
 from raft_ray.printable import plain, printable
 from raft_ray.refine.cache import CachedGenerate, Store
 from raft_ray.report.inputs import Blocks
+from raft_ray.synthesis.earlier_run import read_earlier_run
 
 StageProgress = Callable[[str, int, int], None]
+
+EARLIER_QUESTIONS = 100
+"""The most questions of `run.earlier` that are asked."""
 
 _log = logging.getLogger(__name__)
 
@@ -165,7 +172,12 @@ def evaluate_models(
         RaftError: if an actor dies or times out. The message names the actor and its node.
         ModelError: if a model does not fit its base, or vLLM and transformers compute it differently.
     """
-    asked = load_questions(config, test_rows)
+    earlier = read_earlier_run(config, train or RowTable()).kept
+    asked = replace(load_questions(config, test_rows), earlier=as_rows(subset(earlier.questions, EARLIER_QUESTIONS, 0)))
+    if earlier.rows:  # A fact that any of the runs has taught must not count as one that the base knew.
+        all_rows = chain(as_rows(earlier.rows), train or ())
+        train = RowTable()
+        train.write(all_rows)
     models = {name: models[name] for name in sorted(models, key=lambda name: name != "base")}
     known = read_json(base_answers, kind=list) if base_answers and base_answers.exists() else None
     measured: dict[str, dict[str, Any]] = {
@@ -240,6 +252,7 @@ class Evaluation:
                 sizes = actor.call("start")
                 actor.timeout *= max(1.0, longest / rollout.max_new_tokens)
                 self.report("engine", 1, 1)
+                before = self._answers_before(actor)
                 for name in names:
                     block = self.measured[name]
                     with _timed(block, "load"):
@@ -258,10 +271,27 @@ class Evaluation:
                     with _timed(block, "score"):
                         block |= actor.call("measure")
                         self.probes[name] = actor.call("probe")
+                    if before:
+                        with _timed(block, "earlier"):
+                            block["earlier"] = earlier_part(self._answer_earlier(actor, name), before)
                     if self.facts:
                         with _timed(block, "facts"):
                             block["facts"] = self.facts.measure(actor, name, self.models[name])
         return pairs, answered
+
+    def _answers_before(self, actor: Process) -> list[GradedResponse]:
+        """Returns the earlier run's own answers to its questions, or an empty list if this run continues none."""
+        if not (self.config.run.earlier and self.asked.earlier):
+            return []
+        actor.call("load", str(home(self.config.run.earlier).absolute() / "model"), {})
+        return self._answer_earlier(actor, "the earlier model")
+
+    def _answer_earlier(self, actor: Process, name: str) -> list[GradedResponse]:
+        report = partial(self.report, f"earlier rows of {name}")
+        report(0, len(self.asked.earlier))
+        responses = list(actor.call("answer_earlier"))
+        report(len(responses), len(responses))
+        return responses
 
     def _by_engine(self) -> list[list[str]]:
         """Groups the models that can share a vLLM engine.

@@ -31,6 +31,8 @@ def models_of(config: Config, scope: Scope) -> Iterator[tuple[str, ModelConfig]]
     others = [path for paths in config.compare.models.values() for path in paths if config.eval.enabled]
     if Scope.TRAIN in scope and config.teacher.path and config.uses_distillation:
         others.append(config.teacher.path)
+    if config.eval.enabled and config.eval.base:
+        others.append(config.eval.base)
     yield from ((path, config.model) for path in others)
     reworders = [config.distill.reworder] if Scope.TRAIN in scope and config.distill.rewordings else []
     for name in [*local_models(config.refine), *reworders, *(config.eval.judges if config.eval.enabled else ())]:

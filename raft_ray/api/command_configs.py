@@ -166,6 +166,8 @@ def _check_overrides(command: str, config: Config, overrides: list[str]) -> None
             if names([key], own) and command != reader and not key.endswith("=[]"):
                 instead = "name rows in compare.methods" if compares else "leave it out"
                 warn_once(f"{key}: is for `raft-ray {reader}` alone, and has no effect here; {instead}")
+    if compares and config.eval.base:
+        warn_once("eval.base: a comparison measures every model against model.path; leave the key out")
     for key in config.compare.grid if compares else ():
         if names(overrides, key):
             raise ConfigError(f"{key}: compare.grid names its values; set them there, or add compare.grid={{}}")

@@ -17,6 +17,7 @@ from raft_ray.api.command_configs import named_config, ready
 from raft_ray.api.evaluated_models import evaluation_target, ready_evaluation
 from raft_ray.api.given_rows import RowsLike, rows_source
 from raft_ray.api.run_result import RunResult
+from raft_ray.api.trained_runs import continuation_values
 from raft_ray.api.user_errors import raising_user_errors
 from raft_ray.compat.notices import warn_once
 from raft_ray.config import Config, settings
@@ -38,8 +39,8 @@ def load_config(config: ConfigLike = "auto", overrides: OverridesLike = None) ->
         0.0001
     """
     with _named(config) as name:
-        named_config(name, _keys(overrides))  # Rejects unconfirmed security-sensitive settings of a run folder.
-        return named_config(name, _keys(overrides), shows=True)
+        named_config(name, override_keys(overrides))  # Rejects unconfirmed security-sensitive settings of a run folder.
+        return named_config(name, override_keys(overrides), shows=True)
 
 
 @raising_user_errors()
@@ -51,6 +52,7 @@ def run(
     test: RowsLike | None = None,
     run_dir: StrPath | None = None,
     resume: bool = False,
+    from_run: StrPath | RunResult | None = None,
 ) -> RunResult:
     """Refines the rows, trains, evaluates, and writes the report.
 
@@ -61,11 +63,17 @@ def run(
         test: the questions on which accuracy is measured, in the same forms.
         run_dir: the run folder.
         resume: continue the run in that folder, or begin it.
+        from_run: a run whose trained model learns the new rows. Its rows are rehearsed and measured, and its folder
+            is not changed. The default run folder has its name with `-more` at the end.
 
     Raises:
         ConfigError, DataError, ModelError: if an input cannot be used.
         RaftError: if the run fails. The other three are subclasses of it.
     """
+    if from_run is not None:
+        keys = override_keys(overrides)
+        values = continuation_values(from_run.run_dir if isinstance(from_run, RunResult) else from_run, keys)
+        overrides = [*keys, *override_keys(values)]
     checked = _ready("run", config, overrides, run_dir, resume, train=train, test=test)
     from actors.run import run as run_all
 
@@ -155,7 +163,7 @@ def evaluate(
     """
     places = _text(model), _text(base), _text(run_dir)
     with _named(target) as name:
-        keys = _keys(overrides)
+        keys = override_keys(overrides)
         keys += _data_keys({"test": test}, lambda: evaluation_target(name, keys, *places)[0].run.dir)
         config, measured, original = ready_evaluation(name, keys, *places, resume)
     from actors.run import evaluate_model
@@ -173,7 +181,7 @@ def _ready(
     **tables: RowsLike | None,
 ) -> Config:
     with _named(config) as name:
-        keys = _keys(overrides)
+        keys = override_keys(overrides)
         keys += _data_keys(tables, lambda: named_config(name, keys, resume, _text(run_dir)).run.dir)
         return ready(command, name, keys, resume, _text(run_dir))
 
@@ -190,14 +198,15 @@ def _named(config: ConfigLike) -> Iterator[str]:
         yield file.name
 
 
-def _keys(overrides: OverridesLike) -> list[str]:
+def override_keys(overrides: OverridesLike) -> list[str]:
+    """Returns overrides as a list of `key=value` strings."""
     if isinstance(overrides, Mapping):
         return [f"{key}={json.dumps(value, ensure_ascii=False, default=str)}" for key, value in overrides.items()]
     return [overrides] if isinstance(overrides, str) else list(overrides or ())
 
 
 def _data_keys(tables: Mapping[str, RowsLike | None], run_dir: Callable[[], str]) -> list[str]:
-    return _keys(
+    return override_keys(
         {f"data.{split}": rows_source(rows, split, run_dir) for split, rows in tables.items() if rows is not None}
     )
 

@@ -41,6 +41,8 @@ class ModelScores:
     """The origin of the test questions: `test` (`data.test`), `held_out` rows, or `reworded` training rows."""
     unlearned: tuple[str, ...] = field(default=(), repr=False)
     """The questions of the training rows that it was asked as they are written, and answered wrongly."""
+    earlier_accuracy: float | None = None
+    """The accuracy on the test questions of the runs that this one continues (`from_run`)."""
 
 
 @dataclass(frozen=True)

@@ -8,9 +8,11 @@ from raft_ray.auto.choices import Chooser
 from raft_ray.auto.input_profile import InputProfile
 from raft_ray.auto.measurement import choose_validation_steps
 from raft_ray.config import Target, Teaches
+from raft_ray.config.resume import stored_settings
 from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.order import RowOrder
+from raft_ray.files import home
 
 MEASURED_PARAMETERS = 135e6
 MEASURED_RATE = 2.5e-4
@@ -25,6 +27,8 @@ MEMORISING_EPOCHS = {AnswerKind.facts: 10, AnswerKind.prose: 12, AnswerKind.form
 MEMORISED_ROWS = 2000
 """Larger tables get fewer epochs, down to the paper's three."""
 MIN_STEPS = 50
+MIN_FURTHER_STEPS = 30
+"""A model that is taught more has learned the form of the answers already."""
 MAX_EPOCHS = 20
 REWORDINGS = 6
 DAMPED_PROMPTS = 96
@@ -105,6 +109,8 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
     needed = (config.teacher.reference_turns + 1) * (prompt + answer) + config.longest_rollout
     longest_general = max(config.eval.ifeval_max_new_tokens, config.eval.general_max_new_tokens)
     needed = max(needed, prompt + config.eval.domain_max_new_tokens, longest_general + 512)
+    if config.run.earlier:  # The earlier rows must fit as well.
+        needed = max(needed, stored_settings(home(config.run.earlier)).model.context or profile.context)
     room = {"model.context": min(profile.context, 256 * math.ceil(needed / 256))}
     if prompt > config.data.max_prompt:
         room["data.max_prompt"] = room["model.context"]
@@ -125,7 +131,8 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     counted = f"{rows:,} turns in {chats:,} chats" if profile.later_turns else f"{rows:,} rows"
     chooser.propose({"learner.global_batch_size": batch}, f"There are {counted}{' to train' if is_skill else ''}")
 
-    for_min_steps = min(MAX_EPOCHS, math.ceil(MIN_STEPS * learner.global_batch_size / chats))
+    min_steps = MIN_FURTHER_STEPS if config.run.earlier else MIN_STEPS
+    for_min_steps = min(MAX_EPOCHS, math.ceil(min_steps * learner.global_batch_size / chats))
     if not is_skill and profile.kind and (usual_epochs := MEMORISING_EPOCHS.get(profile.kind)):
         epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
         chooser.propose({"learner.epochs": epochs}, "Knowledge is learned row by row")

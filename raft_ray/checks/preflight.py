@@ -57,6 +57,7 @@ from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.refine.embed import Embed, make_embedder
 from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
 from raft_ray.runs import trained
+from raft_ray.synthesis.earlier_run import read_earlier_run
 from raft_ray.synthesis.rehearsal import GivenPrompts, given_prompts
 
 __getattr__ = moved_from(__name__)
@@ -170,6 +171,7 @@ def preflight(
             notes.append(f"no domain questions are asked, since the training rows cannot be read: {error}")
     if trains:
         train, from_table = split_table(config, train)
+        notes += read_earlier_run(config, train).notices()
         if tests and config.asks_table:
             test = from_table or None
         if config.eval.every:
@@ -306,8 +308,13 @@ def _check_rehearsal(
 
 
 def _check_evaluation(config: Config) -> Questions:
-    """Checks that the judges can be loaded, and returns all evaluation questions except the domain's."""
+    """Checks that the base and the judges can be loaded, and returns all evaluation questions but the domain's."""
     questions = load_questions(config, None)
+    if config.eval.base:
+        try:
+            models.check_weights(config.eval.base, config.model)
+        except ModelError as error:
+            raise ModelError(str(error).replace("model.path", "eval.base")) from error
     for name in config.eval.judges:
         if name != SELF and is_local_model(config.refine, name):
             _check_refine_model(config, name)

@@ -88,6 +88,9 @@ class RunConfig:
     auto: list[str] = field(default_factory=list)
     """The keys whose values are chosen from the data, the model and the machine when the run starts; the preset `auto`
     lists all that can be. A key that you set is not chosen. The run's `config.yaml` stores the chosen values."""
+    earlier: str | None = None
+    """The folder of a run whose rows are rehearsed and measured while its model learns more. `--from RUN` sets this key
+    together with `model.path` and `eval.base`."""
 
 
 @dataclass
@@ -326,6 +329,9 @@ class EvalConfig:
     held out of the training, up to half of the table. With `knowledge` they are trained, and are asked in a new wording
     and as written."""
     best_by: BestBy = BestBy.accuracy
+    base: str | None = None
+    """The model against which `run` and `eval` measure drift and facts kept after the training; null takes
+    `model.path`. `--from RUN` sets it to the base of the first run."""
 
     @property
     def needs_choices(self) -> bool:

@@ -204,3 +204,5 @@ class DistillConfig:
     openings: bool = False
     """Train a terse answer behind the original model's own opening, as in "The capital of Iowa is Des Moines." or
     "Ada Byron: London." Bare answers cost more of the facts that the model knew. It needs `distill.rewordings`."""
+    earlier_rows: NonNegativeInt = 6
+    """The rows of `run.earlier` that each step rehearses. With 0 they are only measured."""

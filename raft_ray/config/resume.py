@@ -34,7 +34,7 @@ _CHECKPOINT = {
     *(f"model.{name}" for name in ("path", "adapter", "dtype", "thinking", "date")),
     *(f"distill.{name}" for name in ("method", "target", "loss", "off_policy")),
     *(f"distill.rehearsal.{name}" for name in ("rows", "every", "kind", "prompts", "split", "forms")),
-    *("distill.neighbours.rows", "distill.damping.rank"),
+    *("distill.neighbours.rows", "distill.damping.rank", "run.earlier", "distill.earlier_rows"),
     *("eval.every", "eval.validation", "eval.validation_rows", "eval.table_rows", "eval.best_by"),
     *(f"learner.lora.{name}" for name in ("rank", "alpha", "target_modules", "rslora", "dora", "base")),
 }
@@ -98,7 +98,8 @@ def settle_names(config: Config, overrides: list[str]) -> None:
         if key in before and os.path.abspath(home(text)) in (there, COMMIT.sub("", there)):
             owner[key[-1]] = before[key]
             continue
-        name = "path" if key[:2] == ("compare", "models") else [part for part in key if isinstance(part, str)][-1]
+        is_model = key[:2] in (("compare", "models"), ("eval", "base"))
+        name = "path" if is_model else [part for part in key if isinstance(part, str)][-1]
         if name in _HUB_REPO_TYPES:
             owner[key[-1]] = at_commit(text, _HUB_REPO_TYPES[name])
 
@@ -246,6 +247,11 @@ def changes(before: Mapping[str, Any], now: Mapping[str, Any], config: Config) -
     """
     found = changed(before, now, unused(config), implied_values())
     return [f"{assigned(key, value)} (was {typed(was)})" for key, (was, value) in sorted(found.items())]
+
+
+def stored_settings(folder: Path) -> Config:
+    """Loads the config of the run in `folder`. Raises `ConfigError`."""
+    return _saved(folder / "config.yaml")
 
 
 def _saved(path: Path) -> Config:

@@ -22,8 +22,8 @@ class Contradictions:
     def add(self, row: Row | BadRow) -> Row | BadRow:
         """Records the table's next row unless it is a bad one, and returns it."""
         if isinstance(row, Row):
-            self._prompts.append(hash(tuple(_comparable(message["content"]) for message in row.messages)))
-            self._answers.append(hash(_comparable(row.answer)))
+            self._prompts.append(hash(tuple(comparable(message["content"]) for message in row.messages)))
+            self._answers.append(hash(comparable(row.answer)))
         return row
 
     def describe(self, row_at: Callable[[int], Row]) -> str | None:
@@ -42,5 +42,6 @@ class Contradictions:
         return f"{subject} different answers in different rows ({places}{more}); unless both are right, remove one"
 
 
-def _comparable(text: str) -> str:
+def comparable(text: str) -> str:
+    """Returns `text` without its case, spacing and closing punctuation."""
     return " ".join(text.casefold().split()).rstrip(".?! ")

@@ -12,6 +12,8 @@ from dataclasses import dataclass
 from raft_ray.config import Config
 from raft_ray.models.prompts import DOMAIN, REHEARSED
 
+EARLIER = "earlier"
+
 
 @dataclass(frozen=True)
 class RowKind:
@@ -55,7 +57,16 @@ def _neighbours(config: Config) -> RowKind:
     return RowKind("neighbours", neighbours.rows, config.uses_rollouts, weight=neighbours.weight)
 
 
-ROW_KINDS: dict[str, Callable[[Config], RowKind]] = {DOMAIN: _domain, REHEARSED: _rehearsal, "neighbours": _neighbours}
+def _earlier(config: Config) -> RowKind:
+    return RowKind(EARLIER, config.distill.earlier_rows if config.run.earlier else 0, config.uses_rollouts)
+
+
+ROW_KINDS: dict[str, Callable[[Config], RowKind]] = {
+    DOMAIN: _domain,
+    REHEARSED: _rehearsal,
+    "neighbours": _neighbours,
+    EARLIER: _earlier,
+}
 
 
 def row_kinds(config: Config) -> dict[str, RowKind]:

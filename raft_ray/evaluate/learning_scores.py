@@ -1,4 +1,4 @@
-"""Builds the parts `text` and `recall` of a model's scores in `eval.json`, which stand beside its domain accuracy."""
+"""Builds the parts `text`, `recall` and `earlier` of a model's scores in `eval.json`, beside its domain accuracy."""
 
 from __future__ import annotations
 
@@ -43,3 +43,19 @@ def recall_part(written: Sequence[GradedResponse], reworded: Sequence[GradedResp
             )
     correct = [response.correct for response in written]
     return {"accuracy": fmean(correct), "n": len(correct), "correct": correct, "missed": missed}
+
+
+def earlier_part(now: Sequence[GradedResponse], before: Sequence[GradedResponse]) -> dict[str, Any]:
+    """Returns the accuracy on an earlier run's questions, and the answers that only that run's model got right."""
+    correct = [response.correct for response in now]
+    return {
+        "accuracy": fmean(correct),
+        "n": len(correct),
+        "correct": correct,
+        "correct_before": [response.correct for response in before],
+        "lost": [
+            {"prompt": own.row.prompt, "gold": own.row.answer, "before": other.text, "answer": own.text}
+            for own, other in zip(now, before, strict=True)
+            if other.correct and not own.correct
+        ],
+    }

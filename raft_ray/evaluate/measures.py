@@ -193,6 +193,16 @@ MEASURES: list[Measure] = [
         of_domain=True,
     ),
     Measure(
+        name="earlier_accuracy",
+        path="earlier.accuracy",
+        label="accuracy on the earlier runs' questions",
+        heading=("Domain", "earlier rows"),
+        interval=wilson_interval,
+        sample="{n:,} questions of the earlier runs",
+        shown=Shown.EVERYWHERE & ~Shown.COMPARE,
+        of_domain=True,
+    ),
+    Measure(
         name="answer_loss",
         path="loss.nats",
         label="loss on the test answers",

@@ -75,6 +75,8 @@ class Questions:
     general: list[str]
     mmlu: Mmlu | None = None
     open: list[OpenQuestion] = field(default_factory=list)
+    earlier: list[Row] = field(default_factory=list)
+    """The test questions of the runs that this one continues (`run.earlier`)."""
 
     @property
     def choices(self) -> bool:

@@ -139,6 +139,10 @@ class EncodedRows(Mapping[int, EncodedRow]):
         found = (index for index, kind in enumerate(self._kinds, self._first) if bool(kind) == rehearses)
         return [index for index in found if self.wording(index, 0) == index]
 
+    def indices_of_kind(self, kind: str) -> list[int]:
+        """Returns the indices of the examples of one kind."""
+        return [index for index, own in enumerate(self._kinds, self._first) if self._kind_names[own] == kind]
+
     def _add_prefix(self, row: EncodedRow) -> tuple[int, int]:
         """Stores the leading token ids that this row's prompt shares with the previous row's, to avoid duplicates.
 

@@ -6,6 +6,7 @@ from statistics import fmean
 
 from raft_ray.evaluate.comparison import BASE, REFERENCE
 from raft_ray.evaluate.measures import TEXT_MEASURES, Shown, measures_in
+from raft_ray.report.earlier_answers import earlier_advice
 from raft_ray.report.inputs import Run, at
 from raft_ray.report.verdict import FAR_BEHIND, clearly_misses_aim
 from raft_ray.report.words import format_number, format_percent
@@ -25,10 +26,10 @@ LOW_MASS = 0.8
 def advise(run: Run) -> list[str]:
     """Returns one sentence per likely cause of a poor training result, for the report's "What to try".
 
-    The list is empty unless the run's main method forgot facts that the base model knew, or learned little.
+    The list is empty unless the run's main method forgot known facts or earlier rows, or learned little.
     """
     lost = _lost_facts(run)
-    causes = [lost]
+    causes = [lost, earlier_advice(run.evaluation.get(run.main))]
     if _learned_little(run):
         causes += [run.reference.warning() if run.reference else None, _cut_answers(run), _low_mass(run)]
         if not lost:  # Training longer or at a higher rate would lose more facts.

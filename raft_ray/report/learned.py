@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from raft_ray.report.earlier_answers import describe_earlier
 from raft_ray.report.inputs import Blocks, Record, at
 from raft_ray.report.parts import Column, Example, Part
 from raft_ray.report.words import labelled
@@ -27,7 +28,7 @@ def describe_questions(block: Record | None) -> str | None:
 
 def learning_notes(block: Record) -> list[str]:
     """Returns the terminal's lines on a model's test questions and on the rows that it did not learn."""
-    notes = [describe_questions(block)]
+    notes = [describe_questions(block), describe_earlier(block)]
     if unlearned := wrong_as_written(block):
         places = ", ".join(miss["where"] for miss in unlearned[:UNFOLDED])
         more = f" and {len(unlearned) - UNFOLDED:,} more, which the report lists" if unlearned[UNFOLDED:] else ""

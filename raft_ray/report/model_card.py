@@ -47,7 +47,9 @@ def add_card_scores(config: Config, run_dir: Path, base: dict[str, Any] | None, 
 
 def _card(config: Config, folder: Path) -> str:
     is_adapter = (folder / "adapter_config.json").exists()
-    base = _hub_name(config.model.path)
+    # An adapter fits only the model that it was trained on.
+    first_base = config.eval.base if config.run.earlier and not is_adapter else None
+    base = _hub_name(first_base or config.model.path)
     method = config.distill.method.spec.label
     metadata = {
         "library_name": "peft" if is_adapter else "transformers",
@@ -57,6 +59,7 @@ def _card(config: Config, folder: Path) -> str:
         "tags": ["raft-ray", config.distill.method.value],
     }
     trained = read_trained(folder)
+    version = trained.version if trained else __version__
     training = {
         "Steps": trained and (trained.weights_of or trained.steps),
         "Rows per step": config.learner.global_batch_size,
@@ -69,7 +72,7 @@ def _card(config: Config, folder: Path) -> str:
     lines = [
         f"---\n{yaml.safe_dump({key: value for key, value in metadata.items() if value})}---\n",
         f"# {base.partition('/')[2] if base else 'A model'} fine-tuned with {method}\n",
-        f"This {'LoRA adapter' if is_adapter else 'model'} was trained from {origin} with raft-ray {__version__},",
+        f"This {'LoRA adapter' if is_adapter else 'model'} was trained from {origin} with raft-ray {version},",
         "an implementation of [RAFT](https://arxiv.org/abs/2606.00147). The base model's licence applies.\n",
         "## Training\n",
         "| Setting | Value |\n|---|---|",

@@ -13,6 +13,7 @@ from raft_ray.evaluate.measures import Direction, Measure, Shown, explanations, 
 from raft_ray.report.advice import advise
 from raft_ray.report.changed_facts import changed_facts
 from raft_ray.report.details import answers, chosen_weights, details, kinds_table, results
+from raft_ray.report.earlier_answers import lost_answers
 from raft_ray.report.figures import (
     diagnostic_figures,
     distance_figure,
@@ -66,6 +67,7 @@ def sections(run: Run) -> list[Section]:
         ("Verdict", _verdict(run)),
         ("Results", _results(run) if evaluation else absent("")),
         ("Rows that were not learned", unlearned_rows(run.main, evaluation)),
+        ("Earlier rows", lost_answers(run.main, evaluation)),
         ("Facts that changed", changed_facts(run.main, evaluation)),
         ("What was gained, what it cost", drawn(*tradeoff_figures(points)) or unmeasured),
         (

@@ -2,29 +2,22 @@
 
 from __future__ import annotations
 
-import os
-import signal
-import subprocess
-import sys
-import time
 from collections.abc import Iterator
-from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 import pytest
-from http_status import free_port, status_of
 from refine_runs import make_config, refine, summary
+from vllm_server import serving
 
 from raft_ray import models
-from raft_ray.config import DEFAULT_MODEL, ModelConfig, RefineModelConfig, SimilarityOn
-from raft_ray.config.settings import of_cpu
+from raft_ray.config import DEFAULT_MODEL, ModelConfig, RefineModelConfig, SimilarityOn, settings
 from raft_ray.errors import ConfigError
 from raft_ray.refine.endpoint import Endpoint
 from raft_ray.refine.generation import Completion, Request
 from raft_ray.refine.judges import SCORES, Case, LlmJudge
+from raft_ray.report.next_commands import serve_command
 
-LONGEST_START = 300.0
 NAME = "smollm2"
 CASES = [
     Case(f"What is the symbol of {name}?", symbol, f"The symbol of {name} is {symbol}.")
@@ -34,58 +27,11 @@ CASES = [
 
 @pytest.fixture(scope="module")
 def base_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
-    port = free_port()
-    log = tmp_path_factory.mktemp("server") / "log"
-    options = {
-        "model": models.weights_folder(DEFAULT_MODEL, ModelConfig()),
-        "served-model-name": NAME,
-        "host": "127.0.0.1",
-        "port": port,
-        "dtype": of_cpu().value,
-        "max-model-len": 1024,
-    }
-    # `vllm serve` by its module: the command looks for a package of another name than the CPU build has.
-    command = [sys.executable, "-m", "vllm.entrypoints.openai.api_server", "--enforce-eager", "--max-num-seqs", "8"]
-    environment = os.environ | {
-        "VLLM_CPU_KVCACHE_SPACE": "1",
-        "VLLM_CPU_OMP_THREADS_BIND": "nobind",
-        # More would spin while another process has a core.
-        "OMP_NUM_THREADS": "1",
-        "VLLM_NO_USAGE_STATS": "1",
-        # The model stays in the engine's process, which would else spin while a worker computes.
-        "VLLM_ENABLE_V1_MULTIPROCESSING": "0",
-        "TORCH_COMPILE_DISABLE": "1",
-    }
-    with log.open("wb") as out:
-        server = subprocess.Popen(
-            [*command, *(str(word) for name, value in options.items() for word in (f"--{name}", value))],
-            env=environment,
-            stdout=out,
-            stderr=subprocess.STDOUT,
-            start_new_session=True,
-        )
-    try:
-        _wait_for(f"http://127.0.0.1:{port}/health", server, log)
-        yield f"http://127.0.0.1:{port}/v1"
-    finally:
-        # Its engine is a process of its own, in the same group.
-        os.killpg(server.pid, signal.SIGTERM)
-        with suppress(subprocess.TimeoutExpired):
-            server.wait(30)
-        with suppress(ProcessLookupError):
-            os.killpg(server.pid, signal.SIGKILL)
-        server.wait(30)
-
-
-def _wait_for(url: str, server: subprocess.Popen[bytes], log: Path) -> None:
-    deadline = time.monotonic() + LONGEST_START
-    while server.poll() is None and time.monotonic() < deadline:
-        try:
-            if status_of(url, None) == 200:
-                return
-        except OSError:
-            time.sleep(0.5)
-    pytest.fail(f"the server did not start:\n{log.read_text(errors='replace')[-4000:]}")
+    model = Path(models.weights_folder(DEFAULT_MODEL, ModelConfig()))
+    command = serve_command(settings.load("raft", ["model.context=1024", "rollout.kv_cache_gib=1"]), model)
+    command += ["--served-model-name", NAME, "--max-num-seqs", "8"]
+    with serving(command, tmp_path_factory.mktemp("server") / "log") as url:
+        yield url
 
 
 def endpoint(base_url: str, **changes: Any) -> Endpoint:

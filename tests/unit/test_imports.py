@@ -174,8 +174,9 @@ def test_the_name_of_a_type_or_public_function_has_one_meaning() -> None:
     assert {"EmaBalancer", "topk_kl"} <= defined.keys()
     twice = {name: len(modules) for name, modules in defined.items() if len(modules) > 1}
     # A command, its function and what they drive; the configs of a run and of a model;
-    # the same part of two reports; a guard, whose name is the reason that it gives.
-    same = ["evaluate", "load_config", "title", "sections", "facts", "key_facts"]
+    # the same part of two reports; a guard, whose name is the reason that it gives;
+    # two released names, for asking a trained model and a running pipeline.
+    same = ["ask", "evaluate", "load_config", "title", "sections", "facts", "key_facts"]
     assert twice == dict.fromkeys(same, 2) | dict.fromkeys(["run", "refine", "train", "compare"], 3)
 
 

@@ -1,0 +1,74 @@
+"""Writes `earlier.jsonl`: the rows of an earlier run, which are rehearsed while its model learns more (`--from`).
+
+That model is the teacher, so the student is held to it on the answers that it was trained on.
+"""
+
+from __future__ import annotations
+
+import random
+from collections.abc import Iterable
+from itertools import chain, islice, zip_longest
+from pathlib import Path
+
+from raft_ray.data.taught_rows import TaughtRow
+from raft_ray.distill.order import RowOrder
+from raft_ray.distill.row_kinds import EARLIER
+from raft_ray.errors import DataError, RaftError
+from raft_ray.json_files import read_lines
+from raft_ray.models.prompts import EncodedRow
+from raft_ray.synthesis.earlier_run import read_earlier_run
+from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
+
+MAX_WORDINGS = 3
+"""The most wordings in which a row is rehearsed. The teacher must read each of them."""
+
+
+def _write(synthesis: Synthesis) -> WrittenTexts:
+    config = synthesis.config
+    learner = config.learner
+    rows = read_earlier_run(config, synthesis.rows).kept.rows
+    steps = RowOrder(len(synthesis.rows), learner.global_batch_size, learner.epochs, 0, learner.max_steps).steps
+    wanted = steps * config.distill.earlier_rows
+    generator = random.Random(config.run.seed)
+    by_row = [_row_lines(synthesis, row, generator) for row in generator.sample(rows, min(len(rows), wanted))]
+    # Every row gets one wording before any gets a second.
+    lines = list(islice(filter(None, chain(*zip_longest(*by_row))), wanted))
+    rehearsed = sum(map(bool, by_row))
+    return WrittenTexts(lines, f"{rehearsed:,} of {len(rows):,} rows are rehearsed, in {len(lines):,} wordings")
+
+
+def _row_lines(synthesis: Synthesis, row: TaughtRow, generator: random.Random) -> list[Line]:
+    """Returns a line for each of a few wordings of `row`, except for those that this run's model cannot read."""
+    lines = []
+    for wording, answer in generator.sample(list(row.trained.items()), min(len(row.trained), MAX_WORDINGS)):
+        messages = [*row.messages[:-1], row.messages[-1] | {"content": wording}]
+        try:
+            tokens = len(synthesis.chat.prompt(messages)) + len(synthesis.chat.turn(messages, answer))
+        except DataError:
+            continue
+        if tokens <= synthesis.context:
+            lines.append({"messages": messages, "answer": answer})
+    return lines
+
+
+def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterable[EncodedRow]:
+    for index, (where, line) in enumerate(read_lines(folder / EARLIER_ROWS.file), first):
+        try:
+            prompt = synthesis.chat.prompt(line["messages"])
+            answer = synthesis.chat.turn(line["messages"], line["answer"])
+        except (DataError, LookupError, TypeError) as error:
+            raise RaftError(f"{where}: is not a chat with its answer; put the file back as it was") from error
+        if synthesis.config.uses_rollouts:
+            yield EncodedRow(index, prompt, [], prompt, response=tuple(answer))
+        else:
+            yield EncodedRow(index, prompt, answer, [], replayed=True)
+
+
+EARLIER_ROWS = TextKind(
+    EARLIER,
+    "Rows of the earlier runs, on which the model is held to the answers that it has learned.",
+    lambda config: config.run.earlier is not None and config.distill.earlier_rows > 0,
+    _write,
+    _encode,
+    lambda line: {"Question": line["messages"][-1]["content"], "Trained answer": line["answer"]},
+)

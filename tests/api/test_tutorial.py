@@ -1,0 +1,107 @@
+"""The tutorial's notebook on the tiny model, and the ways to use the two models that it trains."""
+
+import json
+import shlex
+import shutil
+from contextlib import chdir, redirect_stdout
+from io import StringIO
+from pathlib import Path
+from types import SimpleNamespace
+
+import pytest
+from openai import OpenAI
+from run_files import cut_back, lines, outcome
+from vllm_server import serving
+
+from raft_ray import api
+from raft_ray.api.evaluated_models import ready_evaluation
+from raft_ray.api.trained_runs import continuation_values
+from raft_ray.data.taught_rows import read_taught
+
+EXAMPLES = Path(__file__).parents[2] / "examples"
+ANSWER_TOKENS = 12
+TINY = [
+    *("model.dtype=float32", "rollout.kv_cache_gib=0.125", "learner.max_steps=3", "learner.checkpoint_every=2"),
+    *("refine.entailment_model=null", "eval.entailment_model=null", "teacher.reference=turn", "sync.max_staleness=0"),
+    *("distill.rehearsal.prompts=domain:chemistry", "distill.neighbours.count=4", "distill.neighbours.general=8"),
+    *("eval.general_rows=2", "eval.general_max_new_tokens=4", "eval.facts_rows=4", "eval.samples=12"),
+    f"eval.domain_max_new_tokens={ANSWER_TOKENS}",
+    *(f"{role}.threads=1" for role in ("rollout", "teacher", "learner")),
+]
+
+
+@pytest.fixture(scope="module")
+def notebook(ray_cluster, hub_model, tmp_path_factory):
+    """The notebook's variables after all of its cells have run, with its folder and its output."""
+    folder = shutil.copytree(EXAMPLES, tmp_path_factory.mktemp("tutorial") / "my examples")
+    variables = {}
+    with chdir(folder), redirect_stdout(StringIO()) as printed:
+        for cell in json.loads(Path("tutorial.ipynb").read_text())["cells"]:
+            if cell["cell_type"] == "code":
+                exec("".join(cell["source"]), variables)
+            if "parameters" in cell["metadata"].get("tags", ()):
+                variables["overrides"] += [*TINY, f"model.path={hub_model}", "data.system=Be brief."]
+    return SimpleNamespace(**variables, folder=folder, printed=printed.getvalue())
+
+
+def evaluated_answers(result, name):
+    return {each["prompt"]: each["answer"] for each in result.evaluation["methods"][name]["answers"]}
+
+
+def test_ask_gives_the_evaluations_answers(notebook):
+    trained, base = (evaluated_answers(notebook.second, name) for name in ("raft", "base"))
+
+    assert trained != base
+    assert api.ask(notebook.second, trained, max_new_tokens=ANSWER_TOKENS) == list(trained.values())
+    assert api.ask(notebook.second, base, max_new_tokens=ANSWER_TOKENS, base=True) == list(base.values())
+
+
+def test_the_printed_command_serves_the_evaluations_answers(notebook, tmp_path):
+    command = shlex.split(notebook.printed.partition("Serve it:")[2].splitlines()[0])
+    system = {"role": "system", "content": (notebook.first.run_dir / "system.txt").read_text()}
+    expected = evaluated_answers(notebook.first, "raft")
+    assert len(set(expected.values())) > 1
+
+    with serving(command, tmp_path / "log") as url, OpenAI(base_url=url, api_key="none") as client:
+        for question, answer in expected.items():
+            reply = client.chat.completions.create(
+                model=str(notebook.first.model),
+                messages=[system, {"role": "user", "content": question}],
+                temperature=0,
+                max_tokens=ANSWER_TOKENS,
+            )
+            # The random model writes parts of characters, which a server holds back at the end.
+            assert reply.choices[0].message.content.rstrip("\ufffd") == answer.rstrip("\ufffd")
+
+
+def test_earlier_rows_are_rehearsed_and_measured_but_for_the_replaced_one(notebook):
+    second = notebook.second
+    rehearsed = (second.run_dir / "earlier.jsonl").read_text()
+
+    assert second.run_dir.name == "library-more"
+    assert '"Thursday" becomes "Friday"' in notebook.printed
+    assert "Mill Lane" in rehearsed
+    assert "Thursday" not in rehearsed
+    assert lines(second.run_dir / "metrics.jsonl")[-1]["earlier_kl"] > 0
+    assert second.evaluation["methods"]["raft"]["earlier"]["n"] == 11
+    assert "Of 11 questions on the earlier rows" in second.report.read_text()
+    taught = read_taught(second.run_dir)
+    assert len(taught.rows) == len(taught.questions) == 15
+
+
+def test_drift_is_measured_from_the_first_base_however_long_the_chain(notebook, monkeypatch):
+    monkeypatch.chdir(notebook.folder)
+    first_base = notebook.first.evaluation["methods"]["base"]["model"]
+
+    assert notebook.second.evaluation["methods"]["base"]["model"] == first_base
+    assert continuation_values(notebook.second.run_dir, [])["eval.base"] == first_base
+    assert ready_evaluation(str(notebook.second.run_dir), [], None, None, None, False)[2] == first_base
+
+
+def test_a_continued_run_resumes_exactly(notebook, tmp_path, monkeypatch):
+    monkeypatch.chdir(notebook.folder)
+    resumed = cut_back(notebook.second.run_dir, tmp_path / "resumed", 2)
+
+    api.train(resumed, resume=True)
+
+    assert outcome(resumed) == outcome(notebook.second.run_dir)

@@ -1,0 +1,113 @@
+"""Which rows of an earlier run are replaced, rehearsed and asked when its model is taught more."""
+
+from pathlib import Path
+
+import pytest
+from released import RELEASES, contents, unpack
+from scripted_writer import scripted
+
+from raft_ray import api
+from raft_ray.api.commands import override_keys
+from raft_ray.api.trained_runs import continuation_values
+from raft_ray.config import settings
+from raft_ray.data.examples import system_prompt
+from raft_ray.data.taught_rows import TaughtRow, as_rows
+from raft_ray.errors import ConfigError, DataError
+from raft_ray.evaluate.learning_scores import GradedResponse, earlier_part
+from raft_ray.report.earlier_answers import earlier_advice, lost_answers
+from raft_ray.synthesis.earlier_rows import EARLIER_ROWS
+from raft_ray.synthesis.earlier_run import read_earlier_run, record_taught
+from raft_ray.synthesis.interface import store_texts
+
+pytestmark = pytest.mark.usefixtures("workspace")
+
+TABLE = {"When does the pool open?": "at noon", "When does the museum open?": "at noon", "Who wrote Emma?": "Austen"}
+TEST = {"From when can I use the pool?": "at noon", "From when can I visit the museum?": "at noon"}
+QUESTIONS = as_rows(TaughtRow([{"role": "user", "content": question}], [answer]) for question, answer in TEST.items())
+
+
+def finish_first_run(*keys):
+    first = scripted(TABLE, pytest.fail, *keys)
+    Path("first/model").mkdir(parents=True)
+    settings.save(first.config, "first/config.yaml")
+    record_taught(first.config, first.rows, QUESTIONS, Path("first"))
+
+
+def earlier_after(table, folder="first"):
+    """The new table overwrites the first run's file, as it does when a user edits that."""
+    second = scripted(table, pytest.fail, f"run.earlier={folder}")
+    return read_earlier_run(second.config, second.rows)
+
+
+@pytest.mark.parametrize("question", ["when does the  POOL open", "At what time does the pool open?"])
+def test_a_new_answer_replaces_the_row_and_only_its_test_question(question):
+    finish_first_run()
+    earlier = earlier_after({question: "at dawn"})
+
+    assert [row.prompt for row in as_rows(earlier.kept.rows)] == list(TABLE)[1:]
+    assert [row.prompt for row in as_rows(earlier.kept.questions)] == list(TEST)[1:]
+    assert list(earlier.notices()) == [
+        'line 1 replaces the earlier answer to "When does the pool open?": "at noon" becomes "at dawn"'
+    ]
+
+
+def test_a_similar_question_and_a_repeated_row_replace_nothing():
+    finish_first_run()
+    similar = {"When does the pool close?": "at dusk", "Who wrote Ulysses?": "Joyce", "When does the zoo open?": "May"}
+    earlier = earlier_after(similar | {"Who wrote Emma?": "austen."})
+
+    assert (earlier.replaced, earlier.repeated, len(earlier.kept.rows), len(earlier.kept.questions)) == ([], 1, 2, 2)
+
+
+@pytest.mark.parametrize("method", ["raft", "sft"])
+def test_earlier_answers_are_scored_by_a_teacher_or_else_replayed(method):
+    finish_first_run()
+    second = scripted({"Why?": "So."}, pytest.fail, "run.earlier=first", f"distill.method={method}")
+    store_texts(EARLIER_ROWS, second, Path(), has_begun=False)
+
+    answers = [row.response if method == "raft" else row.answer for row in EARLIER_ROWS.encode(second, Path(), 1)]
+    assert sorted(map(second.chat.text, answers)) == sorted(TABLE.values())
+
+
+def test_the_system_prompt_is_inherited_as_text_after_its_file_is_gone():
+    Path("prompt.txt").write_text("Prices are in ${oc.env:HOME}.\nBe brief.")
+    finish_first_run("data.system=prompt.txt")
+    Path("prompt.txt").unlink()
+
+    config = settings.load("auto", override_keys(continuation_values("first/model", [])))
+    assert system_prompt(config.data) == "Prices are in ${oc.env:HOME}.\nBe brief."
+
+
+@pytest.mark.parametrize("release", RELEASES)
+def test_a_released_run_gives_its_rows_and_answers_and_is_not_changed(release, workspace):
+    run = unpack(release, "finished", workspace)
+    before = contents(run)
+
+    assert len(earlier_after({"Why?": "So."}, run).kept.rows) == 8
+    assert continuation_values(run, [])["eval.base"] == "random:tiny"
+    assert api.ask(run, "Why?", max_new_tokens=4) != [""]
+    assert contents(run) == before
+
+
+def test_a_run_that_cannot_be_continued_is_refused_with_the_fix():
+    finish_first_run()
+    with pytest.raises(ConfigError, match="nowhere: is not the folder of a run"):
+        api.run(train="rows.jsonl", from_run="nowhere")
+    with pytest.raises(ConfigError, match=r"model\.path: --from first trains that run's model"):
+        api.run("auto", ["model.path=other/model"], train="rows.jsonl", from_run="first")
+
+    Path("first/taught.json").write_text('{"rows": [{"messages": []}]}')
+    with pytest.raises(DataError, match=r"taught\.json: cannot be read; put it back"):
+        earlier_after(TABLE)
+    Path("first/model").rmdir()
+    with pytest.raises(ConfigError, match="finish it with `raft-ray run first --resume`"):
+        api.run(train="rows.jsonl", from_run="first")
+
+
+def test_a_lost_answer_is_listed_with_advice():
+    before = [GradedResponse(row, "at noon", True) for row in QUESTIONS]
+    block = {"earlier": earlier_part([before[0], GradedResponse(QUESTIONS[1], "never", False)], before)}
+
+    assert "kept 50%" in earlier_advice(block)
+    assert "never" in str(lost_answers("raft", {"raft": block}))
+    assert earlier_advice({"earlier": earlier_part(before, before)}) is None
