@@ -11,8 +11,12 @@ import math
 from collections.abc import Iterable
 from pathlib import Path
 
+from raft_ray.config import Config
 from raft_ray.config.references import shown
+from raft_ray.config.resume import stored_settings
 from raft_ray.errors import DataError, RaftError
+from raft_ray.files import home
+from raft_ray.json_files import read_lines
 from raft_ray.matching.normalise import visible
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.refine.embed import make_embedder
@@ -43,6 +47,8 @@ PATIENCE = 8
 def _write(synthesis: Synthesis) -> WrittenTexts:
     config = synthesis.config
     rehearsal = config.distill.rehearsal
+    if lines := _lines_of_earlier_run(config):
+        return WrittenTexts(lines, f"{len(lines)} prompts of the earlier run")
     if config.invents_prompts:
         texts, refused = _self_written(synthesis)
         prompts = [[{"role": "user", "content": text}] for text in texts]
@@ -56,6 +62,23 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
         lines = _answered(synthesis, lines)
         summary += f"; the model answered them, {sum(line['truncated'] for line in lines)} up to the token limit"
     return WrittenTexts(lines, summary)
+
+
+def _lines_of_earlier_run(config: Config) -> list[Line]:
+    """Returns the texts that `run.earlier` rehearsed if they suit this run, and otherwise an empty list.
+
+    The user's cache has no texts of a fine-tuned model, so they would have to be written again.
+    """
+    if config.run.earlier is None or not config.invents_prompts:
+        return []
+    folder = home(config.run.earlier)
+    now = config.distill.rehearsal
+    then = stored_settings(folder).distill.rehearsal
+    is_alike = (now.prompts, now.forms, now.kind) == (then.prompts, then.forms, then.kind)
+    if not is_alike or now.max_new_tokens > then.max_new_tokens:
+        return []
+    lines = [line for _, line in read_lines(folder / FILE)]
+    return lines[: now.count] if len(lines) >= now.count else []
 
 
 def _self_written(synthesis: Synthesis) -> tuple[list[str], str]:

@@ -14,10 +14,12 @@ from raft_ray.data.examples import system_prompt
 from raft_ray.data.taught_rows import TaughtRow, as_rows
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate.learning_scores import GradedResponse, earlier_part
+from raft_ray.json_files import write_lines
 from raft_ray.report.earlier_answers import earlier_advice, lost_answers
 from raft_ray.synthesis.earlier_rows import EARLIER_ROWS
 from raft_ray.synthesis.earlier_run import read_earlier_run, record_taught
 from raft_ray.synthesis.interface import store_texts
+from raft_ray.synthesis.rehearsal_writer import REHEARSAL
 
 pytestmark = pytest.mark.usefixtures("workspace")
 
@@ -67,6 +69,15 @@ def test_earlier_answers_are_scored_by_a_teacher_or_else_replayed(method):
 
     answers = [row.response if method == "raft" else row.answer for row in EARLIER_ROWS.encode(second, Path(), 1)]
     assert sorted(map(second.chat.text, answers)) == sorted(TABLE.values())
+
+
+def test_the_earlier_runs_general_prompts_are_not_written_again():
+    keys = ["distill.rehearsal.rows=1", "distill.rehearsal.count=2"]
+    finish_first_run(*keys)
+    lines = [{"messages": [{"role": "user", "content": text}], "form": None} for text in TABLE]
+    write_lines(Path("first/rehearsal.jsonl"), lines)
+
+    assert REHEARSAL.write(scripted({"Why?": "So."}, pytest.fail, "run.earlier=first", *keys)).lines == lines[:2]
 
 
 def test_the_system_prompt_is_inherited_as_text_after_its_file_is_gone():
