@@ -17,10 +17,13 @@ validation:
 nav:
   - Overview: index.md
   - Install: install.md
+  - Tutorial: tutorial.md
   - Training on your table: auto.md
   - Your data: data.md
   - Choosing a method: methods.md
   - Reading the report: report.md
+  - Chat and serving: serving.md
+  - Adding rows: adding-rows.md
   - Refining answers: refinement.md
   - Comparing methods: comparison.md
   - One GPU: gpu.md

@@ -2,8 +2,8 @@
 
     python benchmarks/full_results.py FOLDER [KEY=VALUE ...] [--only PATTERN] [--out FOLDER] [--runs FOLDER]
 
-Every method has the steps that `auto` chooses for the table. SFT is shown at both of its rates, so nothing is chosen on
-test questions. Each finished training is added to `results.json`, and the table and the picture are written again.
+Every method has the steps, the learning rate and the evaluation that `auto` chooses for the table. Each finished
+training is added to `results.json`, and the table and the picture are written again.
 The same command continues after an interruption, also on another machine that has that file.
 """
 
@@ -26,20 +26,21 @@ from result_tables import Splits, load_tables
 
 from raft_ray import api
 from raft_ray.files import write_whole
+from raft_ray.json_files import read_lines
 from raft_ray.runs.records import steps_done
 from raft_ray.stats import Estimate, estimate, ratio
 
-# All general prompts go to vLLM in one call. The KV cache is sized for 256 answers of the 135M model at a time.
-_EVALUATION = ["eval.ifeval_rows=null", "eval.batch=600", "rollout.kv_cache_gib=4"]
 _PLAIN = ["distill.rehearsal.rows=0", "distill.rewordings=0", "sync.max_staleness=0"]
 _PAPER = ["teacher.reference=template", "distill.max_lambda=null", "distill.target=fused", "refine.by_kind=false"]
+_FUSER = ["refine.fuser=large", "refine.models.large={path: HuggingFaceTB/SmolLM2-1.7B-Instruct, context: 1024}"]
 METHODS = {
+    "sft": [*_PLAIN, "distill.method=sft"],
     "auto": [],
-    "sft-1e-4": [*_PLAIN, "distill.method=sft", "learner.lr=1e-4"],
-    "sft-2.5e-4": [*_PLAIN, "distill.method=sft", "learner.lr=2.5e-4"],
-    "paper": [*_PLAIN, *_PAPER, "refine.fuser=self"],
+    "no-kl": ["distill.balance=fixed", "distill.fixed_lambda=0", "distill.rehearsal.kind=replay_kl"],
+    "paper": [*_PLAIN, *_PAPER, *_FUSER],
 }
-LABELS = {"auto": "auto", "sft-1e-4": "SFT, 1e-4", "sft-2.5e-4": "SFT, 2.5e-4", "paper": "paper's RAFT", "base": "base"}
+LABELS = {"auto": "auto", "sft": "SFT", "no-kl": "auto without on-policy KL", "paper": "paper's RAFT", "base": "base"}
+FACTS = ("far", "near")
 Measured = dict[str, dict[str, Any]]
 
 
@@ -57,21 +58,27 @@ class Cell(NamedTuple):
 
 
 def cells() -> Iterator[Cell]:
-    for seed, table, method in product((0, 1), ("facts", "labels", "prose"), METHODS):
-        yield Cell("135M", table, method, seed)
-    for method in ("auto", "sft-1e-4"):
-        yield Cell("360M", "facts", method, 0)
+    for table, method in product(("facts", "labels", "prose"), METHODS):
+        yield Cell("135M", table, method, 0)
+    for (size, seed), method in product((("135M", 1), ("360M", 0)), ("sft", "auto")):
+        yield Cell(size, "facts", method, seed)
 
 
 def measure(cell: Cell, table: Splits, runs: Path, overrides: list[str]) -> dict[str, Any]:
     """Trains and evaluates, and returns the scores of the base and of the trained model."""
     keys = [f"model.path=HuggingFaceTB/SmolLM2-{cell.size}-Instruct", "model.dtype=float32", f"run.seed={cell.seed}"]
-    keys += [*_EVALUATION, *METHODS[cell.method], *overrides]
+    keys += [*METHODS[cell.method], *overrides]
     result = api.run("auto", keys, train=table.train, test=table.test, run_dir=runs / cell.name, resume=True)
     shutil.rmtree(result.run_dir / "checkpoints", ignore_errors=True)
+    return summarise(result)
+
+
+def summarise(result: api.RunResult) -> dict[str, Any]:
+    """Returns the entry of `results.json` for a finished run."""
     blocks = result.evaluation["methods"]
     return {
         "steps": steps_done(result.run_dir),
+        "seconds": sum(line["seconds"]["total"] for _, line in read_lines(result.run_dir / "metrics.jsonl")),
         "base": _scores(blocks["base"]),
         "tuned": _scores(blocks[result.evaluation["main"]]),
     }
@@ -79,7 +86,8 @@ def measure(cell: Cell, table: Splits, runs: Path, overrides: list[str]) -> dict
 
 def _scores(block: dict[str, Any]) -> dict[str, Any]:
     """Grades are kept as a string with one digit per question."""
-    grades = {name: "".join(str(int(each)) for each in block[name]["correct"]) for name in ("domain", "ifeval")}
+    parts = {"domain": block["domain"], "ifeval": block["ifeval"], **(block["facts"] or {})}
+    grades = {name: "".join(str(int(each)) for each in part["correct"]) for name, part in parts.items() if part}
     return grades | {"drift": block["drift"]["kl"], "words": block["length"]["words_mean"], "scorer": block["scorer"]}
 
 
@@ -88,8 +96,11 @@ def _by_table(measured: Measured) -> dict[str, dict[str, list[dict[str, Any]]]]:
     tables: dict[str, dict[str, list[dict[str, Any]]]] = defaultdict(dict)
     for cell in (cell for cell in cells() if cell.name in measured):
         methods = tables[f"{cell.table}, {cell.size}"]
-        methods.setdefault("base", [measured[cell.name]["base"]])
-        methods.setdefault(cell.method, []).append(measured[cell.name]["tuned"])
+        training = measured[cell.name]
+        methods.setdefault("base", [training["base"]])
+        # Each seed draws its own prompts of IFEval, so it is compared with its own evaluation of the base.
+        own = {"seed": cell.seed, "seconds": training.get("seconds"), "base_ifeval": training["base"]["ifeval"]}
+        methods.setdefault(cell.method, []).append(training["tuned"] | own)
     return tables
 
 
@@ -104,26 +115,32 @@ def _percent(share: Estimate, digits: int) -> str:
 
 def markdown(measured: Measured) -> str:
     lines = [
-        "| table | method | seeds | accuracy | IFEval | IFEval kept | drift | words |",
-        "|---|---|---:|---:|---:|---:|---:|---:|",
+        "| table | method | accuracy | far facts kept | near facts kept | IFEval kept | drift | words | steps, min |",
+        "|---|---|---:|---:|---:|---:|---:|---:|---:|",
     ]
     for table, methods in _by_table(measured).items():
-        base_followed = _grades(methods["base"], "ifeval")
         for method, seeds in methods.items():
-            followed = _grades(seeds, "ifeval")
-            is_trained = method != "base"
-            row = [
-                "" if is_trained else table,
-                LABELS[method],
-                str(len(seeds)) if is_trained else "",
-                _percent(estimate(_grades(seeds, "domain")), 1),
-                f"{estimate(followed).mean:.1%}",
-                _percent(ratio(followed, base_followed), 0) if is_trained and any(base_followed[0]) else "",
-                f"{fmean(seed['drift'] for seed in seeds):.3f}",
-                f"{fmean(seed['words'] for seed in seeds):.0f}",
-            ]
-            lines.append(f"| {' | '.join(row)} |")
+            lines += [f"| {' | '.join(_row(table, method, scores))} |" for scores in seeds]
     return "\n".join(lines) + "\n"
+
+
+def _row(table: str, method: str, scores: dict[str, Any]) -> list[str]:
+    """Returns the cells of one model. A figure that was not measured is empty."""
+    is_trained = method != "base"
+    facts = [scores.get(kind, "") if is_trained else "" for kind in FACTS]
+    ifeval = ""
+    if "1" in scores.get("base_ifeval", ""):
+        ifeval = _percent(ratio(_grades([scores], "ifeval"), _grades([scores], "base_ifeval")), 0)
+    return [
+        "" if is_trained else table,
+        LABELS[method] + (", second seed" if scores.get("seed") else ""),
+        _percent(estimate(_grades([scores], "domain")), 1),
+        *(grades and f"{grades.count('1')} of {len(grades)}" for grades in facts),
+        ifeval,
+        f"{scores['drift']:.3f}",
+        f"{scores['words']:.0f}",
+        f"{scores['seconds'] / 60:.1f}" if scores.get("seconds") else "",
+    ]
 
 
 def draw(measured: Measured, path: Path) -> None:
@@ -166,7 +183,8 @@ def main() -> None:
     if saved["overrides"] != arguments.overrides:
         parser.error(f"{file} was measured with the overrides {saved['overrides']}; name another folder with --out")
     measured = saved["trainings"]
-    missing = [cell for cell in cells() if cell.name not in measured and fnmatch(cell.name, arguments.only)]
+    complete = {name for name, training in measured.items() if "seconds" in training}
+    missing = [cell for cell in cells() if cell.name not in complete and fnmatch(cell.name, arguments.only)]
     arguments.out.mkdir(parents=True, exist_ok=True)
     for number, cell in enumerate(missing, 1):
         print(f"Training {number} of {len(missing)}: {cell.name}", flush=True)

@@ -18,7 +18,7 @@ def test_a_finished_training_is_in_the_table_and_is_not_repeated(ray_cluster, wo
     keys = (
         "model.path=random:tiny learner.max_steps=2 eval.ifeval_rows=2 eval.ifeval_max_new_tokens=4 eval.facts_rows=4"
     )
-    keys += " eval.general_rows=2 eval.general_max_new_tokens=4 --only 135M/facts/sft-1e-4/seed0 --out out"
+    keys += " eval.general_rows=2 eval.general_max_new_tokens=4 --only 135M/facts/sft/seed0 --out out"
     monkeypatch.setattr(sys, "argv", ["results", "data", *keys.split()])
 
     full_results.main()
@@ -29,7 +29,8 @@ def test_a_finished_training_is_in_the_table_and_is_not_repeated(ray_cluster, wo
     assert (training["steps"], len(training["tuned"]["domain"])) == (2, 4)
     base, trained = (workspace / "out/results.md").read_text().splitlines()[2:]
     assert base.startswith("| facts, 135M | base |")
-    assert trained.startswith("|  | SFT, 1e-4 | 1 |")
+    assert trained.startswith("|  | SFT |")
+    assert training["seconds"] > 0
     assert (workspace / "out/results.png").stat().st_size > 5000
     for method in full_results.METHODS.values():
         check_values(settings.load("auto", ["data.train=rows.csv", *method]))
