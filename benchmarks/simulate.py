@@ -187,7 +187,8 @@ def scaling(counts: list[int], row_seconds: float, steps: int, console: Console)
             staleness=1,
             steps=steps,
             make=partial(one_of_many, processes),
-            **{"teacher.actors": teachers},
+            # A single actor would otherwise sample two steps in one call, and every second step would take no time.
+            **{"teacher.actors": teachers, "rollout.batch_rows": rows},
         )
         step = statistics.median(seconds)
         # An actor takes up weights, then makes its rows.

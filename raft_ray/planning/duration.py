@@ -75,7 +75,8 @@ def operations_per_second(config: Config) -> float:
     import torch
 
     matrix = torch.ones(768, 768, dtype=getattr(torch, config.model.dtype.value))
-    return CPU_EFFICIENCY * 2 * len(matrix) ** 3 / min(timeit.repeat(lambda: matrix @ matrix, number=1, repeat=3))
+    # The workers' imports run at the same time, so only a few of the products have all cores.
+    return CPU_EFFICIENCY * 2 * len(matrix) ** 3 / min(timeit.repeat(lambda: matrix @ matrix, number=1, repeat=30))
 
 
 def estimate_duration(config: Config, scope: Scope, workload: Workload, rate: float, models: int = 1) -> Duration:
