@@ -125,14 +125,17 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("overrides", nargs="*", metavar="KEY=VALUE")
     parser.add_argument("--train", default="domain:geography:15", help="the training rows")
-    parser.add_argument("--test", help="the test questions; by default those of --train")
+    parser.add_argument(
+        "--test", help="the test questions; a built-in domain has its own, and a table is asked its rows"
+    )
     parser.add_argument("--release", default="40b1e52d", help="the commit to measure beside this checkout")
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--trainers", nargs="+", choices=TRAINERS, default=TRAINERS)
     parser.add_argument("--out", type=Path, help="a JSON file that keeps the measurements")
     parser.add_argument("--keep", type=Path, help="a folder that keeps the runs and their caches")
     arguments = parser.parse_args()
-    sources = {"train": arguments.train, "test": arguments.test or arguments.train}
+    own_test = arguments.train if arguments.train.startswith("domain:") else "null"
+    sources = {"train": arguments.train, "test": arguments.test or own_test}
     keys = [f"data.{split}={Path(name).absolute() if Path(name).exists() else name}" for split, name in sources.items()]
     keys += arguments.overrides
     options = {"overrides": arguments.overrides, "rows": Path(arguments.train).name, "release": arguments.release}
