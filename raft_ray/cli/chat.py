@@ -45,7 +45,7 @@ def chat(
     [bold]Examples[/bold]
       raft-ray chat runs/mine
       raft-ray chat runs/mine --compare
-      cat questions.txt | raft-ray chat runs/mine
+      raft-ray chat runs/mine > answers.txt < questions.txt
     """
     load = partial(load_responder, run, overrides or [], max_new_tokens=max_new_tokens)
     with Console(stderr=True).status("The model is loading"):
