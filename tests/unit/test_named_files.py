@@ -46,6 +46,8 @@ FILES: dict[str, tuple[str, tuple[str, ...]]] = {
     "model.path": ("./model", ()),
     "model.adapter": ("./adapter", ()),
     "teacher.path": ("./model", ()),
+    "eval.base": ("./model", ()),
+    "run.earlier": ("earlier", ()),
     "refine.models.big.path": ("./model", ("refine.enabled=true", "refine.rewriter=big")),
     "eval.entailment_model": ("./model", ("data.test=asked.jsonl", "eval.domain_metric=entailment")),
     "refine.embedder": ("./model", ("refine.enabled=true",)),

@@ -279,7 +279,7 @@ def test_a_baseline_whose_training_fails_keeps_no_other_method_from_its_own(
     for name, value in (
         ("prepare", lambda *_, **__: prepared(config)),
         ("running", lambda *_, **__: nullcontext((Bars(Console(quiet=True)), tmp_path))),
-        ("refined_rows", lambda *_: []),
+        ("refined_rows", lambda *_: RowTable()),
         ("train_method", trained),
         ("track_evaluations", lambda *_: []),
     ):
