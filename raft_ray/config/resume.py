@@ -98,7 +98,7 @@ def settle_names(config: Config, overrides: list[str]) -> None:
         if key in before and os.path.abspath(home(text)) in (there, COMMIT.sub("", there)):
             owner[key[-1]] = before[key]
             continue
-        is_model = key[:2] in (("compare", "models"), ("eval", "base"))
+        is_model = key[:2] == ("compare", "models") or key[-2:] == ("eval", "base")
         name = "path" if is_model else [part for part in key if isinstance(part, str)][-1]
         if name in _HUB_REPO_TYPES:
             owner[key[-1]] = at_commit(text, _HUB_REPO_TYPES[name])
