@@ -76,7 +76,10 @@ def operations_per_second(config: Config) -> float:
 
     matrix = torch.ones(768, 768, dtype=getattr(torch, config.model.dtype.value))
     # The workers' imports run at the same time, so only a few of the products have all cores.
-    return CPU_EFFICIENCY * 2 * len(matrix) ** 3 / min(timeit.repeat(lambda: matrix @ matrix, number=1, repeat=30))
+    times: list[float] = []
+    while len(times) < 30 and sum(times) < 1:  # One product can take seconds in a precision that the CPU lacks.
+        times.append(timeit.timeit(lambda: matrix @ matrix, number=1))
+    return CPU_EFFICIENCY * 2 * len(matrix) ** 3 / min(times)
 
 
 def estimate_duration(config: Config, scope: Scope, workload: Workload, rate: float, models: int = 1) -> Duration:
