@@ -6,6 +6,7 @@ import os
 from pathlib import Path
 
 from raft_ray.api.command_configs import joined_machine, named_config, print_choices
+from raft_ray.api.trained_runs import restore_thinking
 from raft_ray.checks import check
 from raft_ray.compat.old_models import available_model
 from raft_ray.config import Config
@@ -15,7 +16,7 @@ from raft_ray.config.scope import Scope
 from raft_ray.config.settings import configs_dir, names
 from raft_ray.errors import ConfigError
 from raft_ray.runs.folders import check_one_training, check_run_dir
-from raft_ray.upgrade.migration import folder_format, migrate
+from raft_ray.upgrade.migration import migrate
 
 PRESET = configs_dir() / "raft.yaml"
 """The preset for evaluating a model without a config. It is a full path, since `raft` may be a local run folder."""
@@ -28,10 +29,7 @@ def ready_evaluation(
     config, named, has_base = evaluation_target(target, overrides, model, base, run_dir)
     config.run.resume |= resume
     migrate(config, overrides)
-    if folder_format(Path(target)) == 1 and not names(overrides, "model.thinking"):
-        from raft_ray.upgrade.format1 import template_thinks
-
-        config.model.thinking = template_thinks(config)
+    restore_thinking(config, Path(target), overrides)
     settle_names(config, overrides)
     print_choices(config, Scope.EVALUATE, joined_machine(config))
     check(config, Scope.EVALUATE)

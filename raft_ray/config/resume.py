@@ -89,7 +89,7 @@ def settle_names(config: Config, overrides: list[str]) -> None:
     path = Path(config.run.dir) / "config.yaml"
     before: dict[Any, str] = {}
     if config.run.resume and path.is_file():
-        saved = _saved(path)
+        saved = stored_settings(path.parent)
         before = {key: text for key, _, text in texts(saved)}
         keep_choices(config)
         keep_earlier_values(config, overrides)
@@ -107,7 +107,7 @@ def settle_names(config: Config, overrides: list[str]) -> None:
 def keep_earlier_values(config: Config, overrides: list[str]) -> None:
     """Gives a resumed run its stored values where today's defaults would change it, unless `overrides` name the key."""
     folder = Path(config.run.dir)
-    saved, kept = _saved(folder / "config.yaml"), ["model.date"]
+    saved, kept = stored_settings(folder), ["model.date"]
     # The run may have begun before a key existed, or without the model that its default names.
     for key, earlier in ADDED_KEYS.items():
         value_of = attrgetter(key)
@@ -129,7 +129,7 @@ def keep_choices(config: Config) -> None:
     """Gives the keys of `run.auto` the values with which a resumed run began, so that none is chosen anew."""
     path = Path(config.run.dir) / "config.yaml"
     if config.run.auto and config.run.resume and path.is_file():
-        saved = _saved(path)
+        saved = stored_settings(path.parent)
         for key in config.run.auto:
             settings.set_value(config, key, attrgetter(key)(saved))
         if config.data.teaches is Teaches.auto:  # The user may have spelled the default out.
@@ -166,7 +166,7 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     another = "start a new run with --run-dir"
     # The folder of a main run holds refined rows and every other model as well.
     retrain = another if longer and folder == Path(config.run.dir) else "remove that folder to train it anew"
-    saved, now = settings.flatten(_saved(saved_path)), settings.flatten(config)
+    saved, now = settings.flatten(stored_settings(folder)), settings.flatten(config)
     # Until the first step, another learner, loss or rehearsal loses nothing.
     open_parts = ("learner.", "distill.rehearsal.", "distill.neighbours.", "distill.damping.", *_LOSS)
     before_steps = {key for key in _CHECKPOINT if not key.startswith(open_parts)}
@@ -204,7 +204,7 @@ def check_repeated(config: Config, overrides: list[str]) -> None:
     answers = Path(config.run.dir) / "answers"
     if config.run.allow_changes or not (config.run.resume and answers.is_dir()):
         return
-    saved = _saved(answers.with_name("config.yaml"))
+    saved = stored_settings(answers.parent)
     found = changed(settings.flatten(saved), settings.flatten(config), {*unused(saved), *_LENGTH}, {})
     if keys := [
         assigned(key, was) for key, (was, _) in found.items() if _affects_scores(key) and not names(overrides, key)
@@ -250,15 +250,11 @@ def changes(before: Mapping[str, Any], now: Mapping[str, Any], config: Config) -
 
 
 def stored_settings(folder: Path) -> Config:
-    """Loads the config of the run in `folder`. Raises `ConfigError`."""
-    return _saved(folder / "config.yaml")
-
-
-def _saved(path: Path) -> Config:
     """Loads a run's stored config, even if environment variables that only `run.dir` uses are unset."""
+    path = folder / "config.yaml"
     with suppress(ConfigError):
         return settings.load(str(path))
-    return settings.load(str(path), [f"run.dir={path.parent}"])
+    return settings.load(str(path), [f"run.dir={folder}"])
 
 
 def _rehearsed(config: Config) -> set[str]:

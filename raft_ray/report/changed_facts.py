@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from raft_ray.evaluate.comparison import BASE
 from raft_ray.report.inputs import Blocks, Record, at
-from raft_ray.report.parts import Column, Example, Part
+from raft_ray.report.parts import Column, Example, Part, folded_examples
 from raft_ray.report.words import labelled, method_label
-
-UNFOLDED = 4
-"""The number of questions of each kind that are visible at once. The others open with a click."""
 
 EXPLANATIONS = {
     "far": (
@@ -39,9 +36,7 @@ def changed_facts(main: str, methods: Blocks) -> list[Part]:
         section.append(("quiet", explanation))
         section.append(("counts", " ".join(_summary(name, part) for name, part in counted.items())))
         examples = [_example(kind, changes) for changes in _by_question(main, counted)]
-        section.append(("samples", examples[:UNFOLDED]))
-        if len(examples) > UNFOLDED:
-            section.append(("folded", examples[UNFOLDED:]))
+        section += folded_examples(examples)
     return section
 
 

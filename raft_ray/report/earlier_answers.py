@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 from raft_ray.report.inputs import Blocks, Record, at
-from raft_ray.report.parts import Column, Example, Part
+from raft_ray.report.parts import Column, Example, Part, folded_examples
 from raft_ray.report.words import labelled
 
 AIM = 0.95
 """The share of the earlier model's accuracy that should remain."""
-UNFOLDED = 4
 
 
 def describe_earlier(block: Record | None) -> str | None:
@@ -47,7 +46,4 @@ def lost_answers(main: str, methods: Blocks) -> list[Part]:
         )
         for lost in methods[main]["earlier"]["lost"]
     ]
-    section: list[Part] = [("counts", summary), ("samples", examples[:UNFOLDED])]
-    if examples[UNFOLDED:]:
-        section.append(("folded", examples[UNFOLDED:]))
-    return section
+    return [("counts", summary), *folded_examples(examples)]

@@ -4,11 +4,8 @@ from __future__ import annotations
 
 from raft_ray.report.earlier_answers import describe_earlier
 from raft_ray.report.inputs import Blocks, Record, at
-from raft_ray.report.parts import Column, Example, Part
+from raft_ray.report.parts import UNFOLDED, Column, Example, Part, folded_examples
 from raft_ray.report.words import labelled
-
-UNFOLDED = 4
-"""The number of rows of each list that are visible at once. The others open with a click."""
 
 
 def describe_questions(block: Record | None) -> str | None:
@@ -48,9 +45,7 @@ def unlearned_rows(main: str, methods: Blocks) -> list[Part]:
     for heading, missed in lists.items():
         examples = [_example(main, miss) for miss in missed]
         section.append(("heading", f"{heading}: {len(missed):,} of {recall['n']:,} asked"))
-        section.append(("samples", examples[:UNFOLDED]))
-        if examples[UNFOLDED:]:
-            section.append(("folded", examples[UNFOLDED:]))
+        section += folded_examples(examples)
     return section
 
 

@@ -12,6 +12,8 @@ Part = tuple[str, Any]
 """A (kind, content) pair. The kind is `figures`, `table`, `samples`, `folded` (samples that open with a click),
 `verdict` or `heading`. Any other kind is the CSS class of a paragraph, in whose text backticks mark code."""
 Section = tuple[str, list[Part]]
+UNFOLDED = 4
+"""The number of examples of a long list that are visible at once."""
 """Heading and parts."""
 
 
@@ -91,6 +93,14 @@ def drawn(*figures: Figure | None) -> list[Part]:
     """Groups the figures that are not None into a list of one page element, or returns `[]` if all are None."""
     found = [figure for figure in figures if figure]
     return [("figures", found)] if found else []
+
+
+def folded_examples(examples: list[Example]) -> list[Part]:
+    """Returns page elements that show the first examples at once, and the others after a click."""
+    parts: list[Part] = [("samples", examples[:UNFOLDED])]
+    if others := examples[UNFOLDED:]:
+        parts.append(("folded", others))
+    return parts
 
 
 def empty_section(reason: str) -> list[Part]:

@@ -18,6 +18,7 @@ from raft_ray.json_files import read_lines
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.synthesis.earlier_run import read_earlier_run
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
+from raft_ray.synthesis.rehearsal import stored_answer_row
 
 MAX_WORDINGS = 3
 """The most wordings in which a row is rehearsed. The teacher must read each of them."""
@@ -58,10 +59,7 @@ def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterable[EncodedR
             answer = synthesis.chat.turn(line["messages"], line["answer"])
         except (DataError, LookupError, TypeError) as error:
             raise RaftError(f"{where}: is not a chat with its answer; put the file back as it was") from error
-        if synthesis.config.uses_rollouts:
-            yield EncodedRow(index, prompt, [], prompt, response=tuple(answer))
-        else:
-            yield EncodedRow(index, prompt, answer, [], replayed=True)
+        yield stored_answer_row(index, prompt, answer, scored=synthesis.config.uses_rollouts)
 
 
 EARLIER_ROWS = TextKind(

@@ -332,8 +332,12 @@ def encode_prompts(
             raise DataError(f"{FILE}: prompt {index - first}: {error}") from error
         # Re-encoding may add a token. An answer truncated before its first word keeps only the end-of-turn token.
         answer = ((truncated and turn[:-1]) or turn)[:max_new_tokens]
-        if scored:
-            rows[index] = EncodedRow(index, ids, [], ids, response=tuple(answer))
-        else:
-            rows[index] = EncodedRow(index, ids, answer, [], replayed=True)
+        rows[index] = stored_answer_row(index, ids, answer, scored=scored)
     return rows
+
+
+def stored_answer_row(index: int, prompt: list[int], answer: list[int], *, scored: bool) -> EncodedRow:
+    """Returns a rehearsed row whose stored answer is `scored` by the teacher, or else is a cross-entropy target."""
+    if scored:
+        return EncodedRow(index, prompt, [], prompt, response=tuple(answer))
+    return EncodedRow(index, prompt, answer, [], replayed=True)
