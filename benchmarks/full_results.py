@@ -32,6 +32,9 @@ from raft_ray.stats import Estimate, estimate, ratio
 
 _PLAIN = ["distill.rehearsal.rows=0", "distill.rewordings=0", "sync.max_staleness=0"]
 _PAPER = ["teacher.reference=template", "distill.max_lambda=null", "distill.target=fused", "refine.by_kind=false"]
+_PAPER += ["refine.attempts=1"]
+_TERSE = ["refine.rewrite_prompt=rewrite_short", "refine.similarity_on=question_answer"]
+"""Without these keys, the paper's filter accepts hardly any rewrite of a terse fact, and nothing is left to fuse."""
 _FUSER = ["refine.fuser=large", "refine.models.large={path: HuggingFaceTB/SmolLM2-1.7B-Instruct, context: 1024}"]
 METHODS = {
     "sft": [*_PLAIN, "distill.method=sft"],
@@ -67,7 +70,10 @@ def cells() -> Iterator[Cell]:
 def measure(cell: Cell, table: Splits, runs: Path, overrides: list[str]) -> dict[str, Any]:
     """Trains and evaluates, and returns the scores of the base and of the trained model."""
     keys = [f"model.path=HuggingFaceTB/SmolLM2-{cell.size}-Instruct", "model.dtype=float32", f"run.seed={cell.seed}"]
-    keys += [*METHODS[cell.method], *overrides]
+    keys += METHODS[cell.method]
+    if (cell.method, cell.table) == ("paper", "facts"):
+        keys += _TERSE
+    keys += overrides
     result = api.run("auto", keys, train=table.train, test=table.test, run_dir=runs / cell.name, resume=True)
     shutil.rmtree(result.run_dir / "checkpoints", ignore_errors=True)
     return summarise(result)
