@@ -87,7 +87,7 @@ def run(config: Config) -> Path:
             console.print(f"The model is in {plain(run_dir / 'model')}; its evaluation follows", highlight=False)
             trainings = [run_dir / place for _, place in methods.values()]
             prepared = with_new_wordings(config, prepared, trainings, bars, run_dir)
-        record_taught(config, rows, prepared.test, run_dir)
+        record_taught(config, rows, prepared.test, prepared.earlier, run_dir)
         if config.eval.enabled:
             result = _evaluated(config, prepared, folders, failed, bars, run_dir)
             placed = {name: (method, run_dir / place) for name, (method, place) in methods.items()}
@@ -153,7 +153,7 @@ def train(config: Config) -> Path:
     prepared = prepare(config, Scope.TRAIN)
     with running(config, prepared, trainings=[(config, Path())]) as (bars, run_dir):
         folder = train_method(config, prepared, prepared.train, bars, run_dir)
-        record_taught(config, prepared.train, prepared.test, run_dir)
+        record_taught(config, prepared.train, prepared.test, prepared.earlier, run_dir)
     _print_lines(next_commands(config, run_dir))
     return Path(folder)
 

@@ -6,7 +6,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from actors.distill.reference_trial import try_references, with_turns
-from actors.refine.written_texts import provide_texts, writer_key, writing_models
+from actors.refine.written_texts import provide_texts, writer_config, writer_key, writing_models
 from actors.runtime.progress import Bars
 from actors.runtime.terminal import console, tell
 from raft_ray import data
@@ -78,7 +78,8 @@ def encode_training_rows(
     if not (wanted := [kind for kind in TEXT_KINDS if kind.is_wanted(config)]):
         return TrainingRows(encoded, order, reference, unfit)
     chat = load_chat(prepared.folder, config.model)
-    with writing_models(config, root) as model:
+    writer = writer_config(config)
+    with writing_models(writer, root) as model:
         synthesis = Synthesis(
             encoding,
             chat,
@@ -86,7 +87,8 @@ def encode_training_rows(
             rows,
             model,
             lambda name: bars.track(f"Stage 2: {name}"),
-            writer_key(config, chat),
+            writer_key(writer, chat),
+            prepared.earlier.rows,
         )
         for kind in wanted:
             if summary := provide_texts(kind, synthesis, root, run_dir):

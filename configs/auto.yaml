@@ -47,6 +47,7 @@ run:
     - rollout.kv_cache_gib
     - teacher.num_gpus
     - teacher.place
+    - teacher.path
     - learner.num_gpus
     - learner.num_workers
     - learner.zero_stage

@@ -39,6 +39,7 @@ from raft_ray.announce import announce
 from raft_ray.config import Config, SyncBackend
 from raft_ray.distill.elastic import ElasticPolicy
 from raft_ray.distill.order import Phase, RowOrder, SampleId
+from raft_ray.distill.row_kinds import row_kinds
 from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.errors import RaftError
 from raft_ray.models.prompts import EncodedRows
@@ -70,7 +71,7 @@ class PipelineActor:
         announce("pipeline", "starting")
         self._config = config
         self._order = order
-        self._sampled = order if config.uses_distillation else order.rehearsal if config.uses_rollouts else None
+        self._sampled = order.of_kinds([name for name, kind in row_kinds(config).items() if kind.scored])
         """The order of the rows that are sampled and scored; None for a method without rollouts."""
         self._trackers = Trackers(config, Path(run_dir))
         self._records = RunRecords(run_dir, order, self._trackers)

@@ -9,6 +9,7 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterator
 from contextlib import ExitStack, contextmanager
+from dataclasses import replace
 from functools import cache, lru_cache
 from pathlib import Path
 
@@ -26,6 +27,13 @@ from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, write_event
 from raft_ray.synthesis.interface import Synthesis, TextKind, store_texts
 from raft_ray.synthesis.rehearsal_writer import REHEARSAL, changed_source
+
+
+def writer_config(config: Config) -> Config:
+    """Returns a config whose `model` is the one that writes a training's texts. That is the teacher of those texts."""
+    if not config.holds_to_first_base:
+        return config
+    return replace(config, model=replace(config.model, path=config.teacher.path, adapter=None, revision=None))
 
 
 @contextmanager

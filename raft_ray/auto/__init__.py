@@ -50,7 +50,7 @@ def choose_settings(
     from raft_ray.auto.input_profile import profile_inputs
     from raft_ray.auto.measurement import choose_held_out
     from raft_ray.auto.placement import choose_placement, usable_machine
-    from raft_ray.auto.protection import choose_openings, choose_protection
+    from raft_ray.auto.protection import choose_first_base, choose_openings, choose_protection
     from raft_ray.auto.recipe import choose_batches, choose_limits, choose_rate, choose_target, choose_teaching
 
     chooser = Chooser(config, compares=compares)
@@ -61,6 +61,7 @@ def choose_settings(
     choose_protection(chooser, profile)
     choose_limits(chooser, profile)
     choose_placement(chooser, profile, machine or usable_machine(), scope, suggests_model=suggests_model)
+    choose_first_base(chooser)
     choose_batches(chooser, profile)
     choose_openings(chooser, profile)
     choose_rate(chooser, profile)

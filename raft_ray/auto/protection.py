@@ -11,6 +11,9 @@ from raft_ray.data.answer_kinds import AnswerKind
 DAMPING_RANK = 512
 NEIGHBOUR_ROWS = 6
 NEIGHBOUR_WEIGHT = 1.0
+NEIGHBOURS_PER_ADDED_ROW = 2
+MIN_ADDED_NEIGHBOURS = 32
+"""A run that continues another rehearses that run's neighbours too, so few added rows need few new ones."""
 SHORT_TOKENS = 16
 """Beside longer answers the weights fall in proportion, since each token has a smaller share of the cross-entropy."""
 MIN_WEIGHT_SHARE = 0.25
@@ -39,6 +42,9 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         values = {"distill.neighbours.rows": NEIGHBOUR_ROWS}
         if profile.teaches is Teaches.skill:
             values = {"distill.neighbours.rows": NEIGHBOUR_ROWS // 2, "distill.neighbours.count": 0}
+        elif config.run.earlier:
+            wanted = max(MIN_ADDED_NEIGHBOURS, NEIGHBOURS_PER_ADDED_ROW * profile.rows)
+            values["distill.neighbours.count"] = min(distill.neighbours.count, wanted)
         chooser.propose(values, "Questions that the table does not answer keep their answers")
     if distill.neighbours.rows:
         weight = round(NEIGHBOUR_WEIGHT * share, 2)
@@ -66,6 +72,16 @@ def _damping_obstacle(config: Config, profile: InputProfile) -> str | None:
     if config.learner.lora.dora:
         return "DoRA is trained"
     return "the model has an adapter already" if models.split(profile.folder)[1] else None
+
+
+def choose_first_base(chooser: Chooser) -> None:
+    """Makes the first run's base the teacher of a run that continues others, so that their losses do not add up.
+
+    It follows the placement, since learners that are their own teacher have only the earlier model's weights.
+    """
+    config = chooser.config
+    if config.run.earlier and config.eval.base and config.uses_teachers:
+        chooser.propose({"teacher.path": config.eval.base}, "The student is held to the first run's base")
 
 
 def choose_openings(chooser: Chooser, profile: InputProfile) -> None:

@@ -39,6 +39,7 @@ from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_
 from raft_ray.data.general import general_prompts
 from raft_ray.data.messages import Messages
 from raft_ray.data.tally import Tally
+from raft_ray.data.taught_rows import Taught
 from raft_ray.data.tools import without_tools
 from raft_ray.distill.encoding import make_encoder, target_answer, teacher_folder
 from raft_ray.errors import ConfigError, DataError, ModelError
@@ -57,7 +58,7 @@ from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.refine.embed import Embed, make_embedder
 from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
 from raft_ray.runs import trained
-from raft_ray.synthesis.earlier_run import read_earlier_run
+from raft_ray.synthesis.earlier_run import EarlierRun, read_earlier_run
 from raft_ray.synthesis.rehearsal import GivenPrompts, given_prompts
 
 __getattr__ = moved_from(__name__)
@@ -87,6 +88,8 @@ class Prepared:
     """The ids that the checks made of the training rows, if anything trains."""
     counts: KnownCounts = field(default_factory=KnownCounts)
     """The parameter counts of the trainings, which the memory check fills in."""
+    earlier: Taught = field(default_factory=Taught)
+    """The rows and test questions of `run.earlier` that no training row replaces."""
 
     @property
     def refined(self) -> bool:
@@ -169,9 +172,11 @@ def preflight(
             test = split_table(config, table)[1] or None
         except DataError as error:
             notes.append(f"no domain questions are asked, since the training rows cannot be read: {error}")
+    earlier = EarlierRun()
     if trains:
         train, from_table = split_table(config, train)
-        notes += read_earlier_run(config, train).notices()
+        earlier = read_earlier_run(config, train)
+        notes += earlier.notices()
         if tests and config.asks_table:
             test = from_table or None
         if config.eval.every:
@@ -192,7 +197,7 @@ def preflight(
     train.bad += unfit
     notes += unlike_presets(whole) if Scope.TRAIN in scope else []
     told = [note for note in dict.fromkeys([models.other_base(name), *notes, *idle_keys(whole)]) if note]
-    return Prepared(whole_path(folder), context, train, test, told, validation, scope, tokens)
+    return Prepared(whole_path(folder), context, train, test, told, validation, scope, tokens, earlier=earlier.kept)
 
 
 def drop_missing_nli(methods: list[Config], scope: Scope) -> list[str]:

@@ -106,6 +106,14 @@ class Config:
         return self.uses_distillation or (self.distill.rehearsal.rows > 0 and not self.uses_replay)
 
     @property
+    def holds_to_first_base(self) -> bool:
+        """Whether `teacher.path` is the original model of a run that continues another (`run.earlier`).
+
+        That model then writes the rehearsed texts too, so the student regains facts that the earlier run has lost.
+        """
+        return self.run.earlier is not None and self.teacher.path is not None and self.uses_rollouts
+
+    @property
     def uses_teachers(self) -> bool:
         """Whether the run starts separate Ray actors for the teacher model."""
         return self.uses_rollouts and self.teacher.place is TeacherPlace.own

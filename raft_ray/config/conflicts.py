@@ -195,6 +195,8 @@ def _answers(config: Config) -> Iterator[str]:
     distill, rehearsal, uses_distillation = config.distill, config.distill.rehearsal, config.uses_distillation
     rehearses, replays, kind = rehearsal.rows > 0, config.uses_replay, rehearsal.kind
     original = None if config.model.adapter else config.model.path
+    if config.holds_to_first_base:
+        original = config.teacher.path
     if distill.off_policy and (not (uses_distillation and distill.method.spec.has_plain_teacher)):
         yield (
             "$distill.off_policy: needs the teacher of distill.method=opd, which does not see the answer that it "

@@ -181,7 +181,8 @@ class TeacherConfig:
     """Teacher actors, each with a copy of the model."""
     path: str | None = None
     """Another frozen teacher with the same vocabulary and end of turn, which reads its own chat template; null takes
-    the original model (the paper's choice), which is `model.path` with `model.adapter`."""
+    the original model (the paper's choice), which is `model.path` with `model.adapter`. With `run.earlier`, it
+    names the model before all fine-tuning, which then writes the rehearsed texts too."""
     template: str = "teacher"
     """A prompt file: a name under `configs/prompts/`, or a path. Fields: `{prompt}` `{answer}`."""
     reference_dropout: DecayRate = 0.0

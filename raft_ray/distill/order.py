@@ -15,7 +15,7 @@ not rehearse (`distill.rehearsal.every`) have fewer rows than slots, so the ledg
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Container, Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import lru_cache
@@ -160,6 +160,11 @@ class RowOrder:
         for part in reversed(parts):
             order = replace(part, rehearsal=order)
         return order
+
+    def of_kinds(self, kinds: Container[str]) -> RowOrder | None:
+        """Returns the order of the named kinds of rows alone, with their rows unchanged, or None without any."""
+        rest = self.rehearsal.of_kinds(kinds) if self.rehearsal else None
+        return replace(self, rehearsal=rest) if self.kind in kinds else rest
 
     def kind_of(self, sample_id: SampleId) -> str:
         """Returns the name of the set of rows that a sample comes from, such as `domain` or `rehearsal`."""

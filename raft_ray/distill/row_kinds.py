@@ -58,7 +58,8 @@ def _neighbours(config: Config) -> RowKind:
 
 
 def _earlier(config: Config) -> RowKind:
-    return RowKind(EARLIER, config.distill.earlier_rows if config.run.earlier else 0, config.uses_rollouts)
+    rows = config.distill.earlier_rows if config.run.earlier else 0
+    return RowKind(EARLIER, rows, config.uses_rollouts and not config.holds_to_first_base)
 
 
 ROW_KINDS: dict[str, Callable[[Config], RowKind]] = {

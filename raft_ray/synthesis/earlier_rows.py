@@ -1,6 +1,7 @@
 """Writes `earlier.jsonl`: the rows of an earlier run, which are rehearsed while its model learns more (`--from`).
 
-That model is the teacher, so the student is held to it on the answers that it was trained on.
+If that model is the teacher, the student is held to it on the answers that it was trained on. The first run's base does
+not know those answers, so with that teacher they are trained again by their cross-entropy.
 """
 
 from __future__ import annotations
@@ -12,11 +13,10 @@ from pathlib import Path
 
 from raft_ray.data.taught_rows import TaughtRow
 from raft_ray.distill.order import RowOrder
-from raft_ray.distill.row_kinds import EARLIER
+from raft_ray.distill.row_kinds import EARLIER, row_kinds
 from raft_ray.errors import DataError, RaftError
 from raft_ray.json_files import read_lines
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.synthesis.earlier_run import read_earlier_run
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.rehearsal import stored_answer_row
 
@@ -27,7 +27,7 @@ MAX_WORDINGS = 3
 def _write(synthesis: Synthesis) -> WrittenTexts:
     config = synthesis.config
     learner = config.learner
-    rows = read_earlier_run(config, synthesis.rows).kept.rows
+    rows = synthesis.earlier_rows
     steps = RowOrder(len(synthesis.rows), learner.global_batch_size, learner.epochs, 0, learner.max_steps).steps
     wanted = steps * config.distill.earlier_rows
     generator = random.Random(config.run.seed)
@@ -53,13 +53,14 @@ def _row_lines(synthesis: Synthesis, row: TaughtRow, generator: random.Random) -
 
 
 def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterable[EncodedRow]:
+    scored = row_kinds(synthesis.config)[EARLIER].scored
     for index, (where, line) in enumerate(read_lines(folder / EARLIER_ROWS.file), first):
         try:
             prompt = synthesis.chat.prompt(line["messages"])
             answer = synthesis.chat.turn(line["messages"], line["answer"])
         except (DataError, LookupError, TypeError) as error:
             raise RaftError(f"{where}: is not a chat with its answer; put the file back as it was") from error
-        yield stored_answer_row(index, prompt, answer, scored=synthesis.config.uses_rollouts)
+        yield stored_answer_row(index, prompt, answer, scored=scored)
 
 
 EARLIER_ROWS = TextKind(

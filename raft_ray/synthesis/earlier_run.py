@@ -176,11 +176,13 @@ def _taught_by(config: Config, rows: Sequence[Row], test: Sequence[Row], folder:
     return Taught(taught, [TaughtRow(row.messages, row.answers) for row in test or rows])
 
 
-def record_taught(config: Config, rows: RowTable, test: Sequence[Row] | None, run_dir: Path) -> None:
-    """Stores the rows, test questions and system prompt of a finished training. Without a test, the rows are asked."""
+def record_taught(config: Config, rows: RowTable, test: Sequence[Row] | None, earlier: Taught, run_dir: Path) -> None:
+    """Stores the rows, test questions and system prompt of a finished training, with those of the `earlier` runs.
+
+    Without a test, the rows themselves are stored as questions.
+    """
     sample = rows.sample(MAX_ROWS)
     own = _taught_by(config, sample, test or (), run_dir)
-    earlier = read_earlier_run(config, rows).kept
     questions = {_chat_key(each.messages): each for each in (*earlier.questions, *own.questions)}
     if system := shared_system_prompt(sample):
         write_whole(run_dir / SYSTEM_FILE, system)

@@ -9,15 +9,17 @@ trains on the same texts whatever today's code would write.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from dataclasses import asdict, dataclass
 from functools import partial
+from itertools import chain
 from pathlib import Path
 from typing import Any, NamedTuple
 
 from raft_ray.config import Config
 from raft_ray.config.refine import SELF
-from raft_ray.data import RowTable
+from raft_ray.data import Row, RowTable
+from raft_ray.data.taught_rows import TaughtRow, as_rows
 from raft_ray.errors import RaftError
 from raft_ray.files import writing
 from raft_ray.json_files import write_lines
@@ -50,6 +52,12 @@ class Synthesis:
     """Returns the progress callback of a phase."""
     cache_key: Any = None
     """Identifies the original model and its engine in the user's cache. None leaves that cache out."""
+    earlier_rows: Sequence[TaughtRow] = ()
+    """The rows of `run.earlier` that still hold."""
+
+    def taught_rows(self) -> Iterator[Row]:
+        """Yields the rows of this run and of the earlier ones, none of which a rehearsed answer may contradict."""
+        return chain(self.rows, as_rows(self.earlier_rows))
 
     def ask(
         self, requests: Sequence[Request], phase: str | None, *, temperature: float, limit: int, shared: bool = False

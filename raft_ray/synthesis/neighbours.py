@@ -23,6 +23,7 @@ from typing import NamedTuple
 from raft_ray.data import Row
 from raft_ray.data.general import general_facts
 from raft_ray.data.messages import Messages
+from raft_ray.files import home
 from raft_ray.hashing import text_seed
 from raft_ray.json_files import read_lines
 from raft_ray.models.prompts import EncodedRow
@@ -47,6 +48,8 @@ QUESTIONS_PER_FACT = 10
 """The most questions of the second round for each sure answer of the first."""
 SURE_REPEATS = 3
 """A neighbour with a sure answer stands this many times among the rehearsed rows."""
+MAX_EARLIER_NEIGHBOURS = 32
+"""The most neighbours that are taken over from `run.earlier`. More would crowd out the general questions."""
 LIST_TOKENS = 24
 LIST_TEMPERATURE = 0.9
 HELD_OUT_EVERY = 2
@@ -175,7 +178,7 @@ def _swap_subjects(
     ]
     distinct = {neighbour.question.lower(): neighbour for neighbour in chain(*zip_longest(*by_list)) if neighbour}
     # An answer may state the fact too, as in "We ship to Norway, but not to Sweden".
-    answered = mentioned(distinct, (f"{row.prompt}\n{row.answer}" for row in synthesis.rows))
+    answered = mentioned(distinct, (f"{row.prompt}\n{row.answer}" for row in synthesis.taught_rows()))
     answered |= {each.question.lower() for each in earlier}
     return _without_far_facts(neighbour for key, neighbour in distinct.items() if key not in answered)
 
@@ -196,7 +199,7 @@ def _taken(synthesis: Synthesis, names: list[str], subjects: Sequence[Subject]) 
         return set()
     own = sorted({subject.name for subject in subjects})
     initials = ["".join(word[0] for word in name.split()) for name in own]
-    taken = mentioned(names, chain(initials, (row.prompt for row in synthesis.rows)))
+    taken = mentioned(names, chain(initials, (row.prompt for row in synthesis.taught_rows())))
     embed = make_embedder(synthesis.config.refine.embedder)
     nearest_N = (unit_vectors(embed, names) @ unit_vectors(embed, own).T).max(axis=1)
     return taken | {name for name, cosine in zip(names, nearest_N, strict=True) if cosine >= SAME_THING}
@@ -221,11 +224,37 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
     count = synthesis.config.distill.neighbours.count
     found = answered_neighbours(synthesis, count, "neighbours' answers", held_out=False, limit=NEIGHBOUR_TOKENS)
     near = [_near_line(each) for each in found if each.fact or not each.is_follow_up]
+    near += _lines_of_earlier_run(synthesis, near)
     lines = [line for line in (*near, *_general_lines(synthesis)) if line["answer"].strip()]
     general = sum(line["row"] is None for line in lines)
     return WrittenTexts(
         lines, f"{len(lines) - general:,} questions like the table's, and {general:,} of general knowledge"
     )
+
+
+def _lines_of_earlier_run(synthesis: Synthesis, own: Sequence[Line]) -> list[Line]:
+    """Returns the neighbours of `run.earlier` that have a sure answer, unless a new row may answer them.
+
+    Their `row` is an index into the table that they were written for.
+    """
+    config = synthesis.config
+    if config.run.earlier is None:
+        return []
+    asked = {line["messages"][-1]["content"].lower() for line in own}
+    stored = (line for _, line in read_lines(home(config.run.earlier) / FILE))
+    sure = {line["messages"][-1]["content"]: line for line in stored if line.get("fact")}
+    taught = _perhaps_taught(synthesis, list(sure))
+    kept = [line for question, line in sure.items() if question not in taught and question.lower() not in asked]
+    return kept[:MAX_EARLIER_NEIGHBOURS]
+
+
+def _perhaps_taught(synthesis: Synthesis, questions: Sequence[str]) -> set[str]:
+    """Returns those of `questions` that a row of this run or of an earlier one may answer."""
+    taught = taught_questions(questions, synthesis.taught_rows())
+    # A row may ask the same in other words, so a name in common rules a question out.
+    names = {question: " ".join(invented_facts("", question)) for question in questions}
+    taught |= mentioned(names.values(), (row.prompt for row in synthesis.taught_rows()))
+    return {question for question, name in names.items() if taught & {question, name}}
 
 
 def _near_line(answered: AnsweredNeighbour) -> Line:
@@ -246,14 +275,11 @@ def _general_lines(synthesis: Synthesis) -> list[Line]:
     questions = sorted(general_questions(), key=text_seed)[: synthesis.config.distill.neighbours.general]
     requests = [Request([{"role": "user", "content": question}]) for question in questions]
     answers = synthesis.ask(requests, "general knowledge", temperature=0.0, limit=ANSWER_TOKENS, shared=True)
-    taught = taught_questions(questions, synthesis.rows)
-    # A row may ask the same in other words, so a name in common rules a question out.
-    names = [" ".join(invented_facts("", question)) for question in questions]
-    taught |= mentioned(names, (row.prompt for row in synthesis.rows))
+    taught = _perhaps_taught(synthesis, questions)
     return [
         _line(request.chat, answer, None)
-        for question, name, request, answer in zip(questions, names, requests, answers, strict=True)
-        if taught.isdisjoint((question, name))
+        for question, request, answer in zip(questions, requests, answers, strict=True)
+        if question not in taught
     ]
 
 

@@ -67,7 +67,7 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
 def _lines_of_earlier_run(config: Config) -> list[Line]:
     """Returns the texts that `run.earlier` rehearsed if they suit this run, and otherwise an empty list.
 
-    The user's cache has no texts of a fine-tuned model, so they would have to be written again.
+    The user's cache may lack them, and it has no texts of a fine-tuned model.
     """
     if config.run.earlier is None or not config.invents_prompts:
         return []

@@ -15,7 +15,7 @@ from vllm_server import serving
 
 from raft_ray import api
 from raft_ray.api.evaluated_models import ready_evaluation
-from raft_ray.api.trained_runs import continuation_values
+from raft_ray.api.trained_runs import continuation_values, open_run
 from raft_ray.data.taught_rows import read_taught
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
@@ -82,18 +82,19 @@ def test_earlier_rows_are_rehearsed_and_measured_but_for_the_replaced_one(notebo
     assert '"Thursday" becomes "Friday"' in notebook.printed
     assert "Mill Lane" in rehearsed
     assert "Thursday" not in rehearsed
-    assert lines(second.run_dir / "metrics.jsonl")[-1]["earlier_kl"] > 0
+    assert lines(second.run_dir / "metrics.jsonl")[-1]["earlier_ce"] > 0
     assert second.evaluation["methods"]["raft"]["earlier"]["n"] == 11
     assert "Of 11 questions on the earlier rows" in second.report.read_text()
     taught = read_taught(second.run_dir)
     assert len(taught.rows) == len(taught.questions) == 15
 
 
-def test_drift_is_measured_from_the_first_base_however_long_the_chain(notebook, monkeypatch):
+def test_the_first_base_is_the_teacher_and_the_origin_of_drift_however_long_the_chain(notebook, monkeypatch):
     monkeypatch.chdir(notebook.folder)
     first_base = notebook.first.evaluation["methods"]["base"]["model"]
 
     assert notebook.second.evaluation["methods"]["base"]["model"] == first_base
+    assert open_run(notebook.second.run_dir).config.teacher.path == first_base
     assert continuation_values(notebook.second.run_dir, [])["eval.base"] == first_base
     assert ready_evaluation(str(notebook.second.run_dir), [], None, None, None, False)[2] == first_base
 

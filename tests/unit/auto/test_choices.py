@@ -209,3 +209,24 @@ def test_a_skill_is_validated_by_its_loss_unless_the_user_sets_the_validation():
     for every in (0, 5):
         asked = chosen(LABELS, f"eval.every={every}")[0].eval
         assert (asked.every, asked.keep, asked.best_by) == (every, "last", "accuracy")
+
+
+@pytest.mark.parametrize(
+    ("keys", "teacher"),
+    [
+        ([], "first/base"),
+        (["teacher.path=null"], None),
+        (["distill.method=sft", "distill.rehearsal.rows=0"], None),
+        (["learner.lora.rank=4", "teacher.place=learner"], None),
+    ],
+)
+def test_a_run_that_continues_another_has_the_first_base_as_its_teacher_where_it_can(keys, teacher):
+    first, _ = chosen(FACTS)
+    Path("first").mkdir()
+    settings.save(first, "first/config.yaml")
+
+    second, _ = chosen(FACTS[:20], "run.earlier=first", "eval.base=first/base", *keys)
+
+    assert first.teacher.path is None
+    assert second.teacher.path == teacher
+    assert second.distill.neighbours.count < first.distill.neighbours.count or not second.distill.neighbours.rows

@@ -118,6 +118,16 @@ def test_each_step_takes_its_rows_from_both_orders_and_every_prompt_once_in_an_e
         assert {each.row for each in rehearsed if each.epoch == epoch} == set(range(rows, rows + prompts))
 
 
+def test_the_order_of_some_kinds_has_their_rows_of_the_whole_order() -> None:
+    order = RowOrder(10, 4, 2, 3).with_rehearsal(5, 3, every=2).with_rehearsal(7, 2, kind="earlier")
+
+    assert order.of_kinds([]) is None
+    for kinds in (["domain", "rehearsal"], ["domain", "earlier"], ["rehearsal", "earlier"]):
+        for step in range(order.steps):
+            expected = [each for each in order.batch_of(step) if order.kind_of(each) in kinds]
+            assert order.of_kinds(kinds).batch_of(step) == expected
+
+
 def test_a_longer_run_begins_as_a_shorter_one_does() -> None:
     short, long = (RowOrder(10, 4, epochs, 3).with_rehearsal(5, 3) for epochs in (1, 4))
     assert [short.batch_of(step) for step in range(2)] == [long.batch_of(step) for step in range(2)]

@@ -1,17 +1,18 @@
 """Which rows of an earlier run are replaced, rehearsed and asked when its model is taught more."""
 
+from dataclasses import replace
 from pathlib import Path
 
 import pytest
 from released import RELEASES, contents, unpack
-from scripted_writer import scripted
+from scripted_writer import PLACES, scripted
 
 from raft_ray import api
 from raft_ray.api.commands import override_keys
 from raft_ray.api.trained_runs import continuation_values
 from raft_ray.config import settings
 from raft_ray.data.examples import system_prompt
-from raft_ray.data.taught_rows import TaughtRow, as_rows
+from raft_ray.data.taught_rows import Taught, TaughtRow, as_rows
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate.learning_scores import GradedResponse, earlier_part
 from raft_ray.json_files import write_lines
@@ -19,6 +20,7 @@ from raft_ray.report.earlier_answers import earlier_advice, lost_answers
 from raft_ray.synthesis.earlier_rows import EARLIER_ROWS
 from raft_ray.synthesis.earlier_run import read_earlier_run, record_taught
 from raft_ray.synthesis.interface import store_texts
+from raft_ray.synthesis.neighbours import NEIGHBOURS, general_questions
 from raft_ray.synthesis.rehearsal_writer import REHEARSAL
 
 pytestmark = pytest.mark.usefixtures("workspace")
@@ -28,17 +30,22 @@ TEST = {"From when can I use the pool?": "at noon", "From when can I visit the m
 QUESTIONS = as_rows(TaughtRow([{"role": "user", "content": question}], [answer]) for question, answer in TEST.items())
 
 
-def finish_first_run(*keys):
-    first = scripted(TABLE, pytest.fail, *keys)
+def finish_first_run(*keys, table=TABLE):
+    first = scripted(table, pytest.fail, *keys)
     Path("first/model").mkdir(parents=True)
     settings.save(first.config, "first/config.yaml")
-    record_taught(first.config, first.rows, QUESTIONS, Path("first"))
+    record_taught(first.config, first.rows, QUESTIONS, Taught(), Path("first"))
 
 
 def earlier_after(table, folder="first"):
     """The new table overwrites the first run's file, as it does when a user edits that."""
     second = scripted(table, pytest.fail, f"run.earlier={folder}")
     return read_earlier_run(second.config, second.rows)
+
+
+def second_run(table, reply, *keys):
+    second = scripted(table, reply, "run.earlier=first", *keys)
+    return replace(second, earlier_rows=read_earlier_run(second.config, second.rows).kept.rows)
 
 
 @pytest.mark.parametrize("question", ["when does the  POOL open", "At what time does the pool open?"])
@@ -61,14 +68,51 @@ def test_a_similar_question_and_a_repeated_row_replace_nothing():
     assert (earlier.replaced, earlier.repeated, len(earlier.kept.rows), len(earlier.kept.questions)) == ([], 1, 2, 2)
 
 
-@pytest.mark.parametrize("method", ["raft", "sft"])
-def test_earlier_answers_are_scored_by_a_teacher_or_else_replayed(method):
+@pytest.mark.parametrize(
+    ("key", "is_scored"),
+    [("distill.method=raft", True), ("distill.method=sft", False), ("teacher.path=first/base", False)],
+)
+def test_earlier_answers_are_scored_by_a_teacher_that_knows_them_or_else_replayed(key, is_scored):
     finish_first_run()
-    second = scripted({"Why?": "So."}, pytest.fail, "run.earlier=first", f"distill.method={method}")
+    second = second_run({"Why?": "So."}, pytest.fail, key)
     store_texts(EARLIER_ROWS, second, Path(), has_begun=False)
 
-    answers = [row.response if method == "raft" else row.answer for row in EARLIER_ROWS.encode(second, Path(), 1)]
+    answers = [row.response if is_scored else row.answer for row in EARLIER_ROWS.encode(second, Path(), 1)]
     assert sorted(map(second.chat.text, answers)) == sorted(TABLE.values())
+
+
+def rehearsed_questions(synthesis):
+    return [line["messages"][-1]["content"] for line in NEIGHBOURS.write(synthesis).lines]
+
+
+def test_the_base_is_not_rehearsed_on_what_an_earlier_row_teaches():
+    general = general_questions()[0]
+    finish_first_run(
+        table={general: "Nobody knows.", **{f"What is the capital of {each}?": "X" for each in PLACES[:5]}}
+    )
+
+    def reply(text):
+        return f" {', '.join(PLACES)}" if text.startswith("Lists") else "It is Rome."
+
+    second = second_run({"What is the capital of Peru?": "Lima"}, reply, "distill.neighbours.rows=1")
+    taught = {row.prompt for row in as_rows(second.earlier_rows)}
+
+    assert len(taught.intersection(rehearsed_questions(replace(second, earlier_rows=())))) > 1
+    assert taught.isdisjoint(rehearsed_questions(second))
+
+
+def test_the_earlier_runs_sure_neighbours_are_rehearsed_unless_a_new_row_answers_them():
+    finish_first_run()
+    facts = {"Who wrote Dracula?": "Stoker", "Who wrote Ulysses?": "Joyce", "Who wrote Kim?": None}
+    lines = [
+        {"row": 2, "messages": [{"role": "user", "content": question}], "answer": "He", "truncated": True, "fact": fact}
+        for question, fact in facts.items()
+    ]
+    write_lines(Path("first/neighbours.jsonl"), lines)
+    keys = ["distill.neighbours.rows=1", "distill.neighbours.count=0", "distill.neighbours.general=0"]
+
+    second = second_run({"Who is the author of Ulysses?": "Homer"}, pytest.fail, *keys)
+    assert rehearsed_questions(second) == ["Who wrote Dracula?"]
 
 
 def test_the_earlier_runs_general_prompts_are_not_written_again():
