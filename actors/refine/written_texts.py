@@ -33,6 +33,7 @@ def writer_config(config: Config) -> Config:
     """Returns a config whose `model` is the one that writes a training's texts. That is the teacher of those texts."""
     if not config.holds_to_first_base:
         return config
+    assert config.teacher.path is not None
     return replace(config, model=replace(config.model, path=config.teacher.path, adapter=None, revision=None))
 
 
