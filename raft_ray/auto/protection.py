@@ -75,7 +75,7 @@ def _damping_obstacle(config: Config, profile: InputProfile) -> str | None:
 
 
 def choose_first_base(chooser: Chooser) -> None:
-    """Makes the first run's base the teacher of a run that continues others, so that their losses do not add up.
+    """Makes the first run's base the teacher of a run that continues others, so that lost facts can be regained.
 
     It follows the placement, since learners that are their own teacher have only the earlier model's weights.
     """
