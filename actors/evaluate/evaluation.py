@@ -26,7 +26,6 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import dataclass, field, replace
 from functools import partial
-from itertools import chain
 from pathlib import Path
 from typing import Any
 
@@ -174,10 +173,6 @@ def evaluate_models(
     """
     earlier = read_earlier_run(config, train or RowTable()).kept
     asked = replace(load_questions(config, test_rows), earlier=as_rows(subset(earlier.questions, EARLIER_QUESTIONS, 0)))
-    if earlier.rows:  # A fact that any of the runs has taught must not count as one that the base knew.
-        all_rows = chain(as_rows(earlier.rows), train or ())
-        train = RowTable()
-        train.write(all_rows)
     models = {name: models[name] for name in sorted(models, key=lambda name: name != "base")}
     known = read_json(base_answers, kind=list) if base_answers and base_answers.exists() else None
     measured: dict[str, dict[str, Any]] = {
@@ -193,7 +188,7 @@ def evaluate_models(
     facts = None
     if "base" in models and config.eval.facts_rows != 0:
         file = base_answers.with_name(FACTS_FILE) if base_answers else None
-        facts = FactProbe(config, train or RowTable(), file, progress)
+        facts = FactProbe(config, train or RowTable(), file, progress, earlier.rows)
     evaluation = Evaluation(models, config, asked, measured, progress, facts=facts)
     evaluation.weigh()
     pairs, answered = evaluation.answer()

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from functools import partial
@@ -14,14 +15,28 @@ from actors.evaluate.process import Process
 from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.data import RowTable
+from raft_ray.data.taught_rows import TaughtRow
 from raft_ray.errors import RaftError
-from raft_ray.evaluate.facts_kept import FactSet, find_known_facts, score_facts
-from raft_ray.files import write_whole
+from raft_ray.evaluate.facts_kept import FactSet, KnownFact, find_known_facts, score_facts
+from raft_ray.files import home, write_whole
 from raft_ray.refine.generation import Completion, Request, Sampling
 from raft_ray.synthesis.interface import Synthesis
 
 FILE = "base_facts.json"
 _STORED = TypeAdapter(dict[str, FactSet])
+
+_log = logging.getLogger(__name__)
+
+
+def earlier_near_facts(config: Config) -> list[KnownFact]:
+    """Returns the near facts on which `run.earlier` was measured, or an empty list if it has stored none."""
+    if config.run.earlier is None or not (file := home(config.run.earlier) / FILE).exists():
+        return []
+    try:
+        return _STORED.validate_json(file.read_bytes())["near"].known
+    except (OSError, ValueError, KeyError):
+        _log.warning("%s: cannot be read, so near facts are measured for the new rows only", file)
+        return []
 
 
 @dataclass
@@ -35,6 +50,7 @@ class FactProbe:
     rows: RowTable
     file: Path | None
     report: Callable[[str, int, int], None]
+    earlier_rows: Sequence[TaughtRow] = ()
     facts: dict[str, FactSet] | None = None
 
     def measure(self, actor: Process, name: str, folder: str) -> dict[str, Any] | None:
@@ -54,9 +70,10 @@ class FactProbe:
             lambda _: generate,
             lambda phase: partial(self.report, f"{phase} of {name}"),
             actor.call("cache_key"),
+            self.earlier_rows,
         )
         if name == "base":
-            self.facts = find_known_facts(model)
+            self.facts = find_known_facts(model, earlier_near_facts(self.config))
             if self.file:
                 write_whole(self.file, _STORED.dump_json(self.facts))
         elif self.facts is None and self.file and self.file.exists():

@@ -27,7 +27,7 @@ MEMORISING_EPOCHS = {AnswerKind.facts: 10, AnswerKind.prose: 12, AnswerKind.form
 MEMORISED_ROWS = 2000
 """Larger tables get fewer epochs, down to the paper's three."""
 MIN_STEPS = 50
-MIN_FURTHER_STEPS = 30
+MIN_FURTHER_STEPS = 20
 """A model that is taught more has learned the form of the answers already."""
 MAX_EPOCHS = 20
 REWORDINGS = 6

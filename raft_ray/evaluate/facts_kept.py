@@ -2,14 +2,14 @@
 
 Far facts are the shipped general-knowledge questions that the base answers rightly. Near facts are held-out neighbours
 (`raft_ray.synthesis.neighbours`), whose fact is whatever the base says. Either counts only where the base is sure, and
-where no training row may answer the question.
+where no training row may answer the question. A run that continues another asks that run's near facts again.
 """
 
 from __future__ import annotations
 
 import re
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import fmean
 from typing import Any
 
@@ -23,12 +23,15 @@ from raft_ray.evaluate.subset import subset
 from raft_ray.refine.generation import Completion, Request
 from raft_ray.refine.key_facts import content_words
 from raft_ray.synthesis.interface import Synthesis
-from raft_ray.synthesis.neighbours import answered_neighbours
+from raft_ray.synthesis.neighbours import answered_neighbours, perhaps_taught
 from raft_ray.synthesis.stated_facts import SURE
 from raft_ray.synthesis.subjects import taught_questions
 
 NEAR_QUESTIONS = 112
 """The near questions that are spread over all rows. More follow in the forms that the base answers surely."""
+NEAR_PER_ROW = 8
+NEAR_PER_ADDED_ROW = 3
+"""Fewer questions are written for a table whose run takes over the near facts of an earlier run."""
 BASE_TOKENS = 24
 TUNED_TOKENS = 32
 """A trained model has more tokens than the base, so that a longer opening does not count as a loss."""
@@ -46,6 +49,10 @@ class KnownFact:
     base: str
     facts: list[str]
 
+    @property
+    def question(self) -> str:
+        return self.messages[-1]["content"]
+
 
 @dataclass(frozen=True)
 class FactSet:
@@ -55,19 +62,26 @@ class FactSet:
     known: list[KnownFact]
 
 
-def find_known_facts(base: Synthesis) -> dict[str, FactSet]:
+def find_known_facts(base: Synthesis, earlier_near: Sequence[KnownFact] = ()) -> dict[str, FactSet]:
     """Returns the facts that the base model states confidently, to test later whether training has erased them.
 
     `far` holds general knowledge, and `near` holds answers to held-out questions that resemble the training data.
+
+    Args:
+        earlier_near: the near facts of `run.earlier`, which count again unless a new row may answer them.
     """
-    return {"far": _far_facts(base), "near": _near_facts(base)}
+    far = _far_facts(base)
+    inherited = _inherited_facts(base, earlier_near)
+    own = _near_facts(base, NEAR_PER_ADDED_ROW if inherited.known else NEAR_PER_ROW)
+    distinct = {fact.question.lower(): fact for fact in (*inherited.known, *own.known)}
+    return {"far": far, "near": FactSet(inherited.asked + own.asked, list(distinct.values()))}
 
 
 def _far_facts(base: Synthesis) -> FactSet:
     facts = subset(general_facts(), base.config.eval.facts_rows, base.config.run.seed)
     requests = [Request([{"role": "user", "content": fact.question}], scored=True) for fact in facts]
     answers = base.ask(requests, "far facts", temperature=0.0, limit=_limit(base, BASE_TOKENS), shared=True)
-    taught = taught_questions([fact.question for fact in facts], base.rows)
+    taught = taught_questions([fact.question for fact in facts], base.taught_rows())
     known = [
         KnownFact(request.chat, answer.text, fact.answers)
         for fact, request, answer in zip(facts, requests, answers, strict=True)
@@ -76,7 +90,24 @@ def _far_facts(base: Synthesis) -> FactSet:
     return FactSet(len(facts), known)
 
 
-def _near_facts(base: Synthesis) -> FactSet:
+def _inherited_facts(base: Synthesis, earlier: Sequence[KnownFact]) -> FactSet:
+    """Returns the near facts of an earlier run that still count. The base is asked again, since it may be another."""
+    if not earlier:
+        return FactSet(0, [])
+    taught = perhaps_taught(replace(base, earlier_rows=()), [fact.question for fact in earlier])
+    most = min(NEAR_QUESTIONS, base.config.eval.facts_rows or NEAR_QUESTIONS)
+    facts = subset([fact for fact in earlier if fact.question not in taught], most, base.config.run.seed)
+    requests = [Request(fact.messages, scored=True) for fact in facts]
+    answers = base.ask(requests, "earlier near facts", temperature=0.0, limit=_limit(base, BASE_TOKENS))
+    known = [
+        replace(fact, base=answer.text)
+        for fact, answer in zip(facts, answers, strict=True)
+        if _is_sure(answer, fact.facts)
+    ]
+    return FactSet(len(facts), known)
+
+
+def _near_facts(base: Synthesis, per_row: int) -> FactSet:
     gold = [row.answer for row in base.rows.sample(KIND_SAMPLE)]
     teaches = base.config.data.teaches
     # A skill shall carry over to questions about other things. Without a decision, labels and code count as skills.
@@ -84,7 +115,7 @@ def _near_facts(base: Synthesis) -> FactSet:
         return FactSet(0, [])
     if teaches is Teaches.auto and table_kind(gold) not in (AnswerKind.facts, AnswerKind.prose):
         return FactSet(0, [])
-    count = min(NEAR_QUESTIONS, base.config.eval.facts_rows or NEAR_QUESTIONS, 8 * len(gold))
+    count = min(NEAR_QUESTIONS, base.config.eval.facts_rows or NEAR_QUESTIONS, per_row * len(gold))
     neighbours = answered_neighbours(
         base, count, "near facts", held_out=True, limit=_limit(base, BASE_TOKENS), most=base.config.eval.facts_rows
     )
@@ -130,12 +161,12 @@ def score_facts(facts: FactSet, model: Synthesis | None, phase: str) -> dict[str
         answers = [each.text for each in model.ask(requests, phase, temperature=0.0, limit=_limit(model, TUNED_TOKENS))]
     correct = [contains(answer, fact.facts) for fact, answer in zip(facts.known, answers, strict=True)]
     changed = [
-        {"prompt": fact.messages[-1]["content"], "fact": fact.facts[0], "base": fact.base, "answer": text, "row": None}
+        {"prompt": fact.question, "fact": fact.facts[0], "base": fact.base, "answer": text, "row": None}
         for fact, text, is_kept in zip(facts.known, answers, correct, strict=True)
         if not is_kept
     ]
     if changed and model is not None:
-        _mark_copies(changed, model.rows)
+        _mark_copies(changed, model.taught_rows())
     return {"kept": fmean(correct), "n": len(correct), "asked": facts.asked, "correct": correct, "changed": changed}
 
 

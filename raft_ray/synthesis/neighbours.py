@@ -243,12 +243,12 @@ def _lines_of_earlier_run(synthesis: Synthesis, own: Sequence[Line]) -> list[Lin
     asked = {line["messages"][-1]["content"].lower() for line in own}
     stored = (line for _, line in read_lines(home(config.run.earlier) / FILE))
     sure = {line["messages"][-1]["content"]: line for line in stored if line.get("fact")}
-    taught = _perhaps_taught(synthesis, list(sure))
+    taught = perhaps_taught(synthesis, list(sure))
     kept = [line for question, line in sure.items() if question not in taught and question.lower() not in asked]
     return kept[:MAX_EARLIER_NEIGHBOURS]
 
 
-def _perhaps_taught(synthesis: Synthesis, questions: Sequence[str]) -> set[str]:
+def perhaps_taught(synthesis: Synthesis, questions: Sequence[str]) -> set[str]:
     """Returns those of `questions` that a row of this run or of an earlier one may answer."""
     taught = taught_questions(questions, synthesis.taught_rows())
     # A row may ask the same in other words, so a name in common rules a question out.
@@ -275,7 +275,7 @@ def _general_lines(synthesis: Synthesis) -> list[Line]:
     questions = sorted(general_questions(), key=text_seed)[: synthesis.config.distill.neighbours.general]
     requests = [Request([{"role": "user", "content": question}]) for question in questions]
     answers = synthesis.ask(requests, "general knowledge", temperature=0.0, limit=ANSWER_TOKENS, shared=True)
-    taught = _perhaps_taught(synthesis, questions)
+    taught = perhaps_taught(synthesis, questions)
     return [
         _line(request.chat, answer, None)
         for question, request, answer in zip(questions, requests, answers, strict=True)

@@ -229,4 +229,5 @@ def test_a_run_that_continues_another_has_the_first_base_as_its_teacher_where_it
 
     assert first.teacher.path is None
     assert second.teacher.path == teacher
+    assert second.learner.epochs == first.learner.epochs < chosen(FACTS[:20])[0].learner.epochs
     assert second.distill.neighbours.count < first.distill.neighbours.count or not second.distill.neighbours.rows

@@ -1,9 +1,14 @@
 """Which facts of the base model count, and how a trained model is scored on them."""
 
+from dataclasses import replace
+from pathlib import Path
+
 import pytest
 from scripted_writer import CAPITALS, PLACES, scripted, stating
 
-from raft_ray.evaluate.facts_kept import find_known_facts, score_facts
+from actors.evaluate.fact_probe import earlier_near_facts
+from raft_ray.data.taught_rows import TaughtRow
+from raft_ray.evaluate.facts_kept import KnownFact, find_known_facts, score_facts
 from raft_ray.refine.generation import Completion
 from raft_ray.synthesis.neighbours import is_held_out
 from raft_ray.synthesis.stated_facts import stated_fact
@@ -44,6 +49,49 @@ def test_facts_count_where_the_base_is_right_and_sure_and_no_row_teaches_them():
             "row": {"prompt": "What is the capital of Iowa?", "answer": "Des Moines"},
         }
     ]
+
+
+def asking(question):
+    return [{"role": "user", "content": question}]
+
+
+def test_earlier_near_facts_count_again_unless_a_new_row_answers_them_or_the_base_is_unsure():
+    answers = {"Texas": "Austin", "Spain": "Madrid", "Japan": "Tokyo"}
+    earlier = [KnownFact(asking(f"What is the capital of {land}?"), "", [city]) for land, city in answers.items()]
+
+    near = find_known_facts(scripted({"Which city governs Japan?": "Kyoto"}, base), earlier)["near"]
+
+    assert near.known == [KnownFact(earlier[0].messages, "It is Austin.", ["Austin"])]
+
+
+def test_a_near_fact_of_both_runs_counts_once():
+    first = find_known_facts(scripted(CAPITALS, base))["near"].known
+    second = find_known_facts(scripted(CAPITALS, base), first)["near"].known
+
+    assert second == first
+
+
+def test_a_fact_that_an_earlier_run_taught_is_not_counted_and_its_row_is_named_when_copied():
+    taught = [TaughtRow(asking("Name the old capital of Japan."), ["Kyoto"])]
+    far = find_known_facts(replace(scripted(CAPITALS, base), earlier_rows=taught))["far"]
+    tuned = replace(scripted(CAPITALS, lambda text: "Kyoto"), earlier_rows=taught)
+
+    assert [fact.facts for fact in far.known] == [["Austin"], ["7"]]
+    assert score_facts(far, tuned, "")["changed"][0]["row"]["answer"] == "Kyoto"
+
+
+def test_an_earlier_run_without_readable_facts_gives_none(caplog):
+    config = scripted(CAPITALS, base, "run.earlier=first").config
+    assert earlier_near_facts(config) == []
+
+    Path("first").mkdir()
+    Path("first/base_facts.json").write_text('{"near": {"asked": 1, "known": [')
+    assert earlier_near_facts(config) == []
+    assert "base_facts.json: cannot be read" in caplog.text
+
+    stored = '{"messages": [{"role": "user", "content": "Where is Fiji?"}], "base": "Oceania", "facts": ["Oceania"]}'
+    Path("first/base_facts.json").write_text(f'{{"near": {{"asked": 1, "known": [{stored}]}}}}')
+    assert earlier_near_facts(config) == [KnownFact(asking("Where is Fiji?"), "Oceania", ["Oceania"])]
 
 
 def test_labels_have_no_near_facts():
