@@ -71,8 +71,11 @@ def find_known_facts(base: Synthesis, earlier_near: Sequence[KnownFact] = ()) ->
         earlier_near: the near facts of `run.earlier`, which count again unless a new row may answer them.
     """
     far = _far_facts(base)
-    inherited = _inherited_facts(base, earlier_near)
-    own = _near_facts(base, NEAR_PER_ADDED_ROW if inherited.known else NEAR_PER_ROW)
+    most = base.config.eval.facts_rows
+    # The earlier run takes up to half of a limit, so that the new rows are measured too.
+    inherited = _inherited_facts(base, earlier_near, None if most is None else most // 2)
+    remaining = None if most is None else most - inherited.asked
+    own = _near_facts(base, NEAR_PER_ADDED_ROW if inherited.known else NEAR_PER_ROW, remaining)
     distinct = {fact.question.lower(): fact for fact in (*inherited.known, *own.known)}
     return {"far": far, "near": FactSet(inherited.asked + own.asked, list(distinct.values()))}
 
@@ -90,13 +93,12 @@ def _far_facts(base: Synthesis) -> FactSet:
     return FactSet(len(facts), known)
 
 
-def _inherited_facts(base: Synthesis, earlier: Sequence[KnownFact]) -> FactSet:
+def _inherited_facts(base: Synthesis, earlier: Sequence[KnownFact], most: int | None) -> FactSet:
     """Returns the near facts of an earlier run that still count. The base is asked again, since it may be another."""
     if not earlier:
         return FactSet(0, [])
     taught = perhaps_taught(replace(base, earlier_rows=()), [fact.question for fact in earlier])
-    most = min(NEAR_QUESTIONS, base.config.eval.facts_rows or NEAR_QUESTIONS)
-    facts = subset([fact for fact in earlier if fact.question not in taught], most, base.config.run.seed)
+    facts = subset([fact for fact in earlier if fact.question not in taught], _near_count(most), base.config.run.seed)
     requests = [Request(fact.messages, scored=True) for fact in facts]
     answers = base.ask(requests, "earlier near facts", temperature=0.0, limit=_limit(base, BASE_TOKENS))
     known = [
@@ -107,7 +109,7 @@ def _inherited_facts(base: Synthesis, earlier: Sequence[KnownFact]) -> FactSet:
     return FactSet(len(facts), known)
 
 
-def _near_facts(base: Synthesis, per_row: int) -> FactSet:
+def _near_facts(base: Synthesis, per_row: int, most: int | None) -> FactSet:
     gold = [row.answer for row in base.rows.sample(KIND_SAMPLE)]
     teaches = base.config.data.teaches
     # A skill shall carry over to questions about other things. Without a decision, labels and code count as skills.
@@ -115,16 +117,18 @@ def _near_facts(base: Synthesis, per_row: int) -> FactSet:
         return FactSet(0, [])
     if teaches is Teaches.auto and table_kind(gold) not in (AnswerKind.facts, AnswerKind.prose):
         return FactSet(0, [])
-    count = min(NEAR_QUESTIONS, base.config.eval.facts_rows or NEAR_QUESTIONS, per_row * len(gold))
-    neighbours = answered_neighbours(
-        base, count, "near facts", held_out=True, limit=_limit(base, BASE_TOKENS), most=base.config.eval.facts_rows
-    )
+    count = min(_near_count(most), per_row * len(gold))
+    neighbours = answered_neighbours(base, count, "near facts", held_out=True, limit=_limit(base, BASE_TOKENS), most=most)
     known = [
         KnownFact(each.neighbour.messages, each.answer.text, [each.fact[0]])
         for each in neighbours
         if each.fact and contains(each.answer.text, [each.fact[0]])
     ]
     return FactSet(len(neighbours), known)
+
+
+def _near_count(most: int | None) -> int:
+    return NEAR_QUESTIONS if most is None else min(NEAR_QUESTIONS, most)
 
 
 def _is_sure(answer: Completion, facts: Sequence[str]) -> bool:

@@ -71,6 +71,21 @@ def test_a_near_fact_of_both_runs_counts_once():
     assert second == first
 
 
+@pytest.mark.parametrize("limit", [1, 2, 3, 4])
+def test_earlier_and_new_near_facts_share_the_limit(limit):
+    earlier = [KnownFact(asking(f"Who wrote Sonnet {number}?"), "", ["Shakespeare"]) for number in range(6)]
+
+    def model(text):
+        return stating("It was", "Shakespeare", 0.9) if "Sonnet" in text else base(text)
+
+    near = find_known_facts(scripted(CAPITALS, model, f"eval.facts_rows={limit}"), earlier)["near"]
+
+    assert near.asked <= limit
+    stated = [fact.facts[0] for fact in near.known]
+    assert stated.count("Shakespeare") == limit // 2
+    assert "Springfield" in stated
+
+
 def test_a_fact_that_an_earlier_run_taught_is_not_counted_and_its_row_is_named_when_copied():
     taught = [TaughtRow(asking("Name the old capital of Japan."), ["Kyoto"])]
     far = find_known_facts(replace(scripted(CAPITALS, base), earlier_rows=taught))["far"]
