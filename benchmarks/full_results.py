@@ -105,7 +105,7 @@ def _by_table(measured: Measured) -> dict[str, dict[str, list[dict[str, Any]]]]:
         training = measured[cell.name]
         methods.setdefault("base", [training["base"]])
         # Each seed draws its own prompts of IFEval, so it is compared with its own evaluation of the base.
-        own = {"seed": cell.seed, "seconds": training.get("seconds"), "base_ifeval": training["base"]["ifeval"]}
+        own = {"seed": cell.seed, "seconds": training["seconds"], "base_ifeval": training["base"]["ifeval"]}
         methods.setdefault(cell.method, []).append(training["tuned"] | own)
     return tables
 
@@ -145,7 +145,7 @@ def _row(table: str, method: str, scores: dict[str, Any]) -> list[str]:
         ifeval,
         f"{scores['drift']:.3f}",
         f"{scores['words']:.0f}",
-        f"{scores['seconds'] / 60:.1f}" if scores.get("seconds") else "",
+        f"{scores['seconds'] / 60:.1f}" if is_trained else "",
     ]
 
 
@@ -189,8 +189,7 @@ def main() -> None:
     if saved["overrides"] != arguments.overrides:
         parser.error(f"{file} was measured with the overrides {saved['overrides']}; name another folder with --out")
     measured = saved["trainings"]
-    complete = {name for name, training in measured.items() if "seconds" in training}
-    missing = [cell for cell in cells() if cell.name not in complete and fnmatch(cell.name, arguments.only)]
+    missing = [cell for cell in cells() if cell.name not in measured and fnmatch(cell.name, arguments.only)]
     arguments.out.mkdir(parents=True, exist_ok=True)
     for number, cell in enumerate(missing, 1):
         print(f"Training {number} of {len(missing)}: {cell.name}", flush=True)
