@@ -118,7 +118,9 @@ def _near_facts(base: Synthesis, per_row: int, most: int | None) -> FactSet:
     if teaches is Teaches.auto and table_kind(gold) not in (AnswerKind.facts, AnswerKind.prose):
         return FactSet(0, [])
     count = min(_near_count(most), per_row * len(gold))
-    neighbours = answered_neighbours(base, count, "near facts", held_out=True, limit=_limit(base, BASE_TOKENS), most=most)
+    neighbours = answered_neighbours(
+        base, count, "near facts", held_out=True, limit=_limit(base, BASE_TOKENS), most=most
+    )
     known = [
         KnownFact(each.neighbour.messages, each.answer.text, [each.fact[0]])
         for each in neighbours
