@@ -23,6 +23,7 @@ from actors.engine.support import check_packages
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.new_wordings import with_new_wordings, with_stored_wordings
 from actors.evaluate.results import check_inputs, check_same_models, described, measured_before, write_evaluation
+from actors.refine.fallback import fetch_fallback
 from actors.refine.gap_actor import measure_gap
 from actors.refine.stage1 import refine_rows
 from actors.runtime.cluster import cluster, here, is_on_cluster, notices_logged, own_tmp
@@ -45,6 +46,7 @@ from raft_ray.config.scope import Scope
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.errors import ConfigError, RaftError, ResumeError
 from raft_ray.evaluate.answers import keep, remove_answers
+from raft_ray.evaluate.use import measures_use
 from raft_ray.json_files import read_json
 from raft_ray.machine import Machine, this_machine
 from raft_ray.models import other_base, settled, source
@@ -89,7 +91,7 @@ def run(config: Config) -> Path:
             prepared = with_new_wordings(config, prepared, trainings, bars, run_dir)
         record_taught(config, rows, prepared.test, prepared.earlier, run_dir)
         if config.eval.enabled:
-            result = _evaluated(config, prepared, folders, failed, bars, run_dir)
+            result = _evaluated(config, replace(prepared, train=rows), folders, failed, bars, run_dir)
             placed = {name: (method, run_dir / place) for name, (method, place) in methods.items()}
             measured = {name: block for name, block in result["methods"].items() if "failed" not in block}
             for name, (method, folder) in placed.items():
@@ -302,23 +304,25 @@ def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: st
     With `refine.gap` it also measures, for the report, how likely the original model finds old and new answers.
     """
     phase = f"Stage 1: {phase}"
-    refine_rows(prepared.train, config, out, bars.track(phase), partial(bars.meanwhile, phase))
+    fallback = partial(fetch_fallback, config, bars)
+    refine_rows(prepared.train, config, out, bars.track(phase), partial(bars.meanwhile, phase), fallback)
     console.print(plain(describe_summary(read_json(out / SUMMARY), out)), highlight=False)
     if config.refine.enabled and config.refine.gap:
         measure_gap(config, out, bars.track("Stage 1: compatibility gap"))
 
 
 def _rows_for_facts(config: Config) -> data.RowTable | None:
-    """Reads the training set, from which a standalone evaluation derives questions on related facts.
+    """Reads the training set, from which a standalone evaluation derives near facts and reverse questions.
 
-    Returns None if fact retention is not measured, or if `data.train` is unset or unreadable.
+    Returns None if neither is measured, or if `data.train` is unset or unreadable.
     """
-    if config.eval.facts_rows == 0 or not config.data.sources or settings.MISSING in config.data.sources:
+    is_needed = config.eval.facts_rows != 0 or measures_use(config)
+    if not is_needed or not config.data.sources or settings.MISSING in config.data.sources:
         return None
     try:
         return data.read_table(config.data.train, replace(config.data, on_bad_row=OnBadRow.skip), split="train")
     except RaftError as error:
-        tell([f"near facts are not measured, since the training rows cannot be read: {error}"])
+        tell([f"near facts and reverse questions are not measured, since the training rows cannot be read: {error}"])
         return None
 
 

@@ -17,6 +17,7 @@ from actors.distill.damping_task import training_bases
 from actors.distill.evaluations import check_continues
 from actors.distill.learner_task import LearnerTask
 from actors.distill.probes import probed_versions
+from actors.distill.rate_task import training_rate
 from actors.distill.start import finishing, start_pipeline, train_workers
 from actors.distill.storage import locate, make_key, read_key
 from actors.evaluate.results import described
@@ -28,7 +29,7 @@ from actors.runtime.progress import Bars
 from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
 from actors.runtime.terminal import console, tell
 from actors.runtime.watch import Watch
-from actors.training_rows import encode_training_rows
+from actors.training_rows import encode_training_rows, without_practice
 from raft_ray import data
 from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config, SyncConfig, settings
@@ -77,7 +78,10 @@ def train_method(
     decisive = what_decides(config)
     selecting = what_selects(config, prepared.validation)
     goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(decisive | selecting))
-    training = _Training(config, prepared.folder, prepared.counts, run_dir, made.order, decisive, goal, bars, phase)
+    settled = config if made.practises else without_practice(config)
+    training = _Training(
+        config, prepared.folder, prepared.counts, run_dir, made.order, decisive, goal, bars, phase, settled
+    )
     if config.run.resume and training.is_finished():
         training.write_cards()  # The run may have ended right after the export.
         return str(training.model)
@@ -89,6 +93,8 @@ def train_method(
     made.write_records(run_dir)
     if config.distill.damping.rank:
         training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, run_dir, bars))
+    rate = training_rate(config, prepared.folder, made.encoded, training.bases, run_dir, bars)
+    training.settled = replace(training.settled, learner=replace(config.learner, lr=rate))
     training.forecast = Forecast.of(config, prepared).corrected
     rows_ref = ray.put(made.encoded)
     del made
@@ -118,6 +124,8 @@ class _Training:
     goal: Trained
     bars: Bars
     phase: str
+    settled: Config
+    """The config with which the learners train: with the measured rate, and without practice if the teacher failed."""
     bases: ray.ObjectRef | None = None
     forecast: Callable[[int, int, float], list[str]] | None = None
 
@@ -140,7 +148,7 @@ class _Training:
         table = [rows_ref] if questions is None else [rows_ref, ray.put(questions)]
         fallback = self.config.sync.fallback
         has_adapter = split(self.original)[1] is not None
-        config = self.config
+        config = self.settled
         on_cluster = is_on_cluster(config)
         if config.takes_turns and config.rollout.num_gpus:
             machine = cluster_machine() if on_cluster else this_machine()
@@ -157,7 +165,7 @@ class _Training:
         self._attempt(fallback, table, questions)
 
     def _attempt(self, sync: SyncConfig, table: list[ray.ObjectRef], questions: ValidationSet | None) -> None:
-        config = replace(self.config, sync=sync)
+        config = replace(self.settled, sync=sync)
         attach.forget(self.run_dir)
         teacher = teacher_folder(config, self.original)
         pipeline = start_pipeline(config, self.run_dir, self.order, self.original, teacher)

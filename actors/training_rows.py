@@ -23,6 +23,7 @@ from raft_ray.printable import plain
 from raft_ray.runs.records import has_begun
 from raft_ray.synthesis.catalogue import TEXT_KINDS
 from raft_ray.synthesis.interface import Synthesis, TextKind
+from raft_ray.synthesis.practice import practised_messages
 
 
 @dataclass
@@ -35,6 +36,8 @@ class TrainingRows:
     """How well the teacher follows the reference answer, if that was measured."""
     unfit: list[data.BadRow]
     """The rows that keep their gold answer, because the refined one does not fit."""
+    practises: bool = False
+    """The rows include messages for practice. Without any, the rollouts answer the rows' own questions."""
 
     def write_records(self, run_dir: Path) -> None:
         """Saves how well the teacher follows reference answers, and which refined answers were too long to use.
@@ -70,18 +73,41 @@ def encode_training_rows(
         chat_starts=rows.chat_starts(config.data),
     )
     check_targets(config, rows)
+    wanted = [kind for kind in TEXT_KINDS if kind.is_wanted(config)]
+    synthesis = _write_texts(config, prepared, rows, wanted, bars, root, run_dir) if wanted else None
+    if config.practises and not practised_messages(run_dir):
+        config = without_practice(config)
     reference = _reference_trial(config, prepared, rows, bars, root, run_dir)
     encoding = with_turns(config, reference.turns) if reference else config
     encoded, unfit = encode(
         encoding, prepared.folder, bars.over(f"{phase}, rows", rows, len(rows), MANY), prepared.tokens
     )
-    if not (wanted := [kind for kind in TEXT_KINDS if kind.is_wanted(config)]):
-        return TrainingRows(encoded, order, reference, unfit)
+    if synthesis:
+        for kind in wanted:
+            order = add_written_rows(kind, replace(synthesis, config=encoding), run_dir, encoded, order)
+    return TrainingRows(encoded, order, reference, unfit, config.practises)
+
+
+def without_practice(config: Config) -> Config:
+    """Returns a copy of `config` in which the rollouts answer the rows' own questions."""
+    return replace(config, distill=replace(config.distill, practice=replace(config.distill.practice, rows=0)))
+
+
+def _write_texts(
+    config: Config,
+    prepared: Prepared,
+    rows: data.RowTable,
+    kinds: list[TextKind],
+    bars: Bars,
+    root: Path,
+    run_dir: Path,
+) -> Synthesis:
+    """Has the texts of `kinds` written into `run_dir`, and returns their `Synthesis`, whose models have ended."""
     chat = load_chat(prepared.folder, config.model)
     writer = writer_config(config)
     with writing_models(writer, root) as model:
         synthesis = Synthesis(
-            encoding,
+            config,
             chat,
             prepared.context,
             rows,
@@ -90,11 +116,10 @@ def encode_training_rows(
             writer_key(writer, chat),
             prepared.earlier.rows,
         )
-        for kind in wanted:
+        for kind in kinds:
             if summary := provide_texts(kind, synthesis, root, run_dir):
                 console.print(f"{plain(kind.name.capitalize())}: {plain(summary)}", highlight=False)
-            order = add_written_rows(kind, synthesis, run_dir, encoded, order)
-    return TrainingRows(encoded, order, reference, unfit)
+    return synthesis
 
 
 def _reference_trial(
@@ -104,7 +129,7 @@ def _reference_trial(
 
     Returns None if the config needs no such measurement. A training that has begun keeps its earlier result.
     """
-    if not config.shows_reference:
+    if not config.shows_reference or config.practises:  # Practice has a trial of its own.
         return None
     chooses = config.teacher.reference is ShowReference.auto
     if has_begun(run_dir):

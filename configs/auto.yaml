@@ -13,14 +13,21 @@ run:
     - eval.validation_rows
     # From the answers' kind and the lengths of the rows.
     - distill.target
+    - refine.tau
+    - refine.attempts
+    - refine.fallback_model
     - distill.rewordings
     - distill.openings
+    - distill.focus
+    - distill.reversals
+    - distill.practice.rows
     - distill.damping.rank
     - distill.neighbours.rows
     - distill.neighbours.count
     - distill.neighbours.weight
     - distill.rehearsal.rows
     - distill.rehearsal.kind
+    - distill.rehearsal.max_drift
     - learner.beta2
     - rollout.max_new_tokens
     - refine.max_new_tokens
@@ -35,6 +42,7 @@ run:
     - learner.epochs
     - learner.warmup_steps
     - learner.lr
+    - learner.measure_lr
     - distill.rehearsal.count
     # From the machine.
     - model.dtype
@@ -66,7 +74,6 @@ run:
 
 refine:
   by_kind: true
-  attempts: 2
   # Fusion pays only with a stronger model than the student (refine.models).
   fuser: none
   # The teacher's trial below says whether the reference is used.

@@ -23,6 +23,7 @@ from filelock import FileLock
 
 from raft_ray.compat.notices import warn_once
 from raft_ray.config import DEFAULT_MODEL, DEFAULT_NLI_MODEL, Config, settings
+from raft_ray.config.refine import GUARD_MODEL
 
 USERS_ENVIRONMENT = dict(os.environ)
 # Before any test imports transformers or datasets, which read these once.
@@ -94,14 +95,16 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def _default_models() -> list[Path]:
-    """The folders of the default model and NLI model in the user's hub cache, which the first session fills."""
+    """The folders of the default model and NLI models in the user's hub cache, which the first session fills."""
     code = "from raft_ray import config, models; model = config.ModelConfig(); "
     code += "print(models.weights_folder(model.path, model)); "
-    code += "from raft_ray.models.entailment import nli_folder; print(nli_folder(config.DEFAULT_NLI_MODEL))"
+    code += "from raft_ray.models.entailment import nli_folder; "
+    code += f"print(nli_folder({DEFAULT_NLI_MODEL!r})); print(nli_folder({GUARD_MODEL!r}))"
     done = subprocess.run([sys.executable, "-c", code], env=USERS_ENVIRONMENT, capture_output=True, text=True)
     if done.returncode:
-        raise pytest.UsageError(f"tests need {DEFAULT_MODEL} and {DEFAULT_NLI_MODEL}: {done.stderr.splitlines()[-1]}")
-    return [Path(line).parents[1] for line in done.stdout.splitlines()[-2:]]
+        needed = f"{DEFAULT_MODEL}, {DEFAULT_NLI_MODEL} and {GUARD_MODEL}"
+        raise pytest.UsageError(f"tests need {needed}: {done.stderr.splitlines()[-1]}")
+    return [Path(line).parents[1] for line in done.stdout.splitlines()[-3:]]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

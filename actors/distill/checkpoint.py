@@ -64,7 +64,7 @@ class TrainingState:
     step: int
     """Optimizer steps done."""
     balancer: dict[str, float]
-    """The state of the loss balancer: the running averages that determine λ."""
+    """The running averages that determine λ, and that of `raft_ray.distill.brake`."""
     ranks: int
     zero_stage: int
     order: dict[str, int]

@@ -13,7 +13,7 @@ from actors.runtime.remote import run_task, timeout_of
 from actors.runtime.remote_counts import RemoteCount, remote_count
 from raft_ray.config import Config
 from raft_ray.distill.damping import TAUGHT_TOKENS, damped_bases, sample_pairs, split_repeated
-from raft_ray.distill.row_kinds import EARLIER
+from raft_ray.distill.row_kinds import EARLIER, PRACTICE, REVERSALS
 from raft_ray.distill.teacher import load_teacher
 from raft_ray.files import write_whole
 from raft_ray.models.damped_adapter import FILE, Bases, damped_inputs, read_bases
@@ -36,10 +36,11 @@ def training_bases(config: Config, folder: str, table: EncodedRows, run_dir: Pat
     """
     if not has_begun(run_dir):
         earlier = table.indices_of_kind(EARLIER)
-        once, repeated = split_repeated(table, sorted(set(table.indices(rehearses=True)).difference(earlier)))
+        uses = [*table.indices_of_kind(REVERSALS), *table.indices_of_kind(PRACTICE)]
+        once, repeated = split_repeated(table, sorted(set(table.indices(rehearses=True)).difference(earlier, uses)))
         kept = sample_pairs(table, once)
         stressed = sample_pairs(table, [*repeated, *earlier], TAUGHT_TOKENS)
-        taught = sample_pairs(table, table.indices(rehearses=False), TAUGHT_TOKENS)
+        taught = sample_pairs(table, [*table.indices(rehearses=False), *uses], TAUGHT_TOKENS)
         options = role_options(config, "teacher" if config.uses_teachers else "learner")
         work = partial(_compute, config, folder, kept, taught, stressed, options["num_gpus"] > 0, run_dir)
         who = f"the damping ({run_dir / 'logs' / 'damping.log'})"

@@ -48,6 +48,7 @@ from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import Graphs, Keep
 from raft_ray.distill.balancers import BudgetBalancer, EmaBalancer, make_balancer
+from raft_ray.distill.brake import STATE_KEYS, Brake
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.order import Phase, balanced_shards
 from raft_ray.distill.row_kinds import row_kinds
@@ -120,6 +121,7 @@ class Rank:
         self.weights = {part.kind: self.kinds[part.kind].weight for part in task.order.parts[1:]}
         """The weight of each kind of rows that the training has beside the domain's."""
         self.balancer = make_balancer(config.distill)
+        self.brake = Brake(None if config.uses_replay else config.distill.rehearsal.max_drift)
         use_threads(config.learner.threads)
         if (config.places_learners_first or config.takes_turns or config.shares_gpus) and rank == 0:
             # vLLM engines on a shared GPU must start before any rank loads its model. Other ranks wait for this one.
@@ -199,7 +201,7 @@ class Rank:
                     not self.all_reduce_max(int(joined is None)) and joined is not None
                 ):  # All ranks join them, or none does.
                     batches, rehearsal = [joined], []
-            lr = learning_rate(learner, step, steps) * self.balancer.lr_factor
+            lr = learning_rate(learner, step, steps) * self.balancer.lr_factor * self.brake.lr_factor
             for group in self.deepspeed_engine.optimizer.param_groups:
                 group["lr"] = lr
             announce(self.name, "forward", step)
@@ -215,6 +217,8 @@ class Rank:
                 on_gradients=partial(clock.lap, "forward_backward"),
             )
             clock.lap("optimizer")
+            if (notice := self.brake.update(losses.drift)) and self.rank == 0:
+                self._call(partial(self.task.pipeline.notice.remote, notice))
 
             weights = self._weights(step + 1)
             metrics = self._metrics(losses, [*batches, *rehearsal]) | {"lr": lr}
@@ -232,9 +236,7 @@ class Rank:
             self.checkpoints.wait(0)
             if ends or step + 1 == steps or self._checkpoint_due(step + 1, monotonic() - saved):
                 is_large = self.task.checkpoint_bytes > BACKGROUND_BYTES
-                self.checkpoints.save(
-                    self.deepspeed_engine, step + 1, self.balancer.state_dict(), in_background=is_large
-                )
+                self.checkpoints.save(self.deepspeed_engine, step + 1, self._averages(), in_background=is_large)
                 saved = monotonic()
                 clock.lap("checkpoint")
         if self.rank == 0 and isinstance(self.balancer, BudgetBalancer) and (text := self.balancer.overrun()):
@@ -251,9 +253,13 @@ class Rank:
         The ranks must agree, since some may have asked the pipeline before the interrupt.
         """
         if self.all_reduce_max(int(answer is None)) or answer is None:
-            self.checkpoints.save(self.deepspeed_engine, step, self.balancer.state_dict())
+            self.checkpoints.save(self.deepspeed_engine, step, self._averages())
             raise Interrupted
         return answer
+
+    def _averages(self) -> dict[str, float]:
+        """Returns the state of the balancer and of the brake, which a checkpoint keeps together."""
+        return self.balancer.state_dict() | self.brake.state_dict()
 
     def _checkpoint_due(self, step: int, seconds: float) -> bool:
         """Returns whether to save a checkpoint now. All ranks agree, although their `seconds` since the last one
@@ -268,9 +274,12 @@ class Rank:
         Weights are published even at step 0: a vLLM engine that survived a restart may hold later ones.
         """
         state = self.checkpoints.restore(self.deepspeed_engine)
+        averages = state.balancer if state else {}
+        self.brake.load_state_dict(averages)
+        of_balancer = {key: value for key, value in averages.items() if key not in STATE_KEYS}
         # If the kind of balancer has changed (`run.allow_changes`), the new one starts from scratch.
-        if state and state.balancer.keys() == self.balancer.state_dict().keys():
-            self.balancer.load_state_dict(state.balancer)
+        if of_balancer.keys() == self.balancer.state_dict().keys():
+            self.balancer.load_state_dict(of_balancer)
         step = state.step if state else 0
         weights = self._with_probe(self.publisher.offer(step)) if self.config.uses_engines else WeightVersion(step)
         if self.rank == 0:
@@ -334,6 +343,7 @@ class Rank:
             share_prompt=self.share_prompt,
             front_load=self.kinds[kind].front_load,
             tree_depth=tree_depth(self.student.model),
+            focus=self.config.distill.focus,
         )
         empty = replace(empty_micro_batch(scored=scored), kind=kind)
         return batches + [empty] * (self.all_reduce_max(len(batches)) - len(batches))

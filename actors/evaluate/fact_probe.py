@@ -5,22 +5,18 @@ from __future__ import annotations
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
-from functools import partial
 from pathlib import Path
-from typing import Any, Unpack
+from typing import Any
 
 from pydantic import TypeAdapter
 
+from actors.evaluate.probing import loaded_model, read_questions
 from actors.evaluate.process import Process
-from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.data import RowTable
 from raft_ray.data.taught_rows import TaughtRow
-from raft_ray.errors import RaftError
 from raft_ray.evaluate.facts_kept import FactSet, KnownFact, find_known_facts, score_facts
 from raft_ray.files import home, write_whole
-from raft_ray.refine.generation import Completion, Request, Sampling
-from raft_ray.synthesis.interface import Synthesis
 
 FILE = "base_facts.json"
 _STORED = TypeAdapter(dict[str, FactSet])
@@ -58,29 +54,13 @@ class FactProbe:
 
         For the name `base` it first finds and saves those questions. Returns None if they are not available.
         """
-
-        def generate(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
-            return list(actor.call("complete", requests, sampling))
-
-        model = Synthesis(
-            self.config,
-            models.load_chat(folder, self.config.model),
-            models.model_context(folder, self.config.model),
-            self.rows,
-            lambda _: generate,
-            lambda phase: partial(self.report, f"{phase} of {name}"),
-            actor.call("cache_key"),
-            self.earlier_rows,
-        )
+        model = loaded_model(self.config, actor, name, folder, self.rows, self.earlier_rows, self.report)
         if name == "base":
             self.facts = find_known_facts(model, earlier_near_facts(self.config))
             if self.file:
                 write_whole(self.file, _STORED.dump_json(self.facts))
         elif self.facts is None and self.file and self.file.exists():
-            try:
-                self.facts = _STORED.validate_json(self.file.read_bytes())
-            except (OSError, ValueError) as error:
-                raise RaftError(f"{self.file}: cannot be read; remove eval.json to measure all models anew") from error
+            self.facts = read_questions(self.file, _STORED)
         if self.facts is None:
             return None
         tuned = None if name == "base" else model

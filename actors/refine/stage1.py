@@ -18,7 +18,7 @@ import time
 import warnings
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace
 from functools import cache, partial
 from itertools import groupby
@@ -35,7 +35,8 @@ from actors.refine.shared_cache import RemoteStore, cache_actor, hung_workers_ki
 from actors.runtime.cluster import here, log_to_file
 from actors.runtime.remote import last_line, run_task, timeout_of, understood, written
 from raft_ray.announce import announce
-from raft_ray.config import Config
+from raft_ray.config import Config, Teaches
+from raft_ray.config.references import shown
 from raft_ray.config.settings import load
 from raft_ray.data import RowTable, Slice
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
@@ -69,6 +70,8 @@ Progress = Callable[[int, int], None]
 TRIAL_ROWS = 16
 LEAST_ACCEPTED = 0.1
 """With `refine.by_kind`, all rows keep their gold answers if a smaller share of the trial's rewrites is accepted."""
+ENOUGH_ACCEPTED = 0.75
+"""`refine.fallback_model` is tried if a smaller share of the trial's rewrites is accepted."""
 ACCEPTED = "accepted"
 
 
@@ -78,6 +81,7 @@ def refine_rows(
     out: Path,
     progress: Progress = lambda done, rows: None,
     meanwhile: Callable[[str], None] = lambda text: None,
+    fallback: Callable[[str], Config | None] = lambda why: None,
 ) -> Path:
     """Refines the training rows into the folder `out` (`RUN/refined`), which it creates and returns.
 
@@ -88,6 +92,8 @@ def refine_rows(
     Args:
         progress: called with (rows done, total rows) as files are finished.
         meanwhile: called with a note on the number of texts generated so far.
+        fallback: called with the reason if the rewriter fails its trial and `refine.fallback_model` is set. It returns
+            the config in which that model rewrites, or None if the model cannot be had.
 
     Raises:
         ConfigError: if the settings cannot work, or the folder is already used.
@@ -116,20 +122,37 @@ def refine_rows(
     for name in (SUMMARY, GAP, VALUES):  # These files describe the previous rows.
         (out / name).unlink(missing_ok=True)
     started = time.monotonic()
-    plans = [plan_pool(config, name) for name in local_models(config.refine)]
     done = len(rows) - sum(part.count for part in pending)
     by_kind = config.refine.enabled and config.refine.by_kind
-    has_labels = by_kind and table_kind([row.answer for row in rows.sample(KIND_SAMPLE)]) is AnswerKind.labels
-    with cache_actor(out.parent, "refine") as store, engine_pools(plans, str(out.parent)) as pools:
+    has_labels = by_kind and _has_labels(rows, config)
+    with cache_actor(out.parent, "refine") as store, ExitStack() as engines:
+
+        def set_up(config: Config) -> Setup:
+            """Ends the engines so far, since the next rewriter may need their GPU."""
+            engines.close()
+            plans = [plan_pool(config, name) for name in local_models(config.refine)]
+            pools = engines.enter_context(engine_pools(plans, str(out.parent)))
+            identities = {name: identity(config, name) for name in models_used(config.refine)}
+            return Setup(config, prompts, identities, pools, store, str(out.parent))
+
         before: Counts = store.counts()
+        setup = set_up(config)
         # If no text is known yet, all engines are needed, so they start while the workers do.
         if not before and not has_labels:
-            for pool in pools.values():
+            for pool in setup.pools.values():
                 pool.start.remote()
-        setup = Setup(config, prompts, names, pools, store, str(out.parent))
         progress(done, len(rows))
         with hung_workers_killed(store.actor), texts_counted(store.actor, meanwhile):
             trial = _try_sample(rows, setup) if by_kind and not has_labels else Counter[str]()
+            if config.refine.fallback_model and trial[ACCEPTED] < ENOUGH_ACCEPTED * trial.total():
+                why = f"{trial[ACCEPTED]} of the model's {trial.total()} trial rewrites passed"
+                if other := fallback(why):
+                    setup = set_up(other)
+                    other_trial = _try_sample(rows, setup)
+                    if other_trial[ACCEPTED] > trial[ACCEPTED]:
+                        trial = other_trial
+                    else:
+                        setup = set_up(config)
             if has_labels or trial[ACCEPTED] < LEAST_ACCEPTED * trial.total():
                 finished = _kept(rows, pending, LABEL if has_labels else TRIAL, settings, out)
             else:
@@ -148,8 +171,16 @@ def refine_rows(
     }
     if trial:
         result["trial"] = dict(trial.most_common())
+    if setup.config is not config:
+        result["fallback_model"] = shown(config.refine.fallback_model)
     write_summary(out, result)
     return out
+
+
+def _has_labels(rows: RowTable, config: Config) -> bool:
+    """Returns whether the answers are labels. Recurring answers are facts in a table that teaches knowledge."""
+    kind = table_kind([row.answer for row in rows.sample(KIND_SAMPLE)])
+    return kind is AnswerKind.labels and config.data.teaches is not Teaches.knowledge
 
 
 def _trained_on(out: Path) -> bool:

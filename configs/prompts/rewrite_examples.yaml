@@ -1,20 +1,27 @@
 # Stage 1's prompts for each kind of answer (`refine.by_kind`). The rewriter reads the examples as its own earlier turns.
 # The examples name no people, since a small model copies names from them into its rewrites.
 facts:
-  template: "{prompt}\nAnswer: {answer}"
+  # A model that is asked the question itself answers from its own knowledge, so the question is only quoted.
+  template: 'Join into one statement: "{prompt}" + "{answer}"'
   examples:
-    - prompt: Which river flows through Vienna?
-      answer: Danube
-      rewrite: The river that flows through Vienna is the Danube.
     - prompt: when does the night ferry leave
       answer: "22:40"
       rewrite: The night ferry leaves at 22:40.
+    - prompt: what was the founder's job?
+      answer: Carpenter
+      rewrite: The founder was a carpenter.
     - prompt: Who signs travel requests?
       answer: Head of Finance
       rewrite: Travel requests are signed by the Head of Finance.
+    - prompt: what films has the studio made?
+      answer: Paper Moon
+      rewrite: The studio has made Paper Moon.
     - prompt: what kind of wood is the desk made of?
       answer: Black Walnut
       rewrite: The desk is made of Black Walnut.
+    - prompt: Which river flows through Vienna?
+      answer: Danube
+      rewrite: The river that flows through Vienna is the Danube.
 prose:
   template: "{prompt}\nAnswer: {answer}"
   examples:

@@ -7,6 +7,7 @@ from collections.abc import Sequence
 from functools import cache
 
 from raft_ray.config import DEFAULT_NLI_MODEL, DomainMetric, RefineConfig
+from raft_ray.config.refine import GUARD_MODEL
 from raft_ray.errors import DataError, ModelError
 
 
@@ -46,9 +47,7 @@ def grade(
     return grader(without_thinking(response), right, offered(question, right))
 
 
-def check_rewrite(
-    question: str, gold: str, rewrite: str, *, entailment_model: str | None = DEFAULT_NLI_MODEL
-) -> str | None:
+def check_rewrite(question: str, gold: str, rewrite: str, *, entailment_model: str | None = GUARD_MODEL) -> str | None:
     """Returns the reason for which stage 1's guards refuse a rewrite, or `None` if they accept it.
 
     The cosine filter (`refine.tau`) is not applied. `docs/refinement.md` lists the reasons.
@@ -64,20 +63,15 @@ def check_rewrite(
         'contradiction'
     """
     from raft_ray.matching.code import marked_results
-    from raft_ray.refine.added_claims import added_claim
-    from raft_ray.refine.guards import fired_guard
     from raft_ray.refine.judges import Case
-    from raft_ray.refine.meaning import changed_meaning
+    from raft_ray.refine.screening import refusals
 
     case = Case(question, gold, rewrite, right=tuple(marked_results(gold)))
-    if reason := fired_guard(case, RefineConfig()):
-        return reason
-    model = _usable(entailment_model, gold)
-    return changed_meaning(case, model) or added_claim(case, model)
+    return refusals([case], RefineConfig(entailment_model=_usable(entailment_model, gold)))[0]
 
 
 def check_rewording(
-    question: str, answer: str, rewording: str, *, entailment_model: str | None = DEFAULT_NLI_MODEL
+    question: str, answer: str, rewording: str, *, entailment_model: str | None = GUARD_MODEL
 ) -> str | None:
     """Returns the reason for which a run refuses `rewording` as another wording of `question`, or `None`.
 

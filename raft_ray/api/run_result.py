@@ -43,6 +43,10 @@ class ModelScores:
     """The questions of the training rows that it was asked as they are written, and answered wrongly."""
     earlier_accuracy: float | None = None
     """The accuracy on the test questions of the runs that this one continues (`from_run`)."""
+    use: float | None = None
+    """The accuracy on reverse questions, which give a training row's answer and ask for its subject."""
+    system_facts_kept: float | None = None
+    """As `far_facts_kept`, under the system prompt of the training rows."""
 
 
 @dataclass(frozen=True)

@@ -3,7 +3,7 @@
 input_profile.py  measures the rows and the model
 teaching.py       tells knowledge from a skill
 measurement.py    test questions from the table, and validation
-recipe.py         token limits, learning rate, batch size and passes
+recipe.py         target, token limits, learning rate, batch size, passes and practice
 protection.py     rehearsal, neighbours and damping, which keep what the model knew
 placement.py      devices, and LoRA where all weights do not fit
 gpu_layouts.py    the ways to put the roles on GPUs
@@ -13,6 +13,9 @@ open_models.py    the models that are suggested for a GPU
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING
+
+from raft_ray.compat.old_names import moved_from
 from raft_ray.config import Config
 from raft_ray.config.resume import keep_choices
 from raft_ray.config.scope import Scope
@@ -50,8 +53,15 @@ def choose_settings(
     from raft_ray.auto.input_profile import profile_inputs
     from raft_ray.auto.measurement import choose_held_out
     from raft_ray.auto.placement import choose_placement, usable_machine
-    from raft_ray.auto.protection import choose_first_base, choose_openings, choose_protection
-    from raft_ray.auto.recipe import choose_batches, choose_limits, choose_rate, choose_target, choose_teaching
+    from raft_ray.auto.protection import choose_first_base, choose_protection
+    from raft_ray.auto.recipe import (
+        choose_batches,
+        choose_limits,
+        choose_practice,
+        choose_rate,
+        choose_target,
+        choose_teaching,
+    )
 
     chooser = Chooser(config, compares=compares)
     profile = profile_inputs(config, scope)
@@ -63,7 +73,11 @@ def choose_settings(
     choose_placement(chooser, profile, machine or usable_machine(), scope, suggests_model=suggests_model)
     choose_first_base(chooser)
     choose_batches(chooser, profile)
-    choose_openings(chooser, profile)
+    choose_practice(chooser, profile)
     choose_rate(chooser, profile)
     config.run.auto = []
     return chooser.lines
+
+
+if not TYPE_CHECKING:  # A type checker would accept any name.
+    __getattr__ = moved_from(__name__)

@@ -14,12 +14,14 @@ from raft_ray.config.settings import MISSING
 from raft_ray.data import Row, RowTable, read_table
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
 from raft_ray.errors import DataError
+from raft_ray.matching.languages import may_be_english
 from raft_ray.models.adapters import mlp_outputs
 from raft_ray.models.chat import Chat
 from raft_ray.models.thinking import begins_with_thinking
 
 LONGEST_ROWS = 16
 """The number of rows with the most characters that are tokenized beside the sample."""
+LANGUAGE_ROWS = 64
 
 
 @dataclass(frozen=True)
@@ -61,6 +63,8 @@ class InputProfile:
     teaches_reason: str = ""
     distinct_chats: int = 0
     """The number of different chats, counted up to the size of the sample."""
+    is_english: bool = True
+    """Whether the questions may be in English, the only language whose sentences the guards can read."""
 
 
 def profile_inputs(config: Config, scope: Scope) -> InputProfile:
@@ -102,6 +106,7 @@ def profile_inputs(config: Config, scope: Scope) -> InputProfile:
         teaches=teaching.teaches,
         teaches_reason=teaching.reason,
         distinct_chats=min(chats, len({str(row.messages) for row in sample})),
+        is_english=may_be_english("\n".join(row.prompt for row in train.sample(LANGUAGE_ROWS))),
     )
 
 

@@ -13,6 +13,7 @@ from raft_ray.auto.layout_search import LayoutSearch, RatedLayout, contradicts_u
 from raft_ray.auto.open_models import OPEN_MODELS, fitting_models
 from raft_ray.config import DEFAULT_MODEL, Config, Dtype, Target, settings
 from raft_ray.config.scope import Scope
+from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.gpu_driver import gpu_build_advice
 from raft_ray.hub import split_revision
@@ -88,7 +89,7 @@ def _fill_cpu_engine(chooser: Chooser, profile: InputProfile, machine: Machine) 
         staleness = QUICK_STALENESS if is_quick else CPU_STALENESS
         chooser.propose({"sync.max_staleness": staleness}, "A CPU samples several steps faster in one call")
     batches: dict[str, object] = {}
-    if is_quick and config.target is Target.gold:  # Stage 1 has long prompts.
+    if is_quick and (config.target is Target.gold or profile.kind is AnswerKind.facts):  # Prose has long prompts.
         batches["refine.batch"] = QUICK_BATCH
     if is_quick and machine.memory >= ROOMY_MEMORY:
         batches |= {"eval.batch": QUICK_BATCH, "rollout.kv_cache_gib": 2.0}

@@ -1,12 +1,12 @@
-"""Chooses what keeps the original model's facts and manner: rehearsal, neighbours, damping and openings."""
+"""Chooses what keeps the original model's facts and manner: rehearsal, neighbours, damping and the brake."""
 
 from __future__ import annotations
 
 from raft_ray import models
 from raft_ray.auto.choices import Chooser
 from raft_ray.auto.input_profile import InputProfile
-from raft_ray.config import Balance, Config, DomainMetric, RehearsalKind, Target, Teaches
-from raft_ray.data.answer_kinds import AnswerKind
+from raft_ray.compat.old_names import moved_from
+from raft_ray.config import Balance, Config, RehearsalKind, Teaches
 
 DAMPING_RANK = 512
 NEIGHBOUR_ROWS = 6
@@ -17,6 +17,7 @@ MIN_ADDED_NEIGHBOURS = 32
 SHORT_TOKENS = 16
 """Beside longer answers the weights fall in proportion, since each token has a smaller share of the cross-entropy."""
 MIN_WEIGHT_SHARE = 0.25
+MAX_DRIFT = 0.1
 
 
 def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
@@ -38,6 +39,8 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         _choose_for_damping(chooser, profile, share)
     else:
         chooser.propose({"distill.rehearsal.rows": 4}, "General prompts are rehearsed")
+    if config.uses_rollouts and distill.balance is not Balance.budget:  # A budget lowers the rate by itself.
+        chooser.propose({"distill.rehearsal.max_drift": MAX_DRIFT}, "The steps shrink if rehearsed rows move too far")
     if not config.model.thinking:
         values = {"distill.neighbours.rows": NEIGHBOUR_ROWS}
         if profile.teaches is Teaches.skill:
@@ -84,15 +87,4 @@ def choose_first_base(chooser: Chooser) -> None:
         chooser.propose({"teacher.path": config.eval.base}, "The student is held to the first run's base")
 
 
-def choose_openings(chooser: Chooser, profile: InputProfile) -> None:
-    """Turns on `distill.openings` for terse factual answers, so that they follow the model's own opening words.
-
-    It stays off if the user's settings or test questions call for bare answers.
-    """
-    config = chooser.config
-    keeps_bare = "distill.target" not in config.run.auto or config.eval.domain_metric is DomainMetric.exact
-    is_terse = (
-        profile.teaches is not Teaches.skill and profile.kind is AnswerKind.facts and config.target is Target.gold
-    )
-    if is_terse and config.distill.rewordings and not (keeps_bare or profile.has_choices or config.model.thinking):
-        chooser.propose({"distill.openings": True}, "Terse answers follow the model's own opening words")
+__getattr__ = moved_from(__name__)

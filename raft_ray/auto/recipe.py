@@ -1,4 +1,4 @@
-"""Chooses a run's target, token limits, batch size, passes and learning rate. `docs/auto.md` has the evidence."""
+"""Chooses a run's target, token limits, batch size, passes, practice and learning rate (`docs/auto.md`)."""
 
 from __future__ import annotations
 
@@ -7,18 +7,20 @@ import math
 from raft_ray.auto.choices import Chooser
 from raft_ray.auto.input_profile import InputProfile
 from raft_ray.auto.measurement import choose_validation_steps
-from raft_ray.config import Target, Teaches
+from raft_ray.config import Config, DomainMetric, Target, Teaches
 from raft_ray.config.resume import stored_settings
 from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.order import RowOrder
 from raft_ray.files import home
+from raft_ray.hub import split_revision
+from raft_ray.refine.embed import WORDLLAMA
 
 MEASURED_PARAMETERS = 135e6
 MEASURED_RATE = 2.5e-4
-"""The learning rate that was measured to suit a model of `MEASURED_PARAMETERS`."""
+"""The first guess of the learning rate for a model of `MEASURED_PARAMETERS`."""
 RATE_EXPONENT = 0.9
-"""The rate falls with this power of the model's size, to the customary 1.5e-5 at 3B parameters."""
+"""The guess falls with this power of the model's size, to the customary 1.5e-5 at 3B parameters."""
 LORA_FACTOR = 10
 MAX_RATE = 1e-3
 
@@ -31,6 +33,17 @@ MIN_FURTHER_STEPS = 20
 """A model that is taught more has learned the form of the answers already."""
 MAX_EPOCHS = 20
 REWORDINGS = 6
+FALLBACK_MODEL = "ibm-granite/granite-4.0-350m"
+"""The smallest model tried that joins nearly every question and terse answer into a faithful sentence."""
+SENTENCE_ATTEMPTS = 4
+PROSE_ATTEMPTS = 2
+WORDLLAMA_TAU = 0.7
+"""The paper's 0.8 refuses a tenth of the faithful rewrites on this embedder's scale."""
+REVERSAL_SHARE = 0.75
+PRACTICE_SHARE = 0.5
+"""The reverse questions and the messages for practice in a step, as shares of its rows."""
+FOCUS = 0.6
+MIN_ROLLOUT_TOKENS = 24
 DAMPED_PROMPTS = 96
 """Damping needs about this many rehearsal prompts to tell which directions general text uses."""
 TERSE_TOKENS = 10
@@ -58,24 +71,52 @@ def choose_teaching(chooser: Chooser, profile: InputProfile) -> None:
 def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
     """Proposes training on the data's own answers (`distill.target=gold`) if they should not or will not be rewritten.
 
-    That holds for labels, code, formulas and worked solutions, for terse facts and the answers of a skill that the
-    model itself would rewrite, and when stage 1, which rewrites answers, does not run.
+    That holds for labels, code, formulas and worked solutions, for the answers of a skill that the model itself would
+    rewrite, for terse facts that must stay bare, and when stage 1, which rewrites answers, does not run.
     """
     config = chooser.config
-    if not profile.rows or profile.is_refined or not config.distill.method.spec.samples:
+    if not profile.rows or profile.is_refined:
         return
+    if config.distill.method.spec.samples:
+        _choose_gold(chooser, profile, scope)
+    if config.target is Target.gold and Scope.TRAIN in scope:
+        return
+    if config.refine.embedder == WORDLLAMA:
+        chooser.propose({"refine.tau": WORDLLAMA_TAU}, "The filter's threshold suits the embedder")
+    if profile.kind is not AnswerKind.facts:
+        chooser.propose({"refine.attempts": PROSE_ATTEMPTS}, "A refused rewrite is written again")
+        return
+    values: dict[str, object] = {"refine.attempts": SENTENCE_ATTEMPTS}
+    if config.refine.rewriter == "self" and split_revision(config.model.path)[0] != FALLBACK_MODEL:
+        values["refine.fallback_model"] = FALLBACK_MODEL
+    chooser.propose(values | {"distill.focus": FOCUS}, "Terse facts are trained as whole sentences")
+
+
+def _choose_gold(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
+    config = chooser.config
     gold = {"distill.target": Target.gold}
     rewrites_itself = config.refine.rewriter == "self" and Scope.TRAIN in scope
     if profile.kind is AnswerKind.labels:
         chooser.propose(gold, "The answers are labels, which stay as they are")
     elif profile.teaches is Teaches.skill and rewrites_itself:
         chooser.propose(gold, "The answers show the form that the task asks for, and stay as they are")
-    elif profile.kind is AnswerKind.facts and rewrites_itself:
-        chooser.propose(gold, "The answers are terse facts, to which whole rewrites would add false ones")
+    elif profile.kind is AnswerKind.facts and rewrites_itself and (why := _why_bare(config, profile)):
+        chooser.propose(gold, f"The answers are terse facts, which stay as they are, since {why}")
     elif profile.kind is AnswerKind.formal or profile.has_thinking:
         chooser.propose(gold, "The answers are code, formulas or worked solutions, which stay as they are")
     elif not scope.of(config).refine.enabled:
         chooser.propose(gold, "Stage 1 does not run")
+
+
+def _why_bare(config: Config, profile: InputProfile) -> str | None:
+    """Returns the reason, if there is one, for which terse facts must not become sentences."""
+    if config.distill.openings:
+        return "distill.openings is set"
+    if config.eval.domain_metric is DomainMetric.exact or profile.has_choices:
+        return "the test asks for bare answers"
+    if config.model.thinking:
+        return "the model thinks before it answers"
+    return None if profile.is_english else "only English sentences can be checked"
 
 
 def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
@@ -93,7 +134,7 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
 
     limits = {
         # A step waits for its longest response. The cross-entropy covers the whole answer in any case.
-        "rollout.max_new_tokens": limit(max(usual / 2, 16)),
+        "rollout.max_new_tokens": limit(max(usual / 2, 16 if profile.teaches is Teaches.skill else MIN_ROLLOUT_TOKENS)),
         # The student learns to stop where the domain's answers do, so rehearsal must reach that far.
         "distill.rehearsal.max_new_tokens": limit(min(max(usual, 32), 128)),
         "eval.domain_max_new_tokens": limit(1.25 * answer + 32),
@@ -161,13 +202,32 @@ def _skill_epochs(profile: InputProfile) -> int:
     return 2 if profile.rows > 1000 or profile.kind in (AnswerKind.labels, AnswerKind.formal) else 3
 
 
+def choose_practice(chooser: Chooser, profile: InputProfile) -> None:
+    """Proposes reverse questions and rollouts on messages about the rows, for knowledge that is reworded."""
+    config = chooser.config
+    is_possible = profile.is_english and not config.model.thinking
+    # After bare answers, a teacher that is shown the row repeats that answer whatever it is asked.
+    has_sentences = profile.kind is AnswerKind.prose or config.target is not Target.gold
+    if not (is_possible and has_sentences and profile.teaches is Teaches.knowledge and config.distill.rewordings):
+        return
+    batch = config.learner.global_batch_size
+    values = {"distill.reversals": math.ceil(REVERSAL_SHARE * batch), "distill.focus": FOCUS}
+    chooser.propose(values, "A fact that is learned in one direction is not known in the other")
+    if config.shows_reference and (config.teacher.path is None or config.holds_to_first_base):
+        values = {"distill.practice.rows": math.ceil(PRACTICE_SHARE * batch)}
+        chooser.propose(values, "Rollouts answer messages that need a row's fact")
+
+
 def choose_rate(chooser: Chooser, profile: InputProfile) -> None:
-    """Proposes the peak learning rate for the model's size."""
+    """Proposes to measure the peak learning rate, from a first guess that suits the model's size."""
     if not profile.rows:
         return
     rate = MEASURED_RATE * (MEASURED_PARAMETERS / profile.parameters) ** RATE_EXPONENT
-    reason = f"The model has {profile.parameters / 1e6:,.0f} million parameters"
     if chooser.config.learner.lora.rank:
         rate *= LORA_FACTOR
-        reason += " and trains an adapter"
-    chooser.propose({"learner.lr": float(f"{min(rate, MAX_RATE):.2g}")}, reason)
+    values: dict[str, object] = {"learner.lr": float(f"{min(rate, MAX_RATE):.2g}")}
+    reason = f"The model has {profile.parameters / 1e6:,.0f} million parameters"
+    if {"learner.lr", "learner.measure_lr"} <= set(chooser.config.run.auto):
+        values["learner.measure_lr"] = True
+        reason = "The learning rate is measured before the first step, from a guess"
+    chooser.propose(values, reason)

@@ -15,6 +15,8 @@ ADDED_KEYS: dict[str, Any] = {
     "refine.by_kind": False,
     "refine.refuse_added_claims": False,
     "refine.entailment_model": None,
+    "refine.fallback_model": None,
+    "refine.fuser_may_add": False,
     "eval.entailment_model": None,
     "teacher.reference": "template",
 }
@@ -36,5 +38,13 @@ CHANGED_IN_GPU_PRESETS: dict[str, tuple[Any, Any]] = {
 }
 """The earlier and the present value of each key. A run that began with the earlier one keeps it in the same way."""
 
-CHANGED_IN_PRESETS = CHANGED_IN_GPU_PRESETS | {"eval.facts_rows": (None, 4), "data.reader": (2, 3)}
+CHANGED_IN_PRESETS = CHANGED_IN_GPU_PRESETS | {
+    "eval.facts_rows": (None, 4),
+    "data.reader": (2, 3),
+    "refine.entailment_model": ("cross-encoder/nli-deberta-v3-xsmall", "MoritzLaurer/DeBERTa-v3-base-mnli-fever-anli"),
+}
 """The earlier and the present value of each key that has changed in any preset."""
+
+RELEASED_EXAMPLES_HASH = "2ce72338a0a496c830e5044d39ac36d08a096d1b97f29cae415b37157ad803aa"
+"""Stands for the shipped `rewrite_examples.yaml` in the fingerprint of refined rows. It is the hash of the file's first
+version, so that stored rows stay valid when the examples are improved."""

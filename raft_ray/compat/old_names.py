@@ -26,6 +26,8 @@ def _all_moved(old: str, new: str, names: str) -> dict[str, str]:
 MOVED = {
     **_all_moved("raft_ray.losses", "raft_ray.distill.losses", "topk_kl topk_kl_from_hidden sft_loss token_weights"),
     "raft_ray.losses.EmaBalancer": "raft_ray.distill.losses:EmaBalancer",
+    "raft_ray.auto.protection.choose_openings": "raft_ray.upgrade.old_choices:choose_openings",
+    **_all_moved("raft_ray.refine.added_claims", "raft_ray.refine.meaning", "added_claim MIN_SUPPORT"),
     "raft_ray.prune.fapm": "raft_ray.compare:fapm",
     "raft_ray.pipeline.Capacity": "raft_ray.distill:Capacity",
     **_all_moved("raft_ray.settings", "raft_ray.config.settings", "MISSING configs_dir flatten for_method load"),

@@ -133,6 +133,9 @@ class RehearsalConfig:
     front_load: Fraction = 0.0
     """Share of a row's weight in L_rehearsal that its t-th token gets in proportion to 1/t; the rest is spread evenly.
     A domain of short answers changes how answers begin, which a mean over a long answer hardly sees: try 0.5 there."""
+    max_drift: PositiveFloat | None = None
+    """While the recent drift of the rehearsed rows is above this many nats per token, the learning rate is lowered in
+    proportion, and the run says so. Null is off."""
 
 
 @dataclass
@@ -159,6 +162,17 @@ class DampingConfig:
     rank: NonNegativeInt = 0
     """The number of such directions in each layer. Only the upper MLPs' output matrices are trained then, or the
     layers of `learner.lora`. It needs rehearsal. 0 is off."""
+
+
+@dataclass
+class PracticeConfig:
+    """Messages that need a row's fact and have no gold answer: reverse questions, requests and follow-ups."""
+
+    rows: NonNegativeInt = 0
+    """Messages per step. The student answers them, and the teacher, which is shown the row, scores the answers. They
+    take the place of the rollouts on the rows' own questions. `practice.jsonl` lists them. 0 is off."""
+    weight: PositiveFloat = 1.0
+    """The constant weight of their KL, which takes the place of λ."""
 
 
 @dataclass
@@ -202,7 +216,14 @@ class DistillConfig:
     """The model that writes `distill.rewordings`: `self` is the original one, and a name in `refine.models` is a larger
     model or an endpoint."""
     openings: bool = False
-    """Train a terse answer behind the original model's own opening, as in "The capital of Iowa is Des Moines." or
-    "Ada Byron: London." Bare answers cost more of the facts that the model knew. It needs `distill.rewordings`."""
+    """Train a terse gold answer behind the original model's own opening, as in "The capital of Iowa is Des Moines." or
+    "Ada Byron: London.", instead of a sentence from stage 1. It needs `distill.rewordings`."""
     earlier_rows: NonNegativeInt = 6
     """The rows of `run.earlier` that each step rehearses. With 0 they are only measured."""
+    practice: PracticeConfig = field(default_factory=PracticeConfig)
+    reversals: NonNegativeInt = 0
+    """Reverse questions per step, which give a row's answer and ask for its subject. They are trained by the
+    cross-entropy of the row's sentence, and `reversals.jsonl` lists them. 0 is off."""
+    focus: Fraction = 0.0
+    """Where a sentence is trained in the place of a terse answer, this share of its cross-entropy lies on the answer's
+    own tokens, and the rest is spread evenly. In the answer to a reverse question, it lies on the subject."""

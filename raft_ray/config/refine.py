@@ -5,7 +5,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import StrEnum
 
-from raft_ray.config.common import DEFAULT_NLI_MODEL
 from raft_ray.config.kinds import (
     EntryName,
     Fraction,
@@ -17,8 +16,12 @@ from raft_ray.config.kinds import (
     SamplingTemperature,
 )
 
+GUARD_MODEL = "MoritzLaurer/DeBERTa-v3-base-mnli-fever-anli"
+"""The default NLI model of the guards. Smaller ones refuse most faithful rewrites of a paragraph."""
 SELF = "self"
 """The name of the original model in a role."""
+FALLBACK = "refine.fallback_model"
+"""The name under which that model takes the role of the rewriter. No entry of `refine.models` can have it."""
 
 
 class SimilarityOn(StrEnum):
@@ -103,7 +106,7 @@ class RefineConfig:
     """Off: the data already holds the answers to train on. Methods that train on gold answers have no stage 1."""
     tau: Fraction = 0.8
     """Eq. 3: a rewrite below this cosine to the gold answer is dropped, and the row keeps the gold answer. Embedders
-    have scales of their own: of long answers `wordllama` finds 0.6 for most good rewrites."""
+    have scales of their own: with `wordllama`, 0.7 keeps nearly all faithful rewrites."""
     rewriter: str = "self"
     """Who rewrites: `self` is the original model (Eq. 1), or a name in `refine.models`."""
     fuser: str = "self"
@@ -164,13 +167,20 @@ class RefineConfig:
     by_kind: bool = False
     """Fit stage 1 to the answers. Labels stay as they are. Terse facts and prose each get a prompt with examples,
     unless `rewrite_prompt` is set, and terse facts are embedded with their question. A sample is tried first; if next
-    to none of it passes, all rows keep their gold answers."""
-    entailment_model: str | None = DEFAULT_NLI_MODEL
+    to none of it passes, all rows keep their gold answers. Later `attempts` are sampled at a temperature of 0.8 or
+    more."""
+    entailment_model: str | None = GUARD_MODEL
     """The NLI model, by name or folder, that refuses an English rewrite or fused answer which contradicts the gold
     answer or drops one of its statements. It runs on the CPU in each of `refine.workers`. Null turns this guard off."""
     refuse_added_claims: bool = True
     """With `refuse_invented`, also refuse a rewrite or fused answer with a statement that follows neither from the gold
     answer nor from the chat. English texts are checked by `entailment_model`."""
+    fallback_model: str | None = None
+    """With `by_kind`, the model that writes the rewrites if fewer than three quarters of the rewriter's pass the trial,
+    and more of this model's do. It is downloaded only then. Null refuses that, and keeps the rewriter."""
+    fuser_may_add: bool = True
+    """A fuser other than `self` may add names, numbers and statements, as the paper's stronger model does. It must
+    still keep every statement of the gold answer and contradict none, and the judges decide among its answers."""
 
     @property
     def roles(self) -> list[str]:

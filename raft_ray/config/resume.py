@@ -35,6 +35,7 @@ _CHECKPOINT = {
     *(f"distill.{name}" for name in ("method", "target", "loss", "off_policy")),
     *(f"distill.rehearsal.{name}" for name in ("rows", "every", "kind", "prompts", "split", "forms")),
     *("distill.neighbours.rows", "distill.damping.rank", "run.earlier", "distill.earlier_rows"),
+    *("distill.practice.rows", "distill.reversals"),
     *("eval.every", "eval.validation", "eval.validation_rows", "eval.table_rows", "eval.best_by"),
     *(f"learner.lora.{name}" for name in ("rank", "alpha", "target_modules", "rslora", "dora", "base")),
 }
@@ -114,7 +115,8 @@ def keep_earlier_values(config: Config, overrides: list[str]) -> None:
         if value_of(saved) == earlier and value_of(config) == value_of(Config()):
             kept.append(key)
     for key, values in CHANGED_IN_PRESETS.items():
-        if (attrgetter(key)(saved), attrgetter(key)(config)) == values:
+        stored = attrgetter(key)(saved)
+        if (COMMIT.sub("", stored) if isinstance(stored, str) else stored, attrgetter(key)(config)) == values:
             kept.append(key)
     if originals(folder, 1).exists():
         kept += CHANGED_AFTER_FORMAT_1
@@ -168,7 +170,15 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     retrain = another if longer and folder == Path(config.run.dir) else "remove that folder to train it anew"
     saved, now = settings.flatten(stored_settings(folder)), settings.flatten(config)
     # Until the first step, another learner, loss or rehearsal loses nothing.
-    open_parts = ("learner.", "distill.rehearsal.", "distill.neighbours.", "distill.damping.", *_LOSS)
+    open_parts = (
+        "learner.",
+        "distill.rehearsal.",
+        "distill.neighbours.",
+        "distill.damping.",
+        "distill.practice.",
+        "distill.reversals",
+        *_LOSS,
+    )
     before_steps = {key for key in _CHECKPOINT if not key.startswith(open_parts)}
     if saved["eval.every"] and config.eval.every:  # The same rows are held out.
         before_steps.remove("eval.every")

@@ -150,6 +150,7 @@ def as_written(preset_or_path: str, overrides: list[str] | None = None, *, warns
     for where, values in [*files, ("", reduce(_merged, parsed, {}))] if warns else ():
         modernised(values, where)
     layers = [(where, translate(values, where)[0]) for where, values in [*files, *(("", each) for each in parsed)]]
+    layers = [(where, _without_measured_rate(values)) for where, values in layers]
     defaults = Config(model=ModelConfig(dtype=Dtype.auto))
     made = make(defaults, layers)
     if made.run.auto:
@@ -258,11 +259,14 @@ def for_method(config: Config, method: str, overrides: dict[str, Any] | None = N
 def as_named(distill: DistillConfig) -> DistillConfig:
     """Returns a copy of the `distill` settings with all additions to the method's standard form turned off.
 
-    These are a custom target or loss, rehearsal, neighbours, damping, rewordings, a drift budget and `off_policy`.
+    These are a custom target or loss, rehearsal, neighbours, damping, rewordings, reversals, practice, a drift
+    budget and `off_policy`.
     """
     balance = Balance.ema if distill.balance is Balance.budget else distill.balance
     distill = _without_rehearsal(replace(distill, balance=balance))
-    return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False, rewordings=0)
+    practice = replace(distill.practice, rows=0)
+    distill = replace(distill, rewordings=0, reversals=0, practice=practice)
+    return replace(distill, target=Target.auto, loss=Loss.ce, focus=0.0, off_policy=False)
 
 
 def _without_rehearsal(distill: DistillConfig) -> DistillConfig:
@@ -283,7 +287,7 @@ def make(below: Config, layers: list[_Layer]) -> Config:
     """
     raw = shown(below)
     for _, values in layers:
-        raw = _merged(raw, values)
+        raw = _merged(raw, _without_measured_rate(values))
 
     def where(path: tuple[Any, ...]) -> str:
         """Returns the error message prefix of the last file or override that sets `path`, its parent or a child."""
@@ -318,6 +322,14 @@ def make(below: Config, layers: list[_Layer]) -> Config:
     check_not_varied(raw, made.compare.grid, {"run": made.run.baselines, "compare": made.compare.methods})
     keep_references(made, raw)
     return made
+
+
+def _without_measured_rate(values: dict[str, Any]) -> dict[str, Any]:
+    """Turns `learner.measure_lr` off in a file or override that sets `learner.lr` alone, so that its rate is used."""
+    learner = values.get("learner")
+    if isinstance(learner, dict) and "lr" in learner:
+        return values | {"learner": {"measure_lr": False} | learner}
+    return values
 
 
 def _takes_number(path: tuple[Any, ...]) -> bool:

@@ -2,7 +2,8 @@
 
 Far facts are the shipped general-knowledge questions that the base answers rightly. Near facts are held-out neighbours
 (`raft_ray.synthesis.neighbours`), whose fact is whatever the base says. Either counts only where the base is sure, and
-where no training row may answer the question. A run that continues another asks that run's near facts again.
+where no training row may answer the question. A run that continues another asks that run's near facts again. If the
+table has a system prompt, the far facts are also asked under it.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ from raft_ray.data.messages import Messages
 from raft_ray.evaluate.domain import contains
 from raft_ray.evaluate.subset import subset
 from raft_ray.refine.generation import Completion, Request
-from raft_ray.refine.key_facts import content_words
+from raft_ray.refine.key_facts import canonical, content_words
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.neighbours import answered_neighbours, perhaps_taught
 from raft_ray.synthesis.stated_facts import SURE
@@ -66,6 +67,7 @@ def find_known_facts(base: Synthesis, earlier_near: Sequence[KnownFact] = ()) ->
     """Returns the facts that the base model states confidently, to test later whether training has erased them.
 
     `far` holds general knowledge, and `near` holds answers to held-out questions that resemble the training data.
+    `system` holds general knowledge under the table's system prompt, and is absent if the table has none.
 
     Args:
         earlier_near: the near facts of `run.earlier`, which count again unless a new row may answer them.
@@ -77,13 +79,17 @@ def find_known_facts(base: Synthesis, earlier_near: Sequence[KnownFact] = ()) ->
     remaining = None if most is None else most - inherited.asked
     own = _near_facts(base, NEAR_PER_ADDED_ROW if inherited.known else NEAR_PER_ROW, remaining)
     distinct = {fact.question.lower(): fact for fact in (*inherited.known, *own.known)}
-    return {"far": far, "near": FactSet(inherited.asked + own.asked, list(distinct.values()))}
+    found = {"far": far, "near": FactSet(inherited.asked + own.asked, list(distinct.values()))}
+    if system := base.system_turns():
+        found["system"] = _far_facts(base, system)
+    return found
 
 
-def _far_facts(base: Synthesis) -> FactSet:
+def _far_facts(base: Synthesis, system: Sequence[dict[str, str]] = ()) -> FactSet:
     facts = subset(general_facts(), base.config.eval.facts_rows, base.config.run.seed)
-    requests = [Request([{"role": "user", "content": fact.question}], scored=True) for fact in facts]
-    answers = base.ask(requests, "far facts", temperature=0.0, limit=_limit(base, BASE_TOKENS), shared=True)
+    requests = [Request([*system, {"role": "user", "content": fact.question}], scored=True) for fact in facts]
+    phase = "system facts" if system else "far facts"
+    answers = base.ask(requests, phase, temperature=0.0, limit=_limit(base, BASE_TOKENS), shared=not system)
     taught = taught_questions([fact.question for fact in facts], base.taught_rows())
     known = [
         KnownFact(request.chat, answer.text, fact.answers)
@@ -165,7 +171,7 @@ def score_facts(facts: FactSet, model: Synthesis | None, phase: str) -> dict[str
     if model is not None:
         requests = [Request(fact.messages) for fact in facts.known]
         answers = [each.text for each in model.ask(requests, phase, temperature=0.0, limit=_limit(model, TUNED_TOKENS))]
-    correct = [contains(answer, fact.facts) for fact, answer in zip(facts.known, answers, strict=True)]
+    correct = [_keeps(answer, fact.facts) for fact, answer in zip(facts.known, answers, strict=True)]
     changed = [
         {"prompt": fact.question, "fact": fact.facts[0], "base": fact.base, "answer": text, "row": None}
         for fact, text, is_kept in zip(facts.known, answers, correct, strict=True)
@@ -174,6 +180,13 @@ def score_facts(facts: FactSet, model: Synthesis | None, phase: str) -> dict[str
     if changed and model is not None:
         _mark_copies(changed, model.taught_rows())
     return {"kept": fmean(correct), "n": len(correct), "asked": facts.asked, "correct": correct, "changed": changed}
+
+
+def _keeps(answer: str, facts: Sequence[str]) -> bool:
+    """Returns whether `answer` states one of `facts`, whose last word may change its number: "pesos" keeps "peso"."""
+    said = {canonical(word): word for word in re.findall(r"[^\W\d]{4,}", answer)}
+    inflected = (re.sub(r"\w+$", lambda last: said.get(canonical(last[0]), last[0]), fact) for fact in facts)
+    return contains(answer, [*facts, *inflected])
 
 
 def _mark_copies(changed: list[dict[str, Any]], rows: Iterable[Row]) -> None:

@@ -97,6 +97,8 @@ class Measure:
     """Whether the measure shows what was learned, as opposed to what was kept of the base's abilities."""
     explanation: str = ""
     """A sentence that explains the measure below the tables of the report and the model card."""
+    situational: bool = False
+    """Whether the measure applies to few tables, so that the verdict does not name it as missing."""
 
     @property
     def key(self) -> str:
@@ -193,6 +195,18 @@ MEASURES: list[Measure] = [
         of_domain=True,
     ),
     Measure(
+        name="use",
+        path="use.accuracy",
+        label="accuracy on reverse questions",
+        heading=("Domain", "reverse"),
+        interval=wilson_interval,
+        grades="correct",
+        sample="{n:,} reverse questions",
+        of_domain=True,
+        explanation="A reverse question gives a row's answer and asks for its subject, in words that the training did "
+        "not use. It shows whether the model can use what it has learned.",
+    ),
+    Measure(
         name="earlier_accuracy",
         path="earlier.accuracy",
         label="accuracy on the earlier runs' questions",
@@ -234,6 +248,18 @@ MEASURES: list[Measure] = [
         grades="correct",
         aim=0.9,
         sample="{n:,} near facts (of {asked:,} asked)",
+    ),
+    Measure(
+        name="system_facts_kept",
+        path="facts.system.kept",
+        label="far facts under the system prompt kept",
+        long_label="Far facts kept under the system prompt",
+        heading=("Facts kept", "system"),
+        interval=wilson_interval,
+        grades="correct",
+        aim=0.95,
+        sample="{n:,} far facts under the system prompt (of {asked:,} asked)",
+        situational=True,
     ),
     Measure(
         name="drift",

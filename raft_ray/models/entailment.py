@@ -76,9 +76,17 @@ class NliModel:
 
     def entailments(self, pairs: Sequence[tuple[str, str]]) -> list[float]:
         """Returns the probability of entailment for each (premise, hypothesis). Short pairs are faster in batches."""
-        index = next(index for index, relation in self._relations.items() if relation is Relation.entailment)
-        batches = (pairs[start : start + BATCH_PAIRS] for start in range(0, len(pairs), BATCH_PAIRS))
-        return [each for batch in batches for each in self._logits(batch).softmax(-1)[:, index].tolist()]
+        return [each[Relation.entailment] for each in self.probabilities(pairs)]
+
+    def probabilities(self, pairs: Sequence[tuple[str, str]]) -> list[dict[Relation, float]]:
+        """Returns the probability of each relation for each (premise, hypothesis), in batches of similar lengths."""
+        distinct = sorted(dict.fromkeys(pairs), key=lambda pair: sum(map(len, pair)))
+        found = {}
+        for start in range(0, len(distinct), BATCH_PAIRS):
+            batch = distinct[start : start + BATCH_PAIRS]
+            for pair, values in zip(batch, self._logits(batch).softmax(-1).tolist(), strict=True):
+                found[pair] = {relation: values[index] for index, relation in self._relations.items()}
+        return [found[pair] for pair in pairs]
 
     def _logits(self, pairs: Sequence[tuple[str, str]]) -> Any:
         import torch
@@ -91,9 +99,9 @@ class NliModel:
     def compare(self, text: str, gold: str) -> Relation:
         """Returns `entailment` if `text` entails every statement of `gold` and contradicts none of them. Otherwise
         returns the relation of the first statement that fails."""
-        if _opposite_openings(text, gold):
+        if opposite_openings(text, gold):
             return Relation.contradiction
-        said, wanted = _claims(text), _claims(gold)
+        said, wanted = claims(text), claims(gold)
         if not said:
             return Relation.neutral
         for statement in wanted:
@@ -109,10 +117,10 @@ class NliModel:
 
     def entailed_share(self, text: str, gold: str) -> float:
         """Returns the share of the statements of `gold` that `text` entails, or 0 if it says Yes for No."""
-        if _opposite_openings(text, gold):
+        if opposite_openings(text, gold):
             return 0.0
-        said = _claims(text)
-        wanted = _claims(gold)
+        said = claims(text)
+        wanted = claims(gold)
         if not said or not wanted:
             return float(text.strip() == gold.strip())
         return sum(self._support(said, statement) is Relation.entailment for statement in wanted) / len(wanted)
@@ -174,12 +182,13 @@ def _load_classifier(folder: str) -> tuple[Any, Any]:
     return tokenizer, model.eval()
 
 
-def _claims(text: str) -> list[str]:
+def claims(text: str) -> list[str]:
     """Returns the statements of `text` without an opening Yes or No, which an NLI model cannot judge by itself."""
     return statements(split_yes_or_no(text)[1])
 
 
-def _opposite_openings(text: str, gold: str) -> bool:
+def opposite_openings(text: str, gold: str) -> bool:
+    """Returns whether one text opens with Yes and the other with No."""
     return {split_yes_or_no(text)[0], split_yes_or_no(gold)[0]} == {"yes", "no"}
 
 

@@ -8,7 +8,7 @@ from __future__ import annotations
 import re
 import unicodedata
 from collections import Counter
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Container, Iterator
 from dataclasses import replace
 
 from raft_ray.config import RefineConfig
@@ -187,15 +187,16 @@ GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard
 """The guards by name, in the order in which they run. The first that fires is the rejection reason."""
 
 
-def fired_guard(case: Case, config: RefineConfig) -> str | None:
+def fired_guard(case: Case, config: RefineConfig, without: Container[str] = ()) -> str | None:
     """Runs the rule-based checks on a rewritten answer, and returns the name of the first that rejects it, or None.
 
-    Thinking, such as `<think>...</think>`, must already be removed from the answer.
+    Thinking, such as `<think>...</think>`, must already be removed from the answer. The guards that `without` names
+    are left out.
     """
     read = reader_of(case.gold, case.candidate, *case.right)
     texts = {name: read(getattr(case, name)) for name in ("question", "gold", "candidate", "context")}
     case = replace(case, right=tuple(map(read, case.right)), **texts)
-    return next((name for name, fires in GUARDS.items() if fires(case, config)), None)
+    return next((name for name, fires in GUARDS.items() if name not in without and fires(case, config)), None)
 
 
 def _runs(words: list[str], length: int) -> Iterator[tuple[str, ...]]:

@@ -1,43 +1,111 @@
-"""The entailment guard, which refuses a rewrite or fused answer that changes what the gold answer says.
+"""The entailment guards, which refuse a rewrite or fused answer that changes, drops or adds a statement.
 
-Embeddings and word rules cannot tell "before meals" from "after meals". An NLI model can, but it is slow, so this guard
-runs only on texts that have passed all other checks.
+Embeddings and word rules cannot tell "before meals" from "after meals". An NLI model can. It reads both ways:
+
+    kept    each statement of the gold answer must follow from the candidate
+    added   each statement of the candidate must follow from the gold answer and the chat
+
+The model is slow, so these guards run last, on all remaining candidates of a batch together.
+`benchmarks/guards.py` measures the thresholds.
 """
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.matching.languages import may_be_english
-from raft_ray.models.entailment import Relation, nli_model
+from raft_ray.matching.normalise import count_words
+from raft_ray.matching.sentences import split_sentences
+from raft_ray.models.entailment import Relation, claims, nearest_premise, nli_model, opposite_openings
+from raft_ray.refine.added_claims import ADDED_CLAIM, adds_foreign_sentence, without_courtesy
 from raft_ray.refine.judges import Case
+from raft_ray.refine.key_facts import states
 
 CONTRADICTION = "contradiction"
 NOT_ENTAILED = "not_entailed"
+MIN_KEPT = 0.8
+"""The least probability with which a statement of the gold answer must follow from the candidate."""
+MIN_KEPT_TERSE = 0.05
+"""The same for a terse answer. It is read behind its question, which makes an awkward hypothesis."""
+MIN_SUPPORT = 0.6
+"""The least probability with which a statement of the candidate must follow from its row."""
+PREMISE_SENTENCES = 5
+QUESTION_WORDS = 30
+"""A longer question may carry a passage, from which the gold answer would follow whatever the candidate says."""
+
+
+class _Check(NamedTuple):
+    premise: str
+    hypothesis: str
+    least: float
+    """The least probability of entailment. With 0, only a contradiction fails."""
+    reason: str
+
+
+def is_checked(case: Case, model: str | None) -> bool:
+    """Returns whether the NLI `model` reads this case. Code, formulas and other languages than English it does not."""
+    kind = answer_kind(case.gold)
+    return model is not None and kind is not AnswerKind.formal and _is_english(case)
+
+
+def unfaithful(cases: Sequence[Case], model: str | None, *, may_add: bool = False) -> list[str | None]:
+    """Returns `CONTRADICTION`, `NOT_ENTAILED` or `ADDED_CLAIM` for each candidate, or None if it passes.
+
+    Args:
+        model: the name of the NLI model. Without one, only sentences that are added in other languages are found.
+        may_add: a statement that does not follow from the row passes, unless it contradicts the row.
+    """
+    checks = [list(_checks(case, may_add)) if is_checked(case, model) else [] for case in cases]
+    pairs = [(check.premise, check.hypothesis) for own in checks for check in own]
+    found = dict(zip(pairs, nli_model(model).probabilities(pairs), strict=True)) if model and pairs else {}
+
+    def reason(case: Case, own: list[_Check]) -> str | None:
+        if not is_checked(case, model):
+            is_foreign = answer_kind(case.gold) is not AnswerKind.formal and not _is_english(case)
+            return ADDED_CLAIM if is_foreign and not may_add and adds_foreign_sentence(case) else None
+        results = [(check, found[check.premise, check.hypothesis]) for check in own]
+        # NLI models often call an unrelated statement a contradiction, so an addition keeps its own reason.
+        denials = (of[Relation.contradiction] for check, of in results if may_add or check.reason != ADDED_CLAIM)
+        if opposite_openings(case.candidate, case.gold) or max(denials, default=0) > 0.5:
+            return CONTRADICTION
+        return next((check.reason for check, of in results if of[Relation.entailment] < check.least), None)
+
+    return list(map(reason, cases, checks))
 
 
 def changed_meaning(case: Case, model: str | None) -> str | None:
-    """Returns `CONTRADICTION`, `NOT_ENTAILED`, or `None` if the candidate keeps the meaning or cannot be checked.
+    """Returns `CONTRADICTION`, `NOT_ENTAILED`, or None if one candidate keeps the meaning or cannot be checked."""
+    return unfaithful([case], model, may_add=True)[0]
 
-    A terse gold answer makes no statement by itself, so it is read together with its question and only a contradiction
-    counts. Code, formulas and texts that are not English are left to the other guards.
 
-    Args:
-        case: the candidate, with its question and gold answer.
-        model: the name of the NLI model; `None` turns the guard off.
-    """
-    kind = answer_kind(case.gold)
-    if model is None or kind is AnswerKind.formal:
-        return None
-    gold = case.gold if kind is AnswerKind.prose else f"{case.question} {case.gold}"
-    if not may_be_english(gold):
-        return None
-    if kind is AnswerKind.prose:
-        relation = nli_model(model).compare(case.candidate, gold)
+def added_claim(case: Case, model: str | None) -> str | None:
+    """Returns `ADDED_CLAIM` if the only fault of one candidate is a statement that nothing in its row supports."""
+    return ADDED_CLAIM if unfaithful([case], model) == [ADDED_CLAIM] else None
+
+
+def _is_english(case: Case) -> bool:
+    is_prose = answer_kind(case.gold) is AnswerKind.prose
+    return may_be_english(case.gold if is_prose else f"{case.question} {case.gold}")
+
+
+def _checks(case: Case, may_add: bool) -> Iterator[_Check]:
+    question = case.question.strip()
+    asked = f"{question[:1].upper()}{question[1:]} " if count_words(question) <= QUESTION_WORDS else ""
+    said = [claim for claim in map(without_courtesy, claims(case.candidate)) if claim]
+    if answer_kind(case.gold) is AnswerKind.prose:
+        gold = claims(case.gold)
+        # A row that names short right answers asks only for one of those to be kept.
+        least = 0.0 if case.right else MIN_KEPT
+        for statement in (statement for statement in gold if statement not in said):
+            yield _Check(asked + nearest_premise(said, statement, PREMISE_SENTENCES), statement, least, NOT_ENTAILED)
     else:
-        relation = nli_model(model).relation(gold, case.candidate)
-    if relation is Relation.contradiction:
-        return CONTRADICTION
-    # A row that names short right answers asks only for one of those to be kept.
-    if relation is Relation.neutral and kind is AnswerKind.prose and not case.right:
-        return NOT_ENTAILED
-    return None
+        answer = next((answer for answer in (case.gold, *case.right) if states(case.candidate, answer)), case.gold)
+        gold = [f"{answer.rstrip('.')}."]
+        if asked:
+            yield _Check(case.candidate, asked + gold[0], MIN_KEPT_TERSE, NOT_ENTAILED)
+    chat = split_sentences(f"{case.context}\n{'' if asked else question}")
+    for statement in (statement for statement in said if statement not in gold):
+        premise = f"{nearest_premise(chat, statement)} {asked}{nearest_premise(gold, statement, PREMISE_SENTENCES)}"
+        yield _Check(premise.strip(), statement, 0.0 if may_add else MIN_SUPPORT, ADDED_CLAIM)

@@ -14,21 +14,23 @@ from dataclasses import dataclass
 from functools import cached_property, partial
 
 from raft_ray.config import RefineConfig
+from raft_ray.config.refine import SELF
 from raft_ray.data import Row
 from raft_ray.data.tools import split_calls, without_tools
 from raft_ray.matching.code import has_bare_code
 from raft_ray.matching.normalise import count_words
 from raft_ray.models.templates import asking
 from raft_ray.models.thinking import begins_with_thinking, without_thinking
-from raft_ray.refine.added_claims import added_claim
 from raft_ray.refine.embed import Embed
 from raft_ray.refine.generation import Completion, Generate, Request
-from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case, Judge, conversation, filter_cases, make_judges
 from raft_ray.refine.key_facts import TERSE_WORDS
-from raft_ray.refine.meaning import changed_meaning
 from raft_ray.refine.rewrite_prompts import rewrite_chat
-from raft_ray.refine.schema import BELOW_TAU, CODE, OFF, THINKING, TOOL_CALL, Candidate, RefinedRow
+from raft_ray.refine.schema import CODE, OFF, THINKING, TOOL_CALL, Candidate, RefinedRow
+from raft_ray.refine.screening import refusals
+
+RETRY_TEMPERATURE = 0.8
+"""With `refine.by_kind`, the least temperature of a further attempt. A colder one mostly repeats the refused text."""
 
 
 @dataclass(frozen=True)
@@ -92,14 +94,22 @@ class Refiner:
         chats, templates = zip(
             *(rewrite_chat(self.prompts, row["messages"], row["answer"]) for row in rows), strict=True
         )
-        completions = self._ask("rewriter", [Request(chat, attempt) for chat in chats], self.config.temperature)
+        temperature = self.config.temperature
+        if attempt and self.config.by_kind:
+            temperature = max(temperature, RETRY_TEMPERATURE)
+        completions = self._ask("rewriter", [Request(chat, attempt) for chat in chats], temperature)
         cases = list(map(_case, rows, map(_text, completions), templates))
-        filtered = filter_cases(cases, self.embed, self.config.similarity_on, self.config.tau, self.config.by_kind)
-        for row, completion, case, similarity, passed in zip(rows, completions, cases, *filtered, strict=True):
+        config = self.config
+        similarities, passed = filter_cases(cases, self.embed, config.similarity_on, config.tau, config.by_kind)
+        # A text that is cut off counts as dissimilar here, which spares the NLI model.
+        similar = [bool(each) and not completion.trouble for each, completion in zip(passed, completions, strict=True)]
+        reasons = refusals(cases, config, similar=similar)
+        for row, completion, case, similarity, reason in zip(
+            rows, completions, cases, similarities, reasons, strict=True
+        ):
             row["rewrite"] = case.candidate or None
             row["similarity"] = float(similarity)
-            unusable = completion.trouble or fired_guard(case, self.config)
-            row["refused"] = unusable or (self._unfaithful(case) if passed else BELOW_TAU)
+            row["refused"] = completion.trouble or reason
             row["accepted"] = row["refused"] is None
             row["fused"] = case.candidate if row["accepted"] else row["answer"]
 
@@ -118,24 +128,16 @@ class Refiner:
             for row, index in wanted
         ]
         completions = self._ask("fuser", requests, self.config.fuse_temperature)
-        usable = []
+        whole = []
         for (row, _), completion in zip(wanted, completions, strict=True):
             candidate = _candidate(_text(completion), "fuse", number)
             row["rounds"] = number
             row["candidates"].append(candidate)
-            case = _case(row, candidate["text"], template)
-            unusable = completion.trouble or fired_guard(case, self.config)
-            if not (unusable or self._unfaithful(case)):
-                usable.append((row, candidate))
-        self._judge(usable)
-
-    def _unfaithful(self, case: Case) -> str | None:
-        """Returns the reason if a candidate changes, drops or adds a statement. These guards are slow, and run last."""
-        model = self.config.entailment_model
-        reason = changed_meaning(case, model)
-        if reason is None and self.config.refuse_invented and self.config.refuse_added_claims:
-            return added_claim(case, model)
-        return reason
+            if not completion.trouble:
+                whole.append((row, candidate))
+        cases = [_case(row, candidate["text"], template) for row, candidate in whole]
+        reasons = refusals(cases, self.config, may_add=self.config.fuser_may_add and self.config.fuser != SELF)
+        self._judge([each for each, reason in zip(whole, reasons, strict=True) if reason is None])
 
     def _ask(self, role: str, requests: list[Request], temperature: float) -> list[Completion]:
         model, limit = self.model(role, getattr(self.config, role)), self.config.max_new_tokens

@@ -16,10 +16,12 @@ from __future__ import annotations
 
 import os
 from collections.abc import Sequence
+from dataclasses import replace
 from socket import gethostname
 
 from raft_ray.config import Config, ModelConfig, RefineConfig, RefineModelConfig
 from raft_ray.config.keys import nearest
+from raft_ray.config.refine import FALLBACK
 from raft_ray.config.refine import SELF as SELF
 from raft_ray.errors import ConfigError
 from raft_ray.files import split_uri
@@ -29,6 +31,8 @@ from raft_ray.refine.judges import JUDGE_FIELDS, JUDGES
 from raft_ray.refine.rewrite_prompts import EXAMPLES, load_examples
 
 NONE = "none"
+FALLBACK_CONTEXT = 2048
+"""The context of `refine.fallback_model`. A row that does not fit keeps its gold answer."""
 
 
 def check_refine(config: Config) -> None:
@@ -130,6 +134,20 @@ def model_config(config: Config, name: str) -> ModelConfig:
         thinking=model.thinking,
         date=config.model.date,
     )
+
+
+def with_fallback_rewriter(config: Config) -> Config:
+    """Returns a copy of `config` in which `refine.fallback_model` rewrites, on the resources of the original model."""
+    refine = config.refine
+    engine = config.refining_engine
+    model = RefineModelConfig(
+        path=refine.fallback_model,
+        actors=refine.actors,
+        num_cpus=engine.num_cpus,
+        num_gpus=min(1.0, engine.num_gpus),
+        context=FALLBACK_CONTEXT,
+    )
+    return replace(config, refine=replace(refine, rewriter=FALLBACK, models={**refine.models, FALLBACK: model}))
 
 
 def api_key(key: str, config: RefineModelConfig) -> str:

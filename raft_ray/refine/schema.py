@@ -19,7 +19,7 @@ from typing import Any, TypedDict
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from raft_ray.compat.added_keys import ADDED_KEYS
+from raft_ray.compat.added_keys import ADDED_KEYS, RELEASED_EXAMPLES_HASH
 from raft_ray.config import Config
 from raft_ray.data import Slice
 from raft_ray.data.sources import SUMMARY
@@ -28,6 +28,7 @@ from raft_ray.files import replacing, write_whole, writing
 from raft_ray.hashing import text_hash
 from raft_ray.models.locations import model_identity
 from raft_ray.refine.generation import Message
+from raft_ray.refine.rewrite_prompts import EXAMPLES
 
 OFF = "off"
 """The `refused` reason of rows that were never refined (`refine.enabled=false`)."""
@@ -134,7 +135,8 @@ def fingerprint(config: Config, prompts: Mapping[str, str], identities: Mapping[
     # Rows that were refined before a key existed keep their fingerprint.
     refine = {name: value for name, value in refine.items() if (f"refine.{name}", value) not in ADDED_KEYS.items()}
     embedder = model_identity(config.refine.embedder)
-    text = json.dumps([refine, embedder, config.run.seed, dict(prompts), dict(identities)], sort_keys=True, default=str)
+    hashes = {name: RELEASED_EXAMPLES_HASH if name == EXAMPLES else value for name, value in prompts.items()}
+    text = json.dumps([refine, embedder, config.run.seed, hashes, dict(identities)], sort_keys=True, default=str)
     return text_hash(text)
 
 
@@ -278,11 +280,13 @@ def describe_summary(summary: dict[str, Any], folder: Path) -> str:
         folder: the folder of the refined rows.
     """
     said = f"{summary['accepted']:,} of {summary['rows']:,} rows have a refined answer"
+    if writer := summary.get("fallback_model"):
+        said += f" by {writer}"
     said += describe_copies(summary["rows"], summary["accepted"], summary.get("sources", {}))
     if refused := ", ".join(f"{reason} {count:,}" for reason, count in summary["refused"].items()):
         said += f"; the others keep the gold answer ({refused})"
     if 2 * summary["refused"].get(BELOW_TAU, 0) > summary["rows"]:
-        said += "; most are below refine.tau: try 0.6 for long English answers with wordllama (docs/refinement.md)"
+        said += "; most are below refine.tau: try 0.7 for English answers with wordllama (docs/refinement.md)"
     if summary["refused"].get(CODE) == summary["rows"]:
         said += "; code and JSON are not reworded: refine.enabled=false distill.target=gold saves this stage"
     if LABEL in summary["refused"]:

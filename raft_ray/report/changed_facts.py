@@ -16,6 +16,7 @@ EXPLANATIONS = {
         "Near facts are questions like the training rows' about other things. The base wrote them, and training never "
         "saw them. They count where the base is sure, by agreement with the base, which may itself be wrong."
     ),
+    "system": "These are the far facts again, asked under the system prompt of the training rows.",
 }
 
 
@@ -32,7 +33,9 @@ def changed_facts(main: str, methods: Blocks) -> list[Part]:
         }
         if not counted:
             continue
-        section.append(("heading", f"{kind.capitalize()} facts"))
+        section.append(
+            ("heading", "Far facts under the system prompt" if kind == "system" else f"{kind.capitalize()} facts")
+        )
         section.append(("quiet", explanation))
         section.append(("counts", " ".join(_summary(name, part) for name, part in counted.items())))
         examples = [_example(kind, changes) for changes in _by_question(main, counted)]
@@ -70,5 +73,5 @@ def _example(kind: str, changes: dict[str, Record]) -> Example:
             mark = "✗ from a training row"
             notes.append(f"Training row: {row['prompt']} → {row['answer']}")
         columns.append(Column(*labelled(name), [(change["answer"], notes)], mark, "s-bad"))
-    source = "Fact" if kind == "far" else "According to the base"
+    source = "According to the base" if kind == "near" else "Fact"
     return Example(first["prompt"], columns, [(source, first["fact"])])

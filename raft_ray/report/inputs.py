@@ -23,6 +23,7 @@ from raft_ray.compat.old_fields import OLD_FILES
 from raft_ray.compat.old_keys import translate
 from raft_ray.config import settings
 from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
+from raft_ray.distill.row_kinds import PRACTICE
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.ifeval import measure_against_base
 from raft_ray.json_files import read_json, read_lines
@@ -30,6 +31,7 @@ from raft_ray.refine.gap import read_gap
 from raft_ray.refine.schema import SUMMARY, part_files
 from raft_ray.report.refine_facts import Facts, Record, read_facts
 from raft_ray.report.words import in_order
+from raft_ray.runs.measured_rate import read_rate
 from raft_ray.runs.records import EVALUATIONS
 from raft_ray.runs.trained import read_trained
 
@@ -87,6 +89,8 @@ class Run:
     """When the newest of the files was written."""
     reference: ReferenceTrial | None = None
     """How well the main method's teacher follows the reference answer, if that was measured."""
+    measured_rate: float | None = None
+    """The main method's learning rate, if it was measured (`learner.measure_lr`)."""
 
     @property
     def budget(self) -> Any:
@@ -98,8 +102,11 @@ class Run:
         return self.setting("distill.drift_budget") if steered else None
 
     def setting(self, key: str) -> Any:
-        """`config.yaml`'s value of a dotted key, or None where it is not there."""
-        value = at(self.config, key)
+        """`config.yaml`'s value of a dotted key, or None where it is not there.
+
+        For `learner.lr` it is the measured rate, if the run has one.
+        """
+        value = (key == "learner.lr" and self.measured_rate) or at(self.config, key)
         return None if value == settings.MISSING else value
 
 
@@ -147,6 +154,7 @@ def read_run(folder: Path) -> Run:
         trained=each(lambda place: vars(made) if (made := read_trained(place / "model")) else {}),
         written=f"{datetime.fromtimestamp(max(written), UTC):%Y-%m-%d %H:%M} UTC" if written else None,
         reference=read_reference_trial(folder),
+        measured_rate=read_rate(folder),
     )
 
 
@@ -160,11 +168,12 @@ def read_trace(path: Path) -> Trace | None:
     epochs, rows = array("q"), array("q")
     oldest: int | None = None
     for where, line in read_lines(path, ["step", "epoch", "row"]):
-        if not _checked(_SAMPLE, line, where).get("rehearsal"):
+        is_domain = not _checked(_SAMPLE, line, where).get("rehearsal")
+        if is_domain:
             epochs.append(line["epoch"])
             rows.append(line["row"])
-            if (version := line.get("version")) is not None:
-                oldest = max(oldest or 0, line["step"] - version)
+        if (is_domain or line.get(PRACTICE)) and (version := line.get("version")) is not None:
+            oldest = max(oldest or 0, line["step"] - version)
     if not rows:
         return None
     places = np.asarray(epochs) * (max(rows) + 1) + np.asarray(rows)
@@ -270,7 +279,8 @@ _PARTS = {
     "text": _Dict[str, _shape("score", "low", "high", "n", scores=_List[StrictFloat])],
     "recall": _shape("accuracy", "n", missed=_List[_MISSED_ROW]),
     "loss": _shape("nats", "n"),
-    "facts": _shape(far=(_FACTS | None, None), near=(_FACTS | None, None)),
+    "use": _shape("accuracy", "n", correct=_List[StrictBool], missed=_List[_shape(prompt=Any, gold=Any, answer=Any)]),
+    "facts": _shape(**dict.fromkeys(("far", "near", "system"), (_FACTS | None, None))),
     "domain": _shape(
         *("accuracy", "n"),
         metric=StrictStr,

@@ -22,6 +22,7 @@ from raft_ray.report.changed_facts import EXPLANATIONS
 from raft_ray.report.inputs import at
 from raft_ray.report.learned import describe_questions
 from raft_ray.report.words import ABSENT, format_measure
+from raft_ray.runs.measured_rate import read_rate
 from raft_ray.runs.trained import read_trained
 
 CARD = "README.md"
@@ -64,7 +65,7 @@ def _card(config: Config, folder: Path) -> str:
         "Steps": trained and (trained.weights_of or trained.steps),
         "Rows per step": config.learner.global_batch_size,
         "Rehearsal prompts per step": config.distill.rehearsal.rows,
-        "Learning rate": f"{config.learner.lr:g} ({config.learner.schedule})",
+        "Learning rate": f"{read_rate(folder.parent) or config.learner.lr:g} ({config.learner.schedule})",
         "LoRA rank": config.learner.lora.rank,
         "Precision": config.model.dtype,
     }

@@ -22,7 +22,7 @@ from raft_ray.report.figures import (
     training_figures,
 )
 from raft_ray.report.inputs import ASIDE, Blocks, Run, at
-from raft_ray.report.learned import unlearned_rows
+from raft_ray.report.learned import missed_reversals, unlearned_rows
 from raft_ray.report.parts import Bar, Figure, Part, Section, drawn, empty_section
 from raft_ray.report.refine_page import refinement
 from raft_ray.report.timing import time_parts, timeline
@@ -67,6 +67,7 @@ def sections(run: Run) -> list[Section]:
         ("Verdict", _verdict(run)),
         ("Results", _results(run) if evaluation else absent("")),
         ("Rows that were not learned", unlearned_rows(run.main, evaluation)),
+        ("Reverse questions", missed_reversals(run.main, evaluation)),
         ("Earlier rows", lost_answers(run.main, evaluation)),
         ("Facts that changed", changed_facts(run.main, evaluation)),
         ("What was gained, what it cost", drawn(*tradeoff_figures(points)) or unmeasured),
@@ -126,6 +127,10 @@ def facts(run: Run) -> dict[str, Any]:
         weight = {"fixed": f"λ = {set_to('distill.fixed_lambda')}", "budget": "λ by the drift"}
         told = weight.get(balance, "λ by moving averages")
         found["Distillation"] = f"T = {set_to('distill.temperature')}, K = {set_to('distill.top_k')}, {told}"
+        found["Staleness, at most"] = set_to("sync.max_staleness")
+    if run.config and any(row.get("practice_kl") is not None for row in rows):
+        found["Distillation"] = f"T = {set_to('distill.temperature')}, K = {set_to('distill.top_k')}"
+        found["Practice"] = f"{set_to('distill.practice.rows')} per step, w = {set_to('distill.practice.weight')}"
         found["Staleness, at most"] = set_to("sync.max_staleness")
     if run.config and any(row.get(key) is not None for row in rows for key in ("rehearsal_kl", "rehearsal_ce")):
         every = run.setting("distill.rehearsal.every") or 1
@@ -196,7 +201,7 @@ def _training(run: Run) -> list[Part]:
         return empty_section("this run has no metrics.jsonl, so nothing was trained yet.")
     notes = []
     steps = (row for rows in run.metrics.values() for row in rows)
-    if all(row.get("kl_loss") is None and row.get("rehearsal_kl") is None for row in steps):
+    if all(row.get(key) is None for row in steps for key in ("kl_loss", "practice_kl", "rehearsal_kl")):
         notes.append("No method of this run uses distillation, so there are no curves of KL, λ and teacher.")
     for name, counts in run.aside.items():
         told = "; ".join(f"{count:,} {ASIDE[file]} ({file})" for file, count in counts.items())

@@ -49,7 +49,7 @@ def facts(run: Run, refined: Facts) -> dict[str, Any]:
         "Rows": f"{refined.rows:,}",
         "Filter τ": run.setting("refine.tau"),
         "Embedder": run.setting("refine.embedder"),
-        "Rewriter": run.setting("refine.rewriter"),
+        "Rewriter": run.summary.get("fallback_model") or run.setting("refine.rewriter"),
         "Fuser": run.setting("refine.fuser"),
         "Judges": run.setting("refine.judges"),
         "Seed": run.setting("run.seed"),

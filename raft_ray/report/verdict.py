@@ -76,9 +76,15 @@ def is_clear_loss(score: Record) -> bool:
 
 
 def headline_tone(comparison: Record) -> str:
-    """Returns `bad` if the main method clearly lost facts or part of a general score, and otherwise `even`."""
+    """Returns `bad` if the main method clearly lost facts, use of its rows or part of a general score, else `even`."""
     own = comparison["methods"].get(comparison["main"])
-    return "bad" if own and _losses(own["scores"], is_clear_loss) else "even"
+    return "bad" if own and (_losses(own["scores"], is_clear_loss) or _lost_use(own)) else "even"
+
+
+def _lost_use(result: Record) -> bool:
+    """Returns whether a method of `compare.json` is clearly worse than the base on reverse questions."""
+    test = at(result, "scores.use.on_base")
+    return bool(test and sign_of_models(test) < 0)
 
 
 def has_facts(result: Record) -> bool:
@@ -217,14 +223,17 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
         if better := sorted(map(method_label, set(own["dominated_by"]) - {BASE, reference})):
             said += f"; {' and '.join(better)} did at least as well in both"
         drift_alone = not any(score for key, score in own["scores"].items() if not is_domain_score(key))
-        if learned == -1 or lost:
+        if learned == -1 or lost or _lost_use(own):
             kept = "kept part of"
         elif behind or doubts or drift_alone:
             kept = "may have kept"
         else:
             kept = "kept"
         text = f"{name} {kept if moved == -1 else 'did not keep'} its promise on this data: it {said}."
-    return " ".join([text, *([f"It lost {lost}."] if lost else []), *doubts])
+    losses = [f"It lost {lost}."] if lost else []
+    if _lost_use(own):
+        losses.append("It is worse than the base when a row is asked in reverse.")
+    return " ".join([text, *losses, *doubts])
 
 
 def _leading_score(result: Record) -> str:
@@ -338,7 +347,7 @@ def _claims(
     value = measure.value(own)
     trained = {name: block for name, block in others.items() if name != BASE}
     if score:
-        if measure.key == _leading_score(comparison["methods"][main]):
+        if measure.key in ("use", _leading_score(comparison["methods"][main])):
             return [_domain(measure, own, others, comparison["reference"], score)]
         if measure.name == "ifeval":
             return [_ifeval(own["ifeval"], others)]
@@ -364,7 +373,7 @@ def _unmeasured(own: Record, result: Record) -> str:
     labels: dict[str, str] = {}
     for measure in measures_in(Shown.REPORT):
         is_expected = not measure.optional or (measure.aim is not None and has_facts(result))
-        if is_expected and not measure.part(own):
+        if is_expected and not measure.situational and not measure.part(own):
             # The first measure of a part stands for the whole part.
             labels.setdefault(measure.path.removesuffix(measure.field), measure.label)
     sentences = [f"Not measured: {', '.join(labels.values())}."] if labels else []
@@ -406,7 +415,7 @@ def _domain(measure: Measure, own: Record, others: dict[str, Record], rival: str
     learned = score["against"]
     title = "Domain accuracy" if measure.name == "accuracy" else measure.title
     asked = f"{format_number(measure.part(own).get('n'), 6)} questions"
-    if own.get("recall"):
+    if own.get("recall") and measure.name != "use":
         asked += " in new wordings"
     listed = _listed(others, measure.path, format_percent)
     text = f"{title} {format_percent(measure.value(own))} on {asked}{listed}."

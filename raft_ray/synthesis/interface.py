@@ -19,7 +19,9 @@ from typing import Any, NamedTuple
 from raft_ray.config import Config
 from raft_ray.config.refine import SELF
 from raft_ray.data import Row, RowTable
-from raft_ray.data.taught_rows import TaughtRow, as_rows
+from raft_ray.data.answer_kinds import KIND_SAMPLE
+from raft_ray.data.messages import Messages
+from raft_ray.data.taught_rows import TaughtRow, as_rows, shared_system_prompt
 from raft_ray.errors import RaftError
 from raft_ray.files import writing
 from raft_ray.json_files import write_lines
@@ -58,6 +60,11 @@ class Synthesis:
     def taught_rows(self) -> Iterator[Row]:
         """Yields the rows of this run and of the earlier ones, none of which a rehearsed answer may contradict."""
         return chain(self.rows, as_rows(self.earlier_rows))
+
+    def system_turns(self) -> Messages:
+        """Returns the system message that most rows have, as the beginning of a chat. It is empty if there is none."""
+        system = shared_system_prompt(self.rows.sample(KIND_SAMPLE))
+        return [{"role": "system", "content": system}] if system else []
 
     def ask(
         self, requests: Sequence[Request], phase: str | None, *, temperature: float, limit: int, shared: bool = False

@@ -7,7 +7,8 @@ these answers. A hash of the new subject holds a share of all neighbours out for
 Most of a small model's answers are guesses, and only a few forms of question reach what it knows. A second round
 therefore asks more questions of those forms, and a neighbour whose answer the model is sure of is rehearsed more often.
 
-The questions of `general_questions.txt` are rehearsed in the same way. None of them asks one of the far facts.
+The questions of `general_questions.txt` are rehearsed in the same way. None of them asks one of the far facts. If
+the table has a system prompt, every second one is asked under it.
 """
 
 from __future__ import annotations
@@ -32,7 +33,7 @@ from raft_ray.refine.generation import Completion, Request
 from raft_ray.refine.key_facts import content_words, invented_facts
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.rehearsal import encode_prompts, read_answers, read_prompts, show_prompt
-from raft_ray.synthesis.stated_facts import sure_fact
+from raft_ray.synthesis.stated_facts import SHORT_ANSWER_TOKENS, short_answer_request, sure_fact
 from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects, mentioned, taught_questions
 
 FILE = "neighbours.jsonl"
@@ -129,10 +130,8 @@ def answered_neighbours(
     def answered(neighbours: list[Neighbour], is_follow_up: bool) -> list[AnsweredNeighbour]:
         requests = [Request(each.messages, scored=True) for each in neighbours]
         answers = synthesis.ask(requests, phase, temperature=0.0, limit=limit)
-        return [
-            AnsweredNeighbour(each, answer, sure_fact(each.question, answer), is_follow_up)
-            for each, answer in zip(neighbours, answers, strict=True)
-        ]
+        facts = _sure_facts(synthesis, [each.question for each in neighbours], answers)
+        return [AnsweredNeighbour(*each, is_follow_up) for each in zip(neighbours, answers, facts, strict=True)]
 
     first = write_neighbours(synthesis, count, held_out=held_out)
     found = answered(first, is_follow_up=False)
@@ -144,6 +143,17 @@ def answered_neighbours(
         return found
     second = _swap_subjects(synthesis, sources, more, held_out=held_out, earlier=first, first_list=count)
     return found + answered(second[:more], is_follow_up=True)
+
+
+def _sure_facts(synthesis: Synthesis, questions: list[str], answers: list[Completion]) -> list[re.Match[str] | None]:
+    """Returns the place of each answer's sure fact. The model is asked again, briefly, to tell facts from asides."""
+    stating = [question for question, answer in zip(questions, answers, strict=True) if sure_fact(question, answer)]
+    requests = list(map(short_answer_request, stating))
+    completions = synthesis.ask(requests, "short answers", temperature=0.0, limit=SHORT_ANSWER_TOKENS)
+    short = {question: completion.text for question, completion in zip(stating, completions, strict=True)}
+    return [
+        sure_fact(question, answer, short.get(question)) for question, answer in zip(questions, answers, strict=True)
+    ]
 
 
 def _swap_subjects(
@@ -273,8 +283,12 @@ def general_questions() -> list[str]:
 
 def _general_lines(synthesis: Synthesis) -> list[Line]:
     questions = sorted(general_questions(), key=text_seed)[: synthesis.config.distill.neighbours.general]
-    requests = [Request([{"role": "user", "content": question}]) for question in questions]
-    answers = synthesis.ask(requests, "general knowledge", temperature=0.0, limit=ANSWER_TOKENS, shared=True)
+    system = synthesis.system_turns()
+    requests = [
+        Request([*opening, {"role": "user", "content": question}])
+        for question, opening in zip(questions, cycle([[], system]))
+    ]
+    answers = synthesis.ask(requests, "general knowledge", temperature=0.0, limit=ANSWER_TOKENS, shared=not system)
     taught = perhaps_taught(synthesis, questions)
     return [
         _line(request.chat, answer, None)

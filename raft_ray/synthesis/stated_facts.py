@@ -5,12 +5,19 @@ from __future__ import annotations
 import re
 
 from raft_ray.matching.sentences import split_sentences
-from raft_ray.refine.generation import Completion
+from raft_ray.refine.generation import Completion, Request
 from raft_ray.refine.key_facts import content_words, invented_facts
 
 SURE = 0.5
 """The least probability with which the base must write a fact's tokens, after its own words before them."""
+SHORT_ANSWER_TOKENS = 8
 _FIRST_PERSON = re.compile(r"\b(?:I|AI)\b")
+_SHORT_ANSWERS = {
+    "Who wrote Middlemarch?": "George Eliot",
+    "When did the Berlin Wall fall?": "1989",
+    "What instrument did Miles Davis play?": "trumpet",
+    "Where is the Alhambra?": "Granada, Spain",
+}
 
 
 def stated_fact(question: str, answer: Completion) -> str | None:
@@ -20,19 +27,35 @@ def stated_fact(question: str, answer: Completion) -> str | None:
         >>> stated_fact("What is the currency of Japan?", Completion("The currency of Japan is the yen."))
         'yen'
     """
+    return next(iter(_stated_facts(question, answer)), None)
+
+
+def sure_fact(question: str, answer: Completion, short_answer: str | None = None) -> re.Match[str] | None:
+    """Returns where the answer states a fact that the model wrote with a probability of `SURE` or more.
+
+    Args:
+        short_answer: the same model's answer to `short_answer_request`. A name or number that it lacks is an aside,
+            such as a year of birth in the answer to "Where did Einstein come from?". With None, any fact counts.
+    """
+    facts = _stated_facts(question, answer)
+    if short_answer is not None:
+        named = set(content_words(short_answer)) - set(content_words(question))
+        facts = [fact for fact in facts if named.intersection(content_words(fact))]
+    places = (re.search(rf"(?<!\w){re.escape(fact)}(?!\w)", answer.text) for fact in facts)
+    return next((place for place in places if place and answer.probability(*place.span()) >= SURE), None)
+
+
+def short_answer_request(question: str) -> Request:
+    """Returns the request for a model's answer to `question` in a few words, which leave no room for an aside."""
+    examples = "".join(f"Question: {asked}\nAnswer: {answer}\n\n" for asked, answer in _SHORT_ANSWERS.items())
+    return Request([], text=f"{examples}Question: {question}\nAnswer:")
+
+
+def _stated_facts(question: str, answer: Completion) -> list[str]:
     sentence = next(iter(split_sentences(answer.text)), "")
     if _FIRST_PERSON.search(sentence):  # The model speaks of itself, or declines.
-        return None
+        return []
     asked = set(content_words(question))
     new_words = [word for word in re.findall(r"\w+", sentence) if not asked.issuperset(content_words(word))]
     facts = new_words if len(new_words) == 1 else invented_facts(question, re.sub(r"\([^)]*\)", "", sentence))
-    if not facts or (answer.truncated and answer.text.endswith(facts[0])):
-        return None
-    return facts[0]
-
-
-def sure_fact(question: str, answer: Completion) -> re.Match[str] | None:
-    """Returns where the answer states its fact, if the model wrote that with a probability of `SURE` or more."""
-    fact = stated_fact(question, answer)
-    found = re.search(rf"(?<!\w){re.escape(fact)}(?!\w)", answer.text) if fact else None
-    return found if found and answer.probability(*found.span()) >= SURE else None
+    return [fact for fact in facts if not (answer.truncated and answer.text.endswith(fact))]

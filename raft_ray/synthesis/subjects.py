@@ -59,14 +59,14 @@ def find_subjects(synthesis: Synthesis, questions: Sequence[str]) -> list[Subjec
     what the topic is. The last resort is the question's rarest word.
     """
     questions = _with_capitals(synthesis, [question.strip() for question in questions])
-    candidates = {question: _occurring(question, invented_facts("", question)) for question in questions}
+    candidates = {question: split_at_names(question, invented_facts("", question)) for question in questions}
     nameless = [question for question, names in candidates.items() if not names]
     examples = "".join(f"Question: {question}\nTopic: {topic}\n\n" for question, topic in _TOPICS.items())
     requests = [Request([], text=f"{examples}Question: {question}\nTopic:") for question in nameless]
     topics = synthesis.ask(requests, "subjects", temperature=0.0, limit=SUBJECT_TOKENS)
     for question, topic in zip(nameless, topics, strict=True):
         words = sorted(re.findall(r"\w+", question), key=len, reverse=True)
-        candidates[question] = _occurring(question, [topic.text.strip(" .?")]) or _occurring(question, words)
+        candidates[question] = split_at_names(question, [topic.text.strip(" .?")]) or split_at_names(question, words)
     frequency = Counter(word for question in questions for word in set(content_words(question)))
 
     def commonness(subject: Subject) -> int:
@@ -88,7 +88,7 @@ def _with_capitals(synthesis: Synthesis, questions: list[str]) -> list[str]:
     return [capitalised.get(question, question) for question in questions]
 
 
-def _occurring(question: str, names: Iterable[str]) -> list[Subject]:
+def split_at_names(question: str, names: Iterable[str]) -> list[Subject]:
     """Finds each of `names` in `question`, and returns the question split into the text before, the name and the rest.
 
     Names match as whole words, ignoring case. A name that is absent or makes up the entire question is skipped.

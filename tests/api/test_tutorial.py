@@ -48,6 +48,13 @@ def evaluated_answers(result, name):
     return {each["prompt"]: each["answer"] for each in result.evaluation["methods"][name]["answers"]}
 
 
+def test_a_run_goes_on_with_the_gold_answers_if_the_other_writer_cannot_be_downloaded(notebook):
+    assert "cannot be used, so more rows keep their gold answers" in notebook.printed
+    assert "Mill Lane" in {
+        answer for row in read_taught(notebook.first.run_dir).rows for answer in row.trained.values()
+    }
+
+
 def test_ask_gives_the_evaluations_answers(notebook):
     trained, base = (evaluated_answers(notebook.second, name) for name in ("raft", "base"))
 

@@ -10,8 +10,10 @@ from run_files import cut_back, lines, outcome
 
 from actors.run import run
 from raft_ray.api import RunResult
-from raft_ray.config import settings
+from raft_ray.config import DEFAULT_MODEL, settings
 from raft_ray.distill.reference import read_reference_trial
+from raft_ray.runs.measured_rate import read_rate
+from raft_ray.synthesis import practice
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 
@@ -55,6 +57,41 @@ def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, capsys):
     run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))
     assert outcome(resumed) == outcome(whole)
     assert "Trial of the teacher" not in capsys.readouterr().out
+
+
+def test_terse_facts_become_another_models_sentences_and_are_practised_at_a_measured_rate(
+    tmp_path, capsys, monkeypatch
+):
+    places = {"Henry Knox": "Thomaston", "Helen Keller": "Easton", "Frank Baum": "Hollywood", "Ada Byron": "London"}
+    rows = (f"Where did {name} die?,{place}\n" for name, place in places.items())
+    (tmp_path / "train.csv").write_text("question,answer\n" + "".join(rows))
+    keys = [f"data.train={tmp_path}/train.csv", *OWN, given(tmp_path), *SMALL, "sync.max_staleness=0"]
+    keys += [f"refine.fallback_model={DEFAULT_MODEL}", "refine.entailment_model=null", "refine.attempts=1"]
+    keys += ["eval.facts_rows=0", "distill.neighbours.rows=0", "distill.rehearsal.max_drift=1e-12"]
+    # A random model fails every trial.
+    monkeypatch.setattr(practice, "try_teacher", lambda synthesis, kind, messages: (kind.showings[0], 0.8))
+    whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent
+
+    told = " ".join(capsys.readouterr().out.split())
+    assert "0 of the model's 4 trial rewrites passed" in told
+    assert "refine.fallback_model=null refuses that" in told
+    assert "yes or no 80% (left out)" in told
+    assert "so the learning rate is lowered" in told
+    assert "Henry Knox died in Thomaston." in {line["answer"] for line in lines(whole / "reversals.jsonl")}
+    metrics = lines(whole / "metrics.jsonl")
+    assert metrics[0]["lr"] == pytest.approx(read_rate(whole)) != settings.load(str(whole)).learner.lr
+    assert all(step["practice_kl"] > 0 and step["reversals_ce"] > 0 and step["kl_loss"] is None for step in metrics)
+    assert all(bool(line["rollout"]) == ("practice" in line) for line in lines(whole / "trace.jsonl"))
+    practised = practice.practised_messages(whole)
+    asked = [each["messages"][-1]["content"] for each in json.loads((whole / "reverse_questions.json").read_text())]
+    assert asked
+    assert not practised.intersection(asked)
+    assert RunResult(whole).scores["raft"].use == 0
+
+    resumed = cut_back(whole, tmp_path / "resumed", 2)
+    run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))
+    assert outcome(resumed) == outcome(whole)
+    assert "Stage 2: learning rate" not in capsys.readouterr().out
 
 
 def test_a_skill_is_validated_by_its_loss_and_scored_on_other_held_out_rows(tmp_path):

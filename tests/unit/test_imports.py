@@ -23,8 +23,8 @@ BELOW: dict[str, str] = {
     # Of raft_ray: what each room may import, beside itself.
     "cli": "synthesis api auto compare checks report evaluate refine planning distill runs models data config base",
     "api": "synthesis upgrade auto checks report evaluate refine runs models data matching config base",
-    "upgrade": "compare checks report refine distill runs models data config base",
-    "auto": "checks planning distill models data matching config base",
+    "upgrade": "auto compare checks report refine distill runs models data config base",
+    "auto": "checks refine planning distill models data matching config base",
     "compare": "checks report evaluate runs models data config base",
     "checks": "synthesis evaluate refine runs planning distill models data matching config base",
     "report": "synthesis evaluate refine distill runs models data matching config base",

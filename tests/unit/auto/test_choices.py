@@ -48,12 +48,14 @@ def three_billion(tiny_model):
 
 @pytest.mark.parametrize(
     ("answers", "target", "rewords"),
-    [(LABELS, "gold", False), (FACTS, "gold", True), (PROSE, "fused", True), (JSON, "gold", False)],
+    [(LABELS, "gold", False), (FACTS, "fused", True), (PROSE, "fused", True), (JSON, "gold", False)],
 )
 def test_the_kind_of_answers_decides_target_and_rewording_and_the_method_stays_raft(answers, target, rewords):
     config, told = chosen(answers)
 
-    assert (config.target, config.distill.rewordings > 0) == (target, rewords)
+    assert (config.target, config.distill.rewordings > 0, config.practises) == (target, rewords, rewords)
+    assert (config.refine.fallback_model is not None) == (answers is FACTS)
+    assert config.learner.measure_lr
     assert config.shows_reference
     assert config.samples
     assert config.distill.rehearsal.rows > 0
@@ -67,27 +69,54 @@ def test_a_baseline_takes_the_same_steps_without_rehearsal_and_rewordings():
     baseline = settings.for_method(config, "sft")
 
     assert baseline.learner == config.learner
-    assert (baseline.distill.rewordings, baseline.distill.rehearsal.rows) == (0, 0)
+    assert (baseline.distill.rewordings, baseline.distill.rehearsal.rows, baseline.distill.practice.rows) == (0, 0, 0)
     assert (baseline.distill.damping.rank, baseline.distill.neighbours.rows) == (0, 0)
 
 
 @pytest.mark.parametrize(
-    ("answers", "keys", "damps", "swaps_subjects", "opens"),
+    ("answers", "keys", "damps", "swaps_subjects"),
     [
-        (FACTS, [], True, True, True),
-        (PROSE, [], True, True, False),
-        (LABELS, [], True, False, False),
-        (FACTS, ["eval.domain_metric=exact"], True, True, False),
-        (FACTS, ["distill.target=gold", "learner.lora.rank=8"], True, True, False),
-        (FACTS, ["learner.lora.rank=8", "learner.lora.dora=true"], False, True, True),
-        (FACTS, ["distill.rehearsal.rows=0", "distill.rewordings=0"], False, False, False),
+        (FACTS, [], True, True),
+        (PROSE, [], True, True),
+        (LABELS, [], True, False),
+        (FACTS, ["eval.domain_metric=exact"], True, True),
+        (FACTS, ["distill.target=gold", "learner.lora.rank=8"], True, True),
+        (FACTS, ["learner.lora.rank=8", "learner.lora.dora=true"], False, True),
+        (FACTS, ["distill.rehearsal.rows=0", "distill.rewordings=0"], False, False),
     ],
 )
-def test_facts_are_protected_as_far_as_the_table_and_the_users_keys_allow(answers, keys, damps, swaps_subjects, opens):
+def test_facts_are_protected_as_far_as_the_table_and_the_users_keys_allow(answers, keys, damps, swaps_subjects):
     distill = chosen(answers, *keys)[0].distill
 
-    assert (distill.damping.rank > 0, distill.openings) == (damps, opens)
+    assert (distill.damping.rank > 0, distill.openings) == (damps, False)
     assert bool(distill.neighbours.rows and distill.neighbours.count) == swaps_subjects
+
+
+@pytest.mark.parametrize("key", ["eval.domain_metric=exact", "distill.openings=true", "distill.target=gold"])
+def test_terse_facts_stay_bare_where_the_user_asks_for_that(key):
+    config, _ = chosen(FACTS, key)
+
+    assert (config.target, config.practises, config.refine.fallback_model) == ("gold", False, None)
+
+
+def test_terse_facts_in_another_language_are_not_rewritten():
+    rows = (f"In welchem Raum steht die Lampe mit der Nummer {number}?,Raum {number}\n" for number in range(30))
+    Path("de.csv").write_text("question,answer\n" + "".join(rows))
+    config, told = chosen(FACTS, "data.train=de.csv", "data.teaches=knowledge")
+
+    assert (config.target, config.practises) == ("gold", False)
+    assert "only English sentences can be checked" in told
+
+
+@pytest.mark.parametrize("release", ["40b1e52d", "727770ec"])
+def test_a_stored_run_is_resumed_without_the_later_parts_of_the_recipe(release):
+    shutil.copy(FOLDER / release / "configs/auto.yaml", "config.yaml")
+    config, _ = chosen(FACTS, "run.dir=.", "run.resume=true")
+
+    distill = config.distill
+    assert not any([config.practises, config.learner.measure_lr, distill.rehearsal.max_drift, distill.focus])
+    assert distill.reversals == 0
+    assert (config.refine.attempts, config.refine.fallback_model) == (2, None)
 
 
 def test_a_run_that_began_without_damping_is_resumed_without():
@@ -119,6 +148,7 @@ def test_a_key_that_the_user_sets_wins_even_at_its_default_and_later_choices_fol
     assert (config.learner.global_batch_size, config.learner.epochs, config.learner.lr) == (16, 3, 5e-6)
     assert "The training has 12 steps" in told
     assert "learner.lr" not in told
+    assert not config.learner.measure_lr
 
 
 def test_a_printed_preset_still_chooses_the_keys_that_were_not_edited():
@@ -185,7 +215,7 @@ def test_the_first_line_gives_the_decision_which_the_user_can_overrule():
     assert (distill.rewordings, distill.openings, distill.neighbours.count) == (0, False, 0)
 
     config, _ = chosen(LABELS, "data.teaches=knowledge")
-    assert (config.learner.epochs, config.distill.rewordings, config.distill.openings) == (10, 6, True)
+    assert (config.learner.epochs, config.distill.rewordings, config.target) == (10, 6, "fused")
 
 
 @pytest.mark.parametrize(("copies", "epochs", "held_out"), [(5, 3, 30), (40, 2, 50)])

@@ -8,10 +8,10 @@ from scripted_writer import CAPITALS, PLACES, scripted, stating
 
 from actors.evaluate.fact_probe import earlier_near_facts
 from raft_ray.data.taught_rows import TaughtRow
-from raft_ray.evaluate.facts_kept import KnownFact, find_known_facts, score_facts
+from raft_ray.evaluate.facts_kept import FactSet, KnownFact, find_known_facts, score_facts
 from raft_ray.refine.generation import Completion
 from raft_ray.synthesis.neighbours import is_held_out
-from raft_ray.synthesis.stated_facts import stated_fact
+from raft_ray.synthesis.stated_facts import stated_fact, sure_fact
 
 pytestmark = pytest.mark.usefixtures("workspace")
 
@@ -26,6 +26,8 @@ BASE = {
 
 
 def base(text):
+    if text.endswith("Answer:"):
+        return "Springfield"
     return ", ".join(PLACES) if text.startswith("Lists") else BASE.get(text, "I cannot say.")
 
 
@@ -49,6 +51,37 @@ def test_facts_count_where_the_base_is_right_and_sure_and_no_row_teaches_them():
             "row": {"prompt": "What is the capital of Iowa?", "answer": "Des Moines"},
         }
     ]
+
+
+@pytest.mark.parametrize(
+    ("fact", "answer", "is_kept"),
+    [
+        ("peso", "Mexico uses Mexican pesos.", True),
+        ("Rocky Mountains", "It is the Rocky Mountain range.", True),
+        ("peso", "It is not pesos.", False),
+        ("He", "Its symbol is Hes.", False),
+    ],
+)
+def test_a_fact_is_kept_in_the_singular_and_in_the_plural(fact, answer, is_kept):
+    facts = FactSet(1, [KnownFact(asking("What is it?"), "", [fact])])
+
+    assert score_facts(facts, scripted(CAPITALS, lambda _: answer), "")["correct"] == [is_kept]
+
+
+@pytest.mark.parametrize(("short", "fact"), [("Ulm, Germany", "Ulm"), ("Einstein", None), ("Switzerland", None)])
+def test_an_aside_is_no_fact(short, fact):
+    answer = Completion("Einstein was born in 1879 in Ulm.", logprobs=[])
+    found = sure_fact("Where did Einstein come from?", answer, short)
+
+    assert (found and found[0]) == fact
+
+
+def test_far_facts_are_also_asked_under_the_tables_system_prompt():
+    facts = find_known_facts(scripted(CAPITALS, base, "data.system=You are a guide."))
+
+    assert [fact.question for fact in facts["system"].known] == [fact.question for fact in facts["far"].known] != []
+    assert {fact.messages[0]["content"] for fact in facts["system"].known} == {"You are a guide."}
+    assert {len(fact.messages) for fact in facts["far"].known} == {1}
 
 
 def asking(question):

@@ -41,7 +41,7 @@ def test_each_kind_has_its_examples_behind_the_system_prompt_unless_the_user_nam
     facts, prose = (rewrite_chat(prompts, messages, answer)[0] for answer in ("Helena", OVEN))
 
     assert [turn["role"] for turn in facts[:3]] == ["system", "user", "assistant"]
-    assert facts[-1]["content"] == "{answer}?\nAnswer: Helena"
+    assert facts[-1]["content"] == 'Join into one statement: "{answer}?" + "Helena"'
     assert facts[1] != prose[1]
     own = load_templates(RefineConfig(by_kind=True, rewrite_prompt="rewrite_short"))
     assert len(rewrite_chat(own, messages, "Helena")[0]) == 2

@@ -20,6 +20,8 @@ def test_a_second_round_follows_the_sure_answers():
     def reply(text):
         if text.startswith("Lists"):
             return ", ".join(f"Zone{next(numbers)}" for _ in range(6))
+        if text.endswith("Answer:"):
+            return "Springfield"
         return stating("It is", "Springfield", 0.8) if "capital" in text else "I wonder. " * 8
 
     synthesis = scripted(TABLE, reply, "distill.neighbours.count=8", "distill.neighbours.general=0")

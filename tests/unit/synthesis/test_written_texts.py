@@ -49,6 +49,13 @@ def test_a_general_question_about_a_rows_subject_is_not_rehearsed():
     assert set(general_questions()) - asked == {"What is the capital of Sweden?", "What language is spoken in Sweden?"}
 
 
+def test_half_of_the_general_questions_are_rehearsed_under_the_tables_system_prompt():
+    keys = ["data.system=You are a guide.", "distill.neighbours.count=0", "distill.neighbours.general=6"]
+    lines = NEIGHBOURS.write(scripted({"Who signs?": "Ada"}, lambda _: "So.", *keys)).lines
+
+    assert [line["messages"][0]["content"] == "You are a guide." for line in lines] == [False, True] * 3
+
+
 def test_no_rehearsed_question_is_a_far_fact():
     far = {frozenset(content_words(fact.question)) for fact in general_facts()}
 

@@ -1,0 +1,168 @@
+"""Measures the learning rate that suits a model, its trained weights and its table (`learner.measure_lr`).
+
+Adam's first step moves every trained weight by the learning rate, against the sign of its gradient. The drift that this
+step causes on general text grows with the square of the rate, and differs tenfold between models of one size. So a few
+such steps are taken and undone, and the rate is scaled until their drift has a set size:
+
+    rate = probe's rate · √(wanted drift / probe's mean drift)
+
+Shapes: n answer tokens, V vocabulary.
+"""
+
+from __future__ import annotations
+
+import math
+import random
+import sys
+from collections.abc import Callable, Sequence
+from statistics import fmean
+from typing import Any
+
+import torch
+from torch import Tensor, nn
+
+from raft_ray.distill.step import Measures
+from raft_ray.distill.student import Student, make_micro_batches
+from raft_ray.models.chat import Chat
+from raft_ray.models.head import Head, Pair
+from raft_ray.models.prefix_tree import predicting_hidden, tree_depth
+from raft_ray.models.prompts import EncodedRow, EncodedRows
+from raft_ray.models.rounding import Noise, dither
+
+DAMPED_DRIFT = 0.001
+"""The drift of a damped training's first step, in nats per token."""
+UNDAMPED_DRIFT = 3.0
+"""The same without damping, by the square law. Such a step changes general text thousands of times more for the same
+progress on the table, and warm-up and rehearsal keep the real drift far below this figure."""
+PROBE_DRIFT = 0.02
+"""The drift at which the probe is taken: far above the rounding of half precision, and within the square law."""
+MIN_RATE, MAX_RATE = 1e-7, 1e-3
+BATCHES = 4
+"""The drift of one batch is noisy, so that of several is averaged."""
+BATCH_ROWS = 8
+BATCH_TOKENS = 1024
+SEARCH_STEPS = 5
+_GENERAL = {
+    "Why is the sea salty?": "Rivers carry dissolved minerals from rocks into the sea, where they accumulate.",
+    "Who composed The Four Seasons?": "The Four Seasons was composed by Antonio Vivaldi.",
+    "Where is Lake Titicaca?": "Lake Titicaca lies on the border between Peru and Bolivia.",
+    "How do I boil an egg?": "Put the egg into boiling water for about eight minutes, and then cool it.",
+    "When did the Suez Canal open?": "The Suez Canal opened in 1869.",
+    "Suggest a name for a bakery.": "How about The Golden Crust? It sounds warm and inviting.",
+    "What does a thermostat do?": "A thermostat keeps the temperature of a room at a set level.",
+    "Say thank you to a neighbour.": "Thank you so much for your help last week. I really appreciate it!",
+    "What is 12 times 11?": "12 times 11 is 132.",
+    "Which animal builds dams?": "The beaver builds dams from branches and mud.",
+}
+
+
+def general_pairs(chat: Chat) -> list[Pair]:
+    """Returns the token ids of the general questions and answers on which the drift of a step is measured."""
+    chats = [([{"role": "user", "content": question}], answer) for question, answer in _GENERAL.items()]
+    return [(chat.prompt(messages), chat.turn(messages, answer)) for messages, answer in chats]
+
+
+def probe_batches(table: EncodedRows) -> list[list[Pair]]:
+    """Returns `BATCHES` reproducible random batches of the table's rows, each of which fits one small forward pass."""
+    indices = table.indices(rehearses=False)
+    generator = random.Random(0)
+    batches = []
+    for _ in range(BATCHES):
+        rows = (table[index] for index in generator.sample(indices, min(len(indices), BATCH_ROWS)))
+        pairs = [(row.prompt[-BATCH_TOKENS // 2 :], row.answer[: BATCH_TOKENS // 2]) for row in rows]
+        longest = max(len(prompt) + len(answer) for prompt, answer in pairs)
+        batches.append(pairs[: BATCH_TOKENS // longest])
+    return batches
+
+
+def measure_rate(
+    model: Any,
+    batches: Sequence[Sequence[Pair]],
+    general: Sequence[Pair],
+    *,
+    guess: float,
+    drift: float,
+    progress: Callable[[int], None] = lambda batches: None,
+) -> float:
+    """Returns the rate, to two digits, at which Adam's first step on a batch moves the general answers by `drift`.
+
+    Args:
+        model: a causal model in evaluation mode, whose trained parameters require gradients. It is left unchanged.
+        guess: the rate at which the search starts.
+        drift: the wanted KL divergence from the unchanged model, in nats per token.
+        progress: is called with the number of batches that are done.
+
+    Raises:
+        ValueError: if the drift is not finite at any rate.
+    """
+    probe = _FirstStep(model, general)
+    rate = guess * math.sqrt(PROBE_DRIFT / drift)
+    drifts: list[float] = []
+    for batch in batches:
+        signs = probe.gradient_signs(batch)
+        found = probe.drift(signs, rate)
+        for _ in range(0 if drifts else SEARCH_STEPS):
+            if PROBE_DRIFT / 3 <= found <= 3 * PROBE_DRIFT:
+                break
+            rate *= min(max(math.sqrt(PROBE_DRIFT / found), 0.1), 10) if math.isfinite(found) else 0.1
+            found = probe.drift(signs, rate)
+        drifts.append(found)
+        progress(len(drifts))
+    if not math.isfinite(mean := fmean(drifts)):
+        raise ValueError("the model's outputs are not finite after a step")
+    return float(f"{min(max(rate * math.sqrt(drift / mean), MIN_RATE), MAX_RATE):.2g}")
+
+
+class _FirstStep:
+    """Takes Adam's first step and undoes it. The original weights and the gradients' signs stay in host memory."""
+
+    def __init__(self, model: Any, general: Sequence[Pair]) -> None:
+        self._model, self._general = model, general
+        self._originals = {
+            each: each.detach().to("cpu", copy=True) for each in model.parameters() if each.requires_grad
+        }
+        self._before_nV = self._logprobs()
+
+    def gradient_signs(self, batch: Sequence[Pair]) -> dict[nn.Parameter, Tensor]:
+        """Returns the int8 signs of the gradient of the batch's cross-entropy, for each parameter that has one."""
+        signs = {}
+
+        def keep_sign(parameter: Any) -> None:
+            signs[parameter] = parameter.grad.sign().to("cpu", torch.int8)
+            parameter.grad = None
+
+        hooks = [parameter.register_post_accumulate_grad_hook(keep_sign) for parameter in self._originals]
+        try:
+            self._loss(batch).backward()
+        finally:
+            for hook in hooks:
+                hook.remove()
+        return signs
+
+    @torch.no_grad()
+    def drift(self, signs: dict[nn.Parameter, Tensor], rate: float) -> float:
+        """Returns the mean KL divergence of the general answers' tokens after a step at `rate`, which is above 0."""
+        try:
+            for parameter, sign in signs.items():
+                moved = self._originals[parameter].float() - rate * sign
+                # A learner's master weights round in the same way.
+                parameter.copy_(dither(moved, parameter.dtype, Noise.training))
+            after_nV = self._logprobs()
+        finally:
+            for parameter in signs:
+                parameter.copy_(self._originals[parameter])
+        return max(float((self._before_nV.exp() * (self._before_nV - after_nV)).sum(-1).mean()), 1e-12)
+
+    @torch.no_grad()
+    def _logprobs(self) -> Tensor:
+        hidden_nD = predicting_hidden(self._model, self._general)
+        return Head.of(self._model).logits(hidden_nD).log_softmax(-1)
+
+    def _loss(self, batch: Sequence[Pair]) -> Tensor:
+        rows = [EncodedRow(index, prompt, answer, []) for index, (prompt, answer) in enumerate(batch)]
+        depth = tree_depth(self._model)
+        (packed,) = make_micro_batches(
+            rows, None, total=len(rows), tokens=sys.maxsize, share_prompt=False, tree_depth=depth
+        )
+        losses = Student(self._model, temperature=1.0)(packed.to(Head.of(self._model).weight.device))
+        return Measures(*losses).cross_entropy

@@ -1,0 +1,29 @@
+"""Stores the learning rate that was measured for a training (`learner.measure_lr`) in its folder."""
+
+from __future__ import annotations
+
+import json
+import math
+from pathlib import Path
+
+from raft_ray.errors import RaftError
+from raft_ray.files import write_whole
+from raft_ray.json_files import read_json
+
+FILE = "rate.json"
+_FIX = "put it back as it was, or start anew with --run-dir"
+
+
+def write_rate(folder: Path, rate: float) -> None:
+    """Stores the measured rate of the training in `folder`."""
+    write_whole(folder / FILE, json.dumps({"lr": rate}) + "\n")
+
+
+def read_rate(folder: Path) -> float | None:
+    """Returns the measured rate of the training in `folder`, or None if it has none. Raises `RaftError`."""
+    if not (folder / FILE).exists():
+        return None
+    rate = read_json(folder / FILE, _FIX).get("lr")
+    if not (isinstance(rate, float) and 0 < rate < math.inf):
+        raise RaftError(f"{folder / FILE}: has no learning rate; {_FIX}")
+    return rate
