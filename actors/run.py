@@ -39,7 +39,6 @@ from raft_ray.auto import choose_settings
 from raft_ray.checks import needs_stage1
 from raft_ray.checks.notes import rounded_models
 from raft_ray.checks.preflight import MANY, Prepared, preflight
-from raft_ray.compat.old_names import moved_from
 from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.config.scope import Scope
@@ -350,6 +349,3 @@ def _evaluated(
     }
     facts = {"main": list(folders)[-1], "data": data, "seconds": round(time.perf_counter() - start, 1)}
     return write_evaluation(run_dir, config, prepared.test, methods, **facts)
-
-
-__getattr__ = moved_from(__name__)

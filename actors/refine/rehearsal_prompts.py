@@ -9,11 +9,10 @@ from pathlib import Path
 
 from actors.refine.stage1 import Progress
 from actors.refine.written_texts import provide_texts, writer_key, writing_models
-from raft_ray.compat.old_names import moved_from
 from raft_ray.config import Config
 from raft_ray.config.refine import SELF
 from raft_ray.data import RowTable
-from raft_ray.data.messages import Messages
+from raft_ray.data.chats.messages import Messages
 from raft_ray.models.chat import Chat
 from raft_ray.refine.generation import Generate
 from raft_ray.synthesis.interface import Synthesis
@@ -52,6 +51,3 @@ def original_model(config: Config, root: Path) -> Iterator[Callable[[], Generate
     """
     with writing_models(config, root) as model:
         yield partial(model, SELF)
-
-
-__getattr__ = moved_from(__name__)

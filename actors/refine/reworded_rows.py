@@ -6,7 +6,6 @@ from collections.abc import Callable
 from pathlib import Path
 
 from actors.refine.stage1 import Progress
-from raft_ray.compat.old_names import moved_from
 from raft_ray.config import Config
 from raft_ray.data import RowTable
 from raft_ray.models import model_context, source
@@ -36,6 +35,3 @@ def training_rewordings(
     synthesis = Synthesis(config, chat, context, rows, lambda name: original(), lambda phase: progress)
     store_texts(REWORDINGS, synthesis, run_dir, has_begun=has_begun(run_dir))
     return read_rewordings(run_dir, len(rows))
-
-
-__getattr__ = moved_from(__name__)

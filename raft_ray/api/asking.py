@@ -55,7 +55,7 @@ def ask(
 
 def user_message(question: object, name: str = "the question") -> dict[str, str]:
     """Returns `question` as a chat message. Raises `DataError` if it is not a readable text."""
-    from raft_ray.data.messages import checked
+    from raft_ray.data.chats.messages import checked
     from raft_ray.json_files import Unusable
 
     if not isinstance(question, str):
@@ -74,7 +74,7 @@ def load_responder(
         raise ConfigError(f"max_new_tokens={max_new_tokens}: must be at least 1")
     trained = open_run(run.run_dir if isinstance(run, RunResult) else run, overrides)
     from raft_ray import models
-    from raft_ray.data.examples import system_prompt
+    from raft_ray.data.tables.examples import system_prompt
     from raft_ray.models.replies import Responder
 
     config = trained.config

@@ -41,7 +41,7 @@ class TrainedRun:
     def system_prompt(self) -> str | None:
         """Returns the system prompt that most of the training rows had. Raises `ConfigError`."""
         from raft_ray.data import read_table
-        from raft_ray.data.examples import system_prompt
+        from raft_ray.data.tables.examples import system_prompt
         from raft_ray.data.taught_rows import FILE, SYSTEM_FILE, shared_system_prompt
 
         data = replace(self.config.data, limit=SYSTEM_SAMPLE_ROWS, on_bad_row=OnBadRow.skip)

@@ -13,9 +13,6 @@ open_models.py    the models that are suggested for a GPU
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
-
-from raft_ray.compat.old_names import moved_from
 from raft_ray.config import Config
 from raft_ray.config.resume import keep_choices
 from raft_ray.config.scope import Scope
@@ -77,7 +74,3 @@ def choose_settings(
     choose_rate(chooser, profile)
     config.run.auto = []
     return chooser.lines
-
-
-if not TYPE_CHECKING:  # A type checker would accept any name.
-    __getattr__ = moved_from(__name__)

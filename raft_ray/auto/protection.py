@@ -5,7 +5,6 @@ from __future__ import annotations
 from raft_ray import models
 from raft_ray.auto.choices import Chooser
 from raft_ray.auto.input_profile import InputProfile
-from raft_ray.compat.old_names import moved_from
 from raft_ray.config import Balance, Config, RehearsalKind, Teaches
 
 DAMPING_RANK = 512
@@ -85,6 +84,3 @@ def choose_first_base(chooser: Chooser) -> None:
     config = chooser.config
     if config.run.earlier and config.eval.base and config.uses_teachers:
         chooser.propose({"teacher.path": config.eval.base}, "The student is held to the first run's base")
-
-
-__getattr__ = moved_from(__name__)

@@ -25,7 +25,7 @@ import numpy as np
 from raft_ray.config import Teaches
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind
-from raft_ray.data.tools import has_tools
+from raft_ray.data.chats.tools import has_tools
 from raft_ray.matching.languages import likelihoods
 from raft_ray.matching.normalise import count_words, words
 from raft_ray.matching.options import offered

@@ -7,6 +7,3 @@ tolerated.py      warnings about doubtful settings that earlier releases ran
 """
 
 from raft_ray.checks.config_checks import SHARED, check, check_values, needs_stage1
-from raft_ray.compat.old_names import moved_from
-
-__getattr__ = moved_from(__name__)

@@ -17,9 +17,9 @@ from raft_ray.config.settings import as_written, flatten, presets
 from raft_ray.config.usage import unread
 from raft_ray.data import Row, RowTable
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
-from raft_ray.data.messages import Messages
+from raft_ray.data.chats.messages import Messages
+from raft_ray.data.chats.tools import has_tools, split_calls
 from raft_ray.data.rows import LONG, LOOKED_AT, too_long_to_match
-from raft_ray.data.tools import has_tools, split_calls
 from raft_ray.distill.order import RowOrder
 from raft_ray.evaluate.grading import Grader, matched_literally
 from raft_ray.files import home

@@ -32,15 +32,14 @@ from raft_ray.checks.notes import (
 )
 from raft_ray.checks.tolerated import doubtful_settings
 from raft_ray.compat.notices import warn_once
-from raft_ray.compat.old_names import moved_from
 from raft_ray.config import BestBy, Config, DomainMetric, Target
 from raft_ray.config.scope import Scope
 from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_source
+from raft_ray.data.chats.messages import Messages
+from raft_ray.data.chats.tools import without_tools
 from raft_ray.data.general import general_prompts
-from raft_ray.data.messages import Messages
 from raft_ray.data.tally import Tally
 from raft_ray.data.taught_rows import Taught
-from raft_ray.data.tools import without_tools
 from raft_ray.distill.encoding import make_encoder, target_answer, teacher_folder
 from raft_ray.errors import ConfigError, DataError, ModelError
 from raft_ray.evaluate.mmlu import LETTERS
@@ -60,8 +59,6 @@ from raft_ray.refine.roles import SELF, is_local_model, local_models, model_conf
 from raft_ray.runs import trained
 from raft_ray.synthesis.earlier_run import EarlierRun, read_earlier_run
 from raft_ray.synthesis.rehearsal import GivenPrompts, given_prompts
-
-__getattr__ = moved_from(__name__)
 
 MANY = 10_000
 """The number of checked rows between progress reports. Tokenizing this many takes seconds."""

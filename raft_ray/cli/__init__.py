@@ -9,7 +9,5 @@ Ray, vLLM and torch are imported inside the commands that need them, so that `--
 from raft_ray.cli import run, chat, refine, export, train, compare, evaluate, report  # isort: skip
 from raft_ray.cli import show_config, show_prompts, status, scale, doctor  # isort: skip
 from raft_ray.cli.app import app
-from raft_ray.compat.old_names import moved_from
 
 __all__ = ["app"]
-__getattr__ = moved_from(__name__)

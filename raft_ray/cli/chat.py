@@ -23,7 +23,7 @@ from raft_ray.errors import DataError
 from raft_ray.printable import one_line, printable
 
 if TYPE_CHECKING:
-    from raft_ray.data.messages import Messages
+    from raft_ray.data.chats.messages import Messages
     from raft_ray.models.replies import Responder
 
 CUT_OFF = "an answer was cut off; --max-new-tokens and model.context allow longer ones"

@@ -4,8 +4,6 @@ from __future__ import annotations
 
 from typing import Any
 
-from raft_ray.compat.old_names import moved_from
-
 OLD_CSV_COLUMNS = {"difference": "against.difference.mean", "p": "against.p"}
 """Columns at the end of `compare.csv`, each with the key of its value in a score of `compare.json`."""
 OLD_QUEUE_FIELDS = {"set_aside": "quarantined"}
@@ -19,6 +17,3 @@ def with_old_fields(status: dict[str, Any]) -> dict[str, Any]:
     """Returns the output of `status --json` with renamed `queue` fields repeated under their deprecated names."""
     queue = status["queue"]
     return status | {"queue": queue | {old: queue[new] for old, new in OLD_QUEUE_FIELDS.items()}}
-
-
-__getattr__ = moved_from(__name__)

@@ -1,7 +1,7 @@
 """Serves the Python names of earlier releases, each with a `DeprecationWarning`. A later move is one line in `MOVED`.
 
-A module that no longer exists is made by an import hook, which `raft_ray/__init__.py` installs. A module that still
-exists and has lost a name or a submodule says `__getattr__ = moved_from(__name__)`.
+`raft_ray/__init__.py` installs an import hook. It makes a module that no longer exists, and gives a `__getattr__` to a
+module that has lost a name or a submodule.
 """
 
 from __future__ import annotations
@@ -11,7 +11,7 @@ import warnings
 from collections.abc import Callable
 from functools import partial, wraps
 from importlib.abc import Loader, MetaPathFinder
-from importlib.machinery import ModuleSpec
+from importlib.machinery import ModuleSpec, PathFinder, SourceFileLoader
 from pkgutil import resolve_name
 from types import ModuleType
 from typing import Any, TypeVar, cast
@@ -21,6 +21,10 @@ AnyFunction = TypeVar("AnyFunction", bound=Callable[..., Any])
 
 def _all_moved(old: str, new: str, names: str) -> dict[str, str]:
     return {f"{old}.{name}": f"{new}:{name}" for name in names.split()}
+
+
+def _modules_moved(old: str, new: str, names: str) -> dict[str, str]:
+    return {f"{old}.{name}": f"{new}.{name}" for name in names.split()}
 
 
 MOVED = {
@@ -46,7 +50,6 @@ MOVED = {
     **_all_moved("raft_ray.refine", "raft_ray.refine.refiner", "Refiner unrefined"),
     "raft_ray.refine.check_refine": "raft_ray.refine.roles:check_refine",
     "raft_ray.refine.missing_facts": "raft_ray.refine.key_facts:missing_facts",
-    "raft_ray.refine.key_facts": "raft_ray.refine.key_facts:",
     "raft_ray.refine.read_refined": "raft_ray.refine.schema:read_refined",
     "raft_ray.refine.read_summary": "raft_ray.json_files:read_json",
     "raft_ray.refine.prompts.RefinePrompts": "raft_ray.refine.roles:load_templates",
@@ -81,26 +84,22 @@ MOVED = {
 """The successor of each old name. Where it is called differently, `raft_ray.upgrade.old_calls` has an adapter."""
 
 MOVED_MODULES = {
-    "raft_ray.data.code": "raft_ray.matching.code",
-    "raft_ray.data.formulas": "raft_ray.matching.formulas",
-    "raft_ray.data.languages": "raft_ray.matching.languages",
-    "raft_ray.data.normalise": "raft_ray.matching.normalise",
-    "raft_ray.data.number_words": "raft_ray.matching.number_words",
-    "raft_ray.data.options": "raft_ray.matching.options",
+    **_modules_moved("raft_ray.data", "raft_ray.matching", "code formulas languages normalise number_words options"),
+    **_modules_moved("raft_ray.distill", "raft_ray.planning", "graph_room learner_memory live_memory memory"),
+    **_modules_moved("raft_ray", "raft_ray.checks", "preflight notes"),
     "raft_ray.data.sentences": "raft_ray.matching.sentences",
-    "raft_ray.distill.graph_room": "raft_ray.planning.graph_room",
-    "raft_ray.distill.learner_memory": "raft_ray.planning.learner_memory",
-    "raft_ray.distill.live_memory": "raft_ray.planning.live_memory",
-    "raft_ray.distill.memory": "raft_ray.planning.memory",
     "raft_ray.distill.rehearsal": "raft_ray.synthesis.rehearsal",
     "raft_ray.refine.rewording": "raft_ray.synthesis.rewording",
-    "raft_ray.preflight": "raft_ray.checks.preflight",
-    "raft_ray.notes": "raft_ray.checks.notes",
     "raft_ray.compat.tolerated": "raft_ray.checks.tolerated",
-    "raft_ray.compat.migration": "raft_ray.upgrade.migration",
-    "raft_ray.compat.format1": "raft_ray.upgrade.format1",
-    "raft_ray.compat.format1_checkpoints": "raft_ray.upgrade.format1_checkpoints",
     "raft_ray.compat.old_calls": "raft_ray.upgrade.old_calls",
+    **_modules_moved("raft_ray.compat", "raft_ray.upgrade", "migration format1 format1_checkpoints"),
+    **_modules_moved("raft_ray.data", "raft_ray.data.files", "sources readers data_sets workbooks cell_formats"),
+    **_modules_moved("raft_ray.data", "raft_ray.data.files", "headers json_tables squad text_encodings"),
+    **_modules_moved("raft_ray.data", "raft_ray.data.chats", "messages turns tools chat_markers"),
+    **_modules_moved("raft_ray.data", "raft_ray.data.tables", "record examples shapes column_names column_roles"),
+    **_modules_moved("raft_ray.data", "raft_ray.data.tables", "answer_values answer_leaks shown_choices chat_formats"),
+    **_modules_moved("raft_ray.data", "raft_ray.data.tables", "python_literals arrow_records null_padding"),
+    "raft_ray.data.table": "raft_ray.data.row_table",
 }
 """Modules that have moved with all their names."""
 
@@ -117,6 +116,7 @@ SCRIPTS = {"raft_ray.report.__main__": "from raft_ray.upgrade.old_calls import r
 """Modules that `python -m` ran, each with its code."""
 
 _MODULES = {name.rpartition(".")[0] for name in (*MOVED, *REMOVED)} | MOVED_MODULES.keys()
+_PACKAGES = {name.rpartition(".")[0] for name in _MODULES}
 
 
 def deprecate(old: str, new: str) -> None:
@@ -136,7 +136,7 @@ def _old_attribute(module: str, name: str) -> Any:
     old = f"{module}.{name}"
     if old in REMOVED:
         raise ImportError(f"{old} was removed; use {REMOVED[old]}")
-    if old in _MODULES or MOVED.get(old) == f"{old}:":
+    if old in _MODULES:
         return resolve_name(f"{old}:")
     if old not in MOVED and module in MOVED_MODULES and not name.startswith("__"):
         value = resolve_name(f"{MOVED_MODULES[module]}:{name}")
@@ -198,22 +198,31 @@ def call_as_function(module: str) -> None:
     sys.modules[module].__class__ = _CallableModule
 
 
-class OldModules(MetaPathFinder, Loader):
-    """An import hook that keeps removed raft-ray modules importable, forwarding their names to the new locations.
+class _WithOldNames(SourceFileLoader):
+    def exec_module(self, module: ModuleType) -> None:
+        super().exec_module(module)
+        vars(module).setdefault("__getattr__", moved_from(module.__name__))
 
-    It comes last in `sys.meta_path`, so it never hides a real module.
-    """
+
+class OldModules(MetaPathFinder, Loader):
+    """An import hook that forwards the old names of raft-ray's modules, and of removed ones, to their new locations."""
 
     def find_spec(self, fullname: str, path: Any = None, target: Any = None) -> ModuleSpec | None:
-        if fullname not in _MODULES and fullname not in SCRIPTS:
+        if path is None or not any(fullname in names for names in (_MODULES, _PACKAGES, SCRIPTS)):
             return None
-        return ModuleSpec(fullname, self, is_package=fullname in _MODULES)
+        # A removed package may have left a folder of bytecode, which has no origin.
+        if (spec := PathFinder.find_spec(fullname, path)) and spec.origin:
+            spec.loader = _WithOldNames(fullname, spec.origin)
+            return spec
+        return ModuleSpec(fullname, self, is_package=fullname not in SCRIPTS)
 
     def exec_module(self, module: ModuleType) -> None:
         names = [name for place, _, name in (old.rpartition(".") for old in MOVED) if place == module.__name__]
         if successor := MOVED_MODULES.get(module.__name__):
             names += [name for name in vars(resolve_name(f"{successor}:")) if not name.startswith("_")]
         vars(module).update(__getattr__=moved_from(module.__name__), __all__=names)
+        if module.__name__ == "raft_ray.refine.key_facts":
+            call_as_function(module.__name__)
 
     def get_code(self, fullname: str) -> Any:
         """Returns the compiled stand-in script that lets `python -m` still run the removed module `fullname`."""
@@ -223,4 +232,4 @@ class OldModules(MetaPathFinder, Loader):
 def install_old_modules() -> None:
     """Registers the import hook that keeps removed raft-ray modules importable, unless it is already registered."""
     if not any(isinstance(finder, OldModules) for finder in sys.meta_path):
-        sys.meta_path.append(OldModules())
+        sys.meta_path.insert(0, OldModules())

@@ -6,7 +6,7 @@ from collections import Counter
 from collections.abc import Sequence
 from enum import StrEnum
 
-from raft_ray.data.tools import split_calls
+from raft_ray.data.chats.tools import split_calls
 from raft_ray.matching.code import BACKTICKED, has_bare_code, marked_results
 from raft_ray.matching.formulas import only_formulas
 from raft_ray.matching.normalise import count_words

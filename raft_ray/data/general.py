@@ -12,8 +12,8 @@ import json
 from pathlib import Path
 from typing import NamedTuple
 
-from raft_ray.data.messages import checked
-from raft_ray.data.readers import read_all
+from raft_ray.data.chats.messages import checked
+from raft_ray.data.files.readers import read_all
 from raft_ray.errors import DataError
 from raft_ray.files import home
 

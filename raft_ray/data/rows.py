@@ -16,16 +16,16 @@ from pathlib import Path
 
 from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.config.references import leaves
-from raft_ray.data.answer_leaks import reveals_answer
-from raft_ray.data.examples import ExampleReader
-from raft_ray.data.messages import Messages
-from raft_ray.data.readers import SourceOffset, ending
-from raft_ray.data.record import MISCOUNTED, is_numbered, unread_fields
-from raft_ray.data.shapes import DOCUMENT
-from raft_ray.data.sources import Source, Split
+from raft_ray.data.chats.messages import Messages
+from raft_ray.data.chats.tools import TOOLS, last_question
+from raft_ray.data.files.readers import SourceOffset, ending
+from raft_ray.data.files.sources import Source, Split
 from raft_ray.data.standard_records import standard_records
+from raft_ray.data.tables.answer_leaks import reveals_answer
+from raft_ray.data.tables.examples import ExampleReader
+from raft_ray.data.tables.record import MISCOUNTED, is_numbered, unread_fields
+from raft_ray.data.tables.shapes import DOCUMENT
 from raft_ray.data.tally import Tally
-from raft_ray.data.tools import TOOLS, last_question
 from raft_ray.errors import DataError
 from raft_ray.json_files import Unusable, write_lines
 from raft_ray.matching.normalise import count_words

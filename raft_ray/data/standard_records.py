@@ -1,4 +1,4 @@
-"""Brings the records of any ordinary table into the standard form that `raft_ray.data.examples` reads.
+"""Brings the records of any ordinary table into the standard form that `raft_ray.data.tables.examples` reads.
 
     records of a file ──> chats in one notation ──> roles of the columns ──> questions and answers as text
                           (`chat_formats`)          (`column_roles`)         (`null_padding`, `answer_values`)
@@ -16,16 +16,16 @@ from itertools import chain, groupby, islice
 from typing import Any
 
 from raft_ray.config import ColumnsConfig, DataConfig
-from raft_ray.data.answer_leaks import context_repeats_answer
-from raft_ray.data.answer_values import with_text_answer, with_text_question
-from raft_ray.data.arrow_records import ArrowRecord
-from raft_ray.data.chat_formats import with_standard_chat
-from raft_ray.data.column_names import COMMON_NAMES, plain_name
-from raft_ray.data.column_roles import has_usual_roles, infer_roles, usable_columns, with_lettered_choices
-from raft_ray.data.null_padding import without_padding
-from raft_ray.data.readers import Records, SourceOffset
-from raft_ray.data.record import field_for, with_usual_names
-from raft_ray.data.sources import DOMAIN, Source, Split, records
+from raft_ray.data.files.readers import Records, SourceOffset
+from raft_ray.data.files.sources import DOMAIN, Source, Split, records
+from raft_ray.data.tables.answer_leaks import context_repeats_answer
+from raft_ray.data.tables.answer_values import with_text_answer, with_text_question
+from raft_ray.data.tables.arrow_records import ArrowRecord
+from raft_ray.data.tables.chat_formats import with_standard_chat
+from raft_ray.data.tables.column_names import COMMON_NAMES, plain_name
+from raft_ray.data.tables.column_roles import has_usual_roles, infer_roles, usable_columns, with_lettered_choices
+from raft_ray.data.tables.null_padding import without_padding
+from raft_ray.data.tables.record import field_for, with_usual_names
 from raft_ray.data.tally import Tally
 from raft_ray.json_files import Unusable
 

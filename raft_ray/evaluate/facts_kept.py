@@ -17,8 +17,8 @@ from typing import Any
 from raft_ray.config import Teaches
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
+from raft_ray.data.chats.messages import Messages
 from raft_ray.data.general import general_facts
-from raft_ray.data.messages import Messages
 from raft_ray.evaluate.domain import contains
 from raft_ray.evaluate.subset import subset
 from raft_ray.refine.generation import Completion, Request

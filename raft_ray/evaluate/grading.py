@@ -12,7 +12,7 @@ from dataclasses import dataclass
 from raft_ray.config import DomainMetric, EvalConfig
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
-from raft_ray.data.tools import split_calls
+from raft_ray.data.chats.tools import split_calls
 from raft_ray.evaluate import domain
 from raft_ray.evaluate.tool_calls import makes_calls
 from raft_ray.matching.code import marked_results

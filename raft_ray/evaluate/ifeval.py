@@ -20,7 +20,7 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
-from raft_ray.data.readers import read_all
+from raft_ray.data.files.readers import read_all
 from raft_ray.data_wheels import WHEELS, data_package
 from raft_ray.errors import ConfigError
 from raft_ray.evaluate.subset import subset

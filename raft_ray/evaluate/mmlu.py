@@ -20,8 +20,8 @@ from pathlib import Path
 from statistics import fmean
 from typing import Any
 
-from raft_ray.data.messages import writable
-from raft_ray.data.readers import read_all
+from raft_ray.data.chats.messages import writable
+from raft_ray.data.files.readers import read_all
 from raft_ray.errors import ConfigError
 from raft_ray.evaluate.subset import subset
 from raft_ray.files import home

@@ -19,9 +19,9 @@ from typing import Any, NamedTuple
 
 from raft_ray.config import Config, EvalConfig
 from raft_ray.data import Row
+from raft_ray.data.chats.messages import Messages, checked
+from raft_ray.data.files.readers import read_all
 from raft_ray.data.general import general_prompts
-from raft_ray.data.messages import Messages, checked
-from raft_ray.data.readers import read_all
 from raft_ray.errors import DataError
 from raft_ray.evaluate.ifeval import IfevalPrompt, load_prompts
 from raft_ray.evaluate.mmlu import Mmlu, load_mmlu

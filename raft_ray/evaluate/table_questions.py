@@ -14,7 +14,7 @@ from itertools import pairwise
 
 from raft_ray.config import Config, DataConfig, Teaches
 from raft_ray.data import Row, RowTable
-from raft_ray.data.tools import last_question
+from raft_ray.data.chats.tools import last_question
 from raft_ray.hashing import text_hash
 from raft_ray.matching.languages import is_english
 from raft_ray.synthesis.rewording_frames import framed_question

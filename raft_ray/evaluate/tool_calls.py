@@ -18,7 +18,7 @@ from collections.abc import Iterator, Sequence
 from contextlib import suppress
 from typing import Any
 
-from raft_ray.data.tools import ToolCall, read_calls
+from raft_ray.data.chats.tools import ToolCall, read_calls
 from raft_ray.json_files import Unusable
 
 _TAGGED = [

@@ -15,7 +15,7 @@ from typing import Any
 from raft_ray.config import Config, RefineConfig, Teaches
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
-from raft_ray.data.messages import Messages
+from raft_ray.data.chats.messages import Messages
 from raft_ray.evaluate.grading import Grader
 from raft_ray.matching.normalise import token_keys
 from raft_ray.refine.generation import Request

@@ -20,8 +20,8 @@ from typing import TYPE_CHECKING, Any
 
 import jinja2
 
-from raft_ray.data.messages import Messages
-from raft_ray.data.tools import (
+from raft_ray.data.chats.messages import Messages
+from raft_ray.data.chats.tools import (
     CALL_OPENS,
     RESULT,
     has_tools,

@@ -24,8 +24,8 @@ from typing import Any
 import numpy as np
 
 from raft_ray.config import OnLongReference, TeacherConfig
-from raft_ray.data.messages import Messages
-from raft_ray.data.tools import RESULT, has_tools, last_question, split_calls, without_call_ids
+from raft_ray.data.chats.messages import Messages
+from raft_ray.data.chats.tools import RESULT, has_tools, last_question, split_calls, without_call_ids
 from raft_ray.errors import DataError
 from raft_ray.models.chat import Chat
 from raft_ray.models.templates import asking, load_prompt

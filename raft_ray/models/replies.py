@@ -10,7 +10,7 @@ from transformers import GenerationConfig
 from transformers.generation.streamers import BaseStreamer
 
 from raft_ray.config import ModelConfig
-from raft_ray.data.messages import Messages
+from raft_ray.data.chats.messages import Messages
 from raft_ray.errors import DataError
 from raft_ray.models.loading import load_chat, load_frozen, model_context
 

@@ -11,8 +11,8 @@ from collections.abc import Sequence
 from os.path import isfile
 
 from raft_ray.config.settings import configs_dir
-from raft_ray.data.messages import Messages
-from raft_ray.data.tools import last_question
+from raft_ray.data.chats.messages import Messages
+from raft_ray.data.chats.tools import last_question
 from raft_ray.errors import ConfigError
 from raft_ray.files import home
 

@@ -11,7 +11,7 @@ import zlib
 from collections.abc import Callable
 from contextlib import suppress
 
-from raft_ray.data.messages import Messages
+from raft_ray.data.chats.messages import Messages
 from raft_ray.files import writing
 from raft_ray.hashing import text_hash
 from raft_ray.models.prompts import EncodedRow, PromptEncoder

@@ -7,7 +7,6 @@ from __future__ import annotations
 
 import re
 
-from raft_ray.compat.old_names import moved_from
 from raft_ray.matching.sentences import sentences_of_any_script
 from raft_ray.refine.judges import Case
 from raft_ray.refine.key_facts import content_words
@@ -49,6 +48,3 @@ def adds_foreign_sentence(case: Case) -> bool:
 
 def _stems(text: str) -> set[str]:
     return {word[:STEM_LETTERS] for word in content_words(text)}
-
-
-__getattr__ = moved_from(__name__)

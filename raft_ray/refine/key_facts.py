@@ -14,7 +14,6 @@ from typing import NamedTuple
 
 import regex
 
-from raft_ray.compat.old_names import call_as_function
 from raft_ray.matching.code import BACKTICKED
 from raft_ray.matching.languages import is_english, likelihoods
 from raft_ray.matching.normalise import (
@@ -385,6 +384,3 @@ def _name(run: list[_Word], text: str, german: bool) -> list[tuple[int, str]]:
         return []
     start = run[0].tokens[0].start
     return [(start, text[start : run[-1].tokens[-1].end])]
-
-
-call_as_function(__name__)

@@ -16,7 +16,7 @@ from functools import cached_property, partial
 from raft_ray.config import RefineConfig
 from raft_ray.config.refine import SELF
 from raft_ray.data import Row
-from raft_ray.data.tools import split_calls, without_tools
+from raft_ray.data.chats.tools import split_calls, without_tools
 from raft_ray.matching.code import has_bare_code
 from raft_ray.matching.normalise import count_words
 from raft_ray.models.templates import asking

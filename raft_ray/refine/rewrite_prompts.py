@@ -11,8 +11,8 @@ import yaml
 
 from raft_ray.config.settings import configs_dir
 from raft_ray.data.answer_kinds import answer_kind
-from raft_ray.data.messages import Messages
-from raft_ray.data.tools import without_tools
+from raft_ray.data.chats.messages import Messages
+from raft_ray.data.chats.tools import without_tools
 from raft_ray.models.templates import asking, fill
 
 EXAMPLES = "examples"

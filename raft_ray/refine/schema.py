@@ -22,7 +22,7 @@ import pyarrow.parquet as pq
 from raft_ray.compat.added_keys import ADDED_KEYS, RELEASED_EXAMPLES_HASH
 from raft_ray.config import Config
 from raft_ray.data import Slice
-from raft_ray.data.sources import SUMMARY
+from raft_ray.data.files.sources import SUMMARY
 from raft_ray.errors import DataError, ResumeError, first_line
 from raft_ray.files import replacing, write_whole, writing
 from raft_ray.hashing import text_hash

@@ -15,8 +15,8 @@ import numpy as np
 from raft_ray.config import Config, OnBadRow, Teaches
 from raft_ray.config.resume import stored_settings
 from raft_ray.data import Row, RowTable, read_table
+from raft_ray.data.chats.messages import Messages
 from raft_ray.data.contradictions import comparable
-from raft_ray.data.messages import Messages
 from raft_ray.data.taught_rows import (
     MAX_ROWS,
     SYSTEM_FILE,

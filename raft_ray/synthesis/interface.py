@@ -20,7 +20,7 @@ from raft_ray.config import Config
 from raft_ray.config.refine import SELF
 from raft_ray.data import Row, RowTable
 from raft_ray.data.answer_kinds import KIND_SAMPLE
-from raft_ray.data.messages import Messages
+from raft_ray.data.chats.messages import Messages
 from raft_ray.data.taught_rows import TaughtRow, as_rows, shared_system_prompt
 from raft_ray.errors import RaftError
 from raft_ray.files import writing

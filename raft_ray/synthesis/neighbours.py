@@ -22,8 +22,8 @@ from pathlib import Path
 from typing import NamedTuple
 
 from raft_ray.data import Row
+from raft_ray.data.chats.messages import Messages
 from raft_ray.data.general import general_facts
-from raft_ray.data.messages import Messages
 from raft_ray.files import home
 from raft_ray.hashing import text_seed
 from raft_ray.json_files import read_lines

@@ -23,7 +23,7 @@ from pathlib import Path
 from statistics import fmean
 
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
-from raft_ray.data.messages import Messages
+from raft_ray.data.chats.messages import Messages
 from raft_ray.distill.encoding import target_answer
 from raft_ray.distill.row_kinds import PRACTICE
 from raft_ray.errors import DataError, RaftError

@@ -24,10 +24,10 @@ import numpy.typing as npt
 import yaml
 
 from raft_ray.config import ColumnsConfig, Config, OnBadRow
-from raft_ray.data.messages import Messages, checked, read_chat
-from raft_ray.data.record import prompt_of, unread_beside_prompt
+from raft_ray.data.chats.messages import Messages, checked, read_chat
+from raft_ray.data.files.sources import records
 from raft_ray.data.rows import LOOKED_AT, BadRow, with_source
-from raft_ray.data.sources import records
+from raft_ray.data.tables.record import prompt_of, unread_beside_prompt
 from raft_ray.errors import DataError, RaftError
 from raft_ray.json_files import Unusable, read_lines, write_lines
 from raft_ray.matching.normalise import token_keys, visible

@@ -18,7 +18,7 @@ from dataclasses import dataclass
 
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
-from raft_ray.data.messages import Messages
+from raft_ray.data.chats.messages import Messages
 from raft_ray.distill.encoding import target_answer
 from raft_ray.matching.languages import may_be_english
 from raft_ray.matching.sentences import split_yes_or_no, statements

@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from raft_ray.data.messages import checked
+from raft_ray.data.chats.messages import checked
 from raft_ray.json_files import Unusable
 from raft_ray.matching.languages import may_be_english
 from raft_ray.matching.normalise import Passage, token_keys, tokens

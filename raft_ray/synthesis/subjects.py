@@ -9,7 +9,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from raft_ray.data import Row
-from raft_ray.data.tools import has_tools
+from raft_ray.data.chats.tools import has_tools
 from raft_ray.matching.normalise import count_words
 from raft_ray.refine.generation import Request
 from raft_ray.refine.key_facts import content_words, invented_facts

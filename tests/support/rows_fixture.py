@@ -10,8 +10,8 @@ from typing import Any
 
 from raft_ray.config import DataConfig, OnBadRow
 from raft_ray.data import BadRow, Check, Row, Source
+from raft_ray.data.files.sources import Split
 from raft_ray.data.rows import check_rows, iterate
-from raft_ray.data.sources import Split
 
 
 def write_jsonl(path: Path, *records: Any) -> str:

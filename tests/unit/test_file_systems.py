@@ -21,7 +21,7 @@ from actors.distill.storage import Storage
 from raft_ray.cli.export import export_run
 from raft_ray.compare.derived import derive_folder
 from raft_ray.config import DataConfig
-from raft_ray.data.sources import SUMMARY, records
+from raft_ray.data.files.sources import SUMMARY, records
 from raft_ray.errors import DataError, RaftError
 from raft_ray.models.locations import files_identity
 from raft_ray.refine.cache import CompletionStore

@@ -24,7 +24,7 @@ def old(name):
     return getattr(import_module(module), attribute)
 
 
-@pytest.mark.parametrize("name", sorted(MOVED.keys() - {"raft_ray.refine.key_facts"}))
+@pytest.mark.parametrize("name", sorted(MOVED))
 def test_a_moved_name_warns_its_caller_of_its_successor(name):
     with pytest.warns(DeprecationWarning, match=f"use {MOVED[name].replace(':', '.')}") as warned:
         old(name)

@@ -10,7 +10,7 @@ import pytest
 
 from raft_ray.config import DataConfig, OnBadRow
 from raft_ray.data import Row, read_table
-from raft_ray.data.sources import Split
+from raft_ray.data.files.sources import Split
 from raft_ray.errors import DataError
 
 

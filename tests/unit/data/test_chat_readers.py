@@ -4,8 +4,8 @@ from typing import Any
 
 import pytest
 
-from raft_ray.data.messages import read_chat
-from raft_ray.data.turns import TurnReader
+from raft_ray.data.chats.messages import read_chat
+from raft_ray.data.chats.turns import TurnReader
 from raft_ray.json_files import Unusable
 
 QUESTION = {"role": "user", "content": "Hi"}

@@ -12,8 +12,8 @@ from rows_fixture import write_jsonl
 from raft_ray.checks.notes import unread_passages
 from raft_ray.config import ColumnsConfig, Config, DataConfig, OnBadRow, Turns
 from raft_ray.data import read_table
+from raft_ray.data.chats.tools import split_calls, structured_chat
 from raft_ray.data.tally import Tally, describe_tally
-from raft_ray.data.tools import split_calls, structured_chat
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import DataError
 from raft_ray.evaluate.validation import validation_rows

@@ -18,8 +18,8 @@ from rows_fixture import read_rows, write_jsonl
 
 from raft_ray.config import ColumnsConfig, DataConfig
 from raft_ray.data import BadRow, length_check, write_bad_rows
-from raft_ray.data.record import USUAL_FIELDS, row_fields, unread_fields
 from raft_ray.data.rows import check_rows
+from raft_ray.data.tables.record import USUAL_FIELDS, row_fields, unread_fields
 from raft_ray.errors import DataError
 from raft_ray.json_files import Unusable
 

@@ -21,7 +21,7 @@ from rows_fixture import read_rows
 
 from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.data import Row, Source, read_table, write_bad_rows
-from raft_ray.data.readers import read_file
+from raft_ray.data.files.readers import read_file
 from raft_ray.errors import DataError
 from raft_ray.matching.normalise import visible
 
@@ -374,7 +374,7 @@ def test_a_bad_element_of_an_array_is_named_by_its_row(tmp_path: Path) -> None:
 
 @pytest.mark.parametrize("chunk", [1, 2, 3, 7, 64])
 def test_an_array_is_read_in_pieces_of_any_size(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, chunk: int) -> None:
-    monkeypatch.setattr("raft_ray.data.readers._CHUNK", chunk)
+    monkeypatch.setattr("raft_ray.data.files.readers._CHUNK", chunk)
     records = [{"a": 'ž\\"]', "b": [1.5e3, True, None, {"c": 123456}]}, {"d": "\U0001f600"}, {}]
     path = tmp_path / "a.json"
     path.write_text(json.dumps(records, indent=2) + "\n \n")

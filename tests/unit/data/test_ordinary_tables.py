@@ -16,9 +16,9 @@ from raft_ray.checks.preflight import preflight
 from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow, settings
 from raft_ray.config.resume import check_same_run, settle_names
 from raft_ray.data import read_table
-from raft_ray.data.record import USUAL_FIELDS
+from raft_ray.data.chats.tools import split_calls
+from raft_ray.data.tables.record import USUAL_FIELDS
 from raft_ray.data.tally import Tally
-from raft_ray.data.tools import split_calls
 from raft_ray.errors import DataError
 
 ROW = {"question": "Who bakes?", "answer": "Ines"}

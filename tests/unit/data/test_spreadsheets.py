@@ -8,8 +8,9 @@ import pytest
 from openpyxl import Workbook
 
 from raft_ray.config import DataConfig, OnBadRow
-from raft_ray.data import read_table, workbooks
-from raft_ray.data.cell_formats import cell_text
+from raft_ray.data import read_table
+from raft_ray.data.files import workbooks
+from raft_ray.data.files.cell_formats import cell_text
 from raft_ray.errors import DataError
 
 MOMENT = datetime(2026, 3, 4, 15, 7)

@@ -23,7 +23,7 @@ from rows_fixture import read_rows
 
 from raft_ray.config import DataConfig, OnBadRow
 from raft_ray.data import BadRow, Row, RowTable, read_table
-from raft_ray.data.table import MOST, digest
+from raft_ray.data.row_table import MOST, digest
 from raft_ray.errors import DataError
 
 CONFIG = DataConfig(on_bad_row=OnBadRow.skip)

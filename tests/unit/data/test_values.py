@@ -13,7 +13,7 @@ import pytest
 
 from raft_ray.config import DataConfig
 from raft_ray.data import read_table
-from raft_ray.data.sources import records
+from raft_ray.data.files.sources import records
 from raft_ray.errors import DataError
 from raft_ray.evaluate.mmlu import load_mmlu
 

@@ -11,7 +11,7 @@ from raft_ray import api
 from raft_ray.api.commands import override_keys
 from raft_ray.api.trained_runs import continuation_values
 from raft_ray.config import settings
-from raft_ray.data.examples import system_prompt
+from raft_ray.data.tables.examples import system_prompt
 from raft_ray.data.taught_rows import Taught, TaughtRow, as_rows
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate.learning_scores import GradedResponse, earlier_part

@@ -7,10 +7,10 @@ from string import ascii_uppercase
 from typing import Any
 
 from raft_ray.config import ColumnsConfig
-from raft_ray.data.answer_values import scalar_text
-from raft_ray.data.messages import Messages, checked
-from raft_ray.data.record import offered_choices
-from raft_ray.data.tools import last_question
+from raft_ray.data.chats.messages import Messages, checked
+from raft_ray.data.chats.tools import last_question
+from raft_ray.data.tables.answer_values import scalar_text
+from raft_ray.data.tables.record import offered_choices
 
 
 def show_choices(example: dict[str, Any], record: dict[str, Any], columns: ColumnsConfig) -> bool:

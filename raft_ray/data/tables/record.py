@@ -22,9 +22,9 @@ from typing import Any
 
 from raft_ray.config import ColumnsConfig
 from raft_ray.config.references import leaves
-from raft_ray.data.messages import Messages, checked, read_chat
-from raft_ray.data.tools import RESULT, last_question
-from raft_ray.data.turns import TurnReader
+from raft_ray.data.chats.messages import Messages, checked, read_chat
+from raft_ray.data.chats.tools import RESULT, last_question
+from raft_ray.data.chats.turns import TurnReader
 from raft_ray.json_files import Unusable, fields_once
 from raft_ray.matching.code import with_marked_result
 from raft_ray.matching.normalise import Passage, count_words, token_keys

@@ -22,10 +22,10 @@ import numpy as np
 import pyarrow as pa
 
 from raft_ray.config import DataConfig, Turns
+from raft_ray.data.chats.messages import Messages
 from raft_ray.data.contradictions import Contradictions
-from raft_ray.data.messages import Messages
+from raft_ray.data.files.sources import Source, Split
 from raft_ray.data.rows import BadRow, Check, Row, check_rows, iterate
-from raft_ray.data.sources import Source, Split
 from raft_ray.data.tally import Tally, describe_tally
 from raft_ray.errors import DataError
 from raft_ray.files import writing

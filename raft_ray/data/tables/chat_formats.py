@@ -7,10 +7,10 @@ from collections import Counter
 from typing import Any
 
 from raft_ray.config import ColumnsConfig
-from raft_ray.data.chat_markers import SPEAKERS, split_formatted_chat
-from raft_ray.data.column_names import ANSWER_NAMES, plain_name
-from raft_ray.data.python_literals import parsed_cell
-from raft_ray.data.record import field_for, named_fields
+from raft_ray.data.chats.chat_markers import SPEAKERS, split_formatted_chat
+from raft_ray.data.tables.column_names import ANSWER_NAMES, plain_name
+from raft_ray.data.tables.python_literals import parsed_cell
+from raft_ray.data.tables.record import field_for, named_fields
 from raft_ray.data.tally import Tally
 from raft_ray.json_files import Unusable
 

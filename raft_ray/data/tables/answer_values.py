@@ -12,14 +12,14 @@ from decimal import Decimal
 from typing import Any
 
 from raft_ray.config import ColumnsConfig
-from raft_ray.data.arrow_records import ArrowRecord
-from raft_ray.data.chat_formats import is_message_list
-from raft_ray.data.column_names import plain_name
-from raft_ray.data.null_padding import without_nulls
-from raft_ray.data.python_literals import parsed_cell
-from raft_ray.data.record import JsonText, field_for, is_nothing, offered_choices, parsed_list
+from raft_ray.data.chats.tools import read_calls
+from raft_ray.data.tables.arrow_records import ArrowRecord
+from raft_ray.data.tables.chat_formats import is_message_list
+from raft_ray.data.tables.column_names import plain_name
+from raft_ray.data.tables.null_padding import without_nulls
+from raft_ray.data.tables.python_literals import parsed_cell
+from raft_ray.data.tables.record import JsonText, field_for, is_nothing, offered_choices, parsed_list
 from raft_ray.data.tally import Tally
-from raft_ray.data.tools import read_calls
 from raft_ray.json_files import Unusable
 
 _ALTERNATIVES = re.compile(r"answer|.*\b(answers|aliases|references|alternatives|responses|ground truths?)\b.*")

@@ -7,7 +7,7 @@
 | `.parquet`, `.arrow` | Parquet; Arrow's file or stream format |
 | `.gz` and `.zst` after one of the text ones | the same, compressed |
 
-Texts are in UTF-8, or in UTF-16 with its mark, or as `raft_ray.data.text_encodings` finds.
+Texts are in UTF-8, or in UTF-16 with its mark, or as `raft_ray.data.files.text_encodings` finds.
 Endings may be in capitals.
 
 A table whose first line lacks its ending's separator has another, such as the semicolons of many spreadsheets. These
@@ -34,11 +34,11 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from raft_ray.compat.notices import warn_once
-from raft_ray.data.arrow_records import ArrowRecord, declared_classes
-from raft_ray.data.headers import HEADER_SEARCH_LINES, header_line
-from raft_ray.data.json_tables import wrapped_rows
-from raft_ray.data.squad import squad_questions
-from raft_ray.data.text_encodings import UNDECODED, file_encoding
+from raft_ray.data.files.headers import HEADER_SEARCH_LINES, header_line
+from raft_ray.data.files.json_tables import wrapped_rows
+from raft_ray.data.files.squad import squad_questions
+from raft_ray.data.files.text_encodings import UNDECODED, file_encoding
+from raft_ray.data.tables.arrow_records import ArrowRecord, declared_classes
 from raft_ray.errors import DataError, first_line
 from raft_ray.json_files import NOT_UTF8, Unusable, fault, parse_object, read_objects
 

@@ -17,12 +17,12 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.config import DataConfig
-from raft_ray.data.column_names import COMMON_NAMES
-from raft_ray.data.data_sets import read_split, records_of
 from raft_ray.data.domains import Split, domain_records
-from raft_ray.data.readers import Records, SourceOffset, ending, has_known_ending, read_file
-from raft_ray.data.record import USUAL_FIELDS, named_fields
-from raft_ray.data.workbooks import is_workbook, read_workbook
+from raft_ray.data.files.data_sets import read_split, records_of
+from raft_ray.data.files.readers import Records, SourceOffset, ending, has_known_ending, read_file
+from raft_ray.data.files.workbooks import is_workbook, read_workbook
+from raft_ray.data.tables.column_names import COMMON_NAMES
+from raft_ray.data.tables.record import USUAL_FIELDS, named_fields
 from raft_ray.errors import DataError, first_line
 from raft_ray.files import home
 from raft_ray.hub import split_revision

@@ -9,13 +9,13 @@ from collections.abc import Iterator
 from typing import Any
 
 from raft_ray.config import ColumnsConfig, DataConfig, Turns
-from raft_ray.data.messages import Messages, checked
-from raft_ray.data.record import is_nothing, named_fields, row_fields, with_usual_names
-from raft_ray.data.shapes import check_trainable_text, history_pairs, why_left_out, with_answer
-from raft_ray.data.shown_choices import show_choices
+from raft_ray.data.chats.messages import Messages, checked
+from raft_ray.data.chats.tools import RESULT, last_question, read_tools
+from raft_ray.data.chats.turns import Turn, TurnReader
+from raft_ray.data.tables.record import is_nothing, named_fields, row_fields, with_usual_names
+from raft_ray.data.tables.shapes import check_trainable_text, history_pairs, why_left_out, with_answer
+from raft_ray.data.tables.shown_choices import show_choices
 from raft_ray.data.tally import Tally
-from raft_ray.data.tools import RESULT, last_question, read_tools
-from raft_ray.data.turns import Turn, TurnReader
 from raft_ray.errors import ConfigError
 from raft_ray.files import home
 from raft_ray.json_files import Unusable

@@ -6,7 +6,7 @@ from collections import Counter
 from typing import Any
 
 from raft_ray.config import ColumnsConfig
-from raft_ray.data.record import field_for, is_nothing, named_fields, parsed_list
+from raft_ray.data.tables.record import field_for, is_nothing, named_fields, parsed_list
 from raft_ray.data.tally import Tally
 from raft_ray.json_files import Unusable
 

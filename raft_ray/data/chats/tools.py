@@ -18,7 +18,7 @@ import re
 from collections.abc import Sequence
 from typing import Any
 
-from raft_ray.data.messages import Messages, writable
+from raft_ray.data.chats.messages import Messages, writable
 from raft_ray.json_files import Unusable
 
 TOOLS, RESULT = "tools", "tool"

@@ -3,8 +3,8 @@
 ShareGPT's `from` and `value` are read as well. Content is text, or a list of text parts, which are joined. Whether the
 chat template accepts a role is checked later, with the tokenizer (`raft_ray.checks.preflight`).
 
-`raft_ray.data.turns` adds tools, reasoning and joined replies on top of these functions. `read_chat` must not gain
-them: stored runs with `data.reader=1` resume only on the rows that it accepted.
+`raft_ray.data.chats.turns` adds tools, reasoning and joined replies on top of these functions. `read_chat` must not
+gain them: stored runs with `data.reader=1` resume only on the rows that it accepted.
 """
 
 from __future__ import annotations

@@ -7,7 +7,7 @@ from collections import Counter
 from dataclasses import dataclass, field
 from typing import Any
 
-from raft_ray.data.messages import (
+from raft_ray.data.chats.messages import (
     WEIGHT_FIELDS,
     Messages,
     checked,
@@ -16,8 +16,8 @@ from raft_ray.data.messages import (
     read_weight,
     writable,
 )
+from raft_ray.data.chats.tools import RESULT, TOOLS, ToolCall, join_calls, read_calls, read_tools
 from raft_ray.data.tally import Tally
-from raft_ray.data.tools import RESULT, TOOLS, ToolCall, join_calls, read_calls, read_tools
 from raft_ray.json_files import Unusable
 
 _CALL_ROLES = ("function_call", "tool_call")

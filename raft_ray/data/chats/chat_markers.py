@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 
-from raft_ray.data.messages import Messages
+from raft_ray.data.chats.messages import Messages
 
 SPEAKERS = {
     "system": "system",

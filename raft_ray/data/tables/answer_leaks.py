@@ -7,8 +7,8 @@ from typing import Any
 
 from raft_ray.config import ColumnsConfig
 from raft_ray.config.references import leaves
-from raft_ray.data.column_names import names_solution
-from raft_ray.data.record import field_for
+from raft_ray.data.tables.column_names import names_solution
+from raft_ray.data.tables.record import field_for
 from raft_ray.matching.code import marked_results
 
 _REPEATED_SHARE = 0.8

@@ -6,7 +6,7 @@ from typing import Any
 
 
 class ArrowRecord(dict[str, Any]):
-    """A row of a typed table, whose nested objects may be padded with nulls (`raft_ray.data.null_padding`).
+    """A row of a typed table, whose nested objects may be padded with nulls (`raft_ray.data.tables.null_padding`).
 
     Args:
         class_names: the names of the classes of each `ClassLabel` column.

@@ -1,4 +1,4 @@
-"""Common names of columns, beyond the field names of training formats that `raft_ray.data.record` reads.
+"""Common names of columns, beyond the field names of training formats that `raft_ray.data.tables.record` reads.
 
 A table with two columns needs none of these names. They tell the question from the answer in wider tables, and a
 header from a title above it.

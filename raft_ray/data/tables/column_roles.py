@@ -1,7 +1,7 @@
 """Infers which columns hold the question, the answer and the choices when they lack the usual field names.
 
-Common names decide first (`raft_ray.data.column_names`). After that, a table with just two usable columns is read as
-question and answer. Identifiers, dates, links, row numbers and empty columns are not usable.
+Common names decide first (`raft_ray.data.tables.column_names`). After that, a table with just two usable columns is
+read as question and answer. Identifiers, dates, links, row numbers and empty columns are not usable.
 """
 
 from __future__ import annotations
@@ -12,7 +12,7 @@ from dataclasses import replace
 from typing import Any
 
 from raft_ray.config import ColumnsConfig
-from raft_ray.data.column_names import (
+from raft_ray.data.tables.column_names import (
     ANSWER_NAMES,
     QUESTION_NAMES,
     TEXT_NAMES,
@@ -20,7 +20,7 @@ from raft_ray.data.column_names import (
     names_solution,
     plain_name,
 )
-from raft_ray.data.record import USUAL_FIELDS, field_for, named_fields, offered_choices
+from raft_ray.data.tables.record import USUAL_FIELDS, field_for, named_fields, offered_choices
 
 _OTHER_ANSWERS = {"chosen", "fused", "reward_model"}
 """Fields from which preference, refined and reinforcement learning rows take their answer."""

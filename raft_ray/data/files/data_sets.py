@@ -1,7 +1,7 @@
 """Loads data sets from the Hugging Face Hub, or from a folder with a data set card, through `datasets`.
 
-Their CSV and JSON files are parsed by `raft_ray.data.readers`, because `datasets` would infer types: it reads `007` as
-7, `NA` as null, and `1969-07-20` as a timestamp.
+Their CSV and JSON files are parsed by `raft_ray.data.files.readers`, because `datasets` would infer types: it reads
+`007` as 7, `NA` as null, and `1969-07-20` as a timestamp.
 """
 
 from __future__ import annotations
@@ -19,8 +19,8 @@ from typing import Any
 
 import pyarrow as pa
 
-from raft_ray.data.arrow_records import ArrowRecord, declared_classes
-from raft_ray.data.readers import BATCH, read_text, with_labels
+from raft_ray.data.files.readers import BATCH, read_text, with_labels
+from raft_ray.data.tables.arrow_records import ArrowRecord, declared_classes
 from raft_ray.hub import COMMIT, ask_hub
 from raft_ray.json_files import Unusable
 

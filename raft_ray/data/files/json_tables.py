@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection
 from typing import Any
 
-from raft_ray.data.chat_formats import is_message_list
+from raft_ray.data.tables.chat_formats import is_message_list
 from raft_ray.json_files import Unusable
 
 

@@ -7,7 +7,7 @@ from collections.abc import Collection, Sequence
 from contextlib import suppress
 from statistics import multimode
 
-from raft_ray.data.column_names import QUESTION_NAMES, plain_name
+from raft_ray.data.tables.column_names import QUESTION_NAMES, plain_name
 
 HEADER_SEARCH_LINES = 30
 """The header of a text file is looked for among this many lines."""

@@ -11,9 +11,9 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.compat.notices import warn_once
-from raft_ray.data.cell_formats import cell_text
-from raft_ray.data.headers import header_row
-from raft_ray.data.readers import Records, SourceOffset, check_distinct_columns, ending
+from raft_ray.data.files.cell_formats import cell_text
+from raft_ray.data.files.headers import header_row
+from raft_ray.data.files.readers import Records, SourceOffset, check_distinct_columns, ending
 from raft_ray.errors import DataError, first_line
 from raft_ray.json_files import Unusable
 

@@ -1,0 +1,1 @@
+"""Reads the messages, turns and tools of a chat."""

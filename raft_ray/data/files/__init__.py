@@ -1,0 +1,1 @@
+"""Locates data sources, and streams the records of their files."""

@@ -1,0 +1,1 @@
+"""Finds the question and the answers in a record of any table."""
