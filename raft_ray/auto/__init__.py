@@ -5,10 +5,8 @@ teaching.py       tells knowledge from a skill
 measurement.py    test questions from the table, and validation
 recipe.py         target, token limits, learning rate, batch size, passes and practice
 protection.py     rehearsal, neighbours and damping, which keep what the model knew
-placement.py      devices, and LoRA where all weights do not fit
-gpu_layouts.py    the ways to put the roles on GPUs
-layout_search.py  the first of them that has room
-open_models.py    the models that are suggested for a GPU
+
+The devices are chosen by `raft_ray.planning.placement`.
 """
 
 from __future__ import annotations
@@ -46,10 +44,8 @@ def choose_settings(
     if not config.run.auto:
         return []
     # These load torch, without which the command line starts.
-    from raft_ray.auto.choices import Chooser
     from raft_ray.auto.input_profile import profile_inputs
     from raft_ray.auto.measurement import choose_held_out
-    from raft_ray.auto.placement import choose_placement, usable_machine
     from raft_ray.auto.protection import choose_first_base, choose_protection
     from raft_ray.auto.recipe import (
         choose_batches,
@@ -59,6 +55,8 @@ def choose_settings(
         choose_target,
         choose_teaching,
     )
+    from raft_ray.config.choices import Chooser
+    from raft_ray.planning.placement import choose_placement, usable_machine
 
     chooser = Chooser(config, compares=compares)
     profile = profile_inputs(config, scope)

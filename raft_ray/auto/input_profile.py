@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from contextlib import suppress
-from dataclasses import dataclass
 from heapq import nlargest
 
 from raft_ray import models
@@ -18,53 +17,11 @@ from raft_ray.matching.languages import may_be_english
 from raft_ray.models.adapters import mlp_outputs
 from raft_ray.models.chat import Chat
 from raft_ray.models.thinking import begins_with_thinking
+from raft_ray.planning.workload import InputProfile, Lengths
 
 LONGEST_ROWS = 16
 """The number of rows with the most characters that are tokenized beside the sample."""
 LANGUAGE_ROWS = 64
-
-
-@dataclass(frozen=True)
-class Lengths:
-    """Token counts of a table's rows; 0 for an empty table."""
-
-    longest_prompt: int = 0
-    longest_answer: int = 0
-    usual_answer: int = 0
-    """The 95th percentile."""
-
-
-@dataclass(frozen=True)
-class InputProfile:
-    """The facts about a run's inputs from which its settings are chosen."""
-
-    folder: str
-    parameters: int
-    context: int
-    """The longest sequence that the model reads, or `model.context` if that is set."""
-    rows: int
-    """The number of training rows; 0 for a command that reads none."""
-    kind: AnswerKind | None
-    is_refined: bool
-    has_thinking: bool
-    """Whether answers begin with thinking."""
-    train: Lengths
-    test: Lengths
-    later_turns: int = 0
-    """How many of the rows continue a chat, and so are trained in the step of its first row."""
-    mlp_outputs: tuple[str, ...] = ()
-    """The names of the layers that damping can train."""
-    mlp_width: int = 0
-    """The most inputs of any of these layers."""
-    has_choices: bool = False
-    """Whether test questions name choices, among which the model picks by the likelihood of a bare answer."""
-    teaches: Teaches = Teaches.auto
-    """What the rows teach; `auto` for a command that reads none."""
-    teaches_reason: str = ""
-    distinct_chats: int = 0
-    """The number of different chats, counted up to the size of the sample."""
-    is_english: bool = True
-    """Whether the questions may be in English, the only language whose sentences the guards can read."""
 
 
 def profile_inputs(config: Config, scope: Scope) -> InputProfile:

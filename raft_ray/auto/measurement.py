@@ -5,9 +5,9 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
-from raft_ray.auto.choices import Chooser
-from raft_ray.auto.input_profile import InputProfile
 from raft_ray.config import BestBy, Config, Keep, Teaches
+from raft_ray.config.choices import Chooser
+from raft_ray.planning.workload import InputProfile
 
 MAX_QUESTIONS = 100
 """The most rows that are asked. Half as many are asked if answers have more than `LONG_TOKENS` tokens."""

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from raft_ray import models
-from raft_ray.auto.choices import Chooser
-from raft_ray.auto.input_profile import InputProfile
 from raft_ray.config import Balance, Config, RehearsalKind, Teaches
+from raft_ray.config.choices import Chooser
+from raft_ray.planning.workload import InputProfile
 
 DAMPING_RANK = 512
 NEIGHBOUR_ROWS = 6

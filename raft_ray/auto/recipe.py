@@ -4,16 +4,16 @@ from __future__ import annotations
 
 import math
 
-from raft_ray.auto.choices import Chooser
-from raft_ray.auto.input_profile import InputProfile
 from raft_ray.auto.measurement import choose_validation_steps
 from raft_ray.config import Config, DomainMetric, Target, Teaches
+from raft_ray.config.choices import Chooser
 from raft_ray.config.resume import stored_settings
 from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.order import RowOrder
 from raft_ray.files import home
 from raft_ray.hub import split_revision
+from raft_ray.planning.workload import InputProfile
 from raft_ray.refine.embed import WORDLLAMA
 
 MEASURED_PARAMETERS = 135e6

@@ -22,7 +22,7 @@ def try_devices() -> None:
     if os.environ.get("RAY_ADDRESS"):
         raise ConfigError("--gpu: tries this machine, and RAY_ADDRESS names a cluster; unset it")
     from actors.self_test import CHECKS, CheckStatus, run_checks
-    from raft_ray.auto.placement import usable_machine
+    from raft_ray.planning.placement import usable_machine
 
     console = Console(soft_wrap=True, emoji=False, highlight=False)
     gpus = len(usable_machine().gpus)

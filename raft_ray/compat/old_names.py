@@ -100,6 +100,8 @@ MOVED_MODULES = {
     **_modules_moved("raft_ray.data", "raft_ray.data.tables", "answer_values answer_leaks shown_choices chat_formats"),
     **_modules_moved("raft_ray.data", "raft_ray.data.tables", "python_literals arrow_records null_padding"),
     "raft_ray.data.table": "raft_ray.data.row_table",
+    **_modules_moved("raft_ray.auto", "raft_ray.planning", "placement layout_search gpu_layouts open_models"),
+    "raft_ray.auto.choices": "raft_ray.config.choices",
 }
 """Modules that have moved with all their names."""
 

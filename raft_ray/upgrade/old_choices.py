@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from raft_ray.auto.choices import Chooser
-from raft_ray.auto.input_profile import InputProfile
 from raft_ray.config import DomainMetric, Target, Teaches
+from raft_ray.config.choices import Chooser
 from raft_ray.data.answer_kinds import AnswerKind
+from raft_ray.planning.workload import InputProfile
 
 
 def choose_openings(chooser: Chooser, profile: InputProfile) -> None:

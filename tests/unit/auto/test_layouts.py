@@ -41,7 +41,7 @@ def folders(tmp_path_factory):
 @pytest.fixture
 def no_suggestions(monkeypatch):
     """Saves the search for a smaller model wherever a model has no room."""
-    monkeypatch.setattr("raft_ray.auto.open_models.OPEN_MODELS", ())
+    monkeypatch.setattr("raft_ray.planning.open_models.OPEN_MODELS", ())
 
 
 def machine_of(memory, *gpus, **more):

@@ -6,21 +6,21 @@ import math
 from copy import deepcopy
 from dataclasses import replace
 
-from raft_ray.auto.choices import Chooser
-from raft_ray.auto.gpu_layouts import MAX_LEARNERS, LayoutKeys  # noqa: F401 (MAX_LEARNERS was released here.)
-from raft_ray.auto.input_profile import InputProfile
-from raft_ray.auto.layout_search import LayoutSearch, RatedLayout, contradicts_user
-from raft_ray.auto.open_models import OPEN_MODELS, fitting_models
 from raft_ray.config import DEFAULT_MODEL, Config, Dtype, Target, settings
+from raft_ray.config.choices import Chooser
 from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.gpu_driver import gpu_build_advice
 from raft_ray.hub import split_revision
 from raft_ray.machine import GIB, Machine, has_cpu_vllm, held_gpu_memory, this_machine
+from raft_ray.planning.gpu_layouts import MAX_LEARNERS, LayoutKeys  # noqa: F401 (MAX_LEARNERS was released here.)
+from raft_ray.planning.layout_search import LayoutSearch, RatedLayout, contradicts_user
 from raft_ray.planning.memory import USABLE_HOST_SHARE, make_plan
 from raft_ray.planning.model_sizes import model_size
+from raft_ray.planning.open_models import OPEN_MODELS, fitting_models
 from raft_ray.planning.resources import gpus_needed, stage2
+from raft_ray.planning.workload import InputProfile
 
 USABLE = USABLE_HOST_SHARE
 """The share of a CPU's memory that weights and optimizer states may take. Activations need the rest."""

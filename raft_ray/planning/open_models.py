@@ -12,8 +12,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from raft_ray.auto.layout_search import LayoutSearch, RatedLayout
 from raft_ray.errors import ModelError
+from raft_ray.planning.layout_search import LayoutSearch, RatedLayout
 
 
 @dataclass(frozen=True)

@@ -9,7 +9,6 @@ from dataclasses import dataclass, replace
 from itertools import chain, product
 from operator import attrgetter
 
-from raft_ray.auto.gpu_layouts import LayoutKeys, candidate_layouts, inference_layout, training_kinds
 from raft_ray.config import Config, Dtype, Method, RolloutConfig, settings
 from raft_ray.config.conflicts import conflicts
 from raft_ray.config.scope import Scope
@@ -17,6 +16,7 @@ from raft_ray.distill.encoding import teacher_folder
 from raft_ray.machine import GIB, Machine, NodeResources
 from raft_ray.planning import demands
 from raft_ray.planning.demands import Demand
+from raft_ray.planning.gpu_layouts import LayoutKeys, candidate_layouts, inference_layout, training_kinds
 from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.planning.memory import CUDA_CONTEXT_BYTES, MAX_ENGINE_SHARE, with_fitting_adapter
 from raft_ray.planning.model_sizes import model_size

@@ -1,0 +1,51 @@
+"""Describes the rows and the model for which a run is planned."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+
+from raft_ray.config import Teaches
+from raft_ray.data.answer_kinds import AnswerKind
+
+
+@dataclass(frozen=True)
+class Lengths:
+    """Token counts of a table's rows; 0 for an empty table."""
+
+    longest_prompt: int = 0
+    longest_answer: int = 0
+    usual_answer: int = 0
+    """The 95th percentile."""
+
+
+@dataclass(frozen=True)
+class InputProfile:
+    """The facts about a run's inputs from which its settings are chosen."""
+
+    folder: str
+    parameters: int
+    context: int
+    """The longest sequence that the model reads, or `model.context` if that is set."""
+    rows: int
+    """The number of training rows; 0 for a command that reads none."""
+    kind: AnswerKind | None
+    is_refined: bool
+    has_thinking: bool
+    """Whether answers begin with thinking."""
+    train: Lengths
+    test: Lengths
+    later_turns: int = 0
+    """How many of the rows continue a chat, and so are trained in the step of its first row."""
+    mlp_outputs: tuple[str, ...] = ()
+    """The names of the layers that damping can train."""
+    mlp_width: int = 0
+    """The most inputs of any of these layers."""
+    has_choices: bool = False
+    """Whether test questions name choices, among which the model picks by the likelihood of a bare answer."""
+    teaches: Teaches = Teaches.auto
+    """What the rows teach; `auto` for a command that reads none."""
+    teaches_reason: str = ""
+    distinct_chats: int = 0
+    """The number of different chats, counted up to the size of the sample."""
+    is_english: bool = True
+    """Whether the questions may be in English, the only language whose sentences the guards can read."""
