@@ -6,9 +6,9 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 
 from actors.distill.reference_trial import try_references, with_turns
-from actors.refine.written_texts import provide_texts, writer_config, writer_key, writing_models
 from actors.runtime.progress import Bars
 from actors.runtime.terminal import console, tell
+from actors.synthesis.written_texts import provide_texts, writer_config, writer_key, writing_models
 from raft_ray import data
 from raft_ray.checks.preflight import MANY, Prepared, check_targets
 from raft_ray.config import Config, ShowReference

@@ -18,7 +18,7 @@ from rich.progress import track
 
 from raft_ray.auto.recipe import WORDLLAMA_TAU
 from raft_ray.config import settings
-from raft_ray.refine.embed import make_embedder
+from raft_ray.generation.embed import make_embedder
 from raft_ray.refine.judges import Case, filter_cases
 from raft_ray.refine.screening import refusals
 

@@ -18,7 +18,7 @@ from pathlib import Path
 import numpy as np
 
 from raft_ray.config import RefineConfig, SimilarityOn
-from raft_ray.refine.embed import make_embedder
+from raft_ray.generation.embed import make_embedder
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case, filter_cases
 

@@ -1,4 +1,4 @@
-"""Answers the requests of `raft_ray.refine.generation` with a vLLM engine."""
+"""Answers the requests of `raft_ray.generation.requests` with a vLLM engine."""
 
 from __future__ import annotations
 
@@ -7,8 +7,8 @@ from dataclasses import dataclass
 from typing import Unpack
 
 from actors.engine.vllm_engine import Engine
+from raft_ray.generation.requests import Completion, Request, Sampling, request_seed
 from raft_ray.models.chat import Chat
-from raft_ray.refine.generation import Completion, Request, Sampling, request_seed
 from raft_ray.synthesis.rehearsal import FIRST_TOP_K, first_tokens
 
 

@@ -31,11 +31,11 @@ from raft_ray.evaluate.table_questions import question_source
 from raft_ray.evaluate.text_scores import choose_text_score, score_responses
 from raft_ray.evaluate.use import measures_use
 from raft_ray.evaluate.versions import VLLM
+from raft_ray.generation.requests import Completion, Request, Sampling
 from raft_ray.hashing import text_hash
 from raft_ray.matching.options import options_of
 from raft_ray.models.chat import Chat
 from raft_ray.models.probe import PROBE_TOKENS, Probe, shortened
-from raft_ray.refine.generation import Completion, Request, Sampling
 from raft_ray.user_cache import reused
 
 _OPENING = 32

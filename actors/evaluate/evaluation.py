@@ -37,8 +37,8 @@ from actors.evaluate.results import described
 from actors.evaluate.score_actor import ScoreActor
 from actors.evaluate.use_probe import FILE as USE_FILE
 from actors.evaluate.use_probe import UseProbe
-from actors.refine.engines import identity, single_model
-from actors.refine.shared_cache import cache_actor
+from actors.generation.engines import identity, single_model
+from actors.generation.shared_cache import cache_actor
 from actors.runtime.cluster import actor_options, enter_folder, sized_by, use_threads
 from actors.runtime.progress import Bars
 from actors.runtime.remote import Died, Limits, last_line, root_cause, run_task, timeout_of, understood
@@ -56,13 +56,13 @@ from raft_ray.evaluate.questions import Questions, load_questions
 from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.use import measures_use
 from raft_ray.files import home, write_whole
+from raft_ray.generation.cache import CachedGenerate, Store
 from raft_ray.interrupts import interrupts
 from raft_ray.json_files import read_json
 from raft_ray.models.architectures import computes_alike
 from raft_ray.models.head import Pair
 from raft_ray.models.probe import Probe
 from raft_ray.printable import plain, printable
-from raft_ray.refine.cache import CachedGenerate, Store
 from raft_ray.report.inputs import Blocks
 from raft_ray.synthesis.earlier_run import read_earlier_run
 

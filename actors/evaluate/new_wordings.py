@@ -6,8 +6,8 @@ from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path
 
-from actors.refine.written_texts import writing_models
 from actors.runtime.progress import Bars
+from actors.synthesis.written_texts import writing_models
 from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config
 from raft_ray.evaluate.table_questions import original_rows, with_wordings

@@ -15,7 +15,7 @@ from raft_ray.config import Config
 from raft_ray.data import RowTable
 from raft_ray.data.taught_rows import TaughtRow
 from raft_ray.errors import RaftError
-from raft_ray.refine.generation import Completion, Request, Sampling
+from raft_ray.generation.requests import Completion, Request, Sampling
 from raft_ray.synthesis.interface import Synthesis
 
 T = TypeVar("T")

@@ -6,7 +6,7 @@ import json
 from pathlib import Path
 from typing import Any
 
-from actors.refine.engines import identity
+from actors.generation.engines import identity
 from raft_ray import models as sources
 from raft_ray.config import Config
 from raft_ray.config.references import shown

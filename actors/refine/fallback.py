@@ -11,7 +11,8 @@ from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.config.refine import FALLBACK
 from raft_ray.errors import RaftError
-from raft_ray.refine.roles import model_config, with_fallback_rewriter
+from raft_ray.generation.named_models import model_config
+from raft_ray.refine.roles import with_fallback_rewriter
 
 
 def fetch_fallback(config: Config, bars: Bars, why: str) -> Config | None:

@@ -1,4 +1,4 @@
-"""Writes the rehearsal prompts of a training by themselves. A run uses `actors.refine.written_texts` instead."""
+"""Writes the rehearsal prompts of a training by themselves. A run uses `actors.synthesis.written_texts` instead."""
 
 from __future__ import annotations
 
@@ -8,13 +8,13 @@ from functools import partial
 from pathlib import Path
 
 from actors.refine.stage1 import Progress
-from actors.refine.written_texts import provide_texts, writer_key, writing_models
+from actors.synthesis.written_texts import provide_texts, writer_key, writing_models
 from raft_ray.config import Config
 from raft_ray.config.refine import SELF
 from raft_ray.data import RowTable
 from raft_ray.data.chats.messages import Messages
+from raft_ray.generation.requests import Generate
 from raft_ray.models.chat import Chat
-from raft_ray.refine.generation import Generate
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.rehearsal import read_prompts
 from raft_ray.synthesis.rehearsal_writer import REHEARSAL

@@ -1,4 +1,4 @@
-"""Writes the rewordings of a training by themselves. A run uses `actors.refine.written_texts` instead."""
+"""Writes the rewordings of a training by themselves. A run uses `actors.synthesis.written_texts` instead."""
 
 from __future__ import annotations
 
@@ -8,9 +8,9 @@ from pathlib import Path
 from actors.refine.stage1 import Progress
 from raft_ray.config import Config
 from raft_ray.data import RowTable
+from raft_ray.generation.requests import Generate
 from raft_ray.models import model_context, source
 from raft_ray.models.chat import Chat
-from raft_ray.refine.generation import Generate
 from raft_ray.runs.records import has_begun
 from raft_ray.synthesis.interface import Synthesis, store_texts
 from raft_ray.synthesis.rewording import (

@@ -30,8 +30,8 @@ import ray
 from ray.data import ActorPoolStrategy, DataContext
 from ray.data.exceptions import ExecutionTimeoutError, UserCodeException
 
-from actors.refine.engines import engine_pools, identity, light, model_of, plan_pool
-from actors.refine.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating, texts_counted
+from actors.generation.engines import engine_pools, identity, light, model_of, plan_pool
+from actors.generation.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating, texts_counted
 from actors.runtime.cluster import here, log_to_file
 from actors.runtime.remote import last_line, run_task, timeout_of, understood, written
 from raft_ray.announce import announce
@@ -41,11 +41,11 @@ from raft_ray.config.settings import load
 from raft_ray.data import RowTable, Slice
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
 from raft_ray.errors import ConfigError, RaftError
+from raft_ray.generation.cache import CachedGenerate, Counts, spending
+from raft_ray.generation.embed import Embed, make_embedder
+from raft_ray.generation.requests import Generate
 from raft_ray.hashing import text_hash
-from raft_ray.refine.cache import CachedGenerate, Counts, spending
-from raft_ray.refine.embed import Embed, make_embedder
 from raft_ray.refine.gap import GAP, VALUES
-from raft_ray.refine.generation import Generate
 from raft_ray.refine.refiner import Refiner, unrefined
 from raft_ray.refine.roles import NONE, load_templates, local_models, models_used
 from raft_ray.refine.schema import (

@@ -12,9 +12,9 @@ from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.order import RowOrder
 from raft_ray.files import home
+from raft_ray.generation.embed import WORDLLAMA
 from raft_ray.hub import split_revision
 from raft_ray.planning.workload import InputProfile
-from raft_ray.refine.embed import WORDLLAMA
 
 MEASURED_PARAMETERS = 135e6
 MEASURED_RATE = 2.5e-4

@@ -23,13 +23,13 @@ from raft_ray.data.rows import LONG, LOOKED_AT, too_long_to_match
 from raft_ray.distill.order import RowOrder
 from raft_ray.evaluate.grading import Grader, matched_literally
 from raft_ray.files import home
+from raft_ray.generation.embed import Embed, semantic_filter
 from raft_ray.hub import COMMIT
 from raft_ray.matching.code import marked_results
 from raft_ray.matching.languages import may_be_english
 from raft_ray.models.chat import Chat
 from raft_ray.models.loading import stretched_context
 from raft_ray.models.weight_files import stored_config
-from raft_ray.refine.embed import Embed, semantic_filter
 from raft_ray.synthesis.rehearsal import GivenPrompts
 
 _REASONING = re.compile(r"(?<![a-z])cot(?![a-z])|reasoning|think|thought|rationale|explanation", re.IGNORECASE)

@@ -33,6 +33,7 @@ from raft_ray.checks.notes import (
 from raft_ray.checks.tolerated import doubtful_settings
 from raft_ray.compat.notices import warn_once
 from raft_ray.config import BestBy, Config, DomainMetric, Target
+from raft_ray.config.refine import SELF
 from raft_ray.config.scope import Scope
 from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_source
 from raft_ray.data.chats.messages import Messages
@@ -47,6 +48,8 @@ from raft_ray.evaluate.questions import Questions, asked_questions, load_questio
 from raft_ray.evaluate.table_questions import split_table
 from raft_ray.evaluate.validation import check_matchable, validation_rows
 from raft_ray.files import home
+from raft_ray.generation.embed import Embed, make_embedder
+from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.models.chat import Chat
 from raft_ray.models.entailment import nli_model
 from raft_ray.models.locations import check_copied, whole_path
@@ -54,8 +57,7 @@ from raft_ray.models.prompts import PromptEncoder
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.models.token_cache import TokenCache
 from raft_ray.planning.parameter_counts import KnownCounts
-from raft_ray.refine.embed import Embed, make_embedder
-from raft_ray.refine.roles import SELF, is_local_model, local_models, model_config
+from raft_ray.refine.roles import local_models
 from raft_ray.runs import trained
 from raft_ray.synthesis.earlier_run import EarlierRun, read_earlier_run
 from raft_ray.synthesis.rehearsal import GivenPrompts, given_prompts

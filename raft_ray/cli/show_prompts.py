@@ -103,9 +103,10 @@ def print_prompts(config: Config, row: int, console: Console) -> None:
     from raft_ray import models
     from raft_ray.checks.preflight import preflight
     from raft_ray.distill.encoding import encode
+    from raft_ray.generation.named_models import is_local_model, model_config
     from raft_ray.refine.refiner import kept_verbatim
     from raft_ray.refine.rewrite_prompts import rewrite_chat
-    from raft_ray.refine.roles import is_local_model, load_templates, model_config
+    from raft_ray.refine.roles import load_templates
 
     prepared = preflight(config, _SHOWN)
     if not 0 <= row < len(prepared.train):

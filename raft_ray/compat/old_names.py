@@ -46,10 +46,10 @@ MOVED = {
     "raft_ray.settings.check_same_run": "raft_ray.config.resume:check_same_run",
     "raft_ray.settings.load_saved": "raft_ray.config.settings:load",
     "raft_ray.settings.distils": "raft_ray.config:Config.uses_distillation",
-    "raft_ray.refine.Generation": "raft_ray.refine.generation:Completion",
+    "raft_ray.refine.Generation": "raft_ray.generation.requests:Completion",
     **_all_moved("raft_ray.refine", "raft_ray.refine.refiner", "Refiner unrefined"),
     "raft_ray.refine.check_refine": "raft_ray.refine.roles:check_refine",
-    "raft_ray.refine.missing_facts": "raft_ray.refine.key_facts:missing_facts",
+    "raft_ray.refine.missing_facts": "raft_ray.matching.key_facts:missing_facts",
     "raft_ray.refine.read_refined": "raft_ray.refine.schema:read_refined",
     "raft_ray.refine.read_summary": "raft_ray.json_files:read_json",
     "raft_ray.refine.prompts.RefinePrompts": "raft_ray.refine.roles:load_templates",
@@ -76,10 +76,12 @@ MOVED = {
     **_all_moved("actors.refine.rehearsal_prompts", "raft_ray.synthesis.rehearsal_writer", "TURN_TOKENS PATIENCE"),
     "actors.run.trained": "actors.stage2:train_method",
     "actors.engine.Engine": "actors.engine.vllm_engine:Engine",
-    "actors.refine_engine.RefineEngine": "actors.refine.engines:RefineEngine",
+    "actors.refine_engine.RefineEngine": "actors.generation.engines:RefineEngine",
     "actors.rollout.RolloutActor": "actors.distill.rollout:RolloutActor",
     "actors.teacher.TeacherActor": "actors.distill.teacher_actor:TeacherActor",
     "actors.pipeline.PipelineActor": "actors.distill.pipeline:PipelineActor",
+    **_all_moved("raft_ray.refine.roles", "raft_ray.generation.named_models", "is_local_model model_config"),
+    **_all_moved("raft_ray.refine.rewrite_prompts", "raft_ray.generation.few_shot", "load_examples rewording_chat"),
 }
 """The successor of each old name. Where it is called differently, `raft_ray.upgrade.old_calls` has an adapter."""
 
@@ -102,6 +104,11 @@ MOVED_MODULES = {
     "raft_ray.data.table": "raft_ray.data.row_table",
     **_modules_moved("raft_ray.auto", "raft_ray.planning", "placement layout_search gpu_layouts open_models"),
     "raft_ray.auto.choices": "raft_ray.config.choices",
+    **_modules_moved("raft_ray.refine", "raft_ray.generation", "cache embed endpoint"),
+    **_modules_moved("actors.refine", "actors.generation", "engines shared_cache"),
+    "raft_ray.refine.generation": "raft_ray.generation.requests",
+    "raft_ray.refine.key_facts": "raft_ray.matching.key_facts",
+    "actors.refine.written_texts": "actors.synthesis.written_texts",
 }
 """Modules that have moved with all their names."""
 

@@ -21,8 +21,8 @@ from raft_ray.data.chats.messages import Messages
 from raft_ray.data.general import general_facts
 from raft_ray.evaluate.domain import contains
 from raft_ray.evaluate.subset import subset
-from raft_ray.refine.generation import Completion, Request
-from raft_ray.refine.key_facts import canonical, content_words
+from raft_ray.generation.requests import Completion, Request
+from raft_ray.matching.key_facts import canonical, content_words
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.neighbours import answered_neighbours, perhaps_taught
 from raft_ray.synthesis.stated_facts import SURE

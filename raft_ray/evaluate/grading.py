@@ -18,12 +18,12 @@ from raft_ray.evaluate.tool_calls import makes_calls
 from raft_ray.matching.code import marked_results
 from raft_ray.matching.copied_passages import without_copied_passage
 from raft_ray.matching.item_lists import lists_same_items, split_items
+from raft_ray.matching.key_facts import negated_parts
 from raft_ray.matching.languages import may_be_english
 from raft_ray.matching.options import Options
 from raft_ray.matching.sentences import split_sentences
 from raft_ray.matching.stray_mentions import without_stray_mentions
 from raft_ray.models.entailment import Relation, nli_model
-from raft_ray.refine.key_facts import negated_parts
 
 
 @dataclass(frozen=True)

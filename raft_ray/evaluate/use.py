@@ -17,11 +17,12 @@ from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.data.chats.messages import Messages
 from raft_ray.evaluate.grading import Grader
+from raft_ray.generation.few_shot import load_examples
+from raft_ray.generation.requests import Request
 from raft_ray.matching.normalise import token_keys
-from raft_ray.refine.generation import Request
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case
-from raft_ray.refine.rewrite_prompts import EXAMPLES, load_examples, rewrite_chat
+from raft_ray.refine.rewrite_prompts import EXAMPLES, rewrite_chat
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.reversals import find_reversals
 from raft_ray.synthesis.rewording import sample_rewordings

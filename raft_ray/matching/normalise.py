@@ -1,7 +1,7 @@
 """Splits text into tokens with normalised keys, so that texts can be compared regardless of spelling.
 
-Evaluation (`raft_ray.evaluate.domain`) and stage 1 (`raft_ray.refine.key_facts`) read texts through it, so that a fact
-which stage 1 keeps is one that evaluation finds.
+Evaluation (`raft_ray.evaluate.domain`) and stage 1 (`raft_ray.matching.key_facts`) read texts through it, so that a
+fact which stage 1 keeps is one that evaluation finds.
 
 | what | rule | example |
 |---|---|---|

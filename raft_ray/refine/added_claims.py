@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import re
 
+from raft_ray.matching.key_facts import content_words
 from raft_ray.matching.sentences import sentences_of_any_script
 from raft_ray.refine.judges import Case
-from raft_ray.refine.key_facts import content_words
 
 ADDED_CLAIM = "added_claim"
 STEM_LETTERS = 5

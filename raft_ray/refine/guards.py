@@ -14,13 +14,13 @@ from dataclasses import replace
 from raft_ray.config import RefineConfig
 from raft_ray.matching.code import marked_results
 from raft_ray.matching.formulas import missing_formulas
+from raft_ray.matching.key_facts import LETTER, TERSE_WORDS, canonical, contradicts, invented_facts, missing_facts
 from raft_ray.matching.languages import is_english, likelihoods, reader_of
 from raft_ray.matching.normalise import words
 from raft_ray.matching.options import offered
 from raft_ray.models.templates import fill, literals
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.judges import Case
-from raft_ray.refine.key_facts import LETTER, TERSE_WORDS, canonical, contradicts, invented_facts, missing_facts
 
 _LABEL = re.compile(
     r"^[^\w\n]*(?:(?:reference|gold|short|correct|given|final|rewritten|fused|improved|draft) )?"

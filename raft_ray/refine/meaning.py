@@ -15,13 +15,13 @@ from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
+from raft_ray.matching.key_facts import states
 from raft_ray.matching.languages import may_be_english
 from raft_ray.matching.normalise import count_words
 from raft_ray.matching.sentences import split_sentences
 from raft_ray.models.entailment import Relation, claims, nearest_premise, nli_model, opposite_openings
 from raft_ray.refine.added_claims import ADDED_CLAIM, adds_foreign_sentence, without_courtesy
 from raft_ray.refine.judges import Case
-from raft_ray.refine.key_facts import states
 
 CONTRADICTION = "contradiction"
 NOT_ENTAILED = "not_entailed"

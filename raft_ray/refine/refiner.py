@@ -17,14 +17,14 @@ from raft_ray.config import RefineConfig
 from raft_ray.config.refine import SELF
 from raft_ray.data import Row
 from raft_ray.data.chats.tools import split_calls, without_tools
+from raft_ray.generation.embed import Embed
+from raft_ray.generation.requests import Completion, Generate, Request
 from raft_ray.matching.code import has_bare_code
+from raft_ray.matching.key_facts import TERSE_WORDS
 from raft_ray.matching.normalise import count_words
 from raft_ray.models.templates import asking
 from raft_ray.models.thinking import begins_with_thinking, without_thinking
-from raft_ray.refine.embed import Embed
-from raft_ray.refine.generation import Completion, Generate, Request
 from raft_ray.refine.judges import Case, Judge, conversation, filter_cases, make_judges
-from raft_ray.refine.key_facts import TERSE_WORDS
 from raft_ray.refine.rewrite_prompts import rewrite_chat
 from raft_ray.refine.schema import CODE, OFF, THINKING, TOOL_CALL, Candidate, RefinedRow
 from raft_ray.refine.screening import refusals

@@ -3,26 +3,15 @@
 from __future__ import annotations
 
 from collections.abc import Mapping
-from functools import cache
-from itertools import takewhile
-from typing import Any
 
-import yaml
-
-from raft_ray.config.settings import configs_dir
 from raft_ray.data.answer_kinds import answer_kind
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.chats.tools import without_tools
-from raft_ray.models.templates import asking, fill
+from raft_ray.generation.few_shot import parse_examples, with_examples
+from raft_ray.models.templates import asking
 
 EXAMPLES = "examples"
 """The key of the examples' file among the prompts of `raft_ray.refine.roles.load_templates`."""
-
-
-@cache
-def load_examples() -> str:
-    """Returns the text of `rewrite_examples.yaml`: the prompt templates and few-shot examples for rewriting."""
-    return (configs_dir() / "prompts" / "rewrite_examples.yaml").read_text(encoding="utf-8")
 
 
 def rewrite_chat(prompts: Mapping[str, str], messages: Messages, answer: str) -> tuple[Messages, str]:
@@ -34,27 +23,7 @@ def rewrite_chat(prompts: Mapping[str, str], messages: Messages, answer: str) ->
         answer: the gold answer.
     """
     messages = without_tools(messages)
-    kind = _parse(prompts[EXAMPLES]).get(answer_kind(answer)) if EXAMPLES in prompts else None
+    kind = parse_examples(prompts[EXAMPLES]).get(answer_kind(answer)) if EXAMPLES in prompts else None
     if kind is None:
         return asking(prompts["rewrite"], messages, answer=answer), prompts["rewrite"]
-    return asking(kind["template"], _with_examples(kind, messages), answer=answer), kind["template"]
-
-
-def rewording_chat(question: str) -> Messages:
-    """Returns the chat that asks for `question` in other words."""
-    kind = _parse(load_examples())["questions"]
-    return asking(kind["template"], _with_examples(kind, [{"role": "user", "content": question}]))
-
-
-def _with_examples(kind: dict[str, Any], messages: Messages) -> Messages:
-    chat = list(takewhile(lambda message: message["role"] != "user", messages))
-    own_turns = messages[len(chat) :]
-    for example in kind["examples"]:
-        chat.append({"role": "user", "content": fill(kind["template"], **example)})
-        chat.append({"role": "assistant", "content": example["rewrite"]})
-    return chat + own_turns
-
-
-@cache
-def _parse(text: str) -> dict[str, Any]:
-    return dict(yaml.safe_load(text))
+    return asking(kind["template"], with_examples(kind, messages), answer=answer), kind["template"]

@@ -14,21 +14,20 @@ names:
 
 from __future__ import annotations
 
-import os
 from collections.abc import Sequence
 from dataclasses import replace
-from socket import gethostname
 
-from raft_ray.config import Config, ModelConfig, RefineConfig, RefineModelConfig
+from raft_ray.config import Config, RefineConfig, RefineModelConfig
 from raft_ray.config.keys import nearest
-from raft_ray.config.refine import FALLBACK
-from raft_ray.config.refine import SELF as SELF
+from raft_ray.config.refine import FALLBACK, SELF
 from raft_ray.errors import ConfigError
 from raft_ray.files import split_uri
+from raft_ray.generation.few_shot import load_examples
+from raft_ray.generation.named_models import api_key
 from raft_ray.models.templates import load_prompt
 from raft_ray.refine.imported_judges import import_judge, is_import_path
 from raft_ray.refine.judges import JUDGE_FIELDS, JUDGES
-from raft_ray.refine.rewrite_prompts import EXAMPLES, load_examples
+from raft_ray.refine.rewrite_prompts import EXAMPLES
 
 NONE = "none"
 FALLBACK_CONTEXT = 2048
@@ -113,29 +112,6 @@ def local_models(refine: RefineConfig) -> list[str]:
     return refine.local_models
 
 
-def is_local_model(refine: RefineConfig, name: str) -> bool:
-    """Returns whether the named model runs on this run's own vLLM engines rather than behind an endpoint."""
-    return refine.is_local(name)
-
-
-def model_config(config: Config, name: str) -> ModelConfig:
-    """Returns the settings for loading the answer refinement model `name`: `self` or a local one of `refine.models`.
-
-    Other models do not inherit the original model's `trust_remote_code` or `allow_pickle`.
-    """
-    if name == SELF:
-        return config.model
-    model = config.refine.models[name]
-    assert model.path is not None
-    return ModelConfig(
-        path=model.path,
-        dtype=config.model.dtype,
-        context=model.context,
-        thinking=model.thinking,
-        date=config.model.date,
-    )
-
-
 def with_fallback_rewriter(config: Config) -> Config:
     """Returns a copy of `config` in which `refine.fallback_model` rewrites, on the resources of the original model."""
     refine = config.refine
@@ -148,23 +124,6 @@ def with_fallback_rewriter(config: Config) -> Config:
         context=FALLBACK_CONTEXT,
     )
     return replace(config, refine=replace(refine, rewriter=FALLBACK, models={**refine.models, FALLBACK: model}))
-
-
-def api_key(key: str, config: RefineModelConfig) -> str:
-    """Reads an endpoint's API key from the environment. Raises `ConfigError`, without the key, if unset or
-    malformed.
-    """
-    if config.api_key_env is None:
-        return "none"  # openai's client insists on a key; servers that want none ignore it
-    value = os.environ.get(config.api_key_env, "").strip()
-    if not value:
-        raise ConfigError(
-            f"{key}.api_key_env: the environment variable {config.api_key_env} is not set on {gethostname()}; export "
-            "it, in a cluster on every node before `ray start`"
-        )
-    if not (value.isascii() and value.isprintable() and " " not in value):
-        raise ConfigError(f"{key}.api_key_env: {config.api_key_env} holds characters that no key has")
-    return value
 
 
 def load_templates(refine: RefineConfig) -> dict[str, str]:

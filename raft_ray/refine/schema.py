@@ -25,9 +25,9 @@ from raft_ray.data import Slice
 from raft_ray.data.files.sources import SUMMARY
 from raft_ray.errors import DataError, ResumeError, first_line
 from raft_ray.files import replacing, write_whole, writing
+from raft_ray.generation.requests import Message
 from raft_ray.hashing import text_hash
 from raft_ray.models.locations import model_identity
-from raft_ray.refine.generation import Message
 from raft_ray.refine.rewrite_prompts import EXAMPLES
 
 OFF = "off"

@@ -24,10 +24,10 @@ from raft_ray.data.chats.messages import Messages
 from raft_ray.data.taught_rows import TaughtRow, as_rows, shared_system_prompt
 from raft_ray.errors import RaftError
 from raft_ray.files import writing
+from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.json_files import write_lines
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.refine.generation import Completion, Generate, Request, Sampling
 from raft_ray.user_cache import reused
 
 Line = dict[str, Any]

@@ -25,12 +25,12 @@ from raft_ray.data import Row
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.general import general_facts
 from raft_ray.files import home
+from raft_ray.generation.embed import make_embedder, unit_vectors
+from raft_ray.generation.requests import Completion, Request
 from raft_ray.hashing import text_seed
 from raft_ray.json_files import read_lines
+from raft_ray.matching.key_facts import content_words, invented_facts
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.refine.embed import make_embedder, unit_vectors
-from raft_ray.refine.generation import Completion, Request
-from raft_ray.refine.key_facts import content_words, invented_facts
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.rehearsal import encode_prompts, read_answers, read_prompts, show_prompt
 from raft_ray.synthesis.stated_facts import SHORT_ANSWER_TOKENS, short_answer_request, sure_fact

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 
-from raft_ray.refine.key_facts import invented_facts, negated_parts
+from raft_ray.matching.key_facts import invented_facts, negated_parts
 from raft_ray.synthesis.rewording_guards import stems
 
 OPENING_TOKENS = 14

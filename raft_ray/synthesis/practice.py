@@ -27,11 +27,11 @@ from raft_ray.data.chats.messages import Messages
 from raft_ray.distill.encoding import target_answer
 from raft_ray.distill.row_kinds import PRACTICE
 from raft_ray.errors import DataError, RaftError
+from raft_ray.generation.requests import Completion, Request
 from raft_ray.json_files import read_lines
+from raft_ray.matching.key_facts import content_words, invented_facts, states
 from raft_ray.matching.normalise import token_keys
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.refine.generation import Completion, Request
-from raft_ray.refine.key_facts import content_words, invented_facts, states
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.reversals import Reversal, trained_reversals
 

@@ -29,11 +29,11 @@ from raft_ray.data.files.sources import records
 from raft_ray.data.rows import LOOKED_AT, BadRow, with_source
 from raft_ray.data.tables.record import prompt_of, unread_beside_prompt
 from raft_ray.errors import DataError, RaftError
+from raft_ray.generation.embed import unit_vectors
 from raft_ray.json_files import Unusable, read_lines, write_lines
 from raft_ray.matching.normalise import token_keys, visible
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.refine.embed import unit_vectors
 
 FILE = "rehearsal.jsonl"
 MIN_PROMPT_WORDS = 3

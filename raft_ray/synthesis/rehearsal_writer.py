@@ -16,11 +16,11 @@ from raft_ray.config.references import shown
 from raft_ray.config.resume import stored_settings
 from raft_ray.errors import DataError, RaftError
 from raft_ray.files import home
+from raft_ray.generation.embed import make_embedder
+from raft_ray.generation.requests import Request
 from raft_ray.json_files import read_lines
 from raft_ray.matching.normalise import visible
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.refine.embed import make_embedder
-from raft_ray.refine.generation import Request
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.rehearsal import (
     FILE,

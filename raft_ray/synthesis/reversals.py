@@ -20,10 +20,10 @@ from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.data.chats.messages import Messages
 from raft_ray.distill.encoding import target_answer
+from raft_ray.generation.requests import Request
+from raft_ray.matching.key_facts import content_words, invented_facts, states
 from raft_ray.matching.languages import may_be_english
 from raft_ray.matching.sentences import split_yes_or_no, statements
-from raft_ray.refine.generation import Request
-from raft_ray.refine.key_facts import content_words, invented_facts, states
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects, split_at_names
 

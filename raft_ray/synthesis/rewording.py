@@ -20,14 +20,14 @@ from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.distill.encoding import encode_rewordings, target_answer
 from raft_ray.errors import ModelError, RaftError
+from raft_ray.generation.embed import Embed, make_embedder, unit_vectors
+from raft_ray.generation.few_shot import rewording_chat
+from raft_ray.generation.requests import Generate, Request
 from raft_ray.json_files import read_lines, write_lines
+from raft_ray.matching.key_facts import content_words
 from raft_ray.matching.languages import may_be_english
 from raft_ray.models.entailment import BATCH_PAIRS, nli_model
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.refine.embed import Embed, make_embedder, unit_vectors
-from raft_ray.refine.generation import Generate, Request
-from raft_ray.refine.key_facts import content_words
-from raft_ray.refine.rewrite_prompts import rewording_chat
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.openings import OPENING_TOKENS, with_opening
 from raft_ray.synthesis.rewording_frames import has_frame

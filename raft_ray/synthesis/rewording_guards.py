@@ -7,10 +7,10 @@ from collections.abc import Sequence
 
 from raft_ray.data.chats.messages import checked
 from raft_ray.json_files import Unusable
+from raft_ray.matching.key_facts import content_words, invented_facts, negated_parts
 from raft_ray.matching.languages import may_be_english
 from raft_ray.matching.normalise import Passage, token_keys, tokens
 from raft_ray.models.entailment import nli_model
-from raft_ray.refine.key_facts import content_words, invented_facts, negated_parts
 
 MIN_ENTAILMENT = 0.9
 """The least probability with which each wording must entail the other."""

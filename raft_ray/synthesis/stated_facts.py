@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import re
 
+from raft_ray.generation.requests import Completion, Request
+from raft_ray.matching.key_facts import content_words, invented_facts
 from raft_ray.matching.sentences import split_sentences
-from raft_ray.refine.generation import Completion, Request
-from raft_ray.refine.key_facts import content_words, invented_facts
 
 SURE = 0.5
 """The least probability with which the base must write a fact's tokens, after its own words before them."""

@@ -10,9 +10,9 @@ from typing import NamedTuple
 
 from raft_ray.data import Row
 from raft_ray.data.chats.tools import has_tools
+from raft_ray.generation.requests import Request
+from raft_ray.matching.key_facts import content_words, invented_facts
 from raft_ray.matching.normalise import count_words
-from raft_ray.refine.generation import Request
-from raft_ray.refine.key_facts import content_words, invented_facts
 from raft_ray.synthesis.interface import Synthesis
 
 MAX_WORDS = 30

@@ -21,7 +21,7 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from actors.distill.storage import locate, make_key, read_key
-from actors.refine.engines import identity
+from actors.generation.engines import identity
 from actors.refine.gap_actor import gap_fingerprint
 from raft_ray import models
 from raft_ray.checks.preflight import preflight

@@ -11,12 +11,12 @@ import pytest
 import ray
 
 from actors.distill.trial import try_model
-from actors.refine.engines import engine_pools, model_of, plan_pool
+from actors.generation.engines import engine_pools, model_of, plan_pool
 from actors.run import run, train
 from raft_ray import models
 from raft_ray.config import Config, Dtype, ModelConfig
 from raft_ray.errors import ModelError, RaftError
-from raft_ray.refine.generation import Request
+from raft_ray.generation.requests import Request
 
 from .models import SHARING, write_model
 

@@ -13,7 +13,7 @@ from actors.compare import compare
 from raft_ray.compare import fapm
 from raft_ray.config import Config
 from raft_ray.errors import ConfigError
-from raft_ray.refine.cache import CompletionStore
+from raft_ray.generation.cache import CompletionStore
 from raft_ray.refine.schema import SUMMARY
 
 STRICT = "strict: {distill: {method: sft, target: fused}, refine: {tau: 1.0}}"

@@ -12,9 +12,9 @@ from refine_runs import TINY_REFINE, make_config, refine, refined_folder, summar
 
 from raft_ray.config import DEFAULT_MODEL, Config, RefineModelConfig, SimilarityOn
 from raft_ray.errors import ConfigError, ModelError
+from raft_ray.generation.requests import Request
+from raft_ray.matching.key_facts import missing_facts
 from raft_ray.models import TINY
-from raft_ray.refine.generation import Request
-from raft_ray.refine.key_facts import missing_facts
 from raft_ray.refine.schema import REFINED_SCHEMA, part_files
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
@@ -127,7 +127,7 @@ def test_an_engine_takes_the_cores_of_its_own_node_and_follows_a_schema(tmp_path
     import ray
     import torch
 
-    from actors.refine.engines import RefineEngine, plan_pool
+    from actors.generation.engines import RefineEngine, plan_pool
     from actors.runtime.cluster import actor_options
     from raft_ray.machine import cores
 

@@ -13,8 +13,8 @@ from vllm_server import serving
 from raft_ray import models
 from raft_ray.config import DEFAULT_MODEL, ModelConfig, RefineModelConfig, SimilarityOn, settings
 from raft_ray.errors import ConfigError
-from raft_ray.refine.endpoint import Endpoint
-from raft_ray.refine.generation import Completion, Request
+from raft_ray.generation.endpoint import Endpoint
+from raft_ray.generation.requests import Completion, Request
 from raft_ray.refine.judges import SCORES, Case, LlmJudge
 from raft_ray.report.next_commands import serve_command
 

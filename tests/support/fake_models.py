@@ -7,7 +7,7 @@ from typing import Any
 
 import numpy as np
 
-from raft_ray.refine.generation import Completion, Request
+from raft_ray.generation.requests import Completion, Request
 
 
 class FakeModel:

@@ -1,4 +1,4 @@
-"""A chat endpoint that goes wrong by script: what `raft_ray.refine.endpoint` is tested against."""
+"""A chat endpoint that goes wrong by script: what `raft_ray.generation.endpoint` is tested against."""
 
 from __future__ import annotations
 

@@ -7,7 +7,7 @@ from pathlib import Path
 from raft_ray import models
 from raft_ray.config import settings
 from raft_ray.data import read_table
-from raft_ray.refine.generation import Completion
+from raft_ray.generation.requests import Completion
 from raft_ray.synthesis.interface import Synthesis
 
 CAPITALS = {"What is the capital of Iowa?": "Des Moines", "What is the capital of Peru?": "Lima"}

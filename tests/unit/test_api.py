@@ -14,7 +14,7 @@ from raft_ray.data import Row
 from raft_ray.errors import DataError, ModelError
 from raft_ray.evaluate.grading import Grader, written_metric
 from raft_ray.evaluate.text_scores import TextScore, score_responses
-from raft_ray.refine.generation import Completion
+from raft_ray.generation.requests import Completion
 from raft_ray.refine.refiner import Refiner, unrefined
 
 OVEN = "Open the vent before you light the oven."

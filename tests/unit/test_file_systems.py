@@ -23,8 +23,8 @@ from raft_ray.compare.derived import derive_folder
 from raft_ray.config import DataConfig
 from raft_ray.data.files.sources import SUMMARY, records
 from raft_ray.errors import DataError, RaftError
+from raft_ray.generation.cache import CompletionStore
 from raft_ray.models.locations import files_identity
-from raft_ray.refine.cache import CompletionStore
 from raft_ray.refine.export import export
 
 

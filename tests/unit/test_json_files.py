@@ -98,8 +98,8 @@ import sys
 from raft_ray.errors import RaftError
 from raft_ray.files import write_whole
 from raft_ray.json_files import append_lines
-from raft_ray.refine.cache import CompletionStore
-from raft_ray.refine.generation import Completion
+from raft_ray.generation.cache import CompletionStore
+from raft_ray.generation.requests import Completion
 import resource, signal
 signal.signal(signal.SIGXFSZ, signal.SIG_IGN)
 run = Path(sys.argv[1])

@@ -6,7 +6,7 @@ import pytest
 
 from raft_ray.config import RefineConfig
 from raft_ray.evaluate.domain import contains, exact
-from raft_ray.refine.generation import Completion
+from raft_ray.generation.requests import Completion
 from raft_ray.refine.guards import GUARDS
 from raft_ray.refine.judges import Case, read_grade
 from raft_ray.report.refine_facts import style

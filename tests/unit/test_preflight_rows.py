@@ -22,9 +22,9 @@ from raft_ray.data import Row
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate.ifeval import load_prompts
 from raft_ray.evaluate.questions import Questions
+from raft_ray.generation.embed import make_embedder
 from raft_ray.models.chat import Chat
 from raft_ray.models.likelihood import Chosen
-from raft_ray.refine.embed import make_embedder
 
 PLAIN: dict[str, object] = {"prompt": "What?", "answer": "This."}
 OTHER: dict[str, object] = {"prompt": "Who?", "answer": "They."}

@@ -5,7 +5,7 @@ import os
 import pytest
 
 from raft_ray import user_cache
-from raft_ray.refine.generation import Completion
+from raft_ray.generation.requests import Completion
 from raft_ray.user_cache import reused
 
 

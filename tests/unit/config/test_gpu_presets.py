@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from actors.refine.engines import plan_pool
+from actors.generation.engines import plan_pool
 from actors.runtime.cluster import is_on_cluster
 from raft_ray.checks import check_values
 from raft_ray.config import settings

@@ -9,7 +9,7 @@ from scripted_writer import CAPITALS, PLACES, scripted, stating
 from actors.evaluate.fact_probe import earlier_near_facts
 from raft_ray.data.taught_rows import TaughtRow
 from raft_ray.evaluate.facts_kept import FactSet, KnownFact, find_known_facts, score_facts
-from raft_ray.refine.generation import Completion
+from raft_ray.generation.requests import Completion
 from raft_ray.synthesis.neighbours import is_held_out
 from raft_ray.synthesis.stated_facts import stated_fact, sure_fact
 

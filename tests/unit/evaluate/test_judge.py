@@ -15,14 +15,14 @@ from faulty_server import fails, faulty_server
 
 from actors.evaluate import evaluation as module
 from actors.evaluate.evaluation import Evaluation
-from actors.refine.engines import model_of, plan_pool
+from actors.generation.engines import model_of, plan_pool
 from raft_ray.config import Config, RefineModelConfig
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.evaluate.judged import BATCH_SIZE, JudgeResult, judge_answers
 from raft_ray.evaluate.questions import OpenQuestion, Questions
-from raft_ray.refine.cache import CachedGenerate, CompletionStore
-from raft_ray.refine.generation import Completion, Generate, Request
+from raft_ray.generation.cache import CachedGenerate, CompletionStore
+from raft_ray.generation.requests import Completion, Generate, Request
 from raft_ray.refine.judges import Case
 
 

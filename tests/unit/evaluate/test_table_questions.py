@@ -12,9 +12,9 @@ from raft_ray.config.scope import Scope
 from raft_ray.evaluate.answer_loss import mean_answer_loss
 from raft_ray.evaluate.table_questions import original_rows, question_source, with_wordings
 from raft_ray.evaluate.validation import best, make_validation_set, stops
+from raft_ray.generation.requests import Completion
 from raft_ray.models.head import Head, response_hidden
 from raft_ray.models.likelihood import mean_log_likelihoods
-from raft_ray.refine.generation import Completion
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.rewording import write_rewordings
 from raft_ray.synthesis.rewording_for_tests import read_test_wordings, write_test_wordings

@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 from spellings import OTHER, SAME
 
 from raft_ray.evaluate.domain import contains, exact
+from raft_ray.matching.key_facts import invented_facts, key_facts, missing_facts, states
 from raft_ray.matching.normalise import fold, has_symbol, token_keys, tokens, visible, words
-from raft_ray.refine.key_facts import invented_facts, key_facts, missing_facts, states
 
 
 def table(text: str) -> list[tuple[str, str]]:

@@ -14,8 +14,8 @@ from fake_models import FakeModel, ask
 
 from raft_ray.config import RefineModelConfig
 from raft_ray.errors import RaftError
-from raft_ray.refine.cache import CachedGenerate, CompletionStore, usage
-from raft_ray.refine.generation import Completion, Request, request_seed
+from raft_ray.generation.cache import CachedGenerate, CompletionStore, usage
+from raft_ray.generation.requests import Completion, Request, request_seed
 
 
 class Model(FakeModel):
@@ -139,8 +139,8 @@ def test_a_sigkill_loses_nothing_that_was_kept(tmp_path: Path) -> None:
     path = tmp_path / "cache.sqlite"
     program = f"""
 from pathlib import Path
-from raft_ray.refine.cache import CompletionStore
-from raft_ray.refine.generation import Completion
+from raft_ray.generation.cache import CompletionStore
+from raft_ray.generation.requests import Completion
 store = CompletionStore(Path({str(path)!r}))
 for number in range(1000000):
     store.put({{b"%d a" % number: Completion("a"), b"%d b" % number: Completion("b")}}, {{("x", "calls"): 1}})

@@ -13,13 +13,13 @@ import pytest
 from fake_models import ask
 from faulty_server import FaultyServer, Reply, fails, faulty_server, says
 
-from actors.refine.engines import identity
+from actors.generation.engines import identity
 from raft_ray.config import Config, RefineConfig, RefineModelConfig
 from raft_ray.config.references import Reference
 from raft_ray.errors import ConfigError, RaftError
-from raft_ray.refine.cache import CachedGenerate, CompletionStore
-from raft_ray.refine.endpoint import Endpoint
-from raft_ray.refine.generation import Completion, Generate
+from raft_ray.generation.cache import CachedGenerate, CompletionStore
+from raft_ray.generation.endpoint import Endpoint
+from raft_ray.generation.requests import Completion, Generate
 
 KEY = "sk-very-secret-0123456789"
 SCHEMA = {"type": "object", "properties": {"score": {"type": "number"}}, "required": ["score"]}
@@ -178,7 +178,7 @@ def test_a_server_that_has_answered_before_may_be_away(monkeypatch: pytest.Monke
         with faulty_server(echo, *[fails(503)] * away, echo) as server:
             assert [one.text for one in call(endpoint(server, retries=0, concurrency=1), *"abc")] == [*"ABC"]
         assert len(server.requests) == away + 4  # One of them asks whether it is back.
-    monkeypatch.setattr("raft_ray.refine.endpoint._OUTAGE_RETRIES", 1)
+    monkeypatch.setattr("raft_ray.generation.endpoint._OUTAGE_RETRIES", 1)
     with faulty_server(echo, fails(503)) as server, pytest.raises(RaftError, match="none of 2 requests in 3 tries"):
         call(endpoint(server, concurrency=1), *"abc")
 
@@ -186,7 +186,7 @@ def test_a_server_that_has_answered_before_may_be_away(monkeypatch: pytest.Monke
 def test_a_server_that_has_fallen_silent_is_waited_for_no_longer_than_one_that_is_away(
     monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    monkeypatch.setattr("raft_ray.refine.endpoint._OUTAGE_SECONDS", 0)
+    monkeypatch.setattr("raft_ray.generation.endpoint._OUTAGE_SECONDS", 0)
     with faulty_server(echo, fails(503), Reply(slow=True)) as server, pytest.raises(RaftError, match="none of 1 req"):
         call(endpoint(server, retries=0, concurrency=1, timeout=2), *"ab")
     assert len(server.requests) <= 4
@@ -241,7 +241,7 @@ def test_what_trying_again_cannot_mend_fails_at_once_without_the_key(
 def test_answers_before_a_call_fails_are_paid_for_once_and_counted(
     fault: Reply, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raft_ray.refine.endpoint._OUTAGE_RETRIES", 0)
+    monkeypatch.setattr("raft_ray.generation.endpoint._OUTAGE_RETRIES", 0)
     store, paid, credit = CompletionStore(tmp_path / "cache.sqlite"), list[str](), 3
 
     def charges(number: int, asked: dict[str, Any]) -> Reply:
@@ -328,7 +328,7 @@ def test_a_parameter_that_a_server_does_not_take_is_left_out_and_told_once(
     assert sum(parameter in request for request in server.requests) == 3
     assert sum(parameter not in request for request in server.requests) == 6
     assert ("max_completion_tokens" in server.requests[-1]) == (parameter == "max_tokens")
-    (told,) = [record.message for record in caplog.records if record.name == "raft_ray.refine.endpoint"]
+    (told,) = [record.message for record in caplog.records if record.name == "raft_ray.generation.endpoint"]
     assert told.startswith(f"refine.models.judge: {server.url} does not take {parameter}")
 
 

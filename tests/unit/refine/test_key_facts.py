@@ -11,10 +11,10 @@ import pytest
 from fake_models import letters
 
 from raft_ray.config import RefineConfig, SimilarityOn
+from raft_ray.generation.embed import make_embedder
+from raft_ray.matching.key_facts import invented_facts, key_facts, missing_facts
 from raft_ray.matching.normalise import Passage
-from raft_ray.refine.embed import make_embedder
 from raft_ray.refine.judges import Case, make_judges
-from raft_ray.refine.key_facts import invented_facts, key_facts, missing_facts
 
 CODE = "def double(x):\n    return x + x"
 
@@ -117,7 +117,7 @@ def test_a_text_is_joined_once_however_many_facts_are_looked_for(monkeypatch: py
             super().__init__(words)
 
     # By its path the package has a function of that name.
-    monkeypatch.setattr(importlib.import_module("raft_ray.refine.key_facts"), "Passage", Counted)
+    monkeypatch.setattr(importlib.import_module("raft_ray.matching.key_facts"), "Passage", Counted)
     answer = "The symbols are He and `No`. " + " ".join(f"It was in {1000 + number} 404 500." for number in range(300))
     assert missing_facts(answer, answer.replace("1299", "1298")) == ["1299"]
     # As it is written, for symbols, and as it is compared.

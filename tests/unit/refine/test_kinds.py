@@ -6,8 +6,8 @@ from fake_models import FakeModel
 from raft_ray.config import RefineConfig
 from raft_ray.data import Row
 from raft_ray.errors import RaftError
+from raft_ray.generation.embed import make_embedder
 from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
-from raft_ray.refine.embed import make_embedder
 from raft_ray.refine.refiner import Refiner, unrefined
 from raft_ray.refine.rewrite_prompts import rewrite_chat
 from raft_ray.refine.roles import load_templates

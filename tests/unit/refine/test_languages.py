@@ -7,10 +7,10 @@ from spellings import SAME
 
 from raft_ray.config import RefineConfig
 from raft_ray.evaluate.domain import contains
+from raft_ray.matching.key_facts import TERSE_WORDS, missing_facts
 from raft_ray.matching.normalise import count_words
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case
-from raft_ray.refine.key_facts import TERSE_WORDS, missing_facts
 
 CHANGED = [
     ("这份保险的最高赔偿金额为{}，适用于所有客户。", "50万元", "50元", "key_facts"),

@@ -16,9 +16,10 @@ from refine_fixture import read_refined
 from raft_ray.config import Config, Dtype, ModelConfig, RefineConfig, RefineModelConfig
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError
-from raft_ray.refine.generation import Completion
+from raft_ray.generation.named_models import model_config
+from raft_ray.generation.requests import Completion
 from raft_ray.refine.refiner import Refiner, unrefined
-from raft_ray.refine.roles import check_refine, load_templates, local_models, model_config, models_used
+from raft_ray.refine.roles import check_refine, load_templates, local_models, models_used
 from raft_ray.refine.schema import REFINED_SCHEMA, SUMMARY, RefinedRow, refined_table, summarise, write_summary
 
 REWRITE = "{prompt} The answer is {answer}.\nRepeat this answer as one complete sentence."

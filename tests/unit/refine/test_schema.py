@@ -12,7 +12,7 @@ from refine_fixture import read_refined
 from raft_ray.config import Config, RefineConfig, RefineModelConfig, RunConfig
 from raft_ray.data import Row, Slice
 from raft_ray.errors import DataError, ResumeError
-from raft_ray.refine.cache import spending
+from raft_ray.generation.cache import spending
 from raft_ray.refine.refiner import unrefined
 from raft_ray.refine.schema import (
     FAILED,

@@ -15,8 +15,8 @@ import pytest
 import ray
 from rich.console import Console
 
-from actors.refine import shared_cache
-from actors.refine.engines import EnginePool, plan_pool
+from actors.generation import shared_cache
+from actors.generation.engines import EnginePool, plan_pool
 from actors.runtime import watch
 from actors.runtime.loops import Loops
 from actors.runtime.progress import Bars
@@ -182,7 +182,7 @@ async def test_an_engine_of_stage_1_has_time_for_longer_texts_and_a_restart(monk
     async def noted(call: Any, limit: float, *_: str) -> None:
         limits.append(limit)
 
-    monkeypatch.setattr("actors.refine.engines.within", noted)
+    monkeypatch.setattr("actors.generation.engines.within", noted)
     config = Config()
     pool: Any = EnginePool(plan_pool(config, "self"), {}, "run")
     engine = SimpleNamespace(who="", handle=Mock(), start=200)

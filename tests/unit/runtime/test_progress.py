@@ -11,7 +11,7 @@ from unittest.mock import MagicMock
 import pytest
 from rich.console import Console
 
-from actors.refine import shared_cache
+from actors.generation import shared_cache
 from actors.runtime.progress import Bars
 
 

@@ -25,13 +25,13 @@ from ray.train.v2._internal.callbacks.backend_setup import BackendSetupCallback
 from ray.train.v2._internal.exceptions import WorkerHealthCheckFailedError, WorkerHealthCheckTimeoutError
 from ray.train.v2.api.exceptions import ControllerError, WorkerGroupError
 
-from actors.refine.shared_cache import RemoteStore
+from actors.generation.shared_cache import RemoteStore
 from actors.refine.stage1 import quiet_data
 from actors.runtime import cluster, remote
 from actors.runtime.process_group import ProcessGroupConfig
 from actors.runtime.remote import ActorLost, DataLost, failure, get, root_cause, understood
 from raft_ray.errors import ConfigError, DataError, RaftError
-from raft_ray.refine.cache import CompletionStore
+from raft_ray.generation.cache import CompletionStore
 
 REFUSED = DataError("a.jsonl: line 3: empty")
 

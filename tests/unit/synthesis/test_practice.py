@@ -8,7 +8,7 @@ from scripted_writer import scripted
 
 from raft_ray.distill.row_kinds import row_kinds
 from raft_ray.errors import RaftError
-from raft_ray.refine.generation import Completion
+from raft_ray.generation.requests import Completion
 from raft_ray.report.written_samples import written_samples
 from raft_ray.synthesis.interface import store_texts
 from raft_ray.synthesis.practice import PRACTICE_MESSAGES, practised_messages

@@ -19,11 +19,11 @@ from raft_ray.config import Config, settings
 from raft_ray.data.general import general_prompts
 from raft_ray.errors import DataError, RaftError, ResumeError
 from raft_ray.evaluate.ifeval import load_prompts
+from raft_ray.generation.embed import make_embedder
+from raft_ray.generation.requests import Completion
 from raft_ray.models import TINY, load_chat, resolve
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import rows_digest
-from raft_ray.refine.embed import make_embedder
-from raft_ray.refine.generation import Completion
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.rehearsal import (
     FILE,

@@ -9,8 +9,8 @@ from raft_ray.api import check_rewording
 from raft_ray.data.general import general_facts
 from raft_ray.distill.encoding import encode
 from raft_ray.errors import RaftError
+from raft_ray.matching.key_facts import content_words
 from raft_ray.models.prompts import row_in_epoch
-from raft_ray.refine.key_facts import content_words
 from raft_ray.report.written_samples import written_samples
 from raft_ray.synthesis.catalogue import TEXT_KINDS
 from raft_ray.synthesis.interface import store_texts

@@ -13,16 +13,16 @@ from dataclasses import replace
 from functools import cache, lru_cache
 from pathlib import Path
 
-from actors.refine.engines import identity, single_model
-from actors.refine.shared_cache import cache_actor
+from actors.generation.engines import identity, single_model
+from actors.generation.shared_cache import cache_actor
 from actors.runtime.cluster import here
 from raft_ray.config import Config
 from raft_ray.config.refine import SELF
 from raft_ray.errors import ResumeError
 from raft_ray.evaluate.versions import VLLM
+from raft_ray.generation.cache import CachedGenerate
+from raft_ray.generation.requests import Generate
 from raft_ray.models.chat import Chat
-from raft_ray.refine.cache import CachedGenerate
-from raft_ray.refine.generation import Generate
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, write_event
 from raft_ray.synthesis.interface import Synthesis, TextKind, store_texts

@@ -23,8 +23,8 @@ import openai
 from raft_ray.config import RefineModelConfig
 from raft_ray.config.references import shown
 from raft_ray.errors import ConfigError, RaftError
-from raft_ray.refine.generation import Completion, Request, Sampling, request_seed
-from raft_ray.refine.roles import api_key
+from raft_ray.generation.named_models import api_key
+from raft_ray.generation.requests import Completion, Request, Sampling, request_seed
 
 _log = logging.getLogger(__name__)
 

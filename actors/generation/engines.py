@@ -26,11 +26,12 @@ from actors.runtime.cluster import actor_options, here, log_to_file, on_node, si
 from actors.runtime.remote import Hung, Limits, Timeout, patiently, within
 from raft_ray.announce import announce
 from raft_ray.config import Config, ModelConfig, RolloutConfig
+from raft_ray.config.refine import SELF
 from raft_ray.errors import ModelError, RaftError
+from raft_ray.generation.named_models import is_local_model, model_config
+from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.models import load_chat, model_context, model_identity, settled, source
 from raft_ray.models.probe import reference_probe
-from raft_ray.refine.generation import Completion, Generate, Request, Sampling
-from raft_ray.refine.roles import SELF, is_local_model, model_config
 
 PING = 60.0
 """Seconds within which a pool must answer a ping, although its vLLM engines' work may take hours."""
@@ -241,7 +242,7 @@ def model_of(config: Config, name: str, pools: dict[str, Any]) -> Generate:
     """Returns the generate function of a model (`self`, or a key of `refine.models`), using its pool or its
     endpoint."""
     if name not in pools:
-        from raft_ray.refine.endpoint import Endpoint
+        from raft_ray.generation.endpoint import Endpoint
 
         return Endpoint(name, config.refine.models[name])
     pool = pools[name]

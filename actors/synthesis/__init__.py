@@ -1,0 +1,1 @@
+"""Has models write the texts of a training before its first step."""

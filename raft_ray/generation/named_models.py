@@ -1,0 +1,50 @@
+"""Looks up the models that a config names: `self`, or an entry of `refine.models`."""
+
+from __future__ import annotations
+
+import os
+from socket import gethostname
+
+from raft_ray.config import Config, ModelConfig, RefineConfig, RefineModelConfig
+from raft_ray.config.refine import SELF
+from raft_ray.errors import ConfigError
+
+
+def is_local_model(refine: RefineConfig, name: str) -> bool:
+    """Returns whether the named model runs on this run's own vLLM engines rather than behind an endpoint."""
+    return refine.is_local(name)
+
+
+def model_config(config: Config, name: str) -> ModelConfig:
+    """Returns the settings for loading the answer refinement model `name`: `self` or a local one of `refine.models`.
+
+    Other models do not inherit the original model's `trust_remote_code` or `allow_pickle`.
+    """
+    if name == SELF:
+        return config.model
+    model = config.refine.models[name]
+    assert model.path is not None
+    return ModelConfig(
+        path=model.path,
+        dtype=config.model.dtype,
+        context=model.context,
+        thinking=model.thinking,
+        date=config.model.date,
+    )
+
+
+def api_key(key: str, config: RefineModelConfig) -> str:
+    """Reads an endpoint's API key from the environment. Raises `ConfigError`, without the key, if unset or
+    malformed.
+    """
+    if config.api_key_env is None:
+        return "none"  # openai's client insists on a key; servers that want none ignore it
+    value = os.environ.get(config.api_key_env, "").strip()
+    if not value:
+        raise ConfigError(
+            f"{key}.api_key_env: the environment variable {config.api_key_env} is not set on {gethostname()}; export "
+            "it, in a cluster on every node before `ray start`"
+        )
+    if not (value.isascii() and value.isprintable() and " " not in value):
+        raise ConfigError(f"{key}.api_key_env: {config.api_key_env} holds characters that no key has")
+    return value
