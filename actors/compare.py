@@ -70,7 +70,6 @@ from raft_ray.runs.records import has_begun, read_evaluations
 
 MODELS_PER_EVALUATION = 8
 """The number of models that are evaluated with one start of the vLLM engine."""
-TOGETHER = MODELS_PER_EVALUATION  # Alias for the released name.
 
 
 def compare(config: Config) -> Path:

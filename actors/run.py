@@ -34,6 +34,7 @@ from actors.runtime.progress import Bars
 from actors.runtime.survey import survey_cluster
 from actors.runtime.terminal import console, tell
 from actors.stage2 import train_method
+from actors.upgrade.migration import migrate, needs_migration
 from raft_ray import data
 from raft_ray.auto import choose_settings
 from raft_ray.checks import needs_stage1
@@ -64,7 +65,6 @@ from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
 from raft_ray.runs.records import write_event
 from raft_ray.synthesis.earlier_run import record_taught
-from raft_ray.upgrade.migration import migrate, needs_migration
 
 
 def run(config: Config) -> Path:

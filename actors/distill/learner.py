@@ -69,7 +69,6 @@ BACKGROUND_BYTES = 2**28
 """Checkpoints above this size are signed and uploaded in the background while training continues."""
 MAX_NONFINITE_STEPS = 3
 """Training fails after this many consecutive steps with non-finite gradients."""
-PASSED_OVER = MAX_NONFINITE_STEPS  # Alias for the released name.
 
 
 class Interrupted(Exception):

@@ -25,7 +25,6 @@ from raft_ray.runs.trackers import scalars_of
 MIN_TIMED_STEPS = 3
 RECENT_STEPS = 20
 """The number of recent steps used for throughput and bottleneck advice."""
-RECENT = RECENT_STEPS  # Alias for the released name.
 WORK = ("scores", "trains")
 """Prefixes of the states in which a learner rank computes, rather than waits for the pipeline."""
 

@@ -37,7 +37,6 @@ PING = 60.0
 """Seconds within which a pool must answer a ping, although its vLLM engines' work may take hours."""
 GPU_MEMORY_FRACTION = 0.9
 """The fraction of its share of a GPU's memory that a vLLM engine takes."""
-USED = GPU_MEMORY_FRACTION  # Alias for the released name.
 
 
 @dataclass(frozen=True)

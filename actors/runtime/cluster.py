@@ -51,7 +51,6 @@ DEFAULT_STORE_SHARE = 0.3
 """The share of the free memory that Ray gives its object store."""
 MAX_START_ATTEMPTS = 3
 """The maximum number of attempts to start a local Ray."""
-STARTS = MAX_START_ATTEMPTS  # Alias for the released name.
 
 
 @contextmanager

@@ -19,7 +19,6 @@ from raft_ray.refine.roles import local_models
 
 DOWNLOAD_TIMEOUT = 86400.0
 """The timeout of a download in seconds. The hub's client gives up sooner on a stalled one."""
-LONGEST = DOWNLOAD_TIMEOUT  # Alias for the released name.
 
 
 def models_of(config: Config, scope: Scope) -> Iterator[tuple[str, ModelConfig]]:

@@ -33,10 +33,8 @@ CLAIM = "raft-ray claims"
 """The prefix of the placement group names that record a run's claim. They end with its job id, CPUs and GPUs."""
 UNLIMITED_SLOTS = 10**6
 """Stands for an unlimited number of slots on a node, for processes that request no resources."""
-PLENTY = UNLIMITED_SLOTS  # Alias for the released name.
 AUTOSCALER_REQUEST_SECONDS = 30.0
 """Seconds for which a resource request stays visible to an autoscaler, which polls every five."""
-ASKED = AUTOSCALER_REQUEST_SECONDS  # Alias for the released name.
 
 
 def take_room(needs: list[list[Processes]], *, shared: bool, grows: bool) -> PlacementGroup | None:

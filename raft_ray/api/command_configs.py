@@ -9,6 +9,7 @@ from dataclasses import replace
 from operator import attrgetter
 from pathlib import Path
 
+from actors.upgrade.migration import migrate
 from raft_ray.auto import choose_settings
 from raft_ray.checks import check, check_values, needs_stage1
 from raft_ray.compat.notices import warn_once
@@ -23,7 +24,6 @@ from raft_ray.machine import Machine
 from raft_ray.printable import printable
 from raft_ray.runs.folders import check_kind, check_run_dir, is_new
 from raft_ray.runs.trackers import check_trackers
-from raft_ray.upgrade.migration import migrate
 
 
 def named_config(

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
+from actors.upgrade.migration import migrate
 from raft_ray.api.command_configs import joined_machine, named_config, print_choices
 from raft_ray.api.trained_runs import restore_thinking
 from raft_ray.checks import check
@@ -16,7 +17,6 @@ from raft_ray.config.scope import Scope
 from raft_ray.config.settings import configs_dir, names
 from raft_ray.errors import ConfigError
 from raft_ray.runs.folders import check_one_training, check_run_dir
-from raft_ray.upgrade.migration import migrate
 
 PRESET = configs_dir() / "raft.yaml"
 """The preset for evaluating a model without a config. It is a full path, since `raft` may be a local run folder."""

@@ -9,12 +9,12 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+from actors.upgrade.migration import folder_format
 from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.hub import COMMIT
 from raft_ray.runs.folders import check_one_training
-from raft_ray.upgrade.migration import folder_format
 
 SYSTEM_SAMPLE_ROWS = 256
 """The rows that are read to find the system prompt of a run that has not stored it."""
@@ -85,7 +85,7 @@ def open_run(run: str | os.PathLike[str], overrides: Sequence[str] = ()) -> Trai
 def restore_thinking(config: Config, folder: Path, overrides: list[str]) -> None:
     """Gives a run of format 1 its chat template's thinking mode, in place, unless `overrides` set `model.thinking`."""
     if folder_format(folder) == 1 and not settings.names(overrides, "model.thinking"):
-        from raft_ray.upgrade.format1 import template_thinks
+        from actors.upgrade.format1 import template_thinks
 
         config.model.thinking = template_thinks(config)
 

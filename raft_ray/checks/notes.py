@@ -250,12 +250,6 @@ def unlike_measures(config: Config, test: list[Row]) -> str | None:
     )
 
 
-def rounded_serving(config: Config) -> Iterator[str]:
-    """Yields a reminder to serve a float32 model in float32."""
-    if config.model.dtype is Dtype.float32:
-        yield "give vllm serve --dtype float32, or it rounds away a part of what was learned"
-
-
 def rounded_models(config: Config, *tuned: str) -> Iterator[str]:
     """Yields a warning for each fine-tuned model's folder whose weights are more precise than `model.dtype`.
 

@@ -34,8 +34,6 @@ from raft_ray.sequences import common_prefix_length
 
 MAX_SLICES = 1024
 """The maximum number of slices that a table is split into."""
-MOST = MAX_SLICES
-"""An alias of `MAX_SLICES`, kept for compatibility."""
 _BATCH = 64
 """Rows that are read from disk together."""
 _DIGESTS = 2**256

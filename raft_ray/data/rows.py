@@ -39,12 +39,8 @@ _MAX_REASON_LENGTH = 500
 """The maximum length of a bad row's reason in characters. It may quote field names of any length."""
 MAX_VERBATIM_WORDS = 20
 """Answers with more words than this rarely appear verbatim in a response."""
-LONG = MAX_VERBATIM_WORDS
-"""An alias of `MAX_VERBATIM_WORDS`, kept for compatibility."""
 UNREAD_SAMPLE_ROWS = 64
 """The number of leading rows of each file that are checked for unread fields."""
-LOOKED_AT = UNREAD_SAMPLE_ROWS
-"""An alias of `UNREAD_SAMPLE_ROWS`, kept for compatibility."""
 _CHARS_PER_TOKEN = 64
 """The length check first tokenizes only this many characters per allowed token, to reject huge texts quickly."""
 

@@ -33,8 +33,6 @@ LOADED_AS_MULTIMODAL = ("llama4",)
 """Values of `model_type` that are loaded as multimodal models, since their causal LM class does not skip the vision
 tower in a checkpoint.
 """
-TAKEN_WHOLE = LOADED_AS_MULTIMODAL
-"""An alias of `LOADED_AS_MULTIMODAL`, kept for compatibility."""
 LAYER = r"(?:^|\.)(?:layers|h|blocks|block)\.(\d+)\."
 """Finds a layer's number in a tensor's name."""
 BESIDE_TEXT = r"(?:^|\.)(?:(?:vision|audio)_(?:tower|model)|visual|multi_modal_projector|embed_(?:vision|audio)|mtp)\."

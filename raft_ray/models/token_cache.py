@@ -18,8 +18,6 @@ from raft_ray.models.prompts import EncodedRow, PromptEncoder
 
 MAX_DISK_FRACTION = 0.1
 """The largest fraction of free temporary disk space that the cache may use. Row tables and Ray need the rest."""
-SHARE = MAX_DISK_FRACTION
-"""An alias of `MAX_DISK_FRACTION`, kept for compatibility."""
 
 
 class TokenCache:

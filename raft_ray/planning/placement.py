@@ -14,7 +14,7 @@ from raft_ray.distill.encoding import teacher_folder
 from raft_ray.gpu_driver import gpu_build_advice
 from raft_ray.hub import split_revision
 from raft_ray.machine import GIB, Machine, has_cpu_vllm, held_gpu_memory, this_machine
-from raft_ray.planning.gpu_layouts import MAX_LEARNERS, LayoutKeys  # noqa: F401 (MAX_LEARNERS was released here.)
+from raft_ray.planning.gpu_layouts import LayoutKeys
 from raft_ray.planning.layout_search import LayoutSearch, RatedLayout, contradicts_user
 from raft_ray.planning.memory import USABLE_HOST_SHARE, make_plan
 from raft_ray.planning.model_sizes import model_size
@@ -22,8 +22,6 @@ from raft_ray.planning.open_models import OPEN_MODELS, fitting_models
 from raft_ray.planning.resources import gpus_needed, stage2
 from raft_ray.planning.workload import InputProfile
 
-USABLE = USABLE_HOST_SHARE
-"""The share of a CPU's memory that weights and optimizer states may take. Activations need the rest."""
 CPU_STALENESS = 3
 QUICK_STALENESS = 7
 QUICK_BATCH = 256
@@ -155,7 +153,7 @@ def _place_on_cpus(chooser: Chooser, folder: str, machine: Machine, adapter: Lay
         (f"{no_gpu}, and memory has room for a small adapter only", adapter),
     ]
     allowed = [layout for layout in layouts if not contradicts_user(_applied(chooser.config, layout))] or layouts[:1]
-    usable = Machine(int(USABLE * machine.memory))
+    usable = Machine(int(USABLE_HOST_SHARE * machine.memory))
     teacher = teacher_folder(chooser.config, folder)
     for layout in allowed:
         config = _applied(chooser.config, layout)

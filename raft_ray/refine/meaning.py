@@ -75,16 +75,6 @@ def unfaithful(cases: Sequence[Case], model: str | None, *, may_add: bool = Fals
     return list(map(reason, cases, checks))
 
 
-def changed_meaning(case: Case, model: str | None) -> str | None:
-    """Returns `CONTRADICTION`, `NOT_ENTAILED`, or None if one candidate keeps the meaning or cannot be checked."""
-    return unfaithful([case], model, may_add=True)[0]
-
-
-def added_claim(case: Case, model: str | None) -> str | None:
-    """Returns `ADDED_CLAIM` if the only fault of one candidate is a statement that nothing in its row supports."""
-    return ADDED_CLAIM if unfaithful([case], model) == [ADDED_CLAIM] else None
-
-
 def _is_english(case: Case) -> bool:
     is_prose = answer_kind(case.gold) is AnswerKind.prose
     return may_be_english(case.gold if is_prose else f"{case.question} {case.gold}")

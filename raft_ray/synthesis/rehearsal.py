@@ -30,7 +30,7 @@ from raft_ray.data.rows import LOOKED_AT, BadRow, with_source
 from raft_ray.data.tables.record import prompt_of, unread_beside_prompt
 from raft_ray.errors import DataError, RaftError
 from raft_ray.generation.embed import unit_vectors
-from raft_ray.json_files import Unusable, read_lines, write_lines
+from raft_ray.json_files import Unusable, read_lines
 from raft_ray.matching.normalise import token_keys, visible
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRow
@@ -50,11 +50,6 @@ FIRST_TEMPERATURE = 3.0
 FIRST_TOP_K = 100
 """The top-K limit for a prompt's first token. At `FIRST_TEMPERATURE`, the vocabulary's tail would dominate."""
 
-# The names of earlier releases.
-LEAST_WORDS = MIN_PROMPT_WORDS
-LEAST_PAIRS = MIN_WORD_PAIRS
-REPETITIVE = MIN_DISTINCT_SHARE
-NEAR = DUPLICATE_COSINE
 
 ReplayedAnswer = tuple[str, bool]
 """A text, and whether the token limit ended it."""
@@ -241,11 +236,6 @@ def with_forms(prompts: Iterable[Messages], share: float, seed: int) -> list[dic
         content = f"{asked}{' ' if asked.endswith(('.', '?', '!')) else chr(10)}{form}"
         lines[place] = {"messages": [*before, {**last, "content": content}], "form": form}
     return lines
-
-
-def write_prompts(folder: Path, lines: Sequence[dict[str, Any]]) -> None:
-    """Atomically saves the prompts that training uses against forgetting to `rehearsal.jsonl` in `folder`."""
-    write_lines(folder / FILE, lines)
 
 
 def read_prompts(folder: Path, count: int | None, file: str = FILE) -> list[Messages]:

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Callable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from itertools import chain
 from pathlib import Path
 
@@ -23,7 +23,7 @@ from raft_ray.errors import ModelError, RaftError
 from raft_ray.generation.embed import Embed, make_embedder, unit_vectors
 from raft_ray.generation.few_shot import rewording_chat
 from raft_ray.generation.requests import Generate, Request
-from raft_ray.json_files import read_lines, write_lines
+from raft_ray.json_files import read_lines
 from raft_ray.matching.key_facts import content_words
 from raft_ray.matching.languages import may_be_english
 from raft_ray.models.entailment import BATCH_PAIRS, nli_model
@@ -115,11 +115,6 @@ def reword_questions(
                 found.setdefault(row.index, []).append(text)
     progress(len(wanted), len(wanted))
     return found
-
-
-def write_rewordings(folder: Path, rewordings: Mapping[int, list[str]]) -> None:
-    """Atomically saves the paraphrased questions of each row, by row index, to `rewordings.jsonl` in `folder`."""
-    write_lines(folder / FILE, [{"row": row, "questions": texts} for row, texts in rewordings.items()])
 
 
 def read_rewordings(folder: Path, rows: int) -> Rewordings:

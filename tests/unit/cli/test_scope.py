@@ -11,13 +11,13 @@ from typer.testing import CliRunner
 
 from actors import run
 from actors.runtime.downloads import models_of
+from actors.upgrade.migration import migrate
 from raft_ray import cli
 from raft_ray.auto import choose_settings
 from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config, settings
 from raft_ray.config.scope import Scope
 from raft_ray.errors import RaftError
-from raft_ray.upgrade.migration import migrate
 
 COMMANDS = {"refine": Scope.REFINE, "train": Scope.TRAIN, "eval": Scope.EVALUATE, "run": Scope.ALL}
 ENDPOINT = "refine.models.big={base_url: http://localhost, model: m, api_key_env: NO_SUCH_KEY}"

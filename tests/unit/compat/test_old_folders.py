@@ -14,6 +14,7 @@ from actors.distill.checkpoint import weights_only
 from actors.distill.storage import Storage
 from actors.evaluate.results import measured_before
 from actors.run import complete_config
+from actors.upgrade import migration
 from raft_ray.cli import app
 from raft_ray.cli.app import ready
 from raft_ray.compat.formats import FORMAT, write_format
@@ -21,7 +22,6 @@ from raft_ray.config import settings
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ResumeError
 from raft_ray.runs.trained import Trained
-from raft_ray.upgrade import migration
 
 
 def invoke(*arguments):

@@ -16,8 +16,8 @@ from raft_ray.generation.requests import Completion
 from raft_ray.models.head import Head, response_hidden
 from raft_ray.models.likelihood import mean_log_likelihoods
 from raft_ray.synthesis.interface import Synthesis
-from raft_ray.synthesis.rewording import write_rewordings
 from raft_ray.synthesis.rewording_for_tests import read_test_wordings, write_test_wordings
+from raft_ray.upgrade.old_functions import write_rewordings
 
 pytestmark = pytest.mark.usefixtures("workspace")
 

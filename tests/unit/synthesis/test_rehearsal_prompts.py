@@ -12,8 +12,8 @@ import numpy.typing as npt
 import pytest
 from rich.console import Console
 
-from actors.refine.rehearsal_prompts import rehearsal_prompts
 from actors.runtime.progress import Bars
+from actors.upgrade.rehearsal_prompts import rehearsal_prompts
 from raft_ray.checks.preflight import preflight
 from raft_ray.config import Config, settings
 from raft_ray.data.general import general_prompts
@@ -36,9 +36,9 @@ from raft_ray.synthesis.rehearsal import (
     read_prompts,
     room,
     with_forms,
-    write_prompts,
 )
 from raft_ray.synthesis.rehearsal_writer import _answered
+from raft_ray.upgrade.old_functions import write_prompts
 
 
 def apart(texts: list[str]) -> npt.NDArray[np.float32]:

@@ -23,6 +23,7 @@ import pyarrow.parquet as pq
 from actors.distill.storage import locate, make_key, read_key
 from actors.generation.engines import identity
 from actors.refine.gap_actor import gap_fingerprint
+from actors.upgrade.format1_checkpoints import newest_checkpoint, seal_checkpoint
 from raft_ray import models
 from raft_ray.checks.preflight import preflight
 from raft_ray.compare.plan import Training, grid_points, plan
@@ -47,7 +48,6 @@ from raft_ray.report.inputs import read_evaluation
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, steps_done
 from raft_ray.runs.trained import Trained, hashed, what_decides
-from raft_ray.upgrade.format1_checkpoints import newest_checkpoint, seal_checkpoint
 
 RELEASE = "a090f6c"
 _FIX = f"put the rows back, finish the run with release {RELEASE}, or start a new run with --run-dir"

@@ -1,0 +1,1 @@
+"""Migrates the run folders of earlier releases, and keeps their functions that need a cluster."""
