@@ -23,6 +23,7 @@ from actors.engine.support import check_packages
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.new_wordings import with_new_wordings, with_stored_wordings
 from actors.evaluate.results import check_inputs, check_same_models, described, measured_before, write_evaluation
+from actors.migration import migrate, needs_migration
 from actors.refine.fallback import fetch_fallback
 from actors.refine.gap_actor import measure_gap
 from actors.refine.stage1 import refine_rows
@@ -34,7 +35,6 @@ from actors.runtime.progress import Bars
 from actors.runtime.survey import survey_cluster
 from actors.runtime.terminal import console, tell
 from actors.stage2 import train_method
-from actors.upgrade.migration import migrate, needs_migration
 from raft_ray import data
 from raft_ray.auto import choose_settings
 from raft_ray.checks import needs_stage1

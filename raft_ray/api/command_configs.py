@@ -9,7 +9,7 @@ from dataclasses import replace
 from operator import attrgetter
 from pathlib import Path
 
-from actors.upgrade.migration import migrate
+from actors.migration import migrate
 from raft_ray.auto import choose_settings
 from raft_ray.checks import check, check_values, needs_stage1
 from raft_ray.compat.notices import warn_once

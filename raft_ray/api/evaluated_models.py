@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from actors.upgrade.migration import migrate
+from actors.migration import migrate
 from raft_ray.api.command_configs import joined_machine, named_config, print_choices
 from raft_ray.api.trained_runs import restore_thinking
 from raft_ray.checks import check

@@ -118,7 +118,8 @@ MOVED_MODULES = {
     "raft_ray.refine.rewording": "raft_ray.synthesis.rewording",
     "raft_ray.compat.tolerated": "raft_ray.checks.tolerated",
     "raft_ray.compat.old_calls": "raft_ray.upgrade.old_calls",
-    **_modules_moved("raft_ray.compat", "actors.upgrade", "migration format1 format1_checkpoints"),
+    **_modules_moved("raft_ray.compat", "actors.migration", "format1 format1_checkpoints"),
+    "raft_ray.compat.migration": "actors.migration",
     **_modules_moved("raft_ray.data", "raft_ray.data.files", "sources readers data_sets workbooks cell_formats"),
     **_modules_moved("raft_ray.data", "raft_ray.data.files", "headers json_tables squad text_encodings"),
     **_modules_moved("raft_ray.data", "raft_ray.data.chats", "messages turns tools chat_markers"),
@@ -133,7 +134,8 @@ MOVED_MODULES = {
     "raft_ray.refine.generation": "raft_ray.generation.requests",
     "raft_ray.refine.key_facts": "raft_ray.matching.key_facts",
     "actors.refine.written_texts": "actors.synthesis.written_texts",
-    **_modules_moved("raft_ray.upgrade", "actors.upgrade", "migration format1 format1_checkpoints"),
+    **_modules_moved("raft_ray.upgrade", "actors.migration", "format1 format1_checkpoints"),
+    "raft_ray.upgrade.migration": "actors.migration",
     **_modules_moved("actors.refine", "actors.upgrade", "reworded_rows rehearsal_prompts"),
 }
 """Modules that have moved with all their names."""

@@ -57,7 +57,7 @@ CLUSTER: dict[str, str] = {
 }
 COMMANDS = "cli"
 """This room and `api` may import actors, inside their functions."""
-MIGRATIONS = "actors.upgrade.format1"
+MIGRATIONS = "actors.migration.format1"
 """Modules that rewrite the files of actors. They are imported only when an old run is opened."""
 
 

@@ -10,8 +10,8 @@ import pytest
 from typer.testing import CliRunner
 
 from actors import run
+from actors.migration import migrate
 from actors.runtime.downloads import models_of
-from actors.upgrade.migration import migrate
 from raft_ray import cli
 from raft_ray.auto import choose_settings
 from raft_ray.checks.preflight import Prepared

@@ -10,11 +10,11 @@ import torch
 from released import FIRST, RELEASES, contents, unpack
 from typer.testing import CliRunner
 
+from actors import migration
 from actors.distill.checkpoint import weights_only
 from actors.distill.storage import Storage
 from actors.evaluate.results import measured_before
 from actors.run import complete_config
-from actors.upgrade import migration
 from raft_ray.cli import app
 from raft_ray.cli.app import ready
 from raft_ray.compat.formats import FORMAT, write_format

@@ -9,12 +9,12 @@ from types import SimpleNamespace
 import pytest
 import torch
 from fake_models import letters
+from raft_ray.data.messages import read_chat
 
 from raft_ray.compat.old_fields import with_old_fields
 from raft_ray.compat.old_names import MOVED, MOVED_MODULES, REMOVED
 from raft_ray.config import DataConfig, Graphs, LearnerConfig, RefineConfig
 from raft_ray.data import Row
-from raft_ray.data.messages import read_chat
 
 pytestmark = pytest.mark.filterwarnings("ignore::DeprecationWarning")
 

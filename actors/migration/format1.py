@@ -22,8 +22,8 @@ import pyarrow.parquet as pq
 
 from actors.distill.storage import locate, make_key, read_key
 from actors.generation.engines import identity
+from actors.migration.format1_checkpoints import newest_checkpoint, seal_checkpoint
 from actors.refine.gap_actor import gap_fingerprint
-from actors.upgrade.format1_checkpoints import newest_checkpoint, seal_checkpoint
 from raft_ray import models
 from raft_ray.checks.preflight import preflight
 from raft_ray.compare.plan import Training, grid_points, plan

@@ -11,7 +11,7 @@ from raft_ray.config import Config, settings
 from raft_ray.config.resume import keep_earlier_values
 from raft_ray.runs.lock import locked
 
-MIGRATIONS = {1: "actors.upgrade.format1:migrate_format_1"}
+MIGRATIONS = {1: "actors.migration.format1:migrate_format_1"}
 """Maps each run folder format to the import path of the function that migrates it to the next format.
 
 The function takes the folder and the command's config. It must back up replaced files in `originals`, and give the same
