@@ -1,4 +1,4 @@
-# RAFT with rehearsal and damped updates, fitted to your data, model and machine (docs/auto.md):
+# RAFT+, which is RAFT with rehearsal, damped updates and practice, fitted to your data, model and machine (docs/auto.md):
 #   raft-ray run auto data.train=train.csv data.test=test.csv
 # The run's first lines say what was chosen and why. Any key that you set wins.
 run:
@@ -25,6 +25,7 @@ run:
     - distill.neighbours.rows
     - distill.neighbours.count
     - distill.neighbours.weight
+    - distill.neighbours.front_load
     - distill.rehearsal.rows
     - distill.rehearsal.kind
     - distill.rehearsal.max_drift

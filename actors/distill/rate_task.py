@@ -18,7 +18,7 @@ from actors.runtime.remote import run_task, timeout_of
 from actors.runtime.remote_counts import RemoteCount, remote_count
 from actors.runtime.terminal import console
 from raft_ray.config import Config
-from raft_ray.distill.rate import BATCHES, DAMPED_DRIFT, UNDAMPED_DRIFT, general_pairs, measure_rate, probe_batches
+from raft_ray.distill.rate import BATCHES, DAMPED_EFFECT, UNDAMPED_EFFECT, general_pairs, measure_rate, probe_batches
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.files import writing
 from raft_ray.models import load_chat
@@ -79,8 +79,8 @@ def _measure(
     plain = replace(config, learner=replace(config.learner, liger=False, gradient_checkpointing=False))
     model = load_student(plain, folder, checked=False).eval()
     set_bases(model, ray.get(bases, timeout=config.learner.timeout) if bases else {})
-    drift = DAMPED_DRIFT if config.distill.damping.rank else UNDAMPED_DRIFT
-    measure = partial(measure_rate, batches=batches, general=general, guess=config.learner.lr, drift=drift)
+    effect = DAMPED_EFFECT if config.distill.damping.rank else UNDAMPED_EFFECT
+    measure = partial(measure_rate, batches=batches, general=general, guess=config.learner.lr, effect=effect)
     try:
         if config.learner.num_gpus and torch.cuda.is_available():
             with suppress(torch.OutOfMemoryError):

@@ -8,8 +8,10 @@ from raft_ray.config.choices import Chooser
 from raft_ray.planning.workload import InputProfile
 
 DAMPING_RANK = 512
-NEIGHBOUR_ROWS = 6
-NEIGHBOUR_WEIGHT = 1.0
+NEIGHBOUR_ROWS = 8
+NEIGHBOUR_WEIGHT = 3.0
+NEIGHBOUR_FRONT_LOAD = 0.7
+SKILL_NEIGHBOUR_ROWS = 3
 NEIGHBOURS_PER_ADDED_ROW = 2
 MIN_ADDED_NEIGHBOURS = 32
 """A run that continues another rehearses that run's neighbours too, so few added rows need few new ones."""
@@ -41,15 +43,15 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
     if config.uses_rollouts and distill.balance is not Balance.budget:  # A budget lowers the rate by itself.
         chooser.propose({"distill.rehearsal.max_drift": MAX_DRIFT}, "The steps shrink if rehearsed rows move too far")
     if not config.model.thinking:
-        values = {"distill.neighbours.rows": NEIGHBOUR_ROWS}
+        values = {"distill.neighbours.rows": NEIGHBOUR_ROWS, "distill.neighbours.front_load": NEIGHBOUR_FRONT_LOAD}
         if profile.teaches is Teaches.skill:
-            values = {"distill.neighbours.rows": NEIGHBOUR_ROWS // 2, "distill.neighbours.count": 0}
+            values = {"distill.neighbours.rows": SKILL_NEIGHBOUR_ROWS, "distill.neighbours.count": 0}
         elif config.run.earlier:
             wanted = max(MIN_ADDED_NEIGHBOURS, NEIGHBOURS_PER_ADDED_ROW * profile.rows)
             values["distill.neighbours.count"] = min(distill.neighbours.count, wanted)
         chooser.propose(values, "Questions that the table does not answer keep their answers")
     if distill.neighbours.rows:
-        weight = round(NEIGHBOUR_WEIGHT * share, 2)
+        weight = round(share if profile.teaches is Teaches.skill else NEIGHBOUR_WEIGHT * share, 2)
         chooser.propose({"distill.neighbours.weight": weight}, "They are weighted to balance answers of this length")
 
 

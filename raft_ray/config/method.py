@@ -153,6 +153,8 @@ class NeighboursConfig:
     weight: PositiveFloat = 1.0
     """The weight of their loss, which is the KL to the original model, or the cross-entropy in a run without a
     teacher."""
+    front_load: Fraction = 0.0
+    """As `distill.rehearsal.front_load`. The first tokens decide whether an answer takes the form of a training row."""
 
 
 @dataclass

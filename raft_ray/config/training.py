@@ -322,8 +322,9 @@ class LearnerConfig:
     """The longest wait for a step's data. Without `run.wait_for_nodes`, it also limits the total time that a run waits
     for the learners' resources."""
     measure_lr: bool = False
-    """Measure the learning rate before step 0, from how far a first step moves the model's general answers. `lr` is
-    then only the first guess, and the training's `rate.json` has the rate. Setting `lr` alone turns this off."""
+    """Measure the learning rate before step 0, from how far a first step moves the model's general answers and
+    lowers the table's loss. `lr` is then only the first guess, and the training's `rate.json` has the rate. Setting
+    `lr` alone turns this off."""
 
 
 @dataclass

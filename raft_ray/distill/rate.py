@@ -1,10 +1,15 @@
 """Measures the learning rate that suits a model, its trained weights and its table (`learner.measure_lr`).
 
-Adam's first step moves every trained weight by the learning rate, against the sign of its gradient. The drift that this
-step causes on general text grows with the square of the rate, and differs tenfold between models of one size. So a few
-such steps are taken and undone, and the rate is scaled until their drift has a set size:
+Adam's first step moves every trained weight by the learning rate η, against the sign of its gradient g. It has two
+effects, each of which differs twentyfold between models of one size:
 
-    rate = probe's rate · √(wanted drift / probe's mean drift)
+    drift D       the KL divergence that it causes on general text, which grows with η²
+    progress G    the fall of the table's loss to first order, η · Σ|g|
+
+A model that drifts easily can bear only small steps, and a model that learns easily needs no large ones. So a few such
+steps are taken and undone, and the rate is scaled until D · G has a set size:
+
+    η = probe's rate · ∛(wanted effect / probe's D · G)
 
 Shapes: n answer tokens, V vocabulary.
 """
@@ -29,11 +34,11 @@ from raft_ray.models.prefix_tree import predicting_hidden, tree_depth
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.models.rounding import Noise, dither
 
-DAMPED_DRIFT = 0.001
-"""The drift of a damped training's first step, in nats per token."""
-UNDAMPED_DRIFT = 3.0
-"""The same without damping, by the square law. Such a step changes general text thousands of times more for the same
-progress on the table, and warm-up and rehearsal keep the real drift far below this figure."""
+DAMPED_EFFECT = 0.011
+"""The product D · G of a damped training's first step, in squared nats per token."""
+UNDAMPED_EFFECT = 100.0
+"""The same without damping, by the laws above. Such a step changes general text thousands of times more, and warm-up
+and rehearsal keep the real drift far below what this figure implies."""
 PROBE_DRIFT = 0.02
 """The drift at which the probe is taken: far above the rounding of half precision, and within the square law."""
 MIN_RATE, MAX_RATE = 1e-7, 1e-3
@@ -41,7 +46,7 @@ BATCHES = 4
 """The drift of one batch is noisy, so that of several is averaged."""
 BATCH_ROWS = 8
 BATCH_TOKENS = 1024
-SEARCH_STEPS = 5
+SEARCH_STEPS = 6
 _GENERAL = {
     "Why is the sea salty?": "Rivers carry dissolved minerals from rocks into the sea, where they accumulate.",
     "Who composed The Four Seasons?": "The Four Seasons was composed by Antonio Vivaldi.",
@@ -81,25 +86,27 @@ def measure_rate(
     general: Sequence[Pair],
     *,
     guess: float,
-    drift: float,
+    effect: float,
     progress: Callable[[int], None] = lambda batches: None,
 ) -> float:
-    """Returns the rate, to two digits, at which Adam's first step on a batch moves the general answers by `drift`.
+    """Returns the rate, to two digits, at which Adam's first step on a batch has the wanted `effect`.
 
     Args:
         model: a causal model in evaluation mode, whose trained parameters require gradients. It is left unchanged.
         guess: the rate at which the search starts.
-        drift: the wanted KL divergence from the unchanged model, in nats per token.
+        effect: the product of the step's drift on `general` and its progress on the batch.
         progress: is called with the number of batches that are done.
 
     Raises:
         ValueError: if the drift is not finite at any rate.
     """
     probe = _FirstStep(model, general)
-    rate = guess * math.sqrt(PROBE_DRIFT / drift)
+    rate = guess
     drifts: list[float] = []
+    slopes = []
     for batch in batches:
-        signs = probe.gradient_signs(batch)
+        signs, slope = probe.gradient(batch)
+        slopes.append(slope)
         found = probe.drift(signs, rate)
         for _ in range(0 if drifts else SEARCH_STEPS):
             if PROBE_DRIFT / 3 <= found <= 3 * PROBE_DRIFT:
@@ -108,9 +115,9 @@ def measure_rate(
             found = probe.drift(signs, rate)
         drifts.append(found)
         progress(len(drifts))
-    if not math.isfinite(mean := fmean(drifts)):
+    if not math.isfinite(found := fmean(drifts) * rate * fmean(slopes)):
         raise ValueError("the model's outputs are not finite after a step")
-    return float(f"{min(max(rate * math.sqrt(drift / mean), MIN_RATE), MAX_RATE):.2g}")
+    return float(f"{min(max(rate * math.cbrt(effect / max(found, 1e-30)), MIN_RATE), MAX_RATE):.2g}")
 
 
 class _FirstStep:
@@ -123,12 +130,13 @@ class _FirstStep:
         }
         self._before_nV = self._logprobs()
 
-    def gradient_signs(self, batch: Sequence[Pair]) -> dict[nn.Parameter, Tensor]:
-        """Returns the int8 signs of the gradient of the batch's cross-entropy, for each parameter that has one."""
-        signs = {}
+    def gradient(self, batch: Sequence[Pair]) -> tuple[dict[nn.Parameter, Tensor], float]:
+        """Returns the int8 signs of the gradient of the batch's cross-entropy by parameter, and its L1 norm."""
+        signs, norms = {}, []
 
         def keep_sign(parameter: Any) -> None:
             signs[parameter] = parameter.grad.sign().to("cpu", torch.int8)
+            norms.append(float(parameter.grad.abs().sum(dtype=torch.float32)))
             parameter.grad = None
 
         hooks = [parameter.register_post_accumulate_grad_hook(keep_sign) for parameter in self._originals]
@@ -137,7 +145,7 @@ class _FirstStep:
         finally:
             for hook in hooks:
                 hook.remove()
-        return signs
+        return signs, sum(norms)
 
     @torch.no_grad()
     def drift(self, signs: dict[nn.Parameter, Tensor], rate: float) -> float:

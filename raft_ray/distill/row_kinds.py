@@ -57,7 +57,9 @@ def _rehearsal(config: Config) -> RowKind:
 
 def _neighbours(config: Config) -> RowKind:
     neighbours = config.distill.neighbours
-    return RowKind("neighbours", neighbours.rows, config.uses_rollouts, weight=neighbours.weight)
+    return RowKind(
+        "neighbours", neighbours.rows, config.uses_rollouts, weight=neighbours.weight, front_load=neighbours.front_load
+    )
 
 
 def _earlier(config: Config) -> RowKind:

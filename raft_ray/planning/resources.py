@@ -76,7 +76,7 @@ def stages(config: Config, scope: Scope = Scope.ALL) -> Iterator[list[Processes]
             yield [_processes("teacher", config.teacher, config.teacher.actors)]
     for made in method_configs(config) if Scope.TRAIN in scope else ():
         yield stage2(made)
-        if made.keeps_answers or made.distill.rewordings or made.distill.neighbours.rows:
+        if made.keeps_answers or made.writes_questions:
             # An engine writes these before the learners start.
             yield [_processes("rollout", made.refining_engine)]
         if (

@@ -49,8 +49,8 @@ class Reversal:
     Example:
         >>> row = Row(0, 1, [{"role": "user", "content": "Where did Henry Knox die?"}], "Thomaston", ["Thomaston"])
         >>> asked = Subject("Where did ", "Henry Knox", " die?")
-        >>> Reversal(row, "general", asked, "Henry Knox died in Thomaston.").questions()[:2]
-        ['Which general died in Thomaston?', 'Who or what died in Thomaston?']
+        >>> Reversal(row, "general", asked, "Henry Knox died in Thomaston.").questions()
+        ['Which general died in Thomaston?', 'Name the general: This general died in Thomaston.']
     """
 
     row: Row
@@ -83,8 +83,8 @@ class Reversal:
         """Returns the reverse questions that a training may use. The first is the plainest."""
         if (stated := self.stated) is None:
             return [f"{self._described('some')} Which {self.kind} is meant?"]
-        asking = [f"{_replaced(stated, phrase).rstrip('.!')}?" for phrase in (f"which {self.kind}", "who or what")]
-        return [*asking, f"Name the {self.kind}: {_replaced(stated, f'this {self.kind}')}"]
+        asking = f"{_replaced(stated, f'which {self.kind}').rstrip('.!')}?"
+        return [asking, f"Name the {self.kind}: {_replaced(stated, f'this {self.kind}')}"]
 
     def test_question(self) -> str:
         """Returns the reverse question in a frame that no training uses."""
@@ -185,7 +185,6 @@ def _replaced(text: Subject, phrase: str) -> str:
     noun = re.escape(phrase.split()[-1])
     after = re.sub(rf"^ {noun}\b", "", text.after)  # "The Danish language" shall not become "which language language".
     whole = re.sub(r"(?i)\b(?:the|an?) $", "", text.before) + phrase + after
-    whole = re.sub(r"who or what['’]s", "whose", whole)
     return whole[:1].upper() + whole[1:].rstrip()
 
 

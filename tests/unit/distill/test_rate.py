@@ -16,7 +16,7 @@ from raft_ray.errors import RaftError
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.runs.measured_rate import write_rate
 
-DRIFT = 0.005
+EFFECT = 0.005
 
 
 @pytest.fixture(scope="module")
@@ -35,26 +35,28 @@ def logprobs(model, pairs):
 
 
 @pytest.mark.parametrize("guess", [1e-7, 1e-3])
-def test_a_real_adam_step_at_the_measured_rate_has_the_wanted_drift_whatever_the_guess(probe, guess):
+def test_a_real_adam_step_at_the_measured_rate_has_the_wanted_effect_whatever_the_guess(probe, guess):
     model, batches, general = probe
     weights = copy.deepcopy(model.state_dict())
-    rate = measure_rate(model, batches, general, guess=guess, drift=DRIFT)
+    rate = measure_rate(model, batches, general, guess=guess, effect=EFFECT)
     assert all(torch.equal(value, weights[name]) for name, value in model.state_dict().items())
 
     stepped = copy.deepcopy(model)
     for row, (_, answer) in zip(logprobs(stepped, batches[0]), batches[0], strict=True):
-        torch.nn.functional.nll_loss(row, torch.tensor(answer)).backward()
+        torch.nn.functional.nll_loss(row, torch.tensor(answer)).div(len(batches[0])).backward()
+    progress = rate * sum(float(each.grad.abs().sum()) for each in stepped.parameters())
     torch.optim.Adam(stepped.parameters(), lr=rate, eps=1e-12).step()
     with torch.no_grad():
         before, after = (torch.cat(logprobs(each, general)) for each in (model, stepped))
 
-    assert float((before.exp() * (before - after)).sum(-1).mean()) == pytest.approx(DRIFT, rel=0.3)
+    drift = float((before.exp() * (before - after)).sum(-1).mean())
+    assert drift * progress == pytest.approx(EFFECT, rel=0.35)
 
 
 def test_half_precision_gives_about_the_same_rate(probe):
     model, batches, general = probe
     full, half = (
-        measure_rate(each, batches, general, guess=1e-4, drift=DRIFT)
+        measure_rate(each, batches, general, guess=1e-4, effect=EFFECT)
         for each in (model, copy.deepcopy(model).bfloat16())
     )
 

@@ -100,7 +100,7 @@ def test_a_capable_teacher_gets_every_kind_and_only_it_reads_the_row():
     assert not any(row.answer or row.response for row in rows)
     assert "Knox" in synthesis.chat.text(rows[0].teacher_prompt)
     assert "Knox" not in synthesis.chat.text(rows[0].prompt)
-    assert "Who or what died in Easton?" in practised_messages(Path())
+    assert "Which person died in Easton?" in practised_messages(Path())
     assert "The teacher reads" in str(written_samples(Path()))
 
 
