@@ -12,6 +12,9 @@ from urllib.parse import SplitResult, urlsplit
 
 from raft_ray.errors import ConfigError, RaftError, first_line
 
+ROWS_FOLDER = "raft-ray-rows"
+"""The folder beside a run folder that holds the rows which a Python program passed."""
+
 
 @contextmanager
 def replacing(path: Path, prefix: str = "") -> Iterator[Path]:

@@ -11,19 +11,17 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.errors import DataError
-from raft_ray.files import writing
+from raft_ray.files import ROWS_FOLDER, writing
 
 RowsLike = str | os.PathLike[str] | Iterable[Any]
 """A source as `data.train` takes it, a list of sources, a list of dicts, a `datasets.Dataset` or a DataFrame."""
-
-FOLDER = "raft-ray-rows"
 
 
 def rows_source(rows: RowsLike, split: str, run_dir: Callable[[], str]) -> str | list[str]:
     """Returns the value of `data.train` or `data.test` for `rows`.
 
-    Rows in memory go to `FOLDER` beside the run folder. The file is named by its content, so the same rows resume the
-    same run.
+    Rows in memory go to `ROWS_FOLDER` beside the run folder. The file is named by its content, so the same rows resume
+    the same run.
 
     Raises:
         DataError: if `rows` is no table.
@@ -32,7 +30,7 @@ def rows_source(rows: RowsLike, split: str, run_dir: Callable[[], str]) -> str |
         return os.fspath(rows)
     if isinstance(rows, list | tuple) and rows and all(isinstance(each, str | os.PathLike) for each in rows):
         return list(map(os.fspath, rows))
-    folder = Path(os.path.abspath(run_dir())).parent / FOLDER
+    folder = Path(os.path.abspath(run_dir())).parent / ROWS_FOLDER
     digest = hashlib.sha256()
     with writing(folder):
         folder.mkdir(parents=True, exist_ok=True)

@@ -30,7 +30,7 @@ from raft_ray.json_files import read_json, read_lines
 from raft_ray.refine.gap import read_gap
 from raft_ray.refine.schema import SUMMARY, part_files
 from raft_ray.report.refine_facts import Facts, Record, read_facts
-from raft_ray.report.words import in_order
+from raft_ray.report.words import in_order, shown_name
 from raft_ray.runs.measured_rate import read_rate
 from raft_ray.runs.records import EVALUATIONS
 from raft_ray.runs.trained import read_trained
@@ -125,7 +125,7 @@ def read_run(folder: Path) -> Run:
     named, measured = folder / "config.yaml", folder / "eval.json"
     config = translate(settings.read(named))[0] if named.exists() else None
     evaluation = read_evaluation(measured) if measured.exists() else {}
-    main = str(evaluation.get("main") or at(config, "distill.method") or "run")
+    main = shown_name(str(evaluation.get("main") or at(config, "distill.method") or "run"), config)
     folders = {**{path.name: path for path in sorted(folder.glob("methods/*/"))}, main: folder}
 
     def each(read: Callable[[Path], T]) -> dict[str, T]:
@@ -150,7 +150,7 @@ def read_run(folder: Path) -> Run:
         refined=read_facts(folder / "refined", at(config, "refine.tau")),
         summary=_checked(_SUMMARY, read_json(left), str(left)) if left.exists() else {},
         gap=read_gap(folder / "refined"),
-        evaluation=evaluation.get("methods", {}),
+        evaluation={shown_name(name, config): block for name, block in evaluation.get("methods", {}).items()},
         trained=each(lambda place: vars(made) if (made := read_trained(place / "model")) else {}),
         written=f"{datetime.fromtimestamp(max(written), UTC):%Y-%m-%d %H:%M} UTC" if written else None,
         reference=read_reference_trial(folder),

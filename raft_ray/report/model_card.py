@@ -21,7 +21,7 @@ from raft_ray.hub import COMMIT
 from raft_ray.report.changed_facts import EXPLANATIONS
 from raft_ray.report.inputs import at
 from raft_ray.report.learned import describe_questions
-from raft_ray.report.words import ABSENT, format_measure
+from raft_ray.report.words import ABSENT, format_measure, method_label, shown_name
 from raft_ray.runs.measured_rate import read_rate
 from raft_ray.runs.trained import read_trained
 
@@ -51,7 +51,7 @@ def _card(config: Config, folder: Path) -> str:
     # An adapter fits only the model that it was trained on.
     first_base = config.eval.base if config.run.earlier and not is_adapter else None
     base = _hub_name(first_base or config.model.path)
-    method = config.distill.method.spec.label
+    method = method_label(shown_name(config.distill.method.value, shown(config)))
     metadata = {
         "library_name": "peft" if is_adapter else "transformers",
         "pipeline_tag": "text-generation",

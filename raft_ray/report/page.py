@@ -6,10 +6,12 @@ instructions and evaluations during training are omitted instead, since not ever
 
 from __future__ import annotations
 
+from pathlib import Path
 from typing import Any
 
 from raft_ray.evaluate.comparison import measured
 from raft_ray.evaluate.measures import Direction, Measure, Shown, explanations, measures_in
+from raft_ray.files import ROWS_FOLDER
 from raft_ray.report.advice import advise
 from raft_ray.report.changed_facts import changed_facts
 from raft_ray.report.details import answers, chosen_weights, details, kinds_table, results
@@ -40,7 +42,8 @@ def title(run: Run) -> str:
     model, data = _given(run) or run.setting("model.path"), run.setting("data.train")
     if model is None or data is None:
         return f"{method_label(run.main)}: {run.folder.resolve().name}"
-    return f"{method_label(run.main)}: {last_part(model)} on {last_part(data)}"
+    rows = "rows from Python" if Path(str(data)).parent.name == ROWS_FOLDER else last_part(data)
+    return f"{method_label(run.main)}: {last_part(model)} on {rows}"
 
 
 def _given(run: Run) -> str | None:

@@ -85,9 +85,21 @@ METHODS = {
 """The labels of the built-in methods, from the simplest to the most complex."""
 
 
+class _Extended(str):
+    """The name `raft` of a training with the additions of `auto`. It equals that name, and has a label of its own."""
+
+
+def shown_name(name: str, config: Any) -> str:
+    """Returns a method's name, which `method_label` shows as RAFT+ if the stored `config` adds to the paper's RAFT."""
+    distill = (config or {}).get("distill") or {}
+    additions = [distill.get("rewordings"), distill.get("reversals")]
+    additions += [(distill.get(section) or {}).get("rows") for section in ("rehearsal", "practice")]
+    return _Extended(name) if name == distill.get("method") == Method.raft and any(additions) else name
+
+
 def method_label(name: str) -> str:
     """Returns a built-in method's label, or any other name unchanged."""
-    return METHODS.get(name, name)
+    return METHODS.get(name, name) + "+" * isinstance(name, _Extended)
 
 
 def labelled(name: str) -> tuple[str, str]:

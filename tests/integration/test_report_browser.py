@@ -162,6 +162,12 @@ def test_nothing_overflows_sideways(browser: webdriver.Chrome, page: Page, width
     assert browser.execute_script(STICKING_OUT) == []
 
 
+def test_no_table_scrolls_on_a_laptop(browser: webdriver.Chrome, page: Page) -> None:
+    show(browser, page.address, 1280)
+    hidden = "[...document.querySelectorAll('.results')].map(table => table.offsetWidth - table.parentNode.clientWidth)"
+    assert max(browser.execute_script(f"return {hidden}"), default=0) <= 0
+
+
 @pytest.mark.parametrize("width", WIDTHS)
 def test_texts_of_charts_stay_in_their_cards_and_apart(browser: webdriver.Chrome, page: Page, width: int) -> None:
     show(browser, page.address, width)
