@@ -24,11 +24,13 @@ from actors.distill.storage import locate
 from actors.distill.trackers import track_evaluations
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.results import check_inputs, measured_before, write_evaluation
-from actors.run import complete_config, prepare, refined_rows, running
+from actors.run import refined_rows
+from actors.run_context import running
 from actors.runtime.cluster import actor_options, use_threads
 from actors.runtime.progress import Bars
 from actors.runtime.remote import run_task, timeout_of
 from actors.runtime.terminal import console, tell
+from actors.settle import checked_plan, final_config
 from actors.stage2 import train_method
 from raft_ray.checks.notes import rounded_models
 from raft_ray.checks.preflight import Prepared, drop_missing_nli
@@ -55,6 +57,7 @@ from raft_ray.config.references import shown
 from raft_ray.config.resume import check_same_run
 from raft_ray.config.scope import Scope
 from raft_ray.data import RowTable
+from raft_ray.data.row_table import Tables
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.comparison import BASE, summarise_methods
 from raft_ray.evaluate.points import ONLY, Block, Grid, choose_points, reported, split_questions
@@ -65,14 +68,14 @@ from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights, unscored
 from raft_ray.report.inputs import Run, at, read_metrics
 from raft_ray.report.model_card import add_card_scores
-from raft_ray.report.words import in_order, method_label
+from raft_ray.report.words import in_order, method_label, shown_name
 from raft_ray.runs.records import has_begun, read_evaluations
 
 MODELS_PER_EVALUATION = 8
 """The number of models that are evaluated with one start of the vLLM engine."""
 
 
-def compare(config: Config) -> Path:
+def compare(config: Config, *, tables: Tables | None = None) -> Path:
     """Trains and evaluates the fine-tuning methods in the config's `compare` section on the same data.
 
     Returns the path of the report, `compare.html`. Raises `RaftError` if no method could be trained and evaluated, or
@@ -80,17 +83,19 @@ def compare(config: Config) -> Path:
     """
     run_dir = Path(config.run.dir).absolute()
     scope = Scope.ALL if config.compare.methods else Scope.EVALUATE
-    complete_config(config, scope, compares=True)
+    tables = {} if tables is None else tables
+    config = final_config(config, scope, tables=tables, compares=True)
     tell(drop_missing_nli([config], scope))  # Before the rows copy the config.
     trainings = plan(config, run_dir)
     own = {each.name: (each.config, each.folder) for each in trainings if each.config}
     configs = [each for each, _ in own.values()]
+    tell(drop_missing_nli(configs, scope))
     for each, folder in own.values() if config.run.resume else []:
         if has_begun(folder):
             check_same_run(each, folder, longer=False)
     # The config's own method may not be among those compared, and then the data need not have its target answers.
     first = replace(configs[0], run=config.run) if configs else config
-    prepared = prepare(first, Scope.ALL if configs else Scope.EVALUATE, configs)
+    prepared = checked_plan(first, Scope.ALL if configs else Scope.EVALUATE, configs, tables)
     check_given(config, prepared.folder)
     prepared.notes.extend(rounded_models(config, *(each.given for each in trainings if each.given)))
     check_inputs(config, prepared.test)
@@ -126,6 +131,7 @@ def compare(config: Config) -> Path:
     if validation:
         grid = reported(grid, others)
     main, facts = main_row(config), _facts(config, asked, len(validation)) | shared
+    main = next((row for row in grid if row == main), main)  # The grid's names carry their labels.
     comparison = summarise_methods(grid, chosen, main=main, validation=len(validation))
     comparison["budgets"] = _budgets(trainings, chosen)
     run = _first_trainings(main, [each for each in trainings if each.name in work.evaluated], grid, chosen, run_dir)
@@ -181,7 +187,8 @@ class _Work:
         for training in trainings:
             if training.name in blocks:
                 block = blocks[training.name] | {"training": _time_of(training.source or training)}
-                grid.setdefault(training.row, {}).setdefault(training.point, []).append(block)
+                row = shown_name(training.row, shown(training.config))
+                grid.setdefault(row, {}).setdefault(training.point, []).append(block)
         if not grid:
             raise RaftError(f"no method could be compared: {'; '.join(f'{k}: {v}' for k, v in self.failed.items())}")
         return {BASE: {ONLY: [blocks[BASE]]}} | grid
@@ -247,7 +254,8 @@ class _Work:
             return
         for start in range(0, len(missing), MODELS_PER_EVALUATION):
             some = {name: self.folders[name] for name in (BASE, *missing[start : start + MODELS_PER_EVALUATION])}
-            self.failed |= measure(some, self.known, self.config, self.prepared.test, self.bars, self.prepared.train)
+            test, train, earlier = self.prepared.test, self.prepared.train, self.prepared.earlier
+            self.failed |= measure(some, self.known, self.config, test, self.bars, train, earlier if train else None)
             self._write()
 
     def _write(self) -> None:

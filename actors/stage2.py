@@ -29,7 +29,8 @@ from actors.runtime.progress import Bars
 from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
 from actors.runtime.terminal import console, tell
 from actors.runtime.watch import Watch
-from actors.training_rows import encode_training_rows, without_practice
+from actors.synthesis.written_texts import synthesise
+from actors.training_rows import encode_rows_and_texts, without_practice
 from raft_ray import data
 from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config, SyncConfig, settings
@@ -50,6 +51,7 @@ from raft_ray.report.details import chosen_weights
 from raft_ray.report.model_card import write_card
 from raft_ray.runs.records import missing_steps, write_event
 from raft_ray.runs.trained import Trained, hashed, what_decides
+from raft_ray.synthesis.interface import Synthesis
 
 
 def train_method(
@@ -61,7 +63,17 @@ def train_method(
     place: Path = Path(),
     name: str | None = None,
 ) -> str:
-    """Trains one method, unless a resumed run has its model already, and returns the model's folder.
+    """Has a method's texts written, and trains it. The arguments and the result are those of `train_student`."""
+    texts = synthesise(config, prepared, rows, bars, root, root / place)
+    return train_student(prepared, texts, bars, root, place, name)
+
+
+def train_student(
+    prepared: Prepared, texts: Synthesis, bars: Bars, root: Path, place: Path = Path(), name: str | None = None
+) -> str:
+    """Trains on the rows and texts of `texts` by its config, and returns the model's folder.
+
+    A resumed run that has its model already is not trained again.
 
     Args:
         root: the run folder.
@@ -71,10 +83,10 @@ def train_method(
     Raises:
         RaftError: if the training ends without its model.
     """
-    run_dir = root / place
+    config, run_dir = texts.config, root / place
     name = name or config.distill.method.value
     phase = f"Stage 2: {name}"
-    made = encode_training_rows(config, prepared, rows, bars, root, run_dir, phase)
+    made = encode_rows_and_texts(prepared, texts, bars, root, run_dir, phase)
     decisive = what_decides(config)
     selecting = what_selects(config, prepared.validation)
     goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(decisive | selecting))

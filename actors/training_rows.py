@@ -8,20 +8,18 @@ from pathlib import Path
 from actors.distill.reference_trial import try_references, with_turns
 from actors.runtime.progress import Bars
 from actors.runtime.terminal import console, tell
-from actors.synthesis.written_texts import provide_texts, writer_config, writer_key, writing_models
 from raft_ray import data
-from raft_ray.checks.preflight import MANY, Prepared, check_targets
+from raft_ray.checks.preflight import MANY, Prepared
 from raft_ray.config import Config, ShowReference
 from raft_ray.distill.encoding import encode
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.reference import FILE as REFERENCE_FILE
 from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
 from raft_ray.distill.row_kinds import row_kinds
-from raft_ray.models import load_chat
 from raft_ray.models.prompts import EncodedRows
 from raft_ray.printable import plain
 from raft_ray.runs.records import has_begun
-from raft_ray.synthesis.catalogue import TEXT_KINDS
+from raft_ray.synthesis.catalogue import wanted_kinds
 from raft_ray.synthesis.interface import Synthesis, TextKind
 from raft_ray.synthesis.practice import practised_messages
 
@@ -56,14 +54,14 @@ class TrainingRows:
             tell([f"{len(self.unfit)} rows keep their gold answer, listed in {path}"])
 
 
-def encode_training_rows(
-    config: Config, prepared: Prepared, rows: data.RowTable, bars: Bars, root: Path, run_dir: Path, phase: str
+def encode_rows_and_texts(
+    prepared: Prepared, texts: Synthesis, bars: Bars, root: Path, run_dir: Path, phase: str
 ) -> TrainingRows:
-    """Tokenises the training set, adds synthetic examples such as rehearsal prompts, and fixes their order.
+    """Tokenises the training set and the texts that were written for it, and fixes their order.
 
     `run_dir` is the training's folder, which is the run folder `root` or lies inside it.
     """
-    learner = config.learner
+    config, rows, learner = texts.config, texts.rows, texts.config.learner
     order = RowOrder(
         len(rows),
         learner.global_batch_size,
@@ -72,9 +70,6 @@ def encode_training_rows(
         learner.max_steps,
         chat_starts=rows.chat_starts(config.data),
     )
-    check_targets(config, rows)
-    wanted = [kind for kind in TEXT_KINDS if kind.is_wanted(config)]
-    synthesis = _write_texts(config, prepared, rows, wanted, bars, root, run_dir) if wanted else None
     if config.practises and not practised_messages(run_dir):
         config = without_practice(config)
     reference = _reference_trial(config, prepared, rows, bars, root, run_dir)
@@ -82,44 +77,14 @@ def encode_training_rows(
     encoded, unfit = encode(
         encoding, prepared.folder, bars.over(f"{phase}, rows", rows, len(rows), MANY), prepared.tokens
     )
-    if synthesis:
-        for kind in wanted:
-            order = add_written_rows(kind, replace(synthesis, config=encoding), run_dir, encoded, order)
+    for kind in wanted_kinds(texts.config):
+        order = add_written_rows(kind, replace(texts, config=encoding), run_dir, encoded, order)
     return TrainingRows(encoded, order, reference, unfit, config.practises)
 
 
 def without_practice(config: Config) -> Config:
     """Returns a copy of `config` in which the rollouts answer the rows' own questions."""
     return replace(config, distill=replace(config.distill, practice=replace(config.distill.practice, rows=0)))
-
-
-def _write_texts(
-    config: Config,
-    prepared: Prepared,
-    rows: data.RowTable,
-    kinds: list[TextKind],
-    bars: Bars,
-    root: Path,
-    run_dir: Path,
-) -> Synthesis:
-    """Has the texts of `kinds` written into `run_dir`, and returns their `Synthesis`, whose models have ended."""
-    chat = load_chat(prepared.folder, config.model)
-    writer = writer_config(config)
-    with writing_models(writer, root) as model:
-        synthesis = Synthesis(
-            config,
-            chat,
-            prepared.context,
-            rows,
-            model,
-            lambda name: bars.track(f"Stage 2: {name}"),
-            writer_key(writer, chat),
-            prepared.earlier.rows,
-        )
-        for kind in kinds:
-            if summary := provide_texts(kind, synthesis, root, run_dir):
-                console.print(f"{plain(kind.name.capitalize())}: {plain(summary)}", highlight=False)
-    return synthesis
 
 
 def _reference_trial(

@@ -31,12 +31,10 @@ from typing import Any
 
 from actors.evaluate.eval_actor import EvalActor
 from actors.evaluate.fact_probe import FILE as FACTS_FILE
-from actors.evaluate.fact_probe import FactProbe
+from actors.evaluate.fact_probe import USE_FILE, FactProbe, UseProbe
 from actors.evaluate.process import Process, process
 from actors.evaluate.results import described
 from actors.evaluate.score_actor import ScoreActor
-from actors.evaluate.use_probe import FILE as USE_FILE
-from actors.evaluate.use_probe import UseProbe
 from actors.generation.engines import identity, single_model
 from actors.generation.shared_cache import cache_actor
 from actors.runtime.cluster import actor_options, enter_folder, sized_by, use_threads
@@ -45,7 +43,7 @@ from actors.runtime.remote import Died, Limits, last_line, root_cause, run_task,
 from raft_ray import models as sources
 from raft_ray.config import Config, ModelConfig
 from raft_ray.data import Row, RowTable
-from raft_ray.data.taught_rows import as_rows
+from raft_ray.data.taught_rows import Taught, as_rows
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.evaluate import domain
 from raft_ray.evaluate.answers import keep, read_kept
@@ -81,6 +79,7 @@ def measure(
     test_rows: list[Row] | None,
     bars: Bars,
     train: RowTable | None = None,
+    earlier: Taught | None = None,
 ) -> dict[str, str]:
     """Evaluates each model in `folders` that has no scores in `known` yet, and adds its scores there.
 
@@ -102,7 +101,8 @@ def measure(
         if "base" not in known:
             answers.unlink(missing_ok=True)
         try:
-            return evaluate_models(models, config, test_rows, report, answers if "base" in models else None, train)
+            file = answers if "base" in models else None
+            return evaluate_models(models, config, test_rows, report, file, train, earlier)
         except Died as error:
             if not retries or interrupts.received is not None:
                 raise
@@ -155,6 +155,7 @@ def evaluate_models(
     progress: StageProgress = lambda stage, done, total: None,
     base_answers: Path | None = None,
     train: RowTable | None = None,
+    earlier: Taught | None = None,
 ) -> dict[str, dict[str, Any]]:
     """Evaluates models, and returns their scores by name, as `eval.json` stores them under `methods`.
 
@@ -169,12 +170,13 @@ def evaluate_models(
         base_answers: the file for the token ids of the base's answers to general prompts, written if missing. If it
             exists, the base was already evaluated on these questions and is left out of the result.
         train: the training rows, from which the near facts and the reverse questions are written.
+        earlier: the rows of `run.earlier` that still hold, if a training's plan has found them already.
 
     Raises:
         RaftError: if an actor dies or times out. The message names the actor and its node.
         ModelError: if a model does not fit its base, or vLLM and transformers compute it differently.
     """
-    earlier = read_earlier_run(config, train or RowTable()).kept
+    earlier = earlier or read_earlier_run(config, train or RowTable()).kept
     asked = replace(load_questions(config, test_rows), earlier=as_rows(subset(earlier.questions, EARLIER_QUESTIONS, 0)))
     models = {name: models[name] for name in sorted(models, key=lambda name: name != "base")}
     known = read_json(base_answers, kind=list) if base_answers and base_answers.exists() else None
@@ -195,7 +197,7 @@ def evaluate_models(
     use = None
     if "base" in models and train and measures_use(config):
         file = base_answers.with_name(USE_FILE) if base_answers else None
-        use = UseProbe(config, models, train, file, progress, earlier.rows)
+        use = UseProbe(config, train, file, progress, earlier.rows)
     evaluation = Evaluation(models, config, asked, measured, progress, facts=facts, use=use)
     evaluation.weigh()
     pairs, answered = evaluation.answer()
@@ -279,7 +281,7 @@ class Evaluation:
                             block["earlier"] = earlier_part(self._answer_earlier(actor, name), before)
                     if self.use:
                         with _timed(block, "use"):
-                            block["use"] = self.use.measure(actor, name)
+                            block["use"] = self.use.measure(actor, name, self.models)
                     if self.facts:
                         with _timed(block, "facts"):
                             block["facts"] = self.facts.measure(actor, name, self.models[name])

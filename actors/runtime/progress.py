@@ -79,8 +79,8 @@ class _Bars(Progress):
 class Bars:
     """A context manager that shows a progress bar for each phase of a run.
 
-    Without a terminal, each phase prints a line at its start and end, and occasionally in between, sooner if it
-    advances.
+    Without a terminal, each phase prints a line at its first start and at each end, and occasionally in between,
+    sooner if it advances.
 
     Args:
         console: where to draw.
@@ -115,7 +115,7 @@ class Bars:
         """
         if phase in self._tasks and done == 0 and self._progress.tasks[self._tasks[phase]].finished:
             self._progress.reset(self._tasks[phase], visible=True)
-            self._said.pop(phase, None)
+            self._said[phase] = self._clock(), 0  # A log says only once that the phase has started.
         if phase not in self._tasks:
             self._fit()
             self._tasks[phase] = self._progress.add_task(phase, total=max(total, 1), note=note)

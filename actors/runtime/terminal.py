@@ -18,3 +18,9 @@ def tell(notices: Iterable[str]) -> None:
     """Prints each notice to the console in yellow."""
     for text in notices:
         console.print(f"[yellow]{plain(text)}[/]", highlight=False)
+
+
+def print_lines(lines: Iterable[str]) -> None:
+    """Prints each line as plain text."""
+    for line in lines:
+        console.print(plain(line), highlight=False)

@@ -1,4 +1,4 @@
-"""Gives `raft_ray.synthesis` its models on the cluster, and stores what they write for a training.
+"""The stage between refining and training, in which models write a training's other texts (`raft_ray.synthesis`).
 
     Synthesis ── CachedGenerate ── EnginePool ── RefineEngine      one model at a time, started at its first request
 
@@ -16,17 +16,42 @@ from pathlib import Path
 from actors.generation.engines import identity, single_model
 from actors.generation.shared_cache import cache_actor
 from actors.runtime.cluster import here
+from actors.runtime.progress import Bars
+from actors.runtime.terminal import print_lines
+from raft_ray.checks.preflight import Prepared, check_targets
 from raft_ray.config import Config
 from raft_ray.config.refine import SELF
+from raft_ray.data import RowTable
 from raft_ray.errors import ResumeError
 from raft_ray.evaluate.versions import VLLM
 from raft_ray.generation.cache import CachedGenerate
 from raft_ray.generation.requests import Generate
+from raft_ray.models import load_chat
 from raft_ray.models.chat import Chat
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, write_event
+from raft_ray.synthesis.catalogue import wanted_kinds
 from raft_ray.synthesis.interface import Synthesis, TextKind, store_texts
 from raft_ray.synthesis.rehearsal_writer import REHEARSAL, changed_source
+
+
+def synthesise(config: Config, plan: Prepared, rows: RowTable, bars: Bars, root: Path, run_dir: Path) -> Synthesis:
+    """Has the texts that `config` wants written into `run_dir`, and returns their `Synthesis`, whose models have ended.
+
+    `run_dir` is the training's folder, which is the run folder `root` or lies inside it.
+    """
+    check_targets(config, rows)
+    chat = load_chat(plan.folder, config.model)
+    writer = writer_config(config)
+    with writing_models(writer, root) as model:
+        synthesis = Synthesis(config, chat, plan.context, rows, model, earlier_rows=plan.earlier.rows)
+        for kind in wanted_kinds(config):
+            writing = replace(
+                synthesis, track=lambda name: bars.track(f"Synthesis: {name}"), cache_key=writer_key(writer, chat)
+            )
+            if summary := provide_texts(kind, writing, root, run_dir):
+                print_lines([f"{kind.name.capitalize()}: {summary}"])
+    return synthesis
 
 
 def writer_config(config: Config) -> Config:

@@ -4,51 +4,57 @@ from __future__ import annotations
 
 import os
 import re
-import sys
 from dataclasses import replace
 from operator import attrgetter
 from pathlib import Path
+from typing import TYPE_CHECKING
 
-from actors.migration import migrate
-from raft_ray.auto import choose_settings
-from raft_ray.checks import check, check_values, needs_stage1
+from raft_ray.checks import check
 from raft_ray.compat.notices import warn_once
 from raft_ray.config import Config, settings
 from raft_ray.config.keys import assigned
 from raft_ray.config.references import leaves, shown
-from raft_ray.config.resume import check_repeated, settle_names
+from raft_ray.config.resume import check_repeated
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import names
 from raft_ray.errors import ConfigError
-from raft_ray.machine import Machine
-from raft_ray.printable import printable
 from raft_ray.runs.folders import check_kind, check_run_dir, is_new
 from raft_ray.runs.trackers import check_trackers
 
+if TYPE_CHECKING:
+    from raft_ray.data.row_table import Tables
+
 
 def named_config(
-    config: str, overrides: list[str] | None, resume: bool = False, run_dir: str | None = None, *, shows: bool = False
+    config: str | Config,
+    overrides: list[str] | None,
+    resume: bool = False,
+    run_dir: str | None = None,
+    *,
+    shows: bool = False,
 ) -> Config:
-    """Loads a command's config from a preset, YAML file or run folder, and applies the overrides.
+    """Loads a command's config from a preset, YAML file, run folder or `Config`, and applies the overrides.
 
     Args:
         shows: return the config as written, for display, without the checks on run folders.
     """
-    if "=" in config and not Path(config).exists():
-        raise ConfigError(f"{config}: name a preset or YAML file before the overrides, such as demo {config}")
-    config = os.path.expanduser(config)
-    is_run = (Path(config) / "config.yaml").is_file()
+    run = None
+    if isinstance(config, str):
+        if "=" in config and not Path(config).exists():
+            raise ConfigError(f"{config}: name a preset or YAML file before the overrides, such as demo {config}")
+        config = os.path.expanduser(config)
+        run = config if (Path(config) / "config.yaml").is_file() else None
     # A run may have been moved or copied, and resumed, since its config was written.
-    keys = [f"run.dir={config}", "run.resume=false"] * is_run + (overrides or [])
+    keys = [f"run.dir={run}", "run.resume=false"] * (run is not None) + (overrides or [])
     keys += [f"run.dir={run_dir}"] * (run_dir is not None) + ["run.resume=true"] * resume
     if shows:
         return settings.as_written(config, keys)
     loaded = settings.load(config, keys)
-    if is_run:
+    if run is not None:
         # A user who resumes their own run has already consented to its settings.
-        if not loaded.run.resume or (Path(config) / "config.yaml").stat().st_uid != os.getuid():
-            _check_sensitive_settings(config, loaded, keys)
-        _check_files(Path(os.path.abspath(config)), loaded, keys)
+        if not loaded.run.resume or Path(run, "config.yaml").stat().st_uid != os.getuid():
+            _check_sensitive_settings(run, loaded, keys)
+        _check_files(Path(os.path.abspath(run)), loaded, keys)
     return loaded
 
 
@@ -103,26 +109,29 @@ def _check_files(run: Path, config: Config, overrides: list[str]) -> None:
                 )
 
 
-def ready(command: str, config: str, overrides: list[str] | None, resume: bool, run_dir: str | None) -> Config:
-    """Returns the settled config of a command: loads it, migrates its run folder, chooses its keys and checks it.
+def ready(
+    command: str,
+    config: str | Config,
+    overrides: list[str] | None,
+    resume: bool,
+    run_dir: str | None,
+    tables: Tables | None = None,
+) -> Config:
+    """Loads a command's config, has `actors.settle` give it its final values, and checks those.
 
-    Ray is not started, but this function does more than read a config:
+    Ray is not started, but except for a comparison the workers' fork server may be. The model and the rows are checked
+    afterwards, by `raft_ray.checks.preflight`.
 
-    - Resuming a run of an earlier format reads its rows and tokenizer, and rewrites files in its folder.
-    - Names of the hub are pinned to commits, which may ask the hub.
-    - Choosing the keys of `run.auto` reads the rows, the tokenizer and the model's config, and prints the choices.
-      A run on a cluster joins it for a moment, to ask for its nodes' memory and GPUs.
-    - Except for a comparison, the workers' fork server may be started.
-
-    The model and the rows are checked afterwards, by `raft_ray.checks.preflight`.
+    Args:
+        tables: receives the tables that were read to choose the keys of `run.auto`.
 
     Raises:
-        RaftError: if the config, or an input that one of these steps reads, cannot be used.
+        RaftError: if the config, or an input that settling reads, cannot be used.
     """
+    from actors.settle import final_config
+
     overrides = overrides or []
     loaded = named_config(config, overrides, resume, run_dir)
-    migrate(loaded, overrides)
-    settle_names(loaded, overrides)
     scope = _command_scope(command, loaded)
 
     # These mistakes are refused before the choices, which take time.
@@ -133,12 +142,7 @@ def ready(command: str, config: str, overrides: list[str] | None, resume: bool, 
     if Scope.TRAIN in scope:
         check_trackers(loaded.run.trackers)
 
-    has_model = names(overrides, "model.path")
-    print_choices(loaded, scope, joined_machine(loaded), compares=command == "compare", suggests_model=not has_model)
-    if command == "run":  # A stage 1 that will not run needs no models and no API keys.
-        check_values(loaded)
-        loaded.refine.enabled &= needs_stage1(loaded)
-
+    loaded = final_config(loaded, scope, overrides, tables=tables, compares=command == "compare")
     _check_settled(command, config, loaded, scope, overrides)
     if lost:
         print(lost)
@@ -173,7 +177,7 @@ def _check_overrides(command: str, config: Config, overrides: list[str]) -> None
             raise ConfigError(f"{key}: compare.grid names its values; set them there, or add compare.grid={{}}")
 
 
-def _check_settled(command: str, file: str, config: Config, scope: Scope, overrides: list[str]) -> None:
+def _check_settled(command: str, file: str | Config, config: Config, scope: Scope, overrides: list[str]) -> None:
     """Checks the final values of a config that was loaded from `file`, by themselves and against its run folder."""
     folder = Path(config.run.dir)
     check(config, scope)
@@ -184,24 +188,6 @@ def _check_settled(command: str, file: str, config: Config, scope: Scope, overri
         check_kind(folder, compares=command == "compare")
     if scope.of(config).eval.enabled:
         check_repeated(config, overrides)
-
-
-def joined_machine(config: Config) -> Machine | None:
-    """Returns the cluster for which the keys of `run.auto` are chosen, or None if they are for this machine."""
-    may_join = config.run.ray_address or os.environ.get("RAY_ADDRESS") or "ray" in sys.modules
-    if not (config.run.auto and may_join):  # A local run does not wait for the import of Ray here.
-        return None
-    from actors.runtime.survey import survey_cluster
-
-    return survey_cluster(config)
-
-
-def print_choices(
-    config: Config, scope: Scope, machine: Machine | None = None, *, compares: bool = False, suggests_model: bool = True
-) -> None:
-    """Chooses the keys of `run.auto` in place, and prints their values with the reasons."""
-    for line in choose_settings(config, scope, machine, compares=compares, suggests_model=suggests_model):
-        print(printable(line), flush=True)
 
 
 def _skipped_baseline_notice(config: Config) -> str | None:
@@ -216,13 +202,13 @@ def _skipped_baseline_notice(config: Config) -> str | None:
     return None
 
 
-def _check_questions(file: str, config: Config, overrides: list[str]) -> None:
+def _check_questions(file: str | Config, config: Config, overrides: list[str]) -> None:
     """Warns if a preset's built-in test set is from a different domain than the training data.
 
     There is no warning if the user's own `file` or `overrides` set `data.test`.
     """
     asked, *trained = (source.split(":")[:2] for source in (str(config.data.test), *config.data.sources))
-    own = Path(file).is_file() and "test" in (settings.read(Path(file)).get("data") or {})
+    own = isinstance(file, Config) or (Path(file).is_file() and "test" in (settings.read(Path(file)).get("data") or {}))
     if asked[0] == "domain" and asked not in trained and not (own or names(overrides, "data.test")):
         key = assigned("data.test", config.data.test)
         warn_once(

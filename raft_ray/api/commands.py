@@ -7,11 +7,9 @@ from __future__ import annotations
 
 import json
 import os
-import tempfile
-from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import contextmanager
+from collections.abc import Callable, Mapping, Sequence
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
 
 from raft_ray.api.command_configs import named_config, ready
 from raft_ray.api.evaluated_models import evaluation_target, ready_evaluation
@@ -20,7 +18,10 @@ from raft_ray.api.run_result import RunResult
 from raft_ray.api.trained_runs import continuation_values
 from raft_ray.api.user_errors import raising_user_errors
 from raft_ray.compat.notices import warn_once
-from raft_ray.config import Config, settings
+from raft_ray.config import Config
+
+if TYPE_CHECKING:
+    from raft_ray.data.row_table import Tables
 
 StrPath = str | os.PathLike[str]
 ConfigLike = StrPath | Config
@@ -38,9 +39,9 @@ def load_config(config: ConfigLike = "auto", overrides: OverridesLike = None) ->
         >>> load_config("raft", {"learner.lr": 1e-4}).learner.lr
         0.0001
     """
-    with _named(config) as name:
-        named_config(name, override_keys(overrides))  # Rejects unconfirmed security-sensitive settings of a run folder.
-        return named_config(name, override_keys(overrides), shows=True)
+    source, keys = _source(config), override_keys(overrides)
+    named_config(source, keys)  # Rejects unconfirmed security-sensitive settings of a run folder.
+    return named_config(source, keys, shows=True)
 
 
 @raising_user_errors()
@@ -74,10 +75,10 @@ def run(
         keys = override_keys(overrides)
         values = continuation_values(from_run.run_dir if isinstance(from_run, RunResult) else from_run, keys)
         overrides = [*keys, *override_keys(values)]
-    checked = _ready("run", config, overrides, run_dir, resume, train=train, test=test)
+    checked, tables = _ready("run", config, overrides, run_dir, resume, train=train, test=test)
     from actors.run import run as run_all
 
-    run_all(checked)
+    run_all(checked, tables=tables)
     return RunResult(Path(checked.run.dir).absolute())
 
 
@@ -94,12 +95,12 @@ def refine(
 
     The path of the new rows is `RunResult.refined`. Arguments and errors are those of `run`.
     """
-    checked = _ready("refine", config, overrides, run_dir, resume, train=train)
+    checked, tables = _ready("refine", config, overrides, run_dir, resume, train=train)
     if not checked.refine.enabled:
         warn_once("refine.enabled=false: every row gets its gold answer; set refine.enabled=true to refine them")
     from actors.run import refine as refine_rows
 
-    refine_rows(checked)
+    refine_rows(checked, tables=tables)
     return RunResult(Path(checked.run.dir).absolute())
 
 
@@ -116,10 +117,10 @@ def train(
 
     The path of the trained model is `RunResult.model`. Arguments and errors are those of `run`.
     """
-    checked = _ready("train", config, overrides, run_dir, resume, train=train)
+    checked, tables = _ready("train", config, overrides, run_dir, resume, train=train)
     from actors.run import train as train_model
 
-    train_model(checked)
+    train_model(checked, tables=tables)
     return RunResult(Path(checked.run.dir).absolute())
 
 
@@ -134,10 +135,10 @@ def compare(
     resume: bool = False,
 ) -> RunResult:
     """Trains and evaluates each of `compare.methods` on the same rows. Arguments and errors are those of `run`."""
-    checked = _ready("compare", config, overrides, run_dir, resume, train=train, test=test)
+    checked, tables = _ready("compare", config, overrides, run_dir, resume, train=train, test=test)
     from actors.compare import compare as compare_methods
 
-    compare_methods(checked)
+    compare_methods(checked, tables=tables)
     return RunResult(Path(checked.run.dir).absolute())
 
 
@@ -162,10 +163,9 @@ def evaluate(
     The other arguments, and the errors, are those of `run`.
     """
     places = _text(model), _text(base), _text(run_dir)
-    with _named(target) as name:
-        keys = override_keys(overrides)
-        keys += _data_keys({"test": test}, lambda: evaluation_target(name, keys, *places)[0].run.dir)
-        config, measured, original = ready_evaluation(name, keys, *places, resume)
+    source, keys = _source(target), override_keys(overrides)
+    keys += _data_keys({"test": test}, lambda: evaluation_target(source, keys, *places)[0].run.dir)
+    config, measured, original = ready_evaluation(source, keys, *places, resume)
     from actors.run import evaluate_model
 
     evaluate_model(config, measured, base=original)
@@ -178,24 +178,16 @@ def _ready(
     overrides: OverridesLike,
     run_dir: StrPath | None,
     resume: bool,
-    **tables: RowsLike | None,
-) -> Config:
-    with _named(config) as name:
-        keys = override_keys(overrides)
-        keys += _data_keys(tables, lambda: named_config(name, keys, resume, _text(run_dir)).run.dir)
-        return ready(command, name, keys, resume, _text(run_dir))
+    **rows: RowsLike | None,
+) -> tuple[Config, Tables]:
+    source, keys = _source(config), override_keys(overrides)
+    keys += _data_keys(rows, lambda: named_config(source, keys, resume, _text(run_dir)).run.dir)
+    tables: Tables = {}
+    return ready(command, source, keys, resume, _text(run_dir), tables), tables
 
 
-@contextmanager
-def _named(config: ConfigLike) -> Iterator[str]:
-    """Yields the name under which `config` is loaded. A `Config` is validated and written to a temporary file."""
-    if not isinstance(config, Config):
-        yield os.fspath(config)
-        return
-    with tempfile.NamedTemporaryFile("w", encoding="utf-8", suffix=".yaml") as file:
-        file.write(settings.to_yaml(settings.make(config, [])))
-        file.flush()
-        yield file.name
+def _source(config: ConfigLike) -> str | Config:
+    return config if isinstance(config, Config) else os.fspath(config)
 
 
 def override_keys(overrides: OverridesLike) -> list[str]:

@@ -5,14 +5,13 @@ from __future__ import annotations
 import os
 from pathlib import Path
 
-from actors.migration import migrate
-from raft_ray.api.command_configs import joined_machine, named_config, print_choices
+from raft_ray.api.command_configs import named_config
 from raft_ray.api.trained_runs import restore_thinking
 from raft_ray.checks import check
 from raft_ray.compat.old_models import available_model
 from raft_ray.config import Config
 from raft_ray.config.references import at_commit
-from raft_ray.config.resume import check_repeated, settle_names
+from raft_ray.config.resume import check_repeated
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import configs_dir, names
 from raft_ray.errors import ConfigError
@@ -23,15 +22,16 @@ PRESET = configs_dir() / "raft.yaml"
 
 
 def ready_evaluation(
-    target: str, overrides: list[str], model: str | None, base: str | None, run_dir: str | None, resume: bool
+    target: str | Config, overrides: list[str], model: str | None, base: str | None, run_dir: str | None, resume: bool
 ) -> tuple[Config, str, str | None]:
     """Returns the checked config, the model to measure, and its base if that is known. Raises `RaftError`."""
+    from actors.settle import final_config
+
     config, named, has_base = evaluation_target(target, overrides, model, base, run_dir)
     config.run.resume |= resume
-    migrate(config, overrides)
-    restore_thinking(config, Path(target), overrides)
-    settle_names(config, overrides)
-    print_choices(config, Scope.EVALUATE, joined_machine(config))
+    if isinstance(target, str):
+        restore_thinking(config, Path(target), overrides)
+    config = final_config(config, Scope.EVALUATE, overrides)
     check(config, Scope.EVALUATE)
     check_run_dir(config)
     check_repeated(config, overrides)
@@ -52,7 +52,7 @@ def ready_evaluation(
 
 
 def evaluation_target(
-    target: str, overrides: list[str], model: str | None, base: str | None, run_dir: str | None
+    target: str | Config, overrides: list[str], model: str | None, base: str | None, run_dir: str | None
 ) -> tuple[Config, str | None, bool]:
     """Interprets the arguments of `raft-ray eval`.
 
@@ -62,6 +62,8 @@ def evaluation_target(
     Raises:
         ConfigError: if an option does not apply to this kind of `target`.
     """
+    if isinstance(target, Config):
+        return _evaluation_config(target, overrides, base, run_dir), model, True
     path = Path(target)
     if path.is_dir():
         is_model = any((path / name).is_file() for name in ("config.json", "adapter_config.json"))
@@ -85,14 +87,7 @@ def evaluation_target(
             folder = f"{whole}-eval"
         keys = [f"model.path={base or target}", f"run.dir={folder}", *overrides]
         return named_config(str(PRESET), keys, run_dir=run_dir), base and target, base is not None
-    if base is not None:
-        raise ConfigError(f"--base {base}: goes with a model, and {target} is a config; set model.path={base}")
-    config = named_config(target, overrides, run_dir=run_dir)
-    if run_dir is None and not names(overrides, "run.dir"):
-        # Beside the run folder: a run's own eval.json compares all of its methods, and must not be overwritten.
-        run = Path(config.run.dir)
-        # `.` and `..` have no name of their own.
-        config.run.dir = f"{run if run.name.strip('.') else os.path.abspath(run)}-eval"
+    config = _evaluation_config(target, overrides, base, run_dir)
     trained = str(path / "model") if path.is_dir() else None
     if trained and model is None and not Path(trained).is_dir():
         check_one_training(path)
@@ -100,3 +95,16 @@ def evaluation_target(
             raise ConfigError(f"{target}: holds an evaluation, but no model; repeat its command with --resume")
         raise ConfigError(f"{target}: has no trained model; finish that run with --resume, or name one with --model")
     return config, model or trained, True
+
+
+def _evaluation_config(target: str | Config, overrides: list[str], base: str | None, run_dir: str | None) -> Config:
+    if base is not None:
+        name = target if isinstance(target, str) else "the target"
+        raise ConfigError(f"--base {base}: goes with a model, and {name} is a config; set model.path={base}")
+    config = named_config(target, overrides, run_dir=run_dir)
+    if run_dir is None and not names(overrides, "run.dir"):
+        # Beside the run folder: a run's own eval.json compares all of its methods, and must not be overwritten.
+        run = Path(config.run.dir)
+        # `.` and `..` have no name of their own.
+        config.run.dir = f"{run if run.name.strip('.') else os.path.abspath(run)}-eval"
+    return config

@@ -9,7 +9,6 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
-from actors.migration import folder_format
 from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.errors import ConfigError, DataError
@@ -84,6 +83,8 @@ def open_run(run: str | os.PathLike[str], overrides: Sequence[str] = ()) -> Trai
 
 def restore_thinking(config: Config, folder: Path, overrides: list[str]) -> None:
     """Gives a run of format 1 its chat template's thinking mode, in place, unless `overrides` set `model.thinking`."""
+    from actors.migration import folder_format
+
     if folder_format(folder) == 1 and not settings.names(overrides, "model.thinking"):
         from actors.migration.format1 import template_thinks
 

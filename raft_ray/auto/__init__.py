@@ -11,10 +11,16 @@ The devices are chosen by `raft_ray.planning.placement`.
 
 from __future__ import annotations
 
+from typing import TYPE_CHECKING, Any
+
 from raft_ray.config import Config
 from raft_ray.config.resume import keep_choices
 from raft_ray.config.scope import Scope
 from raft_ray.machine import Machine
+from raft_ray.printable import printable
+
+if TYPE_CHECKING:
+    from raft_ray.data.row_table import Tables
 
 
 def choose_settings(
@@ -24,6 +30,7 @@ def choose_settings(
     *,
     compares: bool = False,
     suggests_model: bool = True,
+    tables: Tables | None = None,
 ) -> list[str]:
     """Fills in the keys of `config.run.auto` in place and empties that list. A resumed run keeps its stored values.
 
@@ -33,6 +40,7 @@ def choose_settings(
         machine: the machine to plan for; by default this one.
         compares: the command is a comparison, whose other methods must fit into memory as well.
         suggests_model: name a larger model that the GPUs have room for, if the run trains the default model.
+        tables: receives the tables that are read.
 
     Returns:
         One line for each group of chosen keys, with their values and the reason.
@@ -59,7 +67,7 @@ def choose_settings(
     from raft_ray.planning.placement import choose_placement, usable_machine
 
     chooser = Chooser(config, compares=compares)
-    profile = profile_inputs(config, scope)
+    profile = profile_inputs(config, scope, tables)
     choose_teaching(chooser, profile)
     profile = choose_held_out(chooser, profile)
     choose_target(chooser, profile, scope)
@@ -72,3 +80,9 @@ def choose_settings(
     choose_rate(chooser, profile)
     config.run.auto = []
     return chooser.lines
+
+
+def print_choices(config: Config, scope: Scope, machine: Machine | None = None, **options: Any) -> None:
+    """Calls `choose_settings`, and prints the chosen values with their reasons."""
+    for line in choose_settings(config, scope, machine, **options):
+        print(printable(line), flush=True)

@@ -12,6 +12,7 @@ from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING
 from raft_ray.data import Row, RowTable, read_table
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
+from raft_ray.data.row_table import Tables
 from raft_ray.errors import DataError
 from raft_ray.matching.languages import may_be_english
 from raft_ray.models.adapters import mlp_outputs
@@ -24,14 +25,16 @@ LONGEST_ROWS = 16
 LANGUAGE_ROWS = 64
 
 
-def profile_inputs(config: Config, scope: Scope) -> InputProfile:
-    """Reads the rows and the model's config. Raises `DataError` or `ModelError`."""
+def profile_inputs(config: Config, scope: Scope, tables: Tables | None = None) -> InputProfile:
+    """Reads the rows, which it puts into `tables`, and the model's config. Raises `DataError` or `ModelError`."""
     folder = models.settled(models.source(config.model))
     chat = models.load_chat(folder, config.model)
     data = config.data
     has_rows = scope.reads_rows and MISSING not in data.sources
     train = read_table(data.train, data, split="train", thinking=config.model.thinking) if has_rows else RowTable()
     test = read_table(data.test, data, split="test") if data.test else RowTable()
+    if tables is not None:
+        tables.update({"train": train, "test": test})
     sample = train.sample(KIND_SAMPLE)
     answers = [row.answer for row in sample]
     kind = table_kind(answers) if answers else None

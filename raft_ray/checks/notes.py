@@ -19,7 +19,7 @@ from raft_ray.data import Row, RowTable
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.chats.tools import has_tools, split_calls
-from raft_ray.data.rows import LONG, LOOKED_AT, too_long_to_match
+from raft_ray.data.rows import MAX_VERBATIM_WORDS, UNREAD_SAMPLE_ROWS, too_long_to_match
 from raft_ray.distill.order import RowOrder
 from raft_ray.evaluate.grading import Grader, matched_literally
 from raft_ray.files import home
@@ -114,7 +114,7 @@ def unread_passages(name: str, rows: RowTable | GivenPrompts) -> str | None:
     Args:
         name: the config key and source of the rows, for the message.
     """
-    fields = [field for field, count in rows.unread.items() if 2 * count >= min(len(rows), LOOKED_AT)]
+    fields = [field for field, count in rows.unread.items() if 2 * count >= min(len(rows), UNREAD_SAMPLE_ROWS)]
     if not fields:
         return None
     revealing = rows.solutions if isinstance(rows, RowTable) else Counter[str]()
@@ -162,8 +162,9 @@ def long_answers(config: Config, test: list[Row]) -> str | None:
     if 2 * long < len(test) or config.eval.domain_metric is DomainMetric.judged:
         return None
     return (
-        f"data.test={config.data.test}: {long:,} of {len(test):,} answers have more than {LONG} words; a response "
-        "that does not hold them word for word counts as wrong: set eval.domain_metric=judged, or add short `answers`"
+        f"data.test={config.data.test}: {long:,} of {len(test):,} answers have more than {MAX_VERBATIM_WORDS} words; "
+        "a response that does not hold them word for word counts as wrong: set eval.domain_metric=judged, or add short "
+        "`answers`"
     )
 
 

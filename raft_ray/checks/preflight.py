@@ -6,8 +6,9 @@ Loads tokenizers, configs and the embedder, never a language model's weights. Wh
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
+from copy import deepcopy
 from dataclasses import dataclass, field, replace
 from functools import cache, partial
 from operator import attrgetter
@@ -39,6 +40,7 @@ from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.chats.tools import without_tools
 from raft_ray.data.general import general_prompts
+from raft_ray.data.row_table import Tables, passing
 from raft_ray.data.tally import Tally
 from raft_ray.data.taught_rows import Taught
 from raft_ray.distill.encoding import make_encoder, target_answer, teacher_folder
@@ -58,6 +60,7 @@ from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.models.token_cache import TokenCache
 from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.refine.roles import local_models
+from raft_ray.refine.schema import SUMMARY
 from raft_ray.runs import trained
 from raft_ray.synthesis.earlier_run import EarlierRun, read_earlier_run
 from raft_ray.synthesis.rehearsal import GivenPrompts, given_prompts
@@ -68,7 +71,7 @@ MANY = 10_000
 
 @dataclass(frozen=True)
 class Prepared:
-    """The validated model, data and warnings from which a run starts."""
+    """The plan from which a run starts: its final config, and the checked model, rows and warnings."""
 
     folder: str
     """The student's original model: a folder, a hub name, or a base with an adapter (`raft_ray.models.locations`)."""
@@ -89,6 +92,10 @@ class Prepared:
     """The parameter counts of the trainings, which the memory check fills in."""
     earlier: Taught = field(default_factory=Taught)
     """The rows and test questions of `run.earlier` that no training row replaces."""
+    config: Config = field(default_factory=Config)
+    """A copy of the checked config, in which an NLI model that is unavailable is turned off."""
+    others: Sequence[Config] = ()
+    """The same for the other methods that train on these rows."""
 
     @property
     def refined(self) -> bool:
@@ -102,6 +109,7 @@ def preflight(
     *,
     others: Iterable[Config] = (),
     checked: Callable[[int], None] = lambda rows: None,
+    tables: Tables | None = None,
 ) -> Prepared:
     """Check model, teacher, prompt files and data of a run against each other. The training rows are read once, one at
     a time, and lie on disk from then on. An evaluation reads them only if its questions come from them.
@@ -110,12 +118,14 @@ def preflight(
         scope: what will run. Without a training, rows need no targets, and none are held out for validation.
         others: of methods that train on the same rows, whose targets and teacher's prompts must fit as well.
         checked: called after every `MANY` training rows with their number so far.
+        tables: the tables that were read already.
 
     Raises `ModelError`, `ConfigError` or `DataError` for the first thing that cannot work.
     """
     # Test rows are read also where a later command evaluates: validation rows must be none of them.
     tests = (scope | Scope.EVALUATE).of(config).eval.enabled
-    whole = [config, *others]  # Unscoped, so that keys which another command reads are not reported as unused.
+    # Unscoped, so that keys which another command reads are not reported as unused.
+    whole, tables = deepcopy([config, *others]), tables or {}
     missing = drop_missing_nli(whole, scope)
     methods, trains = [scope.of(each) for each in whole], Scope.TRAIN in scope
     config = methods[0]
@@ -143,7 +153,7 @@ def preflight(
         measured = Questions([], [], general_prompts(config.eval.general) if trains and config.eval.every else [])
     test, unfit = None, list[BadRow]()
     if tests and config.data.test is not None:
-        questions = _test_rows(config, chat, context)
+        questions = _test_rows(config, chat, context, tables.get("test"))
         test, unfit = list(questions), with_source(questions.bad, config.data.test)
         notes += [unread_passages(f"data.test={config.data.test}", questions), long_answers(config, test)]
         notes += [f"data.test={config.data.test}: {line}" for line in questions.notices]
@@ -159,7 +169,7 @@ def preflight(
         rewriters = _check_stage1(methods, embedder)
         if trains:
             rehearsed = _check_rehearsal(methods, chat, context, embedder)
-        train = _training_rows(methods, encoders, tokens, rewriters, checked)
+        train = _training_rows(methods, encoders, tokens, rewriters, checked, tables.get("train"))
         notes[:0] = [f"data.train={config.data.train}: {line}" for line in train.notices]
         notes += [unread_passages(f"data.train={config.data.train}", train), *blind_filters(methods, train, embedder)]
         notes += [short_rewrites(each, train, chat.content) for each in methods]
@@ -167,7 +177,7 @@ def preflight(
             notes.append(foreign_answers("refine.entailment_model", train, "their rewrites pass the other guards only"))
     if scope is Scope.EVALUATE and config.asks_table:
         try:
-            table = _training_rows([config], [make_encoder(config, chat)], None, [], checked)
+            table = _training_rows([config], [make_encoder(config, chat)], None, [], checked, None)
             test = split_table(config, table)[1] or None
         except DataError as error:
             notes.append(f"no domain questions are asked, since the training rows cannot be read: {error}")
@@ -186,7 +196,7 @@ def preflight(
             notes += [check_matchable(each.eval, validation) for each in methods]
             notes.append(unlike_measures(config, test or []))
         for each in methods:
-            if not each.refine.enabled:
+            if not (each.refine.enabled or (scope is Scope.TRAIN and resumes_refined(whole[0]))):
                 check_targets(each, train)
             notes += few_steps(each, len(train.chat_starts(each.data)))
     notes += known_questions(asked, train.chats(), "training rows")
@@ -196,7 +206,13 @@ def preflight(
     train.bad += unfit
     notes += unlike_presets(whole) if Scope.TRAIN in scope else []
     told = [note for note in dict.fromkeys([models.other_base(name), *notes, *idle_keys(whole)]) if note]
-    return Prepared(whole_path(folder), context, train, test, told, validation, scope, tokens, earlier=earlier.kept)
+    plan = Prepared(whole_path(folder), context, train, test, told, validation, scope, tokens, earlier=earlier.kept)
+    return replace(plan, config=whole[0], others=whole[1:])
+
+
+def resumes_refined(config: Config) -> bool:
+    """Returns whether `config` resumes a run whose stage 1 has finished, so that a training alone can use its rows."""
+    return config.run.resume and config.refine.enabled and Path(config.run.dir, "refined", SUMMARY).exists()
 
 
 def drop_missing_nli(methods: list[Config], scope: Scope) -> list[str]:
@@ -353,6 +369,7 @@ def _training_rows(
     tokens: TokenCache | None,
     rewriters: list[Chat],
     checked: Callable[[int], None],
+    read: RowTable | None,
 ) -> RowTable:
     """Reads and returns the training rows, checking that each can be used by all of `methods`.
 
@@ -381,7 +398,8 @@ def _training_rows(
         if (row.index + 1) % MANY == 0:
             checked(row.index + 1)
 
-    table = read_table(data.train, data, split="train", check=check, thinking=methods[0].model.thinking)
+    thinking = methods[0].model.thinking
+    table = passing(read, check) or read_table(data.train, data, split="train", check=check, thinking=thinking)
     if table.tally[Tally.thinking] and not encoders[0].chat.thinks_in_tags:
         raise DataError(
             f"data.train={data.train}: its reasoning cannot be trained on, since the model does not think in <think> "
@@ -395,12 +413,12 @@ def _count(chat: Chat, messages: Messages, answer: str) -> tuple[int, int]:
     return len(chat.prompt(messages)), len(chat.turn(messages, answer))
 
 
-def _test_rows(config: Config, chat: Chat, context: int) -> RowTable:
+def _test_rows(config: Config, chat: Chat, context: int, read: RowTable | None) -> RowTable:
     """Reads the test rows, and checks that each supports `eval.domain_metric` and that its choices fit the context."""
     assert config.data.test is not None
     name, metric = f"data.test={config.data.test}", config.eval.domain_metric
     check = length_check(config.data, partial(_count, chat))
-    test = read_table(config.data.test, config.data, split="test", check=check)
+    test = passing(read, check) or read_table(config.data.test, config.data, split="test", check=check)
     for row in test:
         for number, choice in enumerate(row.choices or [], start=1):
             if (tokens := len(chat.content(choice))) >= context:

@@ -14,7 +14,7 @@ import typer
 from typer.core import TyperCommand, TyperGroup
 
 from raft_ray import __version__
-from raft_ray.api.command_configs import named_config, print_choices, ready  # noqa: F401
+from raft_ray.api.command_configs import named_config, ready  # noqa: F401
 from raft_ray.api.user_errors import user_error
 from raft_ray.errors import ConfigError
 from raft_ray.interrupts import interrupts

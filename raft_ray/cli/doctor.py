@@ -23,7 +23,8 @@ from packaging.requirements import Requirement
 from rich.console import Console
 from rich.table import Column, Table
 
-from raft_ray.cli.app import BEFORE, Overrides, command, named_config, print_choices
+from raft_ray.auto import print_choices
+from raft_ray.cli.app import BEFORE, Overrides, command, named_config
 from raft_ray.cli.doctor_gpu import try_devices
 from raft_ray.config import Config, ModelConfig
 from raft_ray.data_wheels import WHEELS

@@ -11,8 +11,9 @@ import typer
 from rich.console import Console
 from rich.text import Text
 
+from raft_ray.auto import print_choices
 from raft_ray.checks import check, needs_stage1
-from raft_ray.cli.app import BEFORE, ConfigArgument, Overrides, command, named_config, print_choices
+from raft_ray.cli.app import BEFORE, ConfigArgument, Overrides, command, named_config
 from raft_ray.config import Config, ShowReference
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError

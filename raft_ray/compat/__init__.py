@@ -12,3 +12,10 @@ old_names.py      moved Python names
 
 Every package may import this one. Conversions that need the other packages belong in `raft_ray.upgrade`.
 """
+
+from typing import TYPE_CHECKING
+
+from raft_ray.compat.old_names import moved_from
+
+if not TYPE_CHECKING:  # A type checker would accept any name.
+    __getattr__ = moved_from(__name__)

@@ -74,6 +74,14 @@ MOVED = {
     "raft_ray.refine.rewording.MAX_WORDS": "raft_ray.synthesis.subjects:MAX_WORDS",
     "actors.refine.reworded_rows.SPARE_TOKENS": "raft_ray.synthesis.rewording:SPARE_TOKENS",
     **_all_moved("actors.refine.rehearsal_prompts", "raft_ray.synthesis.rehearsal_writer", "TURN_TOKENS PATIENCE"),
+    **_all_moved("actors.run", "actors.upgrade", "complete_config prepare"),
+    "actors.training_rows.encode_training_rows": "actors.upgrade:encode_training_rows",
+    "raft_ray.api.command_configs.joined_machine": "actors.settle:joined_machine",
+    "raft_ray.api.command_configs.print_choices": "raft_ray.auto:print_choices",
+    "raft_ray.cli.app.print_choices": "raft_ray.auto:print_choices",
+    "raft_ray.api.given_rows.FOLDER": "raft_ray.files:ROWS_FOLDER",
+    **_all_moved("actors.refine.rehearsal_prompts", "actors.upgrade", "rehearsal_prompts original_model"),
+    "actors.refine.reworded_rows.training_rewordings": "actors.upgrade:training_rewordings",
     "actors.run.trained": "actors.stage2:train_method",
     "actors.engine.Engine": "actors.engine.vllm_engine:Engine",
     "actors.refine_engine.RefineEngine": "actors.generation.engines:RefineEngine",
@@ -136,7 +144,6 @@ MOVED_MODULES = {
     "actors.refine.written_texts": "actors.synthesis.written_texts",
     **_modules_moved("raft_ray.upgrade", "actors.migration", "format1 format1_checkpoints"),
     "raft_ray.upgrade.migration": "actors.migration",
-    **_modules_moved("actors.refine", "actors.upgrade", "reworded_rows rehearsal_prompts"),
 }
 """Modules that have moved with all their names."""
 

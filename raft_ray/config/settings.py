@@ -91,8 +91,8 @@ def presets() -> list[str]:
     return sorted(path.stem for path in configs_dir().glob("*.yaml"))
 
 
-def load(preset_or_path: str, overrides: list[str] | None = None) -> Config:
-    """Loads a preset, YAML file or run folder, and applies `key=value` overrides last.
+def load(preset_or_path: str | Config, overrides: list[str] | None = None) -> Config:
+    """Loads a preset, YAML file, run folder or `Config`, and applies `key=value` overrides last.
 
     Environment values (`${oc.env:NAME}`) are resolved to `raft_ray.config.references.Reference` strings. Keys without a
     value stay `MISSING`; `raft_ray.checks.check` reports those that a run needs.
@@ -137,7 +137,7 @@ def device_dtype(config: Config) -> Dtype:
     return Dtype.float32 if gpus_lack_bfloat16() else Dtype.bfloat16
 
 
-def as_written(preset_or_path: str, overrides: list[str] | None = None, *, warns: bool = True) -> Config:
+def as_written(preset_or_path: str | Config, overrides: list[str] | None = None, *, warns: bool = True) -> Config:
     """Loads a config like `load`, but resolves nothing that depends on the date, the machine or the user.
 
     Use it to write a file that is read later or elsewhere.
@@ -145,7 +145,8 @@ def as_written(preset_or_path: str, overrides: list[str] | None = None, *, warns
     Args:
         warns: print a warning for deprecated key spellings.
     """
-    files, parsed = _files(_find(preset_or_path)), [_parse(each) for each in overrides or []]
+    files = [("", shown(preset_or_path))] if isinstance(preset_or_path, Config) else _files(_find(preset_or_path))
+    parsed = [_parse(each) for each in overrides or []]
     # Overrides count as one source, in which the two spellings of a key must agree.
     for where, values in [*files, ("", reduce(_merged, parsed, {}))] if warns else ():
         modernised(values, where)

@@ -30,6 +30,7 @@ from raft_ray.data.tally import Tally, describe_tally
 from raft_ray.errors import DataError
 from raft_ray.files import writing
 from raft_ray.hashing import text_hash
+from raft_ray.json_files import Unusable
 from raft_ray.sequences import common_prefix_length
 
 MAX_SLICES = 1024
@@ -207,6 +208,20 @@ def _chats(batch: pa.RecordBatch, first: int, count: int) -> Iterator[Messages]:
         chat = chat[: shared[at]] + rest
         if at >= first:
             yield chat
+
+
+Tables = dict[Split, RowTable]
+"""A run's tables as they were read before their rows could be checked."""
+
+
+def passing(table: RowTable | None, check: Check) -> RowTable | None:
+    """Returns `table` if `check` accepts all of its rows. Otherwise its source must be read again, with the check."""
+    try:
+        for row in table or ():
+            check(row)
+    except (Unusable, DataError):
+        return None
+    return table
 
 
 def read_table(

@@ -23,7 +23,7 @@ from typing import TYPE_CHECKING, Any
 from raft_ray.config import BestBy, Config, DomainMetric, EvalConfig, Keep, Teaches
 from raft_ray.data import Row, RowTable, length_check, read_table, with_source
 from raft_ray.data.general import general_prompts
-from raft_ray.data.rows import LONG, CountTokens, too_long_to_match
+from raft_ray.data.rows import MAX_VERBATIM_WORDS, CountTokens, too_long_to_match
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answer_loss import answer_pairs
@@ -254,8 +254,8 @@ def check_matchable(asked: EvalConfig, rows: Sequence[Row]) -> str | None:
     if 2 * long < len(rows):
         return None
     said = (
-        f"{long:,} of {len(rows):,} validation answers have more than {LONG} words, and a response that does "
-        "not hold them word for word counts as wrong; name rows with short `answers` in eval.validation"
+        f"{long:,} of {len(rows):,} validation answers have more than {MAX_VERBATIM_WORDS} words, and a response "
+        "that does not hold them word for word counts as wrong; name rows with short `answers` in eval.validation"
     )
     if asked.keep is Keep.best:
         raise ConfigError(f"eval.keep=best: {said}, or set eval.keep=last")

@@ -1,4 +1,4 @@
-"""The text generation interface of stage 1, which both local engines and endpoints implement."""
+"""The text generation interface, which both local engines and endpoints implement."""
 
 from __future__ import annotations
 

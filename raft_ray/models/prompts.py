@@ -220,6 +220,8 @@ def with_focus(row: EncodedRow, chat: Chat, facts: Iterable[str]) -> EncodedRow:
 
             counts = range(len(row.answer) + 1)
             start = bisect_right(counts, found.start(), key=spelled) - 1
+            while chat.text(row.answer[:start]).endswith("\ufffd"):
+                start -= 1
             return replace(row, focus=range(start, bisect_left(counts, found.end(), key=spelled)))
     return row
 

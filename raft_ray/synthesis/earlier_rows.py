@@ -14,10 +14,9 @@ from pathlib import Path
 from raft_ray.data.taught_rows import TaughtRow
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.row_kinds import EARLIER, row_kinds
-from raft_ray.errors import DataError, RaftError
-from raft_ray.json_files import read_lines
+from raft_ray.errors import DataError
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
+from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts, encoded_lines
 from raft_ray.synthesis.rehearsal import stored_answer_row
 
 MAX_WORDINGS = 3
@@ -54,13 +53,12 @@ def _row_lines(synthesis: Synthesis, row: TaughtRow, generator: random.Random) -
 
 def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterable[EncodedRow]:
     scored = row_kinds(synthesis.config)[EARLIER].scored
-    for index, (where, line) in enumerate(read_lines(folder / EARLIER_ROWS.file), first):
-        try:
-            prompt = synthesis.chat.prompt(line["messages"])
-            answer = synthesis.chat.turn(line["messages"], line["answer"])
-        except (DataError, LookupError, TypeError) as error:
-            raise RaftError(f"{where}: is not a chat with its answer; put the file back as it was") from error
-        yield stored_answer_row(index, prompt, answer, scored=scored)
+
+    def encode(line: Line, index: int) -> EncodedRow:
+        chat, messages = synthesis.chat, line["messages"]
+        return stored_answer_row(index, chat.prompt(messages), chat.turn(messages, line["answer"]), scored=scored)
+
+    return encoded_lines(folder / EARLIER_ROWS.file, first, encode)
 
 
 EARLIER_ROWS = TextKind(

@@ -22,10 +22,10 @@ from raft_ray.data import Row, RowTable
 from raft_ray.data.answer_kinds import KIND_SAMPLE
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.taught_rows import TaughtRow, as_rows, shared_system_prompt
-from raft_ray.errors import RaftError
+from raft_ray.errors import DataError, RaftError
 from raft_ray.files import writing
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
-from raft_ray.json_files import write_lines
+from raft_ray.json_files import read_lines, write_lines
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.user_cache import reused
@@ -121,6 +121,15 @@ class TextKind:
     @property
     def file(self) -> str:
         return f"{self.name}.jsonl"
+
+
+def encoded_lines(path: Path, first: int, encode: Callable[[Line, int], EncodedRow]) -> Iterator[EncodedRow]:
+    """Yields `encode(line, index)` for each line of a file, numbered from `first` on. Raises `RaftError`."""
+    for index, (where, line) in enumerate(read_lines(path), first):
+        try:
+            yield encode(line, index)
+        except (DataError, LookupError, TypeError) as error:
+            raise RaftError(f"{where}: is not a chat as the run wrote it; put the file back as it was") from error
 
 
 def store_texts(kind: TextKind, synthesis: Synthesis, folder: Path, *, has_begun: bool) -> str:

@@ -26,13 +26,13 @@ from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.data.chats.messages import Messages
 from raft_ray.distill.encoding import target_answer
 from raft_ray.distill.row_kinds import PRACTICE
-from raft_ray.errors import DataError, RaftError
+from raft_ray.errors import DataError
 from raft_ray.generation.requests import Completion, Request
 from raft_ray.json_files import read_lines
 from raft_ray.matching.key_facts import content_words, invented_facts, states
 from raft_ray.matching.normalise import token_keys
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
+from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts, encoded_lines
 from raft_ray.synthesis.reversals import Reversal, trained_reversals
 
 TRIAL_MESSAGES = 16
@@ -192,14 +192,10 @@ def _fits(synthesis: Synthesis, chat: Messages) -> bool:
 
 
 def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterator[EncodedRow]:
-    for index, (where, line) in enumerate(read_lines(folder / PRACTICE_MESSAGES.file), first):
-        try:
-            prompt, teacher = (synthesis.chat.prompt(line[key]) for key in ("messages", "teacher"))
-        except (DataError, LookupError, TypeError) as error:
-            raise RaftError(
-                f"{where}: is not a message with its teacher's chat; put the file back as it was"
-            ) from error
-        yield EncodedRow(index, prompt, [], teacher)
+    def encode(line: Line, index: int) -> EncodedRow:
+        return EncodedRow(index, synthesis.chat.prompt(line["messages"]), [], synthesis.chat.prompt(line["teacher"]))
+
+    return encoded_lines(folder / PRACTICE_MESSAGES.file, first, encode)
 
 
 def practised_messages(folder: Path) -> set[str]:

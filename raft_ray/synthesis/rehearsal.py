@@ -26,7 +26,7 @@ import yaml
 from raft_ray.config import ColumnsConfig, Config, OnBadRow
 from raft_ray.data.chats.messages import Messages, checked, read_chat
 from raft_ray.data.files.sources import records
-from raft_ray.data.rows import LOOKED_AT, BadRow, with_source
+from raft_ray.data.rows import UNREAD_SAMPLE_ROWS, BadRow, with_source
 from raft_ray.data.tables.record import prompt_of, unread_beside_prompt
 from raft_ray.errors import DataError, RaftError
 from raft_ray.generation.embed import unit_vectors
@@ -109,7 +109,7 @@ def given_prompts(config: Config, chat: Chat, context: int) -> GivenPrompts:
                 found.bad += with_source([BadRow.of(place, error)], rehearsal.prompts)
                 continue
             found.prompts.append(messages)
-            if len(found) <= LOOKED_AT:
+            if len(found) <= UNREAD_SAMPLE_ROWS:
                 found.unread.update(unread_beside_prompt(record, messages))
             if len(found) == rehearsal.count:
                 return found

@@ -7,13 +7,13 @@ teacher's scores for the rest of a wrong name say nothing. So the sentence is tr
 from __future__ import annotations
 
 from collections.abc import Iterator
+from functools import partial
 from pathlib import Path
 
 from raft_ray.distill.row_kinds import REVERSALS
-from raft_ray.errors import DataError, RaftError
-from raft_ray.json_files import read_lines
+from raft_ray.errors import DataError
 from raft_ray.models.prompts import EncodedRow, with_focus
-from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
+from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts, encoded_lines
 from raft_ray.synthesis.reversals import trained_reversals
 
 
@@ -43,11 +43,7 @@ def _fits(synthesis: Synthesis, line: Line) -> bool:
 
 
 def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterator[EncodedRow]:
-    for index, (where, line) in enumerate(read_lines(folder / REVERSED_ROWS.file), first):
-        try:
-            yield _encoded(synthesis, line, index)
-        except (DataError, LookupError, TypeError) as error:
-            raise RaftError(f"{where}: is not a question with its answer; put the file back as it was") from error
+    return encoded_lines(folder / REVERSED_ROWS.file, first, partial(_encoded, synthesis))
 
 
 REVERSED_ROWS = TextKind(

@@ -19,6 +19,7 @@ from raft_ray.compat.old_names import deprecate, old_keywords
 from raft_ray.config import Config, RefineConfig, SimilarityOn, settings
 from raft_ray.config.scope import Scope
 from raft_ray.errors import DataError, RaftError
+from raft_ray.planning import resources
 
 
 def _subclass(base: type, module: str, **members: Any) -> type:
@@ -66,7 +67,7 @@ def _check(config: Config, *, trains: bool = True) -> None:
 
 def _required_resources(config: Config) -> tuple[float, float]:
     methods = [config, *(settings.for_method(config, name) for name in config.run.baselines)]
-    return checks.required_resources(map(checks.stage2, methods))
+    return resources.required_resources(map(resources.stage2, methods))
 
 
 def _read_refined(folder: Path) -> list[Any]:

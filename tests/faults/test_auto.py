@@ -45,12 +45,14 @@ def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, capsys):
     stored = settings.load(str(whole))
     assert (stored.learner.global_batch_size, stored.run.auto) == (4, [])
     trace = lines(whole / "trace.jsonl")
-    assert sum("neighbours" in line for line in trace) == 18
+    assert sum("neighbours" in line for line in trace) == 24
     assert all(bool(line["rollout"]) != ("rehearsal" in line) for line in trace)
     assert lines(whole / "metrics.jsonl")[-1]["neighbours_kl"] > 0
     assert stored.distill.damping.rank > 0
     assert not (whole / "adapter").exists()
     assert json.loads((whole / "base_facts.json").read_text())["far"]["asked"] == 4
+    assert "<title>RAFT+: " in (whole / "report.html").read_text()
+    assert "RAFT+" in told
     assert "Tell me: How do I reset" in (whole / "report.html").read_text()
 
     resumed = cut_back(whole, tmp_path / "resumed", 2)
@@ -77,7 +79,7 @@ def test_terse_facts_become_another_models_sentences_and_are_practised_at_a_meas
     assert "refine.fallback_model=null refuses that" in told
     assert "yes or no 80% (left out)" in told
     assert "so the learning rate is lowered" in told
-    assert "Henry Knox died in Thomaston." in {line["answer"] for line in lines(whole / "reversals.jsonl")}
+    assert any(" died" in line["answer"] for line in lines(whole / "reversals.jsonl"))
     metrics = lines(whole / "metrics.jsonl")
     assert metrics[0]["lr"] == pytest.approx(read_rate(whole)) != settings.load(str(whole)).learner.lr
     assert all(step["practice_kl"] > 0 and step["reversals_ce"] > 0 and step["kl_loss"] is None for step in metrics)

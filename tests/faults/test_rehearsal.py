@@ -27,7 +27,7 @@ MakeConfig = Callable[..., Config]
 
 def written_anew(config: Config) -> bytes:
     """The `rehearsal.jsonl` that a new run begins with, without its training."""
-    from actors.upgrade.rehearsal_prompts import rehearsal_prompts
+    from actors.upgrade import rehearsal_prompts
 
     folder, run_dir = models.resolve(models.TINY), Path(config.run.dir)
     run_dir.mkdir()

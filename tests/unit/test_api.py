@@ -149,11 +149,12 @@ def run_config(answer, model, *keys):
 @pytest.mark.usefixtures("workspace")
 def test_a_run_goes_on_without_a_missing_model_unless_its_measure_was_asked_for():
     config = run_config(OVEN, "acme/missing")
-    notes = "\n".join(preflight(config).notes)
+    plan = preflight(config)
+    notes = "\n".join(plan.notes)
 
     assert "rewrites are not checked for reversed statements" in notes
     assert "sentence answers are matched word for word" in notes
-    assert (config.refine.entailment_model, config.eval.entailment_model) == (None, None)
+    assert (plan.config.refine.entailment_model, plan.config.eval.entailment_model) == (None, None)
     with pytest.raises(ModelError, match=r"eval\.entailment_model=acme/missing"):
         preflight(run_config(OVEN, "acme/missing", "eval.domain_metric=entailment"))
 

@@ -21,7 +21,7 @@ ROWS = [{"question": "Größe?", "answer": "007"}, {"question": "${HOME}?", "ans
 @pytest.fixture
 def started(monkeypatch):
     configs = []
-    monkeypatch.setattr("actors.run.train", configs.append)
+    monkeypatch.setattr("actors.run.train", lambda config, tables: configs.append(config))
     return configs
 
 

@@ -21,18 +21,20 @@ ROOT = Path(__file__).parents[2]
 
 BELOW: dict[str, str] = {
     # Of raft_ray: what each room may import, beside itself.
-    "cli": "synthesis api auto compare checks report evaluate refine planning distill runs models data config base",
-    "api": "synthesis upgrade auto checks report evaluate refine runs models data matching config base",
-    "upgrade": "auto compare checks report refine distill runs models data config base",
-    "auto": "checks refine planning distill models data matching config base",
+    "cli": "synthesis api auto compare checks report evaluate refine generation planning distill runs models data "
+    "config base",
+    "api": "synthesis auto checks report evaluate refine runs models data matching config base",
+    "upgrade": "checks report synthesis refine planning distill models data config base",
+    "auto": "generation planning distill models data matching config base",
     "compare": "checks report evaluate runs models data config base",
-    "checks": "synthesis evaluate refine runs planning distill models data matching config base",
-    "report": "synthesis evaluate refine distill runs models data matching config base",
-    "evaluate": "synthesis refine models data matching config base",
-    "synthesis": "refine distill models data matching config base",
-    "refine": "models data matching config base",
+    "checks": "synthesis evaluate refine generation runs planning distill models data matching config base",
+    "report": "synthesis evaluate refine generation distill runs models data matching config base",
+    "evaluate": "synthesis refine generation models data matching config base",
+    "synthesis": "generation distill models data matching config base",
+    "refine": "generation models data matching config base",
+    "generation": "models data config base",
     "runs": "evaluate distill models config base",
-    "planning": "distill models config base",
+    "planning": "distill models data config base",
     "distill": "models data matching config base",
     "models": "data matching config base",
     "data": "matching config base",
@@ -45,20 +47,26 @@ BELOW: dict[str, str] = {
 CLUSTER: dict[str, str] = {
     # Of actors; each may import all of raft_ray but the command line.
     "self_test": "run distill runtime",
-    "run": "stage2 refine distill evaluate engine runtime",
-    "stage2": "training_rows distill evaluate runtime",
-    "training_rows": "refine distill runtime",
-    "compare": "run stage2 refine distill evaluate engine runtime",
-    "evaluate": "refine engine runtime",
-    "refine": "engine runtime",
+    "compare": "run run_context settle stage2 distill evaluate runtime",
+    "run": "run_context settle stage2 refine synthesis distill evaluate runtime",
+    "run_context": "distill engine runtime",
+    "upgrade": "settle training_rows synthesis refine runtime",
+    "settle": "migration runtime",
+    "migration": "refine generation distill",
+    "stage2": "training_rows synthesis distill evaluate runtime",
+    "training_rows": "distill runtime",
+    "evaluate": "synthesis generation engine runtime",
+    "synthesis": "generation runtime",
+    "refine": "generation engine runtime",
+    "generation": "engine runtime",
     "distill": "engine runtime",
     "engine": "runtime",
     "runtime": "",
 }
+DATA = ("tally", "domains", "chats", "tables", "files")
+"""The rooms within `data`, from the bottom up. Its other modules lie above them."""
 COMMANDS = "cli"
 """This room and `api` may import actors, inside their functions."""
-MIGRATIONS = "actors.migration.format1"
-"""Modules that rewrite the files of actors. They are imported only when an old run is opened."""
 
 
 def modules() -> dict[str, Path]:
@@ -126,17 +134,29 @@ def test_every_room_imports_only_rooms_below_it() -> None:
 def test_no_room_is_both_above_and_below_another() -> None:
     graph = {name: {*below.split(), "compat"} - {name} for name, below in BELOW.items() if name != "base"}
     assert list(TopologicalSorter(graph).static_order())[:2] == ["base", "compat"]
+    assert next(TopologicalSorter({name: below.split() for name, below in CLUSTER.items()}).static_order()) == "runtime"
 
 
-def test_only_the_entry_points_import_the_migrations() -> None:
-    importers = {name for name, others in IMPORTS.items() if any(room(other) == "upgrade" for other, _ in others)}
-    assert {name for name in importers if room(name) not in ("api", "upgrade")} == {"actors.run"}
+def test_the_rooms_of_data_import_downwards() -> None:
+    def level(name: str) -> int:
+        return next((place for place, part in enumerate(DATA) if name.split(".")[2:3] == [part]), len(DATA))
+
+    pairs = [(name, other) for name, others in IMPORTS.items() for other, _ in others]
+    assert not [pair for pair in pairs if {*map(room, pair)} == {"data"} and level(pair[1]) > level(pair[0])]
+
+
+def test_only_the_entry_points_import_the_migrations_and_nothing_imports_old_functions() -> None:
+    def importers(target: str) -> set[str]:
+        return {room(name) for name, others in IMPORTS.items() if any(room(other) == target for other, _ in others)}
+
+    assert importers("migration") == {"api", "settle", "migration"}
+    assert importers("upgrade") <= {"upgrade"}
 
 
 def test_the_method_knows_nothing_of_the_cluster_but_for_the_commands_inside_their_functions() -> None:
     for name, others in IMPORTS.items():
         for other, inside in others:
-            if name.startswith("raft_ray") and other.startswith("actors") and not name.startswith(MIGRATIONS):
+            if name.startswith("raft_ray") and other.startswith("actors"):
                 assert room(name) in (COMMANDS, "api"), f"{name} imports {other}"
                 assert inside, f"{name} imports {other} when it is itself imported"
             if name.startswith("actors") and other.startswith("raft_ray"):
@@ -183,7 +203,10 @@ def test_the_name_of_a_type_or_public_function_has_one_meaning() -> None:
 @pytest.mark.parametrize(
     "heavy",
     [
-        {"raft_ray.cli": "torch ray vllm deepspeed transformers", "raft_ray.distill.losses": "ray vllm deepspeed"},
+        {
+            "raft_ray.cli, actors.settle": "torch ray vllm deepspeed transformers",
+            "raft_ray.distill.losses": "ray vllm deepspeed",
+        },
         # The pipeline actor's process imports the classes of the actors that it makes.
         {
             "actors.distill.pipeline, actors.distill.rollout, actors.distill.teacher_actor": "torch",

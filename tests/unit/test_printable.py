@@ -87,7 +87,7 @@ def test_every_value_that_is_printed_with_markup_is_made_plain() -> None:
                 continue
             found += [f"{path.name}: {ast.unparse(value.value)}" for value in _harmful(call.args[0])]
     # What `running` says it makes plain where it puts it together.
-    assert sorted(found) == ["run.py: model", "run.py: what"]
+    assert sorted(found) == ["run_context.py: model", "run_context.py: what"]
 
 
 def _harmful(node: ast.AST) -> list[ast.FormattedValue]:

@@ -13,9 +13,9 @@ from typing import Any
 import pytest
 from rich.console import Console
 
-from actors import compare, run, stage2, training_rows
+from actors import compare, run, run_context, settle, stage2, training_rows
 from actors.distill.learner_task import LearnerTask
-from actors.run import running
+from actors.run_context import running
 from actors.runtime.progress import Bars
 from raft_ray import models
 from raft_ray.checks.preflight import Prepared
@@ -33,8 +33,13 @@ def config(tmp_path: Path) -> Config:
     return settings.load("smoke", [f"run.dir={tmp_path}/runs/a", "data.train=train.jsonl"])
 
 
+@pytest.fixture(autouse=True)
+def no_tokenizer(monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("actors.synthesis.written_texts.load_chat", lambda *_: None)
+
+
 def prepared(config: Config) -> Prepared:
-    return Prepared("model", 64, RowTable(), None)
+    return Prepared("model", 64, RowTable(), None, config=config)
 
 
 def with_cluster(monkeypatch: pytest.MonkeyPatch, error: Exception | None = None) -> None:
@@ -44,10 +49,10 @@ def with_cluster(monkeypatch: pytest.MonkeyPatch, error: Exception | None = None
             raise error
         yield
 
-    monkeypatch.setattr(run, "cluster", cluster)
-    monkeypatch.setattr(run, "own_tmp", lambda _: nullcontext())
+    monkeypatch.setattr(run_context, "cluster", cluster)
+    monkeypatch.setattr(run_context, "own_tmp", lambda _: nullcontext())
     for name in ("check_packages", "fetch_weights"):
-        monkeypatch.setattr(run, name, lambda *_: None)
+        monkeypatch.setattr(run_context, name, lambda *_: None)
 
 
 def test_the_first_line_says_what_is_trained_and_tested_on(
@@ -177,7 +182,7 @@ def test_an_evaluation_of_another_model_is_not_taken_for_this_ones(
         '{"base": {"model": "b", "identity": "b"}, "model": {"model": "one", "identity": "one"}}}'
     )
     config.run.resume = True
-    monkeypatch.setattr(run, "preflight", lambda *_, **__: prepared(config))
+    monkeypatch.setattr(run, "settle", lambda *_: prepared(config))
     monkeypatch.setattr(run, "settled", lambda path: path)
     monkeypatch.setattr(run, "summary_table", lambda result: "")
     with_cluster(monkeypatch)
@@ -196,7 +201,7 @@ def test_an_interrupted_evaluation_does_not_go_on_without_one_of_its_models(
     def interrupted(*_: Any) -> None:
         raise KeyboardInterrupt
 
-    monkeypatch.setattr(run, "preflight", lambda *_, **__: prepared(config))
+    monkeypatch.setattr(run, "settle", lambda *_: prepared(config))
     monkeypatch.setattr(run, "settled", lambda path: path)
     monkeypatch.setattr(run, "measure", interrupted)
     with_cluster(monkeypatch)
@@ -213,7 +218,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
     calls: list[list[str]] = []
 
     def evaluate(
-        models: dict[str, str], _: Any, rows: Any, progress: Any, base_answers: Path, train: Any
+        models: dict[str, str], _: Any, rows: Any, progress: Any, base_answers: Path, *__: Any
     ) -> dict[str, Any]:
         calls.append(list(models))
         if "bad" in models.values():
@@ -271,13 +276,16 @@ def test_a_baseline_whose_training_fails_keeps_no_other_method_from_its_own(
     """Nor does one that a resumed run adds go unmentioned."""
 
     def trained(method: Config, *_: Any) -> str:
-        if method.distill.method == "sft":
-            raise ResumeError("more steps") if method.learner.max_steps == 1 else RaftError("it diverged")
-        return "r"
+        raise ResumeError("more steps") if method.learner.max_steps == 1 else RaftError("it diverged")
+
+    def baselines(config: Config) -> list[Config]:
+        return [settings.for_method(config, name) for name in config.run.baselines]
 
     config.run.dir, config.refine.enabled = str(tmp_path), False
     for name, value in (
-        ("prepare", lambda *_, **__: prepared(config)),
+        ("settle", lambda *_: replace(prepared(config), others=baselines(config))),
+        ("synthesise", lambda *_: None),
+        ("train_student", lambda *_: "r"),
         ("running", lambda *_, **__: nullcontext((Bars(Console(quiet=True)), tmp_path))),
         ("refined_rows", lambda *_: RowTable()),
         ("train_method", trained),
@@ -300,11 +308,11 @@ def test_a_baseline_whose_training_fails_keeps_no_other_method_from_its_own(
 def test_there_is_a_stage_1_where_a_method_trains_on_its_answers(
     method: str, baselines: list[str], refines: bool, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    def prepare(config: Config, _: Scope, others: Iterable[Config]) -> None:
+    def prepare(config: Config, _: Scope, others: Iterable[Config], *__: Any) -> None:
         assert config.refine.enabled == refines == any(each.refine.enabled for each in (config, *others))
         raise RaftError("stop")
 
-    monkeypatch.setattr(run, "prepare", prepare)
+    monkeypatch.setattr(settle, "checked_plan", prepare)
     with pytest.raises(RaftError, match="stop"):
         run.run(settings.load("smoke", [f"distill.method={method}", f"run.baselines=[{','.join(baselines)}]"]))
 

@@ -192,7 +192,7 @@ def test_what_the_file_system_refuses_is_one_line(files: Path, command: str) -> 
 
 def test_run_dir_and_resume_are_keys_of_the_config(files: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     seen = []
-    monkeypatch.setattr("actors.run.train", lambda config: seen.append(config) or Path("model"))
+    monkeypatch.setattr("actors.run.train", lambda config, tables: seen.append(config) or Path("model"))
     Path("run").mkdir()
     settings.save(settings.load("smoke", ["data.train=good.jsonl"]), "run/config.yaml")
 
@@ -493,7 +493,7 @@ def test_doctor_warns_of_a_cluster_without_a_token(monkeypatch: pytest.MonkeyPat
 
 def test_given_models_are_compared_without_training_data(workspace: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     seen: list[Config] = []
-    monkeypatch.setattr("actors.compare.compare", lambda config: seen.append(config) or Path("compare.html"))
+    monkeypatch.setattr("actors.compare.compare", lambda config, tables: seen.append(config) or Path("compare.html"))
     given = ["compare", "raft", "compare.models={theirs: [a]}"]
     result = raft_ray(*given, "compare.methods=[]")
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from contextlib import AbstractContextManager
+from copy import deepcopy
 from pathlib import Path
 from unittest.mock import Mock
 
@@ -10,13 +11,12 @@ import pytest
 from typer.testing import CliRunner
 
 from actors import run
-from actors.migration import migrate
 from actors.runtime.downloads import models_of
 from raft_ray import cli
-from raft_ray.auto import choose_settings
 from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config, settings
 from raft_ray.config.scope import Scope
+from raft_ray.data import row_table
 from raft_ray.errors import RaftError
 
 COMMANDS = {"refine": Scope.REFINE, "train": Scope.TRAIN, "eval": Scope.EVALUATE, "run": Scope.ALL}
@@ -107,32 +107,36 @@ def test_the_models_of_these_parts_alone_are_downloaded(scope: Scope, evaluates:
 
 
 @pytest.fixture
-def steps(monkeypatch: pytest.MonkeyPatch) -> Mock:
-    """Records the calls of `migrate` and `choose_settings`, which still do their work."""
-    steps = Mock()
-    steps.migrate.side_effect = migrate
-    steps.choose.side_effect = choose_settings
-    for module in ("actors.run", "raft_ray.api.command_configs"):
-        monkeypatch.setattr(f"{module}.migrate", steps.migrate)
-        monkeypatch.setattr(f"{module}.choose_settings", steps.choose)
-    monkeypatch.setattr("raft_ray.api.evaluated_models.migrate", steps.migrate)
-    return steps
+def reads(monkeypatch: pytest.MonkeyPatch) -> Mock:
+    """Records each reading of a table."""
+    reads = Mock(side_effect=row_table.iterate)
+    monkeypatch.setattr(row_table, "iterate", reads)
+    return reads
 
 
 @pytest.mark.usefixtures("started")
-@pytest.mark.parametrize("command", COMMANDS)
-def test_a_command_settles_its_config_once(command: str, steps: Mock) -> None:
+@pytest.mark.parametrize("command", ["run", "refine", "train"])
+def test_a_command_that_chooses_its_settings_reads_each_table_once(command: str, reads: Mock) -> None:
     assert "error: started" in said(command, "run.auto=[learner.warmup_steps]")
-    assert [name for name, *_ in steps.mock_calls] == ["migrate", "choose"]
+    assert sorted(call.kwargs["split"] for call in reads.mock_calls) == ["test", "train"]
 
 
-@pytest.mark.usefixtures("started")
+def test_a_row_that_the_checks_skip_makes_room_for_the_next_within_the_limit(started: list[Prepared]) -> None:
+    Path("rows.csv").write_text(f"question,answer\nOne?,{'long ' * 99}\nTwo?,b\nThree?,c\nFour?,d\n")
+    keys = ["data.train=rows.csv", "data.limit=2", "data.max_answer=40", "data.on_bad_row=skip"]
+
+    assert "error: started" in said("train", "run.auto=[learner.warmup_steps]", "data.test=null", *keys)
+    assert [row.answer for row in started[0].train] == ["b", "c"]
+
+
 @pytest.mark.parametrize("entry_point", ["run", "refine", "train"])
-def test_an_entry_point_settles_a_programs_config_once(entry_point: str, steps: Mock) -> None:
-    config = settings.load("smoke", ["distill.target=gold"])
-    config.run.auto = ["learner.lr"]
+def test_an_entry_point_settles_a_copy_of_a_programs_config(entry_point: str, started: list[Prepared]) -> None:
+    config = settings.load("smoke", ["distill.target=gold", "eval.entailment_model=./absent"])
+    config.run.auto = ["learner.global_batch_size"]
+    before = deepcopy(config)
 
     with pytest.raises(RaftError, match="started"):
         getattr(run, entry_point)(config)
-    assert not config.run.auto
-    assert [name for name, *_ in steps.mock_calls] == ["migrate", "choose"]
+    assert config == before
+    assert not started[0].config.run.auto
+    assert started[0].config.learner.global_batch_size != config.learner.global_batch_size

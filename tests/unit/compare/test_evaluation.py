@@ -56,10 +56,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
 
 
 def _evaluate(folders: dict[str, str], run_dir: Path) -> tuple[dict[str, Any], dict[str, str]]:
-    prepared = Prepared.__new__(Prepared)
-    object.__setattr__(prepared, "test", None)
-    object.__setattr__(prepared, "train", None)
-    object.__setattr__(prepared, "folder", folders["base"])
+    prepared = Prepared(folders["base"], 0, None, None)
     with Bars(Console(quiet=True)) as bars:
         known = module._measured_before([], folders["base"], run_dir)
         work = module._Work(settings.load("smoke", [f"run.dir={run_dir}"]), prepared, bars, run_dir, [], known)
@@ -294,10 +291,10 @@ def _compared(
         return {name: evaluation([True, False] * max(1, questions // 2), 0.1) for name in models}
 
     rows = [Row(index, 1, [{"role": "user", "content": "What?"}], "It.", ["It."]) for index in range(questions)]
-    prepared = SimpleNamespace(notes=[], folder="b", test=rows or None, train=[])
+    prepared = SimpleNamespace(notes=[], folder="b", test=rows or None, train=[], earlier=None)
     pages: list[Any] = []
     refined: list[Any] = []
-    monkeypatch.setattr(module, "prepare", lambda *_, **__: prepared)
+    monkeypatch.setattr(module, "checked_plan", lambda *_, **__: prepared)
     monkeypatch.setattr(module, "running", lambda *_, **__: nullcontext((Bars(Console(quiet=True)), tmp_path)))
     monkeypatch.setattr(module, "refined_rows", lambda *given: refined.append(given) or [])
     monkeypatch.setattr(module, "train_method", trained)

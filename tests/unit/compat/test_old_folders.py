@@ -14,7 +14,7 @@ from actors import migration
 from actors.distill.checkpoint import weights_only
 from actors.distill.storage import Storage
 from actors.evaluate.results import measured_before
-from actors.run import complete_config
+from actors.settle import final_config
 from raft_ray.cli import app
 from raft_ray.cli.app import ready
 from raft_ray.compat.formats import FORMAT, write_format
@@ -81,7 +81,7 @@ def test_a_migration_keeps_every_file_and_can_be_repeated_after_a_kill(command, 
 
 def test_a_config_that_a_program_passes_directly_has_its_folder_migrated(workspace):
     run = unpack(FIRST, "interrupted", workspace)
-    complete_config(settings.load(str(run), [f"run.dir={run}", "run.resume=true"]), Scope.ALL)
+    final_config(settings.load(str(run), [f"run.dir={run}", "run.resume=true"]), Scope.ALL)
 
     assert migration.folder_format(run) == FORMAT
 

@@ -23,7 +23,7 @@ from rows_fixture import read_rows
 
 from raft_ray.config import DataConfig, OnBadRow
 from raft_ray.data import BadRow, Row, RowTable, read_table
-from raft_ray.data.row_table import MOST, digest
+from raft_ray.data.row_table import MAX_SLICES, digest
 from raft_ray.errors import DataError
 
 CONFIG = DataConfig(on_bad_row=OnBadRow.skip)
@@ -193,7 +193,7 @@ def test_memory_does_not_grow_with_the_source(tmp_path: Path, kind: str) -> None
     finally:
         tracemalloc.stop()
     assert (len(found), len(found.bad)) == (1_800, 200)
-    assert MOST // 2 < len(slices) <= MOST
+    assert MAX_SLICES // 2 < len(slices) <= MAX_SLICES
     assert peak < 8e6
     last = slices[-1]
     assert [row.index for row in found.rows(last.first, last.count)][-1] == 1_799

@@ -125,7 +125,7 @@ def test_evaluations_share_a_bar_that_ends_though_their_last_answer_is_not_seen(
     for step in (0, 0, None, 2, 4, None):
         going = None if step is None else {"step": step, "done": 32, "total": 64}
         looked._draw({"step": None, "notices": [], "pid": 1, "evaluating": going})
-    lines = [line for step in (0, 2, 4) for line in ("started", f"64/64 in 0 s step {step}")]
+    lines = ["started", *(f"64/64 in 0 s step {step}" for step in (0, 2, 4))]
     assert printed.getvalue().splitlines() == [f"Stage 2: evaluation: {line}" for line in lines]
 
 

@@ -31,7 +31,8 @@ def test_off_a_terminal_each_phase_says_when_it_starts_and_ends() -> None:
         "Stage 2: raft/seed1: started",
         "Nothing to do: started",
         "Nothing to do: 0/0 in 0 s",
-        *["Answers: started", "Answers: 1/1 in 0 s"] * 2,
+        "Answers: started",
+        *["Answers: 1/1 in 0 s"] * 2,
     ]
 
 

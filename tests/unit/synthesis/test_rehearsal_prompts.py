@@ -13,7 +13,7 @@ import pytest
 from rich.console import Console
 
 from actors.runtime.progress import Bars
-from actors.upgrade.rehearsal_prompts import rehearsal_prompts
+from actors.upgrade import rehearsal_prompts
 from raft_ray.checks.preflight import preflight
 from raft_ray.config import Config, settings
 from raft_ray.data.general import general_prompts

@@ -1,0 +1,92 @@
+"""The first stage of a run, which turns a config into a frozen plan with the final config and the checked rows.
+
+The commands import this module before they start the workers' fork server, so it loads neither Ray nor torch.
+"""
+
+from __future__ import annotations
+
+import os
+import sys
+from collections.abc import Iterable
+from copy import deepcopy
+from typing import TYPE_CHECKING
+
+from actors.migration import migrate
+from actors.runtime.terminal import console
+from raft_ray.auto import print_choices
+from raft_ray.checks import check_values, needs_stage1
+from raft_ray.config import Config, settings
+from raft_ray.config.resume import settle_names
+from raft_ray.config.scope import Scope
+from raft_ray.machine import Machine
+
+if TYPE_CHECKING:
+    from raft_ray.checks.preflight import Prepared
+    from raft_ray.data.row_table import Tables
+
+
+def settle(config: Config, scope: Scope, tables: Tables | None = None) -> Prepared:
+    """Returns the plan of a run, without changing `config`. Raises `RaftError` if an input cannot be used."""
+    tables = {} if tables is None else tables
+    config = final_config(config, scope, tables=tables)
+    baselines = [settings.for_method(config, name) for name in config.run.baselines] if scope is Scope.ALL else []
+    return checked_plan(config, scope, baselines, tables)
+
+
+def final_config(
+    config: Config,
+    scope: Scope,
+    overrides: list[str] | None = None,
+    *,
+    tables: Tables | None = None,
+    compares: bool = False,
+) -> Config:
+    """Returns a copy of `config` with its final values. A config that is settled already comes back equal.
+
+    It migrates an old run folder that is resumed, and chooses and prints the keys of `run.auto`.
+
+    Args:
+        overrides: those of a command, whose names of the hub are then pinned to commits.
+        tables: receives the tables that the choices have read.
+    """
+    config = deepcopy(config)
+    migrate(config, overrides)
+    if overrides is not None:
+        settle_names(config, overrides)
+    suggests = not settings.names(overrides or [], "model.path")
+    print_choices(config, scope, joined_machine(config), compares=compares, suggests_model=suggests, tables=tables)
+    if scope is Scope.ALL and not compares:  # A stage 1 that will not run needs no models and no API keys.
+        if overrides is not None:
+            check_values(config)
+        config.refine.enabled &= needs_stage1(config)
+    return config
+
+
+def joined_machine(config: Config) -> Machine | None:
+    """Returns the cluster for which the keys of `run.auto` are chosen, or None if they are for this machine."""
+    may_join = config.run.ray_address or os.environ.get("RAY_ADDRESS") or "ray" in sys.modules
+    if not (config.run.auto and may_join):  # A local run does not wait for the import of Ray here.
+        return None
+    from actors.runtime.survey import survey_cluster
+
+    return survey_cluster(config)
+
+
+def checked_plan(config: Config, scope: Scope, others: Iterable[Config], tables: Tables) -> Prepared:
+    """Runs the preflight checks on a settled config. It shows the rows checked, since a large table takes minutes."""
+    from raft_ray.checks.preflight import MANY, preflight
+
+    status = console.status("")
+
+    def checked(rows: int) -> None:
+        text = f"{rows:,} training rows checked"
+        if console.is_terminal:
+            status.update(text)
+            status.start()
+        elif rows % (10 * MANY) == 0:
+            console.print(text, highlight=False)
+
+    try:
+        return preflight(config, scope, others=others, checked=checked, tables=tables)
+    finally:
+        status.stop()
