@@ -32,6 +32,7 @@ def test_the_table_example_runs_in_the_callers_ray_and_its_model_has_a_card(
     assert ray.is_initialized()
     assert (result.report, result.adapter) == (workspace / "runs/own-table/report.html", None)
     assert result.scores["base"].drift == 0 < result.scores["raft"].drift
+    assert "on rows from Python</title>" in result.report.read_text()
     card = ModelCard.load(result.model / "README.md")
     assert card.data.base_model == hub_model
     assert "| Accuracy on the test questions | 4 |" in card.text
@@ -47,6 +48,18 @@ def test_the_table_example_runs_in_the_callers_ray_and_its_model_has_a_card(
 
     again = api.evaluate(result.run_dir, test=Dataset.from_list(example["test"][:3]))
     assert again.evaluation["methods"]["model"]["domain"]["n"] == 3
+
+
+def test_the_minimal_loop_learns_the_table_and_saves_its_model(workspace, monkeypatch, capsys):
+    keys = ["model.path=random:tiny", "refine.entailment_model=null", "learner.max_steps=8", "learner.lr=1e-2"]
+    keys += ["refine.max_new_tokens=4", "rollout.max_new_tokens=4", "data.limit=4"]
+    monkeypatch.setattr(sys, "argv", ["minimal_raft.py", str(EXAMPLES / "library.csv"), "model", *keys])
+
+    losses = runpy.run_path(str(EXAMPLES / "minimal_raft.py"))["main"]()
+
+    assert losses[-1] < 0.8 * losses[0]
+    assert "Mill Lane -> Mill Lane" in capsys.readouterr().out
+    assert (workspace / "model" / "model.safetensors").exists()
 
 
 def script(module, *arguments, folder):
