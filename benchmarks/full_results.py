@@ -2,8 +2,8 @@
 
     python benchmarks/full_results.py FOLDER [KEY=VALUE ...] [--only PATTERN] [--out FOLDER] [--runs FOLDER]
 
-Every method has the steps, the learning rate and the evaluation that `auto` chooses for the table. Each finished
-training is added to `results.json`, and the table and the picture are written again.
+Every method has the steps and the evaluation that `auto` chooses for the table, and a measured learning rate. Each
+finished training is added to `results.json`, and the table and the picture are written again.
 The same command continues after an interruption, also on another machine that has that file.
 """
 
@@ -27,6 +27,7 @@ from result_tables import Splits, load_tables
 from raft_ray import api
 from raft_ray.files import write_whole
 from raft_ray.json_files import read_lines
+from raft_ray.runs.measured_rate import read_rate
 from raft_ray.runs.records import steps_done
 from raft_ray.stats import Estimate, estimate, ratio
 
@@ -39,10 +40,15 @@ _FUSER = ["refine.fuser=large", "refine.models.large={path: HuggingFaceTB/SmolLM
 METHODS = {
     "sft": [*_PLAIN, "distill.method=sft"],
     "auto": [],
-    "no-kl": ["distill.balance=fixed", "distill.fixed_lambda=0", "distill.rehearsal.kind=replay_kl"],
+    "no-practice": ["distill.practice.rows=0"],
     "paper": [*_PLAIN, *_PAPER, *_FUSER],
 }
-LABELS = {"auto": "auto", "sft": "SFT", "no-kl": "auto without on-policy KL", "paper": "paper's RAFT", "base": "base"}
+LABELS = {"auto": "RAFT+", "sft": "SFT", "no-practice": "RAFT+ without practice", "paper": "RAFT", "base": "base"}
+MODELS = {
+    "135M": "HuggingFaceTB/SmolLM2-135M-Instruct",
+    "360M": "HuggingFaceTB/SmolLM2-360M-Instruct",
+    "Granite": "ibm-granite/granite-4.0-350m",
+}
 FACTS = ("far", "near")
 Measured = dict[str, dict[str, Any]]
 
@@ -61,16 +67,15 @@ class Cell(NamedTuple):
 
 
 def cells() -> Iterator[Cell]:
-    for table, method in product(("facts", "labels", "prose"), METHODS):
-        yield Cell("135M", table, method, 0)
-    for (size, seed), method in product((("135M", 1), ("360M", 0)), ("sft", "auto")):
-        yield Cell(size, "facts", method, seed)
+    for table, size, method in product(("facts", "labels", "prose"), ("135M", "Granite"), METHODS):
+        yield Cell(size, table, method, 0)
+    for method in ("sft", "auto"):
+        yield Cell("360M", "facts", method, 0)
 
 
 def measure(cell: Cell, table: Splits, runs: Path, overrides: list[str]) -> dict[str, Any]:
     """Trains and evaluates, and returns the scores of the base and of the trained model."""
-    keys = [f"model.path=HuggingFaceTB/SmolLM2-{cell.size}-Instruct", "model.dtype=float32", f"run.seed={cell.seed}"]
-    keys += METHODS[cell.method]
+    keys = [f"model.path={MODELS[cell.size]}", f"run.seed={cell.seed}", *METHODS[cell.method]]
     if (cell.method, cell.table) == ("paper", "facts"):
         keys += _TERSE
     keys += overrides
@@ -84,6 +89,7 @@ def summarise(result: api.RunResult) -> dict[str, Any]:
     blocks = result.evaluation["methods"]
     return {
         "steps": steps_done(result.run_dir),
+        "lr": read_rate(result.run_dir),
         "seconds": sum(line["seconds"]["total"] for _, line in read_lines(result.run_dir / "metrics.jsonl")),
         "base": _scores(blocks["base"]),
         "tuned": _scores(blocks[result.evaluation["main"]]),
@@ -92,7 +98,7 @@ def summarise(result: api.RunResult) -> dict[str, Any]:
 
 def _scores(block: dict[str, Any]) -> dict[str, Any]:
     """Grades are kept as a string with one digit per question."""
-    parts = {"domain": block["domain"], "ifeval": block["ifeval"], **(block["facts"] or {})}
+    parts = {"domain": block["domain"], "use": block.get("use"), "ifeval": block["ifeval"], **(block["facts"] or {})}
     grades = {name: "".join(str(int(each)) for each in part["correct"]) for name, part in parts.items() if part}
     return grades | {"drift": block["drift"]["kl"], "words": block["length"]["words_mean"], "scorer": block["scorer"]}
 
@@ -105,7 +111,7 @@ def _by_table(measured: Measured) -> dict[str, dict[str, list[dict[str, Any]]]]:
         training = measured[cell.name]
         methods.setdefault("base", [training["base"]])
         # Each seed draws its own prompts of IFEval, so it is compared with its own evaluation of the base.
-        own = {"seed": cell.seed, "seconds": training["seconds"], "base_ifeval": training["base"]["ifeval"]}
+        own = {"seed": cell.seed, "lr": training["lr"], "base_ifeval": training["base"].get("ifeval", "")}
         methods.setdefault(cell.method, []).append(training["tuned"] | own)
     return tables
 
@@ -120,14 +126,17 @@ def _percent(share: Estimate, digits: int) -> str:
 
 
 def markdown(measured: Measured) -> str:
-    lines = [
-        "| table | method | accuracy | far facts kept | near facts kept | IFEval kept | drift | words | steps, min |",
-        "|---|---|---:|---:|---:|---:|---:|---:|---:|",
+    """Returns the table of results, without the columns that no training has a figure for."""
+    header = ["table", "method", "accuracy", "reverse", "far facts kept", "near facts kept", "IFEval kept", "drift"]
+    rows = [
+        _row(table, method, scores)
+        for table, methods in _by_table(measured).items()
+        for method, seeds in methods.items()
+        for scores in seeds
     ]
-    for table, methods in _by_table(measured).items():
-        for method, seeds in methods.items():
-            lines += [f"| {' | '.join(_row(table, method, scores))} |" for scores in seeds]
-    return "\n".join(lines) + "\n"
+    columns = zip([*header, "rate"], ["---", "---", *["---:"] * 7], *rows, strict=True)
+    lines = zip(*(column for column in columns if any(column[2:])), strict=True)
+    return "".join(f"| {' | '.join(line)} |\n" for line in lines)
 
 
 def _row(table: str, method: str, scores: dict[str, Any]) -> list[str]:
@@ -141,11 +150,10 @@ def _row(table: str, method: str, scores: dict[str, Any]) -> list[str]:
         "" if is_trained else table,
         LABELS[method] + (", second seed" if scores.get("seed") else ""),
         _percent(estimate(_grades([scores], "domain")), 1),
-        *(grades and f"{grades.count('1')} of {len(grades)}" for grades in facts),
+        *(grades and f"{grades.count('1')} of {len(grades)}" for grades in (scores.get("use", ""), *facts)),
         ifeval,
         f"{scores['drift']:.3f}",
-        f"{scores['words']:.0f}",
-        f"{scores['seconds'] / 60:.1f}" if is_trained else "",
+        f"{scores['lr']:.1e}" if scores.get("lr") else "",
     ]
 
 
