@@ -19,6 +19,9 @@ nav:
   - Install: install.md
   - Tutorial: tutorial.md
   - Training on your table: auto.md
+  - How knowledge is taught: knowledge.md
+  - How facts are kept: keeping-facts.md
+  - How learning is measured: measuring.md
   - Your data: data.md
   - Choosing a method: methods.md
   - Reading the report: report.md
