@@ -18,7 +18,6 @@ run:
     - refine.fallback_model
     - distill.rewordings
     - distill.openings
-    - distill.focus
     - distill.reversals
     - distill.practice.rows
     - distill.damping.rank

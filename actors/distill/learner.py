@@ -342,7 +342,6 @@ class Rank:
             share_prompt=self.share_prompt,
             front_load=self.kinds[kind].front_load,
             tree_depth=tree_depth(self.student.model),
-            focus=self.config.distill.focus,
         )
         empty = replace(empty_micro_batch(scored=scored), kind=kind)
         return batches + [empty] * (self.all_reduce_max(len(batches)) - len(batches))

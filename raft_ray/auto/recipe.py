@@ -42,7 +42,6 @@ WORDLLAMA_TAU = 0.7
 REVERSAL_SHARE = 0.75
 PRACTICE_SHARE = 0.5
 """The reverse questions and the messages for practice in a step, as shares of its rows."""
-FOCUS = 0.6
 MIN_ROLLOUT_TOKENS = 24
 DAMPED_PROMPTS = 96
 """Damping needs about this many rehearsal prompts to tell which directions general text uses."""
@@ -89,7 +88,7 @@ def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None
     values: dict[str, object] = {"refine.attempts": SENTENCE_ATTEMPTS}
     if config.refine.rewriter == "self" and split_revision(config.model.path)[0] != FALLBACK_MODEL:
         values["refine.fallback_model"] = FALLBACK_MODEL
-    chooser.propose(values | {"distill.focus": FOCUS}, "Terse facts are trained as whole sentences")
+    chooser.propose(values, "Terse facts are trained as whole sentences")
 
 
 def _choose_gold(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
@@ -211,7 +210,7 @@ def choose_practice(chooser: Chooser, profile: InputProfile) -> None:
     if not (is_possible and has_sentences and profile.teaches is Teaches.knowledge and config.distill.rewordings):
         return
     batch = config.learner.global_batch_size
-    values = {"distill.reversals": math.ceil(REVERSAL_SHARE * batch), "distill.focus": FOCUS}
+    values = {"distill.reversals": math.ceil(REVERSAL_SHARE * batch)}
     chooser.propose(values, "A fact that is learned in one direction is not known in the other")
     if config.shows_reference and (config.teacher.path is None or config.holds_to_first_base):
         values = {"distill.practice.rows": math.ceil(PRACTICE_SHARE * batch)}

@@ -173,7 +173,7 @@ class PracticeConfig:
     rows: NonNegativeInt = 0
     """Messages per step. The student answers them, and the teacher, which is shown the row, scores the answers. They
     take the place of the rollouts on the rows' own questions. `practice.jsonl` lists them. 0 is off."""
-    weight: PositiveFloat = 1.0
+    weight: PositiveFloat = 0.4
     """The constant weight of their KL, which takes the place of λ."""
 
 
@@ -226,6 +226,3 @@ class DistillConfig:
     reversals: NonNegativeInt = 0
     """Reverse questions per step, which give a row's answer and ask for its subject. They are trained by the
     cross-entropy of the row's sentence, and `reversals.jsonl` lists them. 0 is off."""
-    focus: Fraction = 0.0
-    """Where a sentence is trained in the place of a terse answer, this share of its cross-entropy lies on the answer's
-    own tokens, and the rest is spread evenly. In the answer to a reverse question, it lies on the subject."""

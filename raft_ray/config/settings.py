@@ -267,7 +267,7 @@ def as_named(distill: DistillConfig) -> DistillConfig:
     distill = _without_rehearsal(replace(distill, balance=balance))
     practice = replace(distill.practice, rows=0)
     distill = replace(distill, rewordings=0, reversals=0, practice=practice)
-    return replace(distill, target=Target.auto, loss=Loss.ce, focus=0.0, off_policy=False)
+    return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False)
 
 
 def _without_rehearsal(distill: DistillConfig) -> DistillConfig:

@@ -8,10 +8,9 @@ from contextlib import suppress
 from raft_ray import models
 from raft_ray.config import Config, OnBadRow, Target
 from raft_ray.data import BadRow, Row, RowTable
-from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.errors import DataError
 from raft_ray.models.chat import Chat
-from raft_ray.models.prompts import EncodedRow, EncodedRows, PromptEncoder, load_teacher_template, with_focus
+from raft_ray.models.prompts import EncodedRow, EncodedRows, PromptEncoder, load_teacher_template
 from raft_ray.models.token_cache import TokenCache
 
 
@@ -75,7 +74,7 @@ def encode(
                 unfit.append(BadRow(row.line, row.unit, row.file, said))
         except DataError as error:
             raise DataError(f"data.train={config.data.train}: {row.where}: {error}") from error
-        encoded.extend([_focused(config, encoder.chat, found, row)])
+        encoded.extend([found])
     return encoded, unfit
 
 
@@ -98,14 +97,7 @@ def encode_rewordings(
             messages = [*row.messages[:-1], {"role": "user", "content": question}]
             answer = (answers or {}).get(index, {}).get(question) or target_answer(row, config.target)
             with suppress(DataError):
-                yield _focused(config, encoder.chat, encoder.row(index, messages, answer), row)
-
-
-def _focused(config: Config, chat: Chat, encoded: EncodedRow, row: Row) -> EncodedRow:
-    """Marks the tokens of a terse gold answer within the sentence that is trained, if `distill.focus` is on."""
-    if not config.distill.focus or config.target is Target.gold or answer_kind(row.answer) is not AnswerKind.facts:
-        return encoded
-    return with_focus(encoded, chat, [row.answer, *row.answers])
+                yield encoder.row(index, messages, answer)
 
 
 def target_answer(row: Row, target: Target) -> str:

@@ -53,21 +53,6 @@ def front_loaded(tokens: int, share: float) -> list[float]:
     return [1 - share + share * tokens / (t * harmonic) for t in range(1, tokens + 1)]
 
 
-def focused(tokens: int, focus: range, share: float) -> list[float]:
-    """Returns a loss weight for each token of an answer, so that those in `focus` carry a further `share` of the loss.
-
-    The weights multiply those of the plain mean over tokens, and average 1. In a plain mean, the few tokens of a fact
-    weigh as little as the words around them, which the model could write before.
-
-    Example:
-        >>> focused(4, range(2, 3), share=0.5)
-        [0.5, 0.5, 2.5, 0.5]
-    """
-    if not focus:
-        return [1.0] * tokens
-    return [1 - share + share * tokens / len(focus) * (place in focus) for place in range(tokens)]
-
-
 def topk_kl(
     student_logits: Tensor, teacher_ids: Tensor, teacher_logprobs: Tensor, mask: Tensor, temperature: float
 ) -> Tensor:

@@ -34,7 +34,7 @@ from raft_ray.models.prefix_tree import predicting_hidden, tree_depth
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.models.rounding import Noise, dither
 
-DAMPED_EFFECT = 0.011
+DAMPED_EFFECT = 0.02
 """The product D · G of a damped training's first step, in squared nats per token."""
 UNDAMPED_EFFECT = 100.0
 """The same without damping, by the laws above. Such a step changes general text thousands of times more, and warm-up

@@ -37,7 +37,7 @@ from torch.utils._pytree import tree_map_only
 
 from raft_ray.config import Config, Dtype, Loss
 from raft_ray.distill.head_products import chunk_positions
-from raft_ray.distill.losses import focused, front_loaded, measured_kl, sft_loss
+from raft_ray.distill.losses import front_loaded, measured_kl, sft_loss
 from raft_ray.distill.teacher import TopK, targets
 from raft_ray.distill.trajectory import Sample
 from raft_ray.models.adapters import adapter_off, add_adapter, load_adapter
@@ -119,7 +119,7 @@ class Positions(NamedTuple):
     weight: Tensor
     """[n] float32; over all micro-batches and ranks of a step they make means over tokens, then over rows."""
     loss_weight: Tensor
-    """[n] float32, `weight` scaled by `front_loaded` or `focused`. The loss uses this, and diagnostics `weight`."""
+    """[n] float32, `weight` scaled by `front_loaded`. The loss uses this, while diagnostics use `weight`."""
 
     @classmethod
     def of(cls, spots: Sequence[tuple[int, Sequence[int]]], total: int, front_load: float) -> Positions:
@@ -303,7 +303,6 @@ def make_micro_batches(
     share_prompt: bool,
     front_load: float = 0.0,
     tree_depth: int = 0,
-    focus: float = 0.0,
 ) -> list[MicroBatch]:
     """Cut a rank's rows of one kind into micro-batches.
 
@@ -315,7 +314,6 @@ def make_micro_batches(
         share_prompt: the layout, see above.
         front_load: for rehearsal rows alone, see `front_loaded`.
         tree_depth: the rows are laid out as prefix trees unless one of them has more tokens than this.
-        focus: the share of an answer's cross-entropy that lies on its `focus`, see `focused`.
     """
     responses = [s.trajectory.token_ids.tolist() for s in samples] if samples is not None else None
     lengths = [
@@ -333,9 +331,6 @@ def make_micro_batches(
         shared = share_prompt and replies is not None and not rehearses
         pack: Callable[..., MicroBatch] = _pack_tree if as_trees else partial(_pack, shared=shared)
         batch = pack([rows[i] for i in group], replies, total, front_load=front_load if rehearses else 0.0)
-        if focus:
-            weights = [each for i in group for each in focused(len(rows[i].answer), rows[i].focus, focus)]
-            batch.answers = batch.answers._replace(loss_weight=batch.answers.loss_weight * torch.tensor(weights))
         if samples is not None:
             # A copy: the object store's memory is read-only.
             ids = torch.cat([torch.from_numpy(samples[i].teacher_ids.copy()) for i in group])

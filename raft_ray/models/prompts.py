@@ -11,10 +11,8 @@ again, so both read the same tokens at every response position.
 from __future__ import annotations
 
 import hashlib
-import re
 import sys
 from array import array
-from bisect import bisect_left, bisect_right
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import dataclass, replace
@@ -59,8 +57,6 @@ class EncodedRow:
     kind: str = ""
     """A key of `raft_ray.distill.row_kinds.ROW_KINDS`. If it is omitted, a row with an answer of its own is `domain`,
     and any other `rehearsal`."""
-    focus: range = range(0)
-    """The places in `answer` of the tokens that carry its fact (`distill.focus`). It is empty if none stand out."""
 
     def __post_init__(self) -> None:
         if not self.kind:
@@ -93,8 +89,6 @@ class EncodedRows(Mapping[int, EncodedRow]):
         self._kind_names = [DOMAIN]
         self._kinds: Any = array("b")
         """For each row, the index of its kind in `_kind_names`."""
-        self._focus: Any = array("i")
-        """For each row, the start and the end of its `focus`."""
         self._wordings: dict[int, list[int]] = {}
         """For a row with reworded questions, the indices of all its wordings, its own first."""
         self.extend(rows)
@@ -133,7 +127,6 @@ class EncodedRows(Mapping[int, EncodedRow]):
                 self._ids.extend(part)
                 self._ends.append(len(self._ids))
             self._replayed.append(row.replayed)
-            self._focus.extend((row.focus.start, row.focus.stop))
             if row.kind not in self._kind_names:
                 self._kind_names.append(row.kind)
             self._kinds.append(self._kind_names.index(row.kind))
@@ -191,8 +184,7 @@ class EncodedRows(Mapping[int, EncodedRow]):
         prefix = self._prefixes[start : start + of_prompt].tolist()
         prompt, teacher = prefix + prompt, prefix[:of_teacher] + teacher
         kind = self._kind_names[self._kinds[place]]
-        focus = range(*self._focus[2 * place : 2 * place + 2].tolist())
-        return EncodedRow(row, prompt, answer, teacher, bool(self._replayed[place]), tuple(response), kind, focus)
+        return EncodedRow(row, prompt, answer, teacher, bool(self._replayed[place]), tuple(response), kind)
 
     def __iter__(self) -> Iterator[int]:
         return iter(range(self._first, self._first + len(self)))
@@ -207,23 +199,6 @@ def row_in_epoch(table: Mapping[int, EncodedRow], row: int, epoch: int) -> Encod
     Sampling, teacher scoring and training thus all use the same phrasing.
     """
     return table[table.wording(row, epoch) if isinstance(table, EncodedRows) else row]
-
-
-def with_focus(row: EncodedRow, chat: Chat, facts: Iterable[str]) -> EncodedRow:
-    """Returns `row` with its focus on the first of `facts` that its answer spells out, in any case."""
-    answer = chat.text(row.answer)
-    for fact in facts:
-        if found := re.search(rf"(?<!\w){re.escape(fact.strip())}(?!\w)", answer, re.IGNORECASE):
-            # Counts tokens by the text that they spell, in which half a character is no progress.
-            def spelled(count: int) -> int:
-                return len(chat.text(row.answer[:count]).rstrip("\ufffd"))
-
-            counts = range(len(row.answer) + 1)
-            start = bisect_right(counts, found.start(), key=spelled) - 1
-            while chat.text(row.answer[:start]).endswith("\ufffd"):
-                start -= 1
-            return replace(row, focus=range(start, bisect_left(counts, found.end(), key=spelled)))
-    return row
 
 
 def load_teacher_template(teacher: TeacherConfig) -> str:

@@ -12,7 +12,7 @@ from pathlib import Path
 
 from raft_ray.distill.row_kinds import REVERSALS
 from raft_ray.errors import DataError
-from raft_ray.models.prompts import EncodedRow, with_focus
+from raft_ray.models.prompts import EncodedRow
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts, encoded_lines
 from raft_ray.synthesis.reversals import trained_reversals
 
@@ -30,8 +30,7 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
 
 def _encoded(synthesis: Synthesis, line: Line, index: int = 0) -> EncodedRow:
     chat = synthesis.chat
-    row = EncodedRow(index, chat.prompt(line["messages"]), chat.turn(line["messages"], line["answer"]), [])
-    return with_focus(row, chat, [line["subject"]])
+    return EncodedRow(index, chat.prompt(line["messages"]), chat.turn(line["messages"], line["answer"]), [])
 
 
 def _fits(synthesis: Synthesis, line: Line) -> bool:

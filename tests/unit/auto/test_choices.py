@@ -114,7 +114,7 @@ def test_a_stored_run_is_resumed_without_the_later_parts_of_the_recipe(release):
     config, _ = chosen(FACTS, "run.dir=.", "run.resume=true")
 
     distill = config.distill
-    assert not any([config.practises, config.learner.measure_lr, distill.rehearsal.max_drift, distill.focus])
+    assert not any([config.practises, config.learner.measure_lr, distill.rehearsal.max_drift])
     assert distill.reversals == 0
     assert (config.refine.attempts, config.refine.fallback_model) == (2, None)
 
