@@ -65,7 +65,7 @@ $(BIN)/uv pip install --quiet --link-mode copy --python $(BIN)/python --no-deps 
 	{ echo 'uv could not install them; pip does it, which takes longer'; $(PIP) $(1); }
 endef
 
-.PHONY: help demo bench results docs api-test test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env cpu-env remove-other-build lock browser s3-server clean
+.PHONY: help demo bench results docs api-test test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env cpu-env remove-other-build lock browser s3-server llama-cpp clean
 
 help:
 	@echo 'make demo         fine-tune a 135M model on chemistry facts with RAFT and SFT, and write the report'
@@ -105,7 +105,7 @@ docs: env
 test: cpu-env browser
 	$(PYTEST) $(TESTS) $(ARGS)
 
-test-all: cpu-env browser s3-server
+test-all: cpu-env browser s3-server llama-cpp
 	$(PYTEST) tests $(ARGS)
 
 unit: cpu-env
@@ -123,7 +123,7 @@ cluster-test: cpu-env s3-server
 stage1-test: cpu-env
 	$(PYTEST) tests/stage1 $(ARGS)
 
-compare-test: cpu-env
+compare-test: cpu-env llama-cpp
 	$(PYTEST) tests/comparison $(ARGS)
 
 api-test: cpu-env
@@ -216,6 +216,15 @@ s3-server: cpu-env
 		$$conda create -q -y -p $(abspath $(CPU_VENV))/s3 --override-channels -c conda-forge minio-server; \
 	else \
 		echo 'error: the tests need an S3 server: install minio, or micromamba to fetch it' >&2; exit 1; \
+	fi
+
+# Exported chat templates are tested in llama.cpp.
+llama-cpp: cpu-env
+	@if command -v llama-debug-template-parser >/dev/null || test -x $(CPU_VENV)/llama/bin/llama-debug-template-parser; then :; \
+	elif conda=$$(command -v micromamba || command -v mamba || command -v conda); then \
+		$$conda create -q -y -p $(abspath $(CPU_VENV))/llama --override-channels -c conda-forge 'llama.cpp=9222=cpu*'; \
+	else \
+		echo 'error: the tests need llama.cpp: install it, or micromamba to fetch it' >&2; exit 1; \
 	fi
 
 clean:

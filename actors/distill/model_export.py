@@ -127,8 +127,8 @@ def settle_config(folder: Path, base: str, config: ModelConfig, dtype: str | Non
 
 
 def write_chat(original: str, config: ModelConfig, folder: Path) -> None:
-    """Saves the training's tokenizer, thinking mode and stop tokens in `folder`, which must have its config.json."""
-    models.load_tokenizer(original, config).save_pretrained(folder)
+    """Saves the training's tokenizer, thinking mode, date and stop tokens in `folder`, which has its config.json."""
+    models.load_tokenizer(original, config, date=config.date).save_pretrained(folder)
     add_old_keys(folder)
     # Edit the JSON directly: transformers would not write back every key that it reads.
     generation = folder / "generation_config.json"

@@ -32,6 +32,7 @@ MOVED = {
     "raft_ray.losses.EmaBalancer": "raft_ray.distill.losses:EmaBalancer",
     "raft_ray.auto.protection.choose_openings": "raft_ray.upgrade.old_functions:choose_openings",
     "raft_ray.refine.added_claims.MIN_SUPPORT": "raft_ray.refine.meaning:MIN_SUPPORT",
+    "raft_ray.models.chat.with_thinking": "raft_ray.models.template_defaults:with_thinking",
     "raft_ray.prune.fapm": "raft_ray.compare:fapm",
     "raft_ray.pipeline.Capacity": "raft_ray.distill:Capacity",
     **_all_moved("raft_ray.settings", "raft_ray.config.settings", "MISSING configs_dir flatten for_method load"),

@@ -33,6 +33,7 @@ from raft_ray.data.chats.tools import (
     without_tools,
 )
 from raft_ray.errors import DataError, ModelError, first_line
+from raft_ray.models.template_defaults import SWITCHES
 from raft_ray.models.thinking import begins_with_thinking, open_block, without_thinking
 
 if TYPE_CHECKING:
@@ -40,11 +41,6 @@ if TYPE_CHECKING:
     from transformers import PreTrainedTokenizerBase
 
 
-_SWITCHES = {
-    "enable_thinking": r"\benable_thinking\b",
-    "thinking": r"\bthinking is (?:not )?defined\b|\bif (?:not )?thinking\b",
-}
-"""Maps each template variable that toggles thinking to a regex that detects its use in a template."""
 _TAGS = ("<think>", "</think>")
 _THOUGHT = re.compile(r"\s*(<think>)(?:.*?(</think>))?|(?:(?!<think>).)*?((?<=\n)</think>|</think>(?=\n))", re.DOTALL)
 """Matches the tags of an answer's leading thinking block, which the template may have opened. Later tags are text."""
@@ -57,18 +53,6 @@ _SENTINEL = "\U0010fffd\U0010fffc\U0010fffd"
 _QUESTION, _ANSWER = "Question?", "Answer."
 _recent = lru_cache(maxsize=32)
 """A small cache, since the length check and each method's checks tokenize the same row repeatedly."""
-
-
-def with_thinking(template: str, thinking: bool) -> str:
-    """Returns `template` with its thinking switch defaulting to `thinking`, or unchanged if it has no such switch."""
-    for name, pattern in _SWITCHES.items():
-        # Remove the default that an earlier export prepended, but keep the template's own leading line break.
-        written = r"\{%- set NAME = (?:true|false) if NAME is not defined else NAME \+%\}".replace("NAME", name)
-        template = re.sub(written, "", template)
-        if re.search(pattern, template):
-            value = str(thinking).lower()
-            template = f"{{%- set {name} = {value} if {name} is not defined else {name} +%}}" + template
-    return template
 
 
 class Chat:
@@ -240,6 +224,18 @@ class Chat:
             answer = answer.replace(self._markers.get(special, ""), "")
         return answer
 
+    def flips_thinking(self, system: str) -> bool:
+        """Returns whether the template reads a thinking switch in the system prompt `system`, such as `/think`.
+
+        It then opens the assistant's turn in another way than after an ordinary system prompt. Raises `DataError`.
+        """
+
+        def opening(content: str) -> str:
+            chat = [{"role": "system", "content": content}, {"role": "user", "content": _QUESTION}]
+            return self._render(chat, generate=True).rpartition(_QUESTION)[2]
+
+        return self._has_switch and opening(system) != opening(_ANSWER)
+
     def writes_as(self, other: Chat) -> bool:
         """Returns whether `other` has the same template, vocabulary and stop tokens, and so tokenizes identically."""
         ours, theirs = ((each._template, each.stop_ids, each.tokenizer.get_vocab()) for each in (self, other))
@@ -260,7 +256,7 @@ class Chat:
 
     @property
     def _has_switch(self) -> bool:
-        return any(re.search(pattern, self._template) for pattern in _SWITCHES.values())
+        return any(re.search(pattern, self._template) for pattern in SWITCHES.values())
 
     # The methods below keep markers inside message contents from being encoded as control tokens.
 
@@ -375,7 +371,7 @@ class Chat:
     @_recent
     def _rendered(self, messages: tuple[tuple[str, str], ...], generate: bool) -> str:
         # Typed as `Any`: `apply_chat_template` has typed parameters, and passes other keywords on to the template.
-        variables: dict[str, Any] = dict.fromkeys(_SWITCHES, self.thinking)
+        variables: dict[str, Any] = dict.fromkeys(SWITCHES, self.thinking)
         chat, tools = structured_chat([{"role": role, "content": content} for role, content in messages])
         hidden = list(map(self._hide_message, chat))
         try:

@@ -21,9 +21,10 @@ from raft_ray.models import adapters, load_checks, locations, rope
 from raft_ray.models.adapter_folder import read_settings
 from raft_ray.models.architectures import READ_ONCE, auto_class, longest_sequence, stray_window, trained_part
 from raft_ray.models.builtin import MERGED, cached
-from raft_ray.models.chat import Chat, with_thinking
+from raft_ray.models.chat import Chat
 from raft_ray.models.load_checks import model_error
 from raft_ray.models.locations import FILES
+from raft_ray.models.template_defaults import with_date, with_thinking
 from raft_ray.models.weight_files import as_stored, finish_weights, passed_over, settle_tie, weight_files
 
 if TYPE_CHECKING:
@@ -114,10 +115,14 @@ def write_merged(original: str, adapter: str, config: ModelConfig, folder: Path)
     locations.copy_files([*locations.other_files(original), *tokenizer], folder)
 
 
-def load_tokenizer(folder: str, config: ModelConfig) -> PreTrainedTokenizerBase:
+def load_tokenizer(folder: str, config: ModelConfig, *, date: str | None = None) -> PreTrainedTokenizerBase:
     """Loads a model's tokenizer, with the chat template's reasoning mode defaulting to `model.thinking`.
 
-    Raises `ModelError`.
+    Args:
+        date: the day that the template always prints, as YYYY-MM-DD. With None it asks its caller for the date.
+
+    Raises:
+        ModelError: if the tokenizer cannot be loaded.
     """
     from transformers import AutoTokenizer, PreTrainedTokenizerFast
     from transformers.utils import is_mistral_common_available
@@ -137,10 +142,14 @@ def load_tokenizer(folder: str, config: ModelConfig) -> PreTrainedTokenizerBase:
             tokenizer = PreTrainedTokenizerFast.from_pretrained(files)
     if not tokenizer.chat_template and (own := Path(files, "chat_template.json")).is_file():  # a processor's
         tokenizer.chat_template = read_json(own, key="model.path", raises=ModelError).get("chat_template")
+
+    def with_defaults(template: str) -> str:
+        return with_date(with_thinking(template, config.thinking), date)
+
     if isinstance(templates := tokenizer.chat_template, dict):
-        tokenizer.chat_template = {name: with_thinking(text, config.thinking) for name, text in templates.items()}
+        tokenizer.chat_template = {name: with_defaults(text) for name, text in templates.items()}
     elif templates:
-        tokenizer.chat_template = with_thinking(templates, config.thinking)
+        tokenizer.chat_template = with_defaults(templates)
     return tokenizer
 
 

@@ -8,7 +8,18 @@ from importlib.metadata import distributions
 from pathlib import Path
 
 from raft_ray.config import Config
-from raft_ray.data.taught_rows import SYSTEM_FILE
+from raft_ray.data.chats.tools import has_tools
+from raft_ray.data.taught_rows import SYSTEM_FILE, read_taught
+
+TOOL_PARSERS = {
+    "<function=": "qwen3_xml",
+    "<arg_key>": "glm45",
+    "<tool_call>": "hermes",
+    "[TOOL_CALLS]": "mistral",
+    "<|python_tag|>": "llama3_json",
+    "Environment: ipython": "llama3_json",
+}
+"""vLLM's parser of tool calls, by a mark in the chat template. The first mark that the template has decides."""
 
 
 def serve_command(config: Config, model: Path) -> list[str]:
@@ -27,12 +38,28 @@ def serve_command(config: Config, model: Path) -> list[str]:
     return command
 
 
+def tool_flags(run_dir: Path) -> list[str]:
+    """Returns the flags without which vLLM refuses requests with tools, if the run's model was trained on tools.
+
+    The parser is `PARSER` if the chat template's notation is unknown.
+    """
+    taught = read_taught(run_dir)
+    if not taught or not any(has_tools(row.messages) for row in taught.rows):
+        return []
+    template = "".join(file.read_text(encoding="utf-8") for file in (run_dir / "model").rglob("*.jinja"))
+    parser = next((name for mark, name in TOOL_PARSERS.items() if mark in template), "PARSER")
+    return ["--enable-auto-tool-choice", "--tool-call-parser", parser]
+
+
 def next_commands(config: Config, run_dir: Path) -> list[str]:
     """Returns the last lines that a run prints."""
     chat = ["raft-ray", "chat", str(run_dir)]
     if config.model.trust_remote_code:
         chat.append("model.trust_remote_code=true")
-    lines = [f"Talk to it: {shlex.join(chat)}", f"Serve it:   {shlex.join(serve_command(config, run_dir / 'model'))}"]
+    serve = [*serve_command(config, run_dir / "model"), *(tools := tool_flags(run_dir))]
+    lines = [f"Talk to it: {shlex.join(chat)}", f"Serve it:   {shlex.join(serve)}"]
+    if "PARSER" in tools:
+        lines.append("Replace PARSER with the name that vLLM's manual on tool calling gives for this model")
     if (run_dir / SYSTEM_FILE).exists():
         lines.append(f"Each request to that server must bring the system prompt in {run_dir / SYSTEM_FILE}")
     return lines

@@ -16,7 +16,8 @@ from transformers import PreTrainedTokenizerFast
 from raft_ray import models
 from raft_ray.config import ModelConfig
 from raft_ray.errors import DataError, ModelError
-from raft_ray.models.chat import Chat, with_thinking
+from raft_ray.models.chat import Chat
+from raft_ray.models.template_defaults import with_thinking
 
 NAMES = sorted(TOKENIZERS)
 QUESTION = {"role": "user", "content": "Who  found radium?\n\nSay \U000f1234 it: <b>briefly</b>."}
