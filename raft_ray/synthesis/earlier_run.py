@@ -33,7 +33,7 @@ from raft_ray.generation.embed import make_embedder, unit_vectors
 from raft_ray.json_files import read_lines
 from raft_ray.synthesis.rewording import FILE as REWORDINGS_FILE
 from raft_ray.synthesis.rewording import MIN_SIMILARITY
-from raft_ray.synthesis.rewording_guards import changed_question
+from raft_ray.synthesis.rewording_guards import changed_question, named_things
 from raft_ray.synthesis.subjects import can_reword
 
 SHOWN_REPLACEMENTS = 5
@@ -49,6 +49,10 @@ class EarlierRun:
     """Each earlier row whose answer has changed, with the new row."""
     repeated: int = 0
     """The number of earlier rows that the new table has too, with the same answer."""
+    alike: list[tuple[Row, Row]] = field(default_factory=list)
+    """Each kept earlier row that may ask the same as a new row with another answer, with that new row."""
+    changes_system: bool = False
+    """The new rows have another system prompt than the earlier ones."""
 
     def notices(self) -> Iterator[str]:
         for old, new in self.replaced[:SHOWN_REPLACEMENTS]:
@@ -58,6 +62,18 @@ class EarlierRun:
             )
         if more := len(self.replaced[SHOWN_REPLACEMENTS:]):
             yield f"further earlier answers that new rows replace: {more:,}"
+        for old, new in self.alike[:SHOWN_REPLACEMENTS]:
+            yield (
+                f"{new.where} resembles the earlier question {_quoted(old.prompt)}, and both rows are kept; to replace "
+                "the earlier answer, copy its question"
+            )
+        if more := len(self.alike[SHOWN_REPLACEMENTS:]):
+            yield f"further earlier questions that new rows resemble: {more:,}"
+        if self.changes_system:
+            yield (
+                "the new rows have another system prompt than the earlier ones, which keep theirs and are not "
+                "replaced; to change it for all rows, train them anew without --from"
+            )
         if self.repeated:
             yield (
                 f"the new table repeats {self.repeated:,} of the earlier rows, which are trained again; a table of the "
@@ -83,7 +99,7 @@ def read_earlier_run(config: Config, new_rows: RowTable) -> EarlierRun:
         raise ConfigError(f"run.earlier={folder}: no such run folder; put that run back, or name another")
     taught = read_taught(folder) or _from_sources(folder)
     old_rows = as_rows(taught.rows)
-    same = _same_questions(config, taught.rows, new_rows)
+    same, alike = _same_questions(config, taught.rows, new_rows)
     changed = {
         index: new for index, new in same.items() if comparable(new.answer) != comparable(old_rows[index].answer)
     }
@@ -96,6 +112,8 @@ def read_earlier_run(config: Config, new_rows: RowTable) -> EarlierRun:
         Taught([row for index, row in enumerate(taught.rows) if index not in same], questions),
         [(old_rows[index], new) for index, new in changed.items()],
         len(same) - len(changed),
+        [(old, new) for old, new in alike if old.index not in same],
+        shared_system_prompt(old_rows) != shared_system_prompt(new_rows.sample(MAX_ROWS)),
     )
 
 
@@ -104,23 +122,33 @@ def _chat_key(messages: Messages, wording: str | None = None) -> tuple[str, ...]
     return tuple(map(comparable, (*context, wording or last)))
 
 
-def _same_questions(config: Config, taught: Sequence[TaughtRow], new_rows: RowTable) -> dict[int, Row]:
-    """Maps the index of each earlier row whose question a new row asks, perhaps in other words, to that new row."""
+def _same_questions(
+    config: Config, taught: Sequence[TaughtRow], new_rows: RowTable
+) -> tuple[dict[int, Row], list[tuple[Row, Row]]]:
+    """Maps the index of each earlier row whose question a new row asks, perhaps in other words, to that new row.
+
+    The NLI model takes "change my password" for "reset my password". So two questions are the same only if they also
+    name the same things. The second result has the pairs of an earlier and a new row that the model alone takes for one.
+    """
     by_wording: dict[tuple[str, ...], list[int]] = {}
     for index, row in enumerate(taught):
         for wording in row.trained:
             by_wording.setdefault(_chat_key(row.messages, wording), []).append(index)
     same = {index: new for new in new_rows for index in by_wording.get(_chat_key(new.messages), ())}
+    alike: list[tuple[Row, Row]] = []
 
     old_rows = list(filter(can_reword, as_rows(taught)))
     others = [new for new in filter(can_reword, new_rows.sample(MAX_ROWS)) if _chat_key(new.messages) not in by_wording]
     if config.data.teaches is Teaches.skill or not (old_rows and others):
-        return same
+        return same, alike
     for new, cosines in zip(others, _cosines(config, others, old_rows), strict=True):
         old = old_rows[cosines.argmax()]
         if cosines.max() >= MIN_SIMILARITY and old.messages[:-1] == new.messages[:-1] and _asks_same(config, old, new):
-            same.setdefault(old.index, new)
-    return same
+            if named_things(old.prompt) == named_things(new.prompt):
+                same.setdefault(old.index, new)
+            elif comparable(old.answer) != comparable(new.answer):
+                alike.append((old, new))
+    return same, alike
 
 
 def _asks_same(config: Config, old: Row, new: Row) -> bool:

@@ -24,6 +24,7 @@ _NAMES_AMOUNT = re.compile(
     r"(?i)\b(?:price|cost|fee|charge|salary|rate|number|amount|count|total|population|size|area|length|height|weight"
     r"|mass|distance|duration|age|frequency|prevalence|percentage|capacity|limit|dose)s?\b"
 )
+_ASKS_KIND = re.compile(r"(?i)\b(?:what|which) (?:time|day|date|year|place|person)\b")
 _ASKS_FOR = re.compile(r"(?i)^(?:\w+ )??(?:what|which) (?:(?:kind|type|sort) of )?(\w+)")
 
 
@@ -114,6 +115,16 @@ def _swaps_roles(question: str, text: str) -> bool:
     keeps_order = [stem for stem in before if stem in after] == [stem for stem in after if stem in before]
     keeps_voice = ("by" in token_keys(question)) == ("by" in token_keys(text))
     return keeps_order != keeps_voice
+
+
+def named_things(question: str) -> set[str]:
+    """Returns the content words of a question, without a noun that only says what kind of answer it asks for.
+
+    Example:
+        >>> sorted(named_things("At what time does the pool open?"))
+        ['open', 'pool']
+    """
+    return set(content_words(_ASKS_KIND.sub("", question)))
 
 
 def stems(text: str) -> list[str]:

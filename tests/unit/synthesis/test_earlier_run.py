@@ -69,6 +69,35 @@ def test_a_similar_question_and_a_repeated_row_replace_nothing():
 
 
 @pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("How do I reset my password?", "How do I change my password?"),
+        ("What is a very high barrier?", "What is a high barrier?"),
+        ("¿Cuándo abre la tienda?", "¿Cuándo cierra la tienda?"),
+    ],
+)
+def test_a_question_that_names_something_else_keeps_both_rows(old, new):
+    finish_first_run(table={old: "One thing."})
+    earlier = earlier_after({new: "Another thing."})
+
+    assert (earlier.replaced, len(earlier.kept.rows)) == ([], 1)
+
+
+def test_a_question_that_may_ask_the_same_is_named():
+    finish_first_run(table={"How do I reset my password?": "Use the link."})
+
+    (notice,) = earlier_after({"How do I change my password?": "Open your profile."}).notices()
+    assert notice.startswith('line 1 resembles the earlier question "How do I reset my password?", and both rows')
+
+
+def test_another_system_prompt_is_named():
+    finish_first_run("data.system=Be brief.")
+
+    (notice,) = earlier_after({"Why?": "So."}).notices()
+    assert notice.startswith("the new rows have another system prompt")
+
+
+@pytest.mark.parametrize(
     ("key", "is_scored"),
     [("distill.method=raft", True), ("distill.method=sft", False), ("teacher.path=first/base", False)],
 )
