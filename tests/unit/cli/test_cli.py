@@ -94,6 +94,25 @@ def test_show_config_prints_a_config_file(workspace: Path) -> None:
     assert "  date: null\n" in result.output
 
 
+def test_show_config_shows_what_auto_chooses(workspace: Path) -> None:
+    Path("rows.csv").write_text("question,answer\nWhen is the pool shut?,Monday\nWhere is the gym?,Floor two\n")
+    result = raft_ray("show-config", "auto", "model.path=random:tiny", "data.train=rows.csv")
+    Path("mine.yaml").write_text(result.stdout)
+
+    shown = settings.load("mine.yaml")
+    assert (shown.learner.epochs, shown.run.auto) == (20, [])
+    assert "learner.epochs=20" in result.stderr
+
+
+@pytest.mark.parametrize(("keys", "why"), [([], "set data.train"), (["data.train=none.csv"], "none.csv")])
+def test_show_config_says_why_auto_has_chosen_nothing(workspace: Path, keys: list[str], why: str) -> None:
+    result = raft_ray("show-config", "auto", "model.path=random:tiny", *keys)
+
+    assert result.exit_code == 0
+    assert "- learner.epochs" in result.stdout
+    assert why in result.stderr
+
+
 def test_show_config_cuts_no_value_off_on_a_terminal(
     monkeypatch: pytest.MonkeyPatch, capsys: pytest.CaptureFixture[str]
 ) -> None:
