@@ -31,6 +31,7 @@ from raft_ray.checks.notes import (
     unread_passages,
     unreadable_calls,
 )
+from raft_ray.checks.thinking_notes import thinking_notes
 from raft_ray.checks.tolerated import doubtful_settings
 from raft_ray.compat.notices import warn_once
 from raft_ray.config import BestBy, Config, DomainMetric, Target
@@ -185,7 +186,7 @@ def preflight(
     if trains:
         train, from_table = split_table(config, train)
         earlier = read_earlier_run(config, train)
-        notes += earlier.notices()
+        notes += [*earlier.notices(), *thinking_notes(train, chat)]
         if tests and config.asks_table:
             test = from_table or None
         if config.eval.every:

@@ -40,7 +40,6 @@ CHANGED_IN_GPU_PRESETS: dict[str, tuple[Any, Any]] = {
 
 CHANGED_IN_PRESETS = CHANGED_IN_GPU_PRESETS | {
     "eval.facts_rows": (None, 4),
-    "data.reader": (2, 3),
     "refine.entailment_model": ("cross-encoder/nli-deberta-v3-xsmall", "MoritzLaurer/DeBERTa-v3-base-mnli-fever-anli"),
 }
 """The earlier and the present value of each key that has changed in any preset."""

@@ -109,6 +109,8 @@ def keep_earlier_values(config: Config, overrides: list[str]) -> None:
     """Gives a resumed run its stored values where today's defaults would change it, unless `overrides` name the key."""
     folder = Path(config.run.dir)
     saved, kept = stored_settings(folder), ["model.date"]
+    if config.data.reader == Config().data.reader:
+        kept.append("data.reader")
     # The run may have begun before a key existed, or without the model that its default names.
     for key, earlier in ADDED_KEYS.items():
         value_of = attrgetter(key)

@@ -51,6 +51,14 @@ def begins_with_thinking(text: str) -> bool:
     return any(marks.match(text.lstrip()) for marks in _BLOCKS)
 
 
+def shows_reasoning(text: str) -> bool:
+    """Returns whether `text` has a thinking block with words in it."""
+    untagged = text
+    for marks in _BLOCKS:
+        untagged = marks.sub("", untagged)
+    return untagged.strip() != without_thinking(text)
+
+
 def open_block(text: str) -> tuple[str, str] | None:
     """Returns the opening and closing tags of a thinking block that `text` leaves open, or None."""
     for marks in _BLOCKS:

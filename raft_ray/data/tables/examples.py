@@ -15,6 +15,7 @@ from raft_ray.data.chats.turns import Turn, TurnReader
 from raft_ray.data.tables.record import is_nothing, named_fields, row_fields, with_usual_names
 from raft_ray.data.tables.shapes import check_trainable_text, history_pairs, why_left_out, with_answer
 from raft_ray.data.tables.shown_choices import show_choices
+from raft_ray.data.tables.tidy_texts import tidy_cell, without_empty_thinking
 from raft_ray.data.tally import Tally
 from raft_ray.errors import ConfigError
 from raft_ray.files import home
@@ -99,6 +100,8 @@ class ExampleReader:
         beside = {name: record.pop(name, None) for name in ("tools", "functions", "history") if name not in named}
         beside = {name: value for name, value in beside.items() if not is_nothing(value)}
         fields = row_fields(record, columns, with_choices=with_choices, reader=reader)
+        if self._config.reader >= 4 and fields["fused"] is None:
+            fields |= _tidied(fields, is_chat=bool(reader.replies))
         chat, is_chat = fields["messages"], bool(reader.replies)
         if len(reader.replies) == sum(message["role"] == "assistant" for message in chat):
             reader.replies.append(Turn("assistant", fields["answer"]))
@@ -150,6 +153,21 @@ class ExampleReader:
             chat[at] = {"role": "assistant", "content": _after_thinking(replies[at], chat[at]["content"])}
         answers = {name: _after_thinking(own, fields[name]) for name in ("answer", "rewrite", "fused") if fields[name]}
         return fields | answers | {"messages": chat}
+
+
+def _tidied(fields: RowFields, *, is_chat: bool) -> RowFields:
+    """Returns the texts of an example without empty thinking blocks. Those of a table's cells are also trimmed."""
+
+    def tidy(text: str, role: str = "assistant") -> str:
+        text = without_empty_thinking(text) if role == "assistant" else text
+        return text if is_chat else tidy_cell(text)
+
+    return {
+        "messages": [each | {"content": tidy(each["content"], each["role"])} for each in fields["messages"]],
+        "answer": tidy(fields["answer"]),
+        "answers": list(dict.fromkeys(map(tidy, fields["answers"]))),
+        "choices": fields["choices"] and list(map(tidy, fields["choices"])),
+    }
 
 
 def _earlier_example(chat: Messages, at: int) -> RowFields:

@@ -1,0 +1,26 @@
+"""Removes from a record's texts what their author did not mean to teach (`data.reader` 4)."""
+
+from __future__ import annotations
+
+import re
+import unicodedata
+
+_EMPTY_THINKING = re.compile(r"\A\s*<think>\s*</think>\s*(?=\S)")
+_INDENTED = re.compile(r"( {2}|\t).*\n[ \t]+\S")
+"""Matches lines of code whose first line is indented like the next."""
+
+
+def tidy_cell(text: str) -> str:
+    """Returns a table's cell in Unicode's composed form (NFC), without the white space around it.
+
+    Example:
+        >>> tidy_cell(" Cafe\\u0301 ") == "Caf\\u00e9"
+        True
+    """
+    text = unicodedata.normalize("NFC", text).lstrip("\r\n").rstrip()
+    return text if _INDENTED.match(text) else text.lstrip()
+
+
+def without_empty_thinking(answer: str) -> str:
+    """Removes a leading `<think></think>`, which a model writes when its thinking is turned off."""
+    return _EMPTY_THINKING.sub("", answer)
