@@ -128,7 +128,7 @@ def _same_questions(
     """Maps the index of each earlier row whose question a new row asks, perhaps in other words, to that new row.
 
     The NLI model takes "change my password" for "reset my password". So two questions are the same only if they also
-    name the same things. The second result has the pairs of an earlier and a new row that the model alone takes for one.
+    name the same things. The second result has the pairs of rows that only the model takes for one.
     """
     by_wording: dict[tuple[str, ...], list[int]] = {}
     for index, row in enumerate(taught):
