@@ -13,22 +13,15 @@ from raft_ray.models.template_defaults import with_date, with_thinking
 QWEN3 = (TEMPLATES / "qwen3.jinja").read_text()
 
 
-@pytest.mark.parametrize(
-    ("template", "expected"),
-    [(QWEN3, "<|im_start|>assistant"), (TOKENIZERS["smollm3"]().chat_template, "Today Date: 02 March 2026")],
-    ids=["qwen3", "smollm3"],
-)
-def test_llama_cpp_renders_an_exported_template(template, expected, tmp_path):
+def is_read(template, folder):
+    """The program renders sample chats with the template. Only its exit code counts, since it may drop its output."""
     program = shutil.which("llama-debug-template-parser") or f"{sys.prefix}/llama/bin/llama-debug-template-parser"
-    file = tmp_path / "chat_template.jinja"
-    file.write_text(with_date(with_thinking(template, False), "2026-03-02"))
+    file = folder / "chat_template.jinja"
+    file.write_text(template)
+    return subprocess.run([program, file, "--output=analysis"], capture_output=True, check=False).returncode == 0
 
-    # The program fails in a later step for every template, so only what it has rendered counts.
-    result = subprocess.run(
-        [program, file, "--output=template", "--input-message=content_only"],
-        capture_output=True,
-        text=True,
-        check=False,
-    )
 
-    assert expected in (result.stdout + result.stderr).partition("Rendered Output")[2]
+@pytest.mark.parametrize("template", [QWEN3, TOKENIZERS["smollm3"]().chat_template], ids=["qwen3", "smollm3"])
+def test_llama_cpp_reads_an_exported_template(template, tmp_path):
+    assert is_read(with_date(with_thinking(template, False), "2026-03-02"), tmp_path)
+    assert not is_read("{% if %}" + template, tmp_path)

@@ -70,6 +70,7 @@ def test_terse_facts_become_another_models_sentences_and_are_practised_at_a_meas
     keys = [f"data.train={tmp_path}/train.csv", *OWN, given(tmp_path), *SMALL, "sync.max_staleness=0"]
     keys += [f"refine.fallback_model={DEFAULT_MODEL}", "refine.entailment_model=null", "refine.attempts=1"]
     keys += ["eval.facts_rows=0", "distill.neighbours.rows=0", "distill.rehearsal.max_drift=1e-12"]
+    keys += ["learner.lr=1e-5", "learner.measure_lr=true"]
     # A random model fails every trial.
     monkeypatch.setattr(practice, "try_teacher", lambda synthesis, kind, messages: (kind.showings[0], 0.8))
     whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent

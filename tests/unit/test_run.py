@@ -53,6 +53,7 @@ def with_cluster(monkeypatch: pytest.MonkeyPatch, error: Exception | None = None
     monkeypatch.setattr(run_context, "own_tmp", lambda _: nullcontext())
     for name in ("check_packages", "fetch_weights"):
         monkeypatch.setattr(run_context, name, lambda *_: None)
+    monkeypatch.setattr(run, "fetch_weights", lambda *_: None)
 
 
 def test_the_first_line_says_what_is_trained_and_tested_on(

@@ -25,6 +25,7 @@ from raft_ray.config.references import leaves
 from raft_ray.data.chats.messages import Messages, checked, read_chat
 from raft_ray.data.chats.tools import RESULT, last_question
 from raft_ray.data.chats.turns import TurnReader
+from raft_ray.data.tables.tidy_texts import tidy_cell
 from raft_ray.json_files import Unusable, fields_once
 from raft_ray.matching.code import with_marked_result
 from raft_ray.matching.normalise import Passage, count_words, token_keys
@@ -148,9 +149,9 @@ def unread_fields(record: dict[str, Any], fields: dict[str, Any]) -> list[str]:
         texts = [
             text for _, text in leaves(parsed_list(value)) if isinstance(text, str) and not isinstance(value, dict)
         ]
-        words = sum(count_words(text) for text in texts if text not in said)
+        words = sum(count_words(text) for text in texts if text not in said and tidy_cell(text) not in said)
         least = 1 if name.lower() in (*_USUAL["prompt"], *_USUAL["input"]) else _PASSAGE
-        if words >= least and not any(question in text for text in texts):
+        if words >= least and not any(tidy_cell(question) in tidy_cell(text) for text in texts):
             found.append(name)
     return found
 

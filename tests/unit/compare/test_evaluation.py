@@ -42,7 +42,7 @@ def asked(monkeypatch: pytest.MonkeyPatch) -> list[list[str]]:
     calls: list[list[str]] = []
 
     def evaluate(
-        models: dict[str, str], config: Config, rows: None, progress: Any, base_answers: Path, train: Any
+        models: dict[str, str], config: Config, rows: None, progress: Any, base_answers: Path, *_: Any
     ) -> dict[str, Any]:
         calls.append(list(models))
         asked = [name for name in models if name != "base" or not base_answers.exists()]

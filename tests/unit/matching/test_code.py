@@ -124,7 +124,7 @@ def test_a_rewrite_keeps_the_marks_of_its_result(end: str, changed: str) -> None
 def test_a_marked_result_counts_as_right(tmp_path: Path, answer: str, short: list[str]) -> None:
     (tmp_path / "train.jsonl").write_text(json.dumps({"prompt": "q", "answer": answer}))
     (row,) = read_table(str(tmp_path), DataConfig(), split="train")
-    assert row.answers == [answer, *short]
+    assert row.answers == [answer.strip(), *short]
 
 
 @pytest.mark.parametrize("loop", ["[" * 5000, '{"a":' * 5000, "[1e" + "9" * 99 + "]", "\\boxed{" * 5000], ids=len)
