@@ -28,6 +28,8 @@ SAME_DRIFT = 1.25
 FAR_BEHIND, LITTLE_KEPT = 0.05, 0.8
 """The thresholds at which a loss is mentioned even if it is not significant: the gap in domain accuracy to the rival,
 and the share kept of the facts or of a general score."""
+WIDEST_INTERVAL = 0.6
+"""A share of facts with a wider interval rests on a handful of questions, and stays out of the headline."""
 FAR_AHEAD = 0.2
 """The lead in domain accuracy that is mentioned even if it is not significant. It exceeds `FAR_BEHIND`, because chance
 must not flatter the main method."""
@@ -274,7 +276,7 @@ def _doubts(own: Record, base: Record | None, rival: Record | None, other: str) 
     outlying seed, and failed judges.
     """
     said = []
-    lost = _losses(own["scores"], lambda score: _share_kept(score) <= LITTLE_KEPT and not is_clear_loss(score))
+    lost = _losses(own["scores"], _is_possible_loss)
     if lost:
         said.append(f"It may have lost {lost}; more questions would tell.")
     words, before = at(own, "words.mean"), at(base, "words.mean")
@@ -304,6 +306,11 @@ def _losses(scores: Mapping[str, Record | None], counts: Callable[[Record], bool
         for key, score in scores.items()
         if not is_domain_score(key) and score and (score.get("aim") or score["retention"] is not None) and counts(score)
     )
+
+
+def _is_possible_loss(score: Record) -> bool:
+    is_vague = score.get("aim") and score["low"] is not None and score["high"] - score["low"] > WIDEST_INTERVAL
+    return _share_kept(score) <= LITTLE_KEPT and not (is_vague or is_clear_loss(score))
 
 
 def _share_kept(score: Record) -> float:

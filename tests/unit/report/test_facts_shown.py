@@ -62,6 +62,11 @@ def test_only_a_shortfall_beyond_chance_is_red_and_advised(kind, kept, n, tone, 
     assert words in lines[2]
 
 
+def test_a_single_lost_fact_stays_out_of_the_headline():
+    assert "may have lost" not in verdict("raft", models("near", 0, 1)).headline
+    assert "may have lost 22%" in verdict("raft", models("near", 14, 18)).headline
+
+
 def test_the_p_of_a_shortfall_is_the_doubled_binomial_tail():
     assert shortfall_p(50 / 57, 57, 0.95) == pytest.approx(2 * binom.cdf(50, 57, 0.95))
 
