@@ -68,7 +68,7 @@ endef
 .PHONY: help demo bench results docs api-test test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env cpu-env remove-other-build lock browser s3-server llama-cpp clean
 
 help:
-	@echo 'make demo         fine-tune a 135M model on chemistry facts with RAFT and SFT, and write the report'
+	@echo 'make demo         fine-tune a 135M model on chemistry facts with RAFT+ and SFT, and write the report'
 	@echo 'make bench        measure raft-ray and TRL in turn'
 	@echo 'make results      compare the methods on three tables; DATA=FOLDER has the data sets'
 	@echo 'make docs         build the manual into build/site'
