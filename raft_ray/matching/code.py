@@ -119,3 +119,8 @@ def _values(text: str) -> Iterator[tuple[Any, str]]:
             end = max(error.pos, opening.end())
         except (ArithmeticError, RecursionError):  # Caused by degenerate, repetitive model output.
             return
+
+
+def begins_indented(text: str) -> bool:
+    """Returns whether `text` begins with two indented lines, so that trimming it would misalign its code."""
+    return re.match(r"( {2}|\t).*\n[ \t]+\S", text) is not None

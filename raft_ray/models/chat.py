@@ -33,6 +33,7 @@ from raft_ray.data.chats.tools import (
     without_tools,
 )
 from raft_ray.errors import DataError, ModelError, first_line
+from raft_ray.matching.code import begins_indented
 from raft_ray.models.template_defaults import SWITCHES
 from raft_ray.models.thinking import begins_with_thinking, open_block, without_thinking
 
@@ -173,7 +174,7 @@ class Chat:
                 raise DataError("the model's chat template writes no tool call after its prompt; use another model")
             rewrites = False
         # Templates that trim (Llama 3, Gemma) would take the indent of the first line of code, and leave the others'.
-        if re.match(r"( {2}|\t).*\n[ \t]+\S", answer) and full.startswith(prompt + hidden.strip()):
+        if begins_indented(answer) and full.startswith(prompt + hidden.strip()):
             full = prompt + hidden.removesuffix(hidden.lstrip()) + full[len(prompt) :]
         ids = self._encode_behind(prompt, hidden if rewrites else full[len(prompt) :])
         stop = next((place for place, id in enumerate(ids) if id in self.stop_ids), None)

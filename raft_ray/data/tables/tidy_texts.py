@@ -5,9 +5,9 @@ from __future__ import annotations
 import re
 import unicodedata
 
+from raft_ray.matching.code import begins_indented
+
 _EMPTY_THINKING = re.compile(r"\A\s*<think>\s*</think>\s*(?=\S)")
-_INDENTED = re.compile(r"( {2}|\t).*\n[ \t]+\S")
-"""Matches lines of code whose first line is indented like the next."""
 
 
 def tidy_cell(text: str) -> str:
@@ -18,7 +18,7 @@ def tidy_cell(text: str) -> str:
         True
     """
     text = unicodedata.normalize("NFC", text).lstrip("\r\n").rstrip()
-    return text if _INDENTED.match(text) else text.lstrip()
+    return text if begins_indented(text) else text.lstrip()
 
 
 def without_empty_thinking(answer: str) -> str:
