@@ -23,6 +23,7 @@ nav:
   - How facts are kept: keeping-facts.md
   - How learning is measured: measuring.md
   - Your data: data.md
+  - Other languages: languages.md
   - Choosing a method: methods.md
   - Reading the report: report.md
   - Chat and serving: serving.md

@@ -11,6 +11,9 @@ run:
     - eval.keep
     - eval.best_by
     - eval.validation_rows
+    # From the table's language.
+    - refine.entailment_model
+    - eval.entailment_model
     # From the answers' kind and the lengths of the rows.
     - distill.target
     - refine.tau

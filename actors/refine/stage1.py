@@ -53,6 +53,7 @@ from raft_ray.refine.schema import (
     OFF,
     SUMMARY,
     TRIAL,
+    VERBATIM,
     RefinedRow,
     fingerprint,
     part_files,
@@ -211,7 +212,7 @@ def _rewrite_sample(setup: Setup, sample: list[RefinedRow]) -> list[str]:
     model = partial(model_of, setup.config, pools=setup.pools)
     # With the cache scope of the first batch, a small table's texts are not written twice.
     setup.refiner(make_embedder(setup.config.refine.embedder), model, first=0).rewrite(sample)
-    return [row["refused"] or ACCEPTED for row in sample]
+    return [row["refused"] or ACCEPTED for row in sample if row["refused"] != VERBATIM]
 
 
 def _kept(table: RowTable, pending: list[Slice], reason: str, settings: str, out: Path) -> Iterator[int]:

@@ -16,7 +16,7 @@ def grade(
 ) -> bool:
     """Returns whether a response is right, as the evaluation decides with `eval.domain_metric=auto`.
 
-    A response must contain a terse answer. If all answers are English sentences, it must instead entail every statement
+    A response must contain a terse answer. If all answers are sentences, it must instead entail every statement
     of one of them and contradict none. A list is compared as a set unless the question asks for an order, and a copy of
     the question's passage is no answer.
 
@@ -24,8 +24,9 @@ def grade(
         question: the question, from which any listed options and any passage are read.
         response: the text to grade.
         answers: the right answer, or several alternatives.
-        entailment_model: the NLI model's name or folder. If it cannot be loaded, or the answers are in another
-            language, a warning is issued and sentences are matched word for word.
+        entailment_model: the NLI model's name or folder. Outside English, a multilingual model takes the place of
+            the default. If the model cannot be loaded or does not read the language, a warning is issued and sentences
+            are matched word for word.
 
     Raises:
         DataError: if there is no answer, or one is blank.
@@ -43,7 +44,7 @@ def grade(
     if not right:
         raise DataError("answers is empty; pass at least one right answer")
     right = with_marked_result(right)
-    grader = Grader(DomainMetric.entailment, _usable(entailment_model, right[0]))
+    grader = Grader(DomainMetric.entailment, _usable(entailment_model, f"{question}\n{right[0]}"))
     return grader(without_thinking(response), right, offered(question, right))
 
 
@@ -67,7 +68,7 @@ def check_rewrite(question: str, gold: str, rewrite: str, *, entailment_model: s
     from raft_ray.refine.screening import refusals
 
     case = Case(question, gold, rewrite, right=tuple(marked_results(gold)))
-    return refusals([case], RefineConfig(entailment_model=_usable(entailment_model, gold)))[0]
+    return refusals([case], RefineConfig(entailment_model=_usable(entailment_model, f"{question}\n{gold}")))[0]
 
 
 def check_rewording(
@@ -89,18 +90,18 @@ def check_rewording(
     """
     from raft_ray.synthesis.rewording_guards import changed_question
 
-    return changed_question(question, answer, rewording, _usable(entailment_model, question))
+    return changed_question(question, answer, rewording, _usable(entailment_model, f"{question}\n{answer}"))
 
 
-def _usable(model: str | None, gold: str) -> str | None:
-    """Returns `model`, or `None` with a warning if it is missing or cannot read `gold`."""
-    from raft_ray.data.answer_kinds import AnswerKind, answer_kind
-    from raft_ray.matching.languages import may_be_english
+def _usable(model: str | None, text: str) -> str | None:
+    """Returns the NLI model for the language of `text`, or `None` with a warning if there is none."""
+    from raft_ray.models.entailment import model_for, reads
 
+    if model in (DEFAULT_NLI_MODEL, GUARD_MODEL):
+        model = model_for(text, model)
     if model is None:
         return None
-    is_foreign = answer_kind(gold) is AnswerKind.prose and not may_be_english(gold)
-    problem = "the answer is not in English" if is_foreign else _load_error(model)
+    problem = _load_error(model) or (None if reads(model, text) else "the model does not read the answer's language")
     if problem:
         warnings.warn(f"entailment is not checked: {problem}", stacklevel=3)
         return None

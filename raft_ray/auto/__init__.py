@@ -58,6 +58,7 @@ def choose_settings(
     from raft_ray.auto.recipe import (
         choose_batches,
         choose_limits,
+        choose_nli_models,
         choose_practice,
         choose_rate,
         choose_target,
@@ -69,6 +70,7 @@ def choose_settings(
     chooser = Chooser(config, compares=compares)
     profile = profile_inputs(config, scope, tables)
     choose_teaching(chooser, profile)
+    choose_nli_models(chooser, profile)
     profile = choose_held_out(chooser, profile)
     choose_target(chooser, profile, scope)
     choose_protection(chooser, profile)

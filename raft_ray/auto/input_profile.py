@@ -7,22 +7,23 @@ from heapq import nlargest
 
 from raft_ray import models
 from raft_ray.auto.teaching import Teaching, decide_teaching
-from raft_ray.config import Config, Teaches
+from raft_ray.config import DEFAULT_NLI_MODEL, Config, Teaches
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING
 from raft_ray.data import Row, RowTable, read_table
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
 from raft_ray.data.row_table import Tables
+from raft_ray.data.table_language import language_sample
 from raft_ray.errors import DataError
-from raft_ray.matching.languages import may_be_english
+from raft_ray.matching.languages import ENGLISH, language_of
 from raft_ray.models.adapters import mlp_outputs
 from raft_ray.models.chat import Chat
+from raft_ray.models.entailment import model_for
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.planning.workload import InputProfile, Lengths
 
 LONGEST_ROWS = 16
 """The number of rows with the most characters that are tokenized beside the sample."""
-LANGUAGE_ROWS = 64
 
 
 def profile_inputs(config: Config, scope: Scope, tables: Tables | None = None) -> InputProfile:
@@ -38,9 +39,11 @@ def profile_inputs(config: Config, scope: Scope, tables: Tables | None = None) -
     sample = train.sample(KIND_SAMPLE)
     answers = [row.answer for row in sample]
     kind = table_kind(answers) if answers else None
+    text = language_sample(train or test)
+    language = language_of(text)
     teaching = Teaching(data.teaches, "you have said so")
     if kind and data.teaches is Teaches.auto:
-        teaching = decide_teaching(sample, kind)
+        teaching = decide_teaching(sample, kind, model_for(text, config.eval.entailment_model))
     if kind is AnswerKind.labels and teaching.teaches is Teaches.knowledge:
         kind = AnswerKind.facts
     chats = len(train.chat_starts(data))
@@ -66,7 +69,9 @@ def profile_inputs(config: Config, scope: Scope, tables: Tables | None = None) -
         teaches=teaching.teaches,
         teaches_reason=teaching.reason,
         distinct_chats=min(chats, len({str(row.messages) for row in sample})),
-        is_english=may_be_english("\n".join(row.prompt for row in train.sample(LANGUAGE_ROWS))),
+        is_english=language == ENGLISH,
+        language=language,
+        nli_model=model_for(text, DEFAULT_NLI_MODEL),
     )
 
 

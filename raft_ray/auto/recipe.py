@@ -14,6 +14,7 @@ from raft_ray.distill.order import RowOrder
 from raft_ray.files import home
 from raft_ray.generation.embed import WORDLLAMA
 from raft_ray.hub import split_revision
+from raft_ray.models.entailment import MULTILINGUAL_MODEL
 from raft_ray.planning.workload import InputProfile
 
 MEASURED_PARAMETERS = 135e6
@@ -67,11 +68,29 @@ def choose_teaching(chooser: Chooser, profile: InputProfile) -> None:
     chooser.lines.append(f"{decision}. {otherwise}")
 
 
+def choose_nli_models(chooser: Chooser, profile: InputProfile) -> None:
+    """Proposes the multilingual NLI model for a table in another language than English, or says what is left out."""
+    if profile.is_english:
+        return
+    language = f"The table's language is '{profile.language}'"
+    if profile.nli_model == MULTILINGUAL_MODEL:
+        chooser.propose(
+            dict.fromkeys(("refine.entailment_model", "eval.entailment_model"), MULTILINGUAL_MODEL), language
+        )
+        chooser.lines.append("Reverse questions and practice are written in English only, so the run goes without them")
+    else:
+        chooser.lines.append(
+            f"{language}, which no NLI model reads. The run goes without sampled rewordings, reverse questions and "
+            "practice, and answers are matched word for word"
+        )
+
+
 def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
     """Proposes training on the data's own answers (`distill.target=gold`) if they should not or will not be rewritten.
 
     That holds for labels, code, formulas and worked solutions, for the answers of a skill that the model itself would
-    rewrite, for terse facts that must stay bare, and when stage 1, which rewrites answers, does not run.
+    rewrite, for terse facts that must stay bare, outside English, and when stage 1, which rewrites answers, does not
+    run.
     """
     config = chooser.config
     if not profile.rows or profile.is_refined:
@@ -103,6 +122,8 @@ def _choose_gold(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
         chooser.propose(gold, f"The answers are terse facts, which stay as they are, since {why}")
     elif profile.kind is AnswerKind.formal or profile.has_thinking:
         chooser.propose(gold, "The answers are code, formulas or worked solutions, which stay as they are")
+    elif rewrites_itself and not profile.is_english:
+        chooser.propose(gold, "The answers stay as they are, since no guard finds faulty grammar outside English")
     elif not scope.of(config).refine.enabled:
         chooser.propose(gold, "Stage 1 does not run")
 

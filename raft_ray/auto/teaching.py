@@ -26,10 +26,11 @@ from raft_ray.config import Teaches
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.data.chats.tools import has_tools
-from raft_ray.matching.languages import likelihoods
+from raft_ray.matching.languages import likelihoods, may_be_english
 from raft_ray.matching.normalise import count_words, words
 from raft_ray.matching.options import offered
-from raft_ray.matching.sentences import split_sentences
+from raft_ray.matching.sentences import closing_mark, split_sentences
+from raft_ray.models.entailment import nli_model, reads
 
 SIGN_ROWS = 200
 """The number of rows that are searched for signs of a skill."""
@@ -50,6 +51,9 @@ MIN_MESSAGES = 50
 MIN_PREDICTED = 0.5
 """Similar questions predict the answers if they remove this share of the errors of always giving the commonest."""
 LANGUAGE_ROWS = 40
+TITLE_WORDS = 10
+APOLOGY_ROWS = 16
+"""The number of answers that an NLI model reads for apologies."""
 
 _ASKS = re.compile(
     r"(?i)[?？؟]\W*$|か。?$|^\W*(?:wh(?:at|ich|o|om|ose|en|ere|y)|how|is|are|do|does|did|can"
@@ -57,8 +61,9 @@ _ASKS = re.compile(
 )
 _TASK = re.compile(
     r"(?i)^\W*(?:please |(?:can|could) you )?(?:translate|summari[sz]e|(?:re)?write|rephrase|paraphrase|classify"
-    r"|categori[sz]e|extract|convert|correct|fix|edit|simplify|generate|create|compose|draft|suggest|brainstorm|design"
-    r"|calculate|compute|solve|sort|reverse|make|come up|give (?:me )?(?:an?|some|two|three|five|\d+))\b"
+    r"|categori[sz]e|extract|simplify|compose|draft|suggest|brainstorm|calculate|compute|come up"
+    r"|give (?:me )?(?:an?|some|two|three|five|\d+)"
+    r"|(?P<also_in_titles>convert|correct|fix|edit|generate|create|design|solve|sort|reverse|make))\b"
 )
 _LEAD_IN = re.compile(r"[^\n]+?(?::\s|：|\n)\s*")
 _NUMBER = re.compile(r"\d+(?:[.,]\d+)*")
@@ -73,12 +78,18 @@ class Teaching(NamedTuple):
     reason: str
 
 
-def decide_teaching(rows: Sequence[Row], kind: AnswerKind) -> Teaching:
-    """Returns what a table teaches, given a sample of at least one of its rows and the kind of its answers."""
+def decide_teaching(rows: Sequence[Row], kind: AnswerKind, nli: str | None = None) -> Teaching:
+    """Returns what a table teaches, given a sample of at least one of its rows and the kind of its answers.
+
+    Args:
+        nli: the NLI model that recognises replies to complaints in another language than English.
+    """
     few = random.Random(0).sample(rows, min(SIGN_ROWS, len(rows)))
     questions = _without_shared_text(few)
     if reason := _sign_in_prompts(few, questions) or _sign_in_answers(questions, [row.answer for row in few], kind):
         return Teaching(Teaches.skill, reason)
+    if kind is AnswerKind.prose and _are_complaints(few[:APOLOGY_ROWS], nli):
+        return Teaching(Teaches.skill, "the answers respond to messages")
     if kind is AnswerKind.labels:
         return _decide_labels(_without_shared_text(rows), [row.answer for row in rows])
     return Teaching(Teaches.knowledge, "the answers cannot be worked out from the questions")
@@ -102,7 +113,7 @@ def _sign_in_prompts(rows: Sequence[Row], questions: list[str]) -> str | None:
         return "the answers are picked from given choices"
     if fmean("\n" in question or count_words(question) > PASSAGE_WORDS for question in questions) >= MANY_ROWS:
         return "the prompts carry an input or a passage"
-    if fmean(bool(_TASK.match(row.prompt)) for row in rows) >= MANY_ROWS:
+    if fmean(_is_task(row.prompt) for row in rows) >= MANY_ROWS:
         return "the prompts are tasks to carry out"
     instructed = (row.prompt.strip() != text and _is_statement(text) for row, text in zip(rows, questions, strict=True))
     if fmean(instructed) >= MOST_ROWS:
@@ -122,10 +133,37 @@ def _sign_in_answers(questions: list[str], answers: list[str], kind: AnswerKind)
     if _is_translation(questions, answers):
         return "the answers are translations"
     if kind is AnswerKind.prose:
-        has_messages = len(questions) >= MIN_MESSAGES and fmean(map(_is_statement, questions)) >= MOST_ROWS
+        has_messages = len(questions) >= MIN_MESSAGES and fmean(map(_is_message, questions)) >= MOST_ROWS
         if has_messages or fmean(bool(_COURTESY.search(answer)) for answer in answers) >= MOST_ROWS:
             return "the answers respond to messages"
     return None
+
+
+def _are_complaints(rows: Sequence[Row], nli: str | None) -> bool:
+    """Returns whether the prompts are messages in another language than English, and many answers apologise."""
+    answers = [row.answer for row in rows]
+    text = "\n".join(answers)
+    if fmean(_is_message(row.prompt) for row in rows) < MOST_ROWS or may_be_english(text):
+        return False
+    if nli is None or not reads(nli, text):
+        return False
+    apologies = nli_model(nli).entailments([(answer, "We are sorry.") for answer in answers])
+    return fmean(probability > 0.5 for probability in apologies) >= MANY_ROWS
+
+
+def _is_task(prompt: str) -> bool:
+    found = _TASK.match(prompt)
+    return found is not None and not (found["also_in_titles"] and _is_title(prompt))
+
+
+def _is_title(text: str) -> bool:
+    """Returns whether `text` has the form of a help page's title, such as `Create an account`."""
+    is_one_phrase = not closing_mark(text) and len(split_sentences(text)) == 1 and ":" not in text
+    return is_one_phrase and count_words(text) <= TITLE_WORDS and not text[:1].islower()
+
+
+def _is_message(text: str) -> bool:
+    return _is_statement(text) and not _is_title(text)
 
 
 def _is_conversation(row: Row) -> bool:

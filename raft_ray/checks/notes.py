@@ -28,6 +28,7 @@ from raft_ray.hub import COMMIT
 from raft_ray.matching.code import marked_results
 from raft_ray.matching.languages import may_be_english
 from raft_ray.models.chat import Chat
+from raft_ray.models.entailment import model_for, reads
 from raft_ray.models.loading import stretched_context
 from raft_ray.models.weight_files import stored_config
 from raft_ray.synthesis.rehearsal import GivenPrompts
@@ -90,16 +91,19 @@ def _response_tokens(row: Row, encode: Callable[[str], Sized]) -> int:
     return min(len(encode(answer)) for answer in ([row.answer] if marked_results(row.answer) else row.answers))
 
 
-def foreign_answers(key: str, rows: RowTable, effect: str) -> str | None:
-    """Returns a warning if some sentence answers seem not to be English, the only language that the NLI model reads.
+def foreign_answers(key: str, rows: RowTable, effect: str, model: str | None = None) -> str | None:
+    """Returns a warning if some sentence answers seem to be in a language that the NLI `model` does not read.
 
     `key` is the setting that names the model, and `effect` tells the user what follows for these answers.
     """
     answers = [row.answer for row in _sample(rows)]
-    foreign = sum(answer_kind(answer) is AnswerKind.prose and not may_be_english(answer) for answer in answers)
+    sentences = (answer for answer in answers if answer_kind(answer) is AnswerKind.prose)
+    foreign = [answer for answer in sentences if not (may_be_english(answer) or reads(model, answer))]
     if not foreign:
         return None
-    return f"{key}: reads English only; {foreign} of {len(answers)} sampled answers seem not to be, and {effect}"
+    better = model_for("\n".join(foreign), key)
+    fix = f"; {key}={better} reads it" if better not in (key, model) else ""
+    return f"{key}: cannot read the language of {len(foreign)} of {len(answers)} sampled answers, and {effect}{fix}"
 
 
 def _sample(rows: RowTable) -> list[Row]:

@@ -160,7 +160,8 @@ def preflight(
         notes += [f"data.test={config.data.test}: {line}" for line in questions.notices]
         notes += [short_responses(config, questions, chat.content), unreadable_calls(test, chat)]
         if config.eval.entailment_model and config.eval.domain_metric in (DomainMetric.auto, DomainMetric.entailment):
-            notes.append(foreign_answers("eval.entailment_model", questions, "are matched word for word"))
+            effect = "they are matched word for word"
+            notes.append(foreign_answers("eval.entailment_model", questions, effect, config.eval.entailment_model))
     train, validation, rehearsed = RowTable(), list[Row](), dict[str, GivenPrompts]()
     asked = asked_questions(config, replace(measured, domain=test or []))
     tokens = TokenCache() if trains else None
@@ -174,8 +175,11 @@ def preflight(
         notes[:0] = [f"data.train={config.data.train}: {line}" for line in train.notices]
         notes += [unread_passages(f"data.train={config.data.train}", train), *blind_filters(methods, train, embedder)]
         notes += [short_rewrites(each, train, chat.content) for each in methods]
-        if any(each.refine.enabled and each.refine.entailment_model for each in methods):
-            notes.append(foreign_answers("refine.entailment_model", train, "their rewrites pass the other guards only"))
+        notes += [
+            foreign_answers("refine.entailment_model", train, "they are not rewritten", each.refine.entailment_model)
+            for each in methods
+            if each.refine.enabled and each.refine.entailment_model
+        ]
     if scope is Scope.EVALUATE and config.asks_table:
         try:
             table = _training_rows([config], [make_encoder(config, chat)], None, [], checked, None)

@@ -320,7 +320,7 @@ class EvalConfig:
     """Stop early after this many evaluations without improvement, but not before the first right answer. Null trains to
     the end."""
     entailment_model: str | None = DEFAULT_NLI_MODEL
-    """The NLI model, by name or folder, that grades English sentence answers and recognises a denied answer ("not in
+    """The NLI model, by name or folder, that grades sentence answers and recognises a denied answer ("not in
     Paris"). With null, responses are only matched word for word."""
     facts_rows: NonNegativeInt | None = None
     """The most questions for each of "far facts kept" and "near facts kept". Null asks all, and 0 leaves both out."""

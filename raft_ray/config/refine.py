@@ -170,11 +170,12 @@ class RefineConfig:
     to none of it passes, all rows keep their gold answers. Later `attempts` are sampled at a temperature of 0.8 or
     more."""
     entailment_model: str | None = GUARD_MODEL
-    """The NLI model, by name or folder, that refuses an English rewrite or fused answer which contradicts the gold
-    answer or drops one of its statements. It runs on the CPU in each of `refine.workers`. Null turns this guard off."""
+    """The NLI model, by name or folder, that refuses a rewrite or fused answer which contradicts the gold answer or
+    drops one of its statements. Answers in a language that it does not read are not rewritten. It runs on the CPU in
+    each of `refine.workers`. Null turns this guard off."""
     refuse_added_claims: bool = True
     """With `refuse_invented`, also refuse a rewrite or fused answer with a statement that follows neither from the gold
-    answer nor from the chat. English texts are checked by `entailment_model`."""
+    answer nor from the chat. `entailment_model` checks that."""
     fallback_model: str | None = None
     """With `by_kind`, the model that writes the rewrites if fewer than three quarters of the rewriter's pass the trial,
     and more of this model's do. It is downloaded only then. Null refuses that, and keeps the rewriter."""

@@ -10,6 +10,7 @@ from raft_ray.data.chats.tools import split_calls
 from raft_ray.matching.code import BACKTICKED, has_bare_code, marked_results
 from raft_ray.matching.formulas import only_formulas
 from raft_ray.matching.normalise import count_words
+from raft_ray.matching.sentences import closing_mark, is_question
 
 SENTENCE_WORDS = 4
 """An answer that ends like a sentence is prose from this many words on."""
@@ -45,7 +46,7 @@ def answer_kind(answer: str) -> AnswerKind:
     if is_code or split_calls(answer)[1] or marked_results(answer) or only_formulas(answer):
         return AnswerKind.formal
     words = count_words(answer)
-    is_sentence = words >= SENTENCE_WORDS and answer.rstrip().endswith((".", "!", "。")) and not answer.istitle()
+    is_sentence = words >= SENTENCE_WORDS and closing_mark(answer) and not (is_question(answer) or answer.istitle())
     return AnswerKind.prose if is_sentence or words > PHRASE_WORDS else AnswerKind.facts
 
 

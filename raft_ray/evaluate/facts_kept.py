@@ -8,7 +8,6 @@ table has a system prompt, the far facts are also asked under it.
 
 from __future__ import annotations
 
-import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean
@@ -22,7 +21,8 @@ from raft_ray.data.general import general_facts
 from raft_ray.evaluate.domain import contains
 from raft_ray.evaluate.subset import subset
 from raft_ray.generation.requests import Completion, Request
-from raft_ray.matching.key_facts import canonical, content_words
+from raft_ray.matching.key_facts import content_words
+from raft_ray.matching.segmentation import word_spans
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.neighbours import answered_neighbours, perhaps_taught
 from raft_ray.synthesis.stated_facts import SURE
@@ -141,12 +141,12 @@ def _near_count(most: int | None) -> int:
 
 def _is_sure(answer: Completion, facts: Sequence[str]) -> bool:
     """Returns whether the answer states one of the facts, with tokens that have a probability of `SURE` or more."""
-    words = list(re.finditer(r"\w+", answer.text))
+    words = word_spans(answer.text)
     if not contains(answer.text, facts):
         return False
     # The shortest span is searched for, since the answer may spell the fact otherwise: "seven" for 7.
-    end = next((word.end() for word in words if contains(answer.text[: word.end()], facts)), len(answer.text))
-    starts = (word.start() for word in reversed(words) if word.start() < end)
+    end = next((end for _, end in words if contains(answer.text[:end], facts)), len(answer.text))
+    starts = (start for start, _ in reversed(words) if start < end)
     start = next((start for start in starts if contains(answer.text[start:end], facts)), 0)
     return answer.probability(start, end) >= SURE
 
@@ -171,7 +171,7 @@ def score_facts(facts: FactSet, model: Synthesis | None, phase: str) -> dict[str
     if model is not None:
         requests = [Request(fact.messages) for fact in facts.known]
         answers = [each.text for each in model.ask(requests, phase, temperature=0.0, limit=_limit(model, TUNED_TOKENS))]
-    correct = [_keeps(answer, fact.facts) for fact, answer in zip(facts.known, answers, strict=True)]
+    correct = [contains(answer, fact.facts) for fact, answer in zip(facts.known, answers, strict=True)]
     changed = [
         {"prompt": fact.question, "fact": fact.facts[0], "base": fact.base, "answer": text, "row": None}
         for fact, text, is_kept in zip(facts.known, answers, correct, strict=True)
@@ -180,13 +180,6 @@ def score_facts(facts: FactSet, model: Synthesis | None, phase: str) -> dict[str
     if changed and model is not None:
         _mark_copies(changed, model.taught_rows())
     return {"kept": fmean(correct), "n": len(correct), "asked": facts.asked, "correct": correct, "changed": changed}
-
-
-def _keeps(answer: str, facts: Sequence[str]) -> bool:
-    """Returns whether `answer` states one of `facts`, whose last word may change its number: "pesos" keeps "peso"."""
-    said = {canonical(word): word for word in re.findall(r"[^\W\d]{4,}", answer)}
-    inflected = (re.sub(r"\w+$", lambda last: said.get(canonical(last[0]), last[0]), fact) for fact in facts)
-    return contains(answer, [*facts, *inflected])
 
 
 def _mark_copies(changed: list[dict[str, Any]], rows: Iterable[Row]) -> None:

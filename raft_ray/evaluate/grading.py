@@ -1,11 +1,12 @@
 """Grades a written response to a domain question by each measure of `eval.domain_metric` that reads text.
 
-The matching rules are in `raft_ray.evaluate.domain`. This module adds the measures that need a model or a library,
+The matching rules are in `raft_ray.matching.answers`. This module adds the measures that need a model or a library,
 compares lists as sets, and gives no credit for a copied passage or a stray mention of the answer.
 """
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass
 
@@ -17,13 +18,19 @@ from raft_ray.evaluate import domain
 from raft_ray.evaluate.tool_calls import makes_calls
 from raft_ray.matching.code import marked_results
 from raft_ray.matching.copied_passages import without_copied_passage
+from raft_ray.matching.faq_parts import without_markup
 from raft_ray.matching.item_lists import lists_same_items, split_items
-from raft_ray.matching.key_facts import negated_parts
 from raft_ray.matching.languages import may_be_english
+from raft_ray.matching.negation import negated_parts
+from raft_ray.matching.normalise import count_words, visible
 from raft_ray.matching.options import Options
-from raft_ray.matching.sentences import split_sentences
+from raft_ray.matching.sentences import is_yes_or_no, split_sentences
 from raft_ray.matching.stray_mentions import without_stray_mentions
-from raft_ray.models.entailment import Relation, nli_model
+from raft_ray.models.entailment import Relation, nli_model, reads
+
+MIN_DENIAL = 0.8
+"""The least probability of a contradiction with which a sentence in another language than English denies an answer."""
+_ASKS_FOR_MARKUP = re.compile(r"(?i)html|markup|\btags?\b|<\w")
 
 
 @dataclass(frozen=True)
@@ -47,6 +54,9 @@ class Grader:
             return _same_value(response, answers)
 
         options = Options(()) if options is None else options
+        plain = [without_markup(answer) for answer in answers]
+        if plain != list(answers) and all(map(visible, plain)) and not _ASKS_FOR_MARKUP.search(options.prompt):
+            response, answers = without_markup(response), plain
         if any(map(options.is_choice, answers)):
             return self._states(response, answers, options)
         if not any(answer_kind(answer) is AnswerKind.formal for answer in answers):
@@ -62,8 +72,8 @@ class Grader:
         return bool(possible) and self._states(response, possible, options)
 
     def _states(self, response: str, answers: Sequence[str], options: Options) -> bool:
-        """Returns whether the response entails an answer that is English prose, or else mentions an answer."""
-        if self.metric is DomainMetric.entailment and self.model and is_english_prose(answers):
+        """Returns whether the response entails an answer that is prose, or else mentions an answer."""
+        if self.metric is DomainMetric.entailment and self.model and is_readable_prose(answers, self.model):
             return any(nli_model(self.model).compare(response, answer) is Relation.entailment for answer in answers)
         return self._mentions(response, answers, options)
 
@@ -74,25 +84,34 @@ class Grader:
 
     def _denies(self, response: str, answers: Sequence[str]) -> bool:
         """Returns whether the response mentions right answers only to deny them, as in "It is not in Paris"."""
-        if self.model is None or not negated_parts(response) or not may_be_english(response):
+        if self.model is None or not reads(self.model, response):
             return False
+        is_english = may_be_english(response)
+        if is_english and not negated_parts(response):
+            return False
+        model = nli_model(self.model)
+
+        def denies(sentence: str, answer: str) -> bool:
+            claim = f"It is {answer}."
+            if is_english:
+                is_negated = any(domain.contains(part, [answer]) for part in negated_parts(sentence))
+                return is_negated and model.relation(sentence, claim) is Relation.contradiction
+            if is_yes_or_no(answer) or count_words(sentence) <= count_words(answer):
+                return False
+            return model.probabilities([(sentence, claim)])[0][Relation.contradiction] >= MIN_DENIAL
+
         mentions = [
             (sentence, answer)
             for sentence in split_sentences(response)
             for answer in answers
             if domain.contains(sentence, [answer])
         ]
-        for sentence, answer in mentions:
-            if not any(domain.contains(part, [answer]) for part in negated_parts(sentence)):
-                return False
-            if nli_model(self.model).relation(sentence, f"It is {answer}.") is not Relation.contradiction:
-                return False
-        return bool(mentions)
+        return bool(mentions) and all(denies(*mention) for mention in mentions)
 
 
-def is_english_prose(answers: Sequence[str]) -> bool:
-    """Returns whether all right answers of a question are English sentences, which the NLI model can grade."""
-    return all(answer_kind(answer) is AnswerKind.prose and may_be_english(answer) for answer in answers)
+def is_readable_prose(answers: Sequence[str], model: str | None) -> bool:
+    """Returns whether all right answers of a question are sentences in a language that the NLI `model` reads."""
+    return all(answer_kind(text) is AnswerKind.prose and reads(model, text) for text in map(without_markup, answers))
 
 
 def written_metric(config: EvalConfig, rows: Iterable[Row]) -> DomainMetric:
@@ -100,7 +119,7 @@ def written_metric(config: EvalConfig, rows: Iterable[Row]) -> DomainMetric:
     if config.domain_metric in (DomainMetric.exact, DomainMetric.entailment, DomainMetric.math):
         return config.domain_metric
     may_entail = config.domain_metric is DomainMetric.auto and config.entailment_model is not None
-    if may_entail and any(is_english_prose(row.answers) for row in rows):
+    if may_entail and any(is_readable_prose(row.answers, config.entailment_model) for row in rows):
         return DomainMetric.entailment
     return DomainMetric.contains
 
@@ -111,7 +130,8 @@ def matched_literally(config: EvalConfig, rows: Sequence[Row]) -> list[Row]:
     if metric is DomainMetric.math:
         return []
     rows = [row for row in rows if not split_calls(row.answer)[1]]
-    return [row for row in rows if metric is not DomainMetric.entailment or not is_english_prose(row.answers)]
+    model = config.entailment_model if metric is DomainMetric.entailment else None
+    return [row for row in rows if not is_readable_prose(row.answers, model)]
 
 
 def _same_items(response: str, answer: str, prompt: str) -> bool | None:

@@ -6,7 +6,7 @@ import re
 from collections.abc import Sequence
 
 from raft_ray.matching.normalise import Passage, token_keys
-from raft_ray.matching.sentences import sentences_of_any_script
+from raft_ray.matching.sentences import is_question, split_sentences
 
 COPIED_SHARE = 0.8
 """A text is a copy of another if that has this share of its word trigrams."""
@@ -32,7 +32,7 @@ def without_copied_passage(response: str, prompt: str, answer: str) -> str:
         >>> without_copied_passage(f"{passage} That is all.", f"{passage} Where is the mill?", "Leeds")
         'That is all.'
     """
-    passage = [sentence for sentence in _sentences(prompt) if not sentence.endswith(("?", "？"))]
+    passage = [sentence for sentence in _sentences(prompt) if not is_question(sentence)]
     source = _trigrams(passage)
     sentences = _sentences(response)
     copied = [sentence for sentence in dict.fromkeys(sentences) if _share_in(sentence, source) >= COPIED_SHARE]
@@ -55,7 +55,7 @@ def without_copied_passage(response: str, prompt: str, answer: str) -> str:
 
 def _sentences(text: str) -> list[str]:
     """Splits `text` into sentences, without names such as `Context:` at the start of a line."""
-    return sentences_of_any_script(_FIELD_NAME.sub("", text))
+    return split_sentences(_FIELD_NAME.sub("", text))
 
 
 def _trigrams(texts: Sequence[str]) -> set[tuple[str, ...]]:

@@ -61,10 +61,11 @@ def is_item_list(text: str) -> bool:
     return len(items) > 1 and is_uniform and all(_is_item(item, limit) for item in items)
 
 
-def lists_same_items(response: str, answer: str, question: str = "") -> bool | None:
+def lists_same_items(response: str, answer: str, question: str = "", *, is_ordered: bool = False) -> bool | None:
     """Compares an enumeration in `response` with the items of `answer`.
 
-    The order counts only if the question asks for one, or if the answer is numbered or in parentheses.
+    The order counts only with `is_ordered`, if the question asks for one, or if the answer is numbered or in
+    parentheses.
 
     Returns:
         True if the response lists exactly the answer's items, and False if it lists a further item or breaks a
@@ -80,7 +81,7 @@ def lists_same_items(response: str, answer: str, question: str = "") -> bool | N
     wanted = [item_key(item) for item in items]
     if all(len(item.rstrip(".")) == 1 for item in items):
         response = _LETTER_WITH_TEXT.sub(r"\1", response)
-    is_ordered = answer.startswith(("1. ", "1) ", "(")) or len(set(wanted)) < len(wanted)
+    is_ordered |= answer.startswith(("1. ", "1) ", "(")) or len(set(wanted)) < len(wanted)
     is_ordered |= _ASKS_FOR_ORDER.search(question) is not None
 
     # A response may first repeat the list from which it is to choose, so its last enumeration decides.

@@ -15,11 +15,11 @@ from typing import NamedTuple
 import regex
 
 from raft_ray.matching.code import BACKTICKED
+from raft_ray.matching.foreign_numbers import spelling_languages, with_digits
 from raft_ray.matching.languages import is_english, likelihoods
+from raft_ray.matching.negation import CLAUSE_END, ENGLISH_NEGATION, OPPOSITES, OTHER_NEGATION
 from raft_ray.matching.normalise import (
     ARTICLES,
-    DENIAL,
-    OPPOSITES,
     UNSPACED,
     Passage,
     Token,
@@ -32,6 +32,7 @@ from raft_ray.matching.normalise import (
     words,
 )
 from raft_ray.matching.number_words import UNITS
+from raft_ray.matching.segmentation import is_word_boundary
 
 LETTER = regex.compile(UNSPACED)
 """Matches a letter of a script that is written without spaces."""
@@ -40,11 +41,6 @@ TERSE_WORDS = 6
 In scripts without spaces, two letters count as a word."""
 
 _LINE_END = re.compile(r"(?<![ \t\r])[ \t\r]*\n")
-_CLAUSE = re.compile(r"(?i)[.,](?!\d)|[;:!?()\n]|\b(?:but|because|although)\b")
-_NEGATION = re.compile(r"(?i)(?:\b(?:not|no|never|cannot|neither|nor|without)|n['’]t)\b(?!\s(?:only|just)\b)")
-_OTHER_NEGATION = regex.compile(
-    rf"(?i)\b(?:nicht|kein(?:e[mnrs]?)?|nie(?:t|mals)?|weder|pas|non?|ni|ningun[ao]?|nunca|tampoco|nao|не|नहीं|لا)\b|{DENIAL}"
-)
 # In Chinese, Japanese, Korean or Russian: a number, and its unit or scale (ten thousand).
 _AMOUNT = regex.compile(
     r"((?<![\d.,])\d[\d.,]*+|[一二两三四五六七八九十百]{1,8}+) ?"
@@ -155,11 +151,6 @@ def _subject(text: str) -> str | None:
     return found[1] if found and found[1].lower() not in _FUNCTION_WORDS | _CHOICE_WORDS else None
 
 
-def negated_parts(text: str) -> list[str]:
-    """Returns the text behind each English negation, up to the end of its clause."""
-    return [part for clause in _CLAUSE.split(text) for part in _NEGATION.split(clause)[1:]]
-
-
 def contradicts(answer: str, text: str) -> bool:
     """Returns whether two texts contradict each other by a negation or by a reversed numeric bound.
 
@@ -183,7 +174,7 @@ def _drops_negation(text: str, other: str) -> bool:
 
     `other` must have fewer negations, and must have side by side the words that surround one in `text`.
     """
-    parts, other_parts = (_OTHER_NEGATION.split(fold(each)) for each in (text, other))
+    parts, other_parts = (OTHER_NEGATION.split(fold(each)) for each in (text, other))
     seams = (
         [*_canonical(before)[-1:], *_canonical(after)[: 2 if LETTER.match(after) else 1]]
         for before, after in pairwise(parts)
@@ -195,7 +186,7 @@ def _drops_negation(text: str, other: str) -> bool:
 
 def _bounds(text: str) -> set[tuple[str, bool]]:
     """Returns `(number, is upper bound)` for each bound in `text`, skipping negated clauses (`no more than 5`)."""
-    clauses = (clause for clause in _CLAUSE.split(text) if not _NEGATION.search(clause))
+    clauses = (clause for clause in CLAUSE_END.split(text) if not ENGLISH_NEGATION.search(clause))
     return {(found["number"], bool(found["less"])) for clause in clauses for found in _BOUND.finditer(clause)}
 
 
@@ -206,10 +197,10 @@ def _denials(text: str) -> tuple[set[str], set[str], set[str]]:
     the affirmed words, which stand before a negation or in clauses without one.
     """
     denied, doubted, said = set[str](), set[str](), set[str]()
-    for clause in _CLAUSE.split(fold(text)):
+    for clause in CLAUSE_END.split(fold(text)):
         plain, *negated = (
             [_singular(key) for key in token_keys(part) if key not in _FUNCTION_WORDS]
-            for part in _NEGATION.split(clause)
+            for part in ENGLISH_NEGATION.split(clause)
         )
         said.update(plain)
         denied.update(part[0] for part in negated if part)
@@ -233,17 +224,49 @@ def invented_facts(known: str, text: str) -> list[str]:
     ]
 
 
-def states(text: str, fact: str) -> bool:
+def states(text: str, fact: str, *, function_words_by_case: bool = True) -> bool:
     """Returns whether `text` contains the phrase `fact`, ignoring case, accents, punctuation, articles and plurals.
 
-    Numbers match by value. Function words and short symbols, such as the chemical symbol `He`, must match in case.
+    Numbers match by value, also where one side spells them. Short symbols, such as the chemical symbol `He`, must match
+    in case, and with `function_words_by_case` so must a fact that consists of function words.
+
+    Example:
+        >>> states("Dura dos años.", "2 años"), states("pesos", "peso"), states("Adam Smith", "Adams")
+        (True, True, False)
     """
     wanted = tokens(fact)
     if [token.text for token in wanted] in (["A"], ["no"]):
         return has_symbol(text, wanted[0].text)
-    if is_short(wanted) or all(token.text.casefold() in _FUNCTION_WORDS for token in wanted):
+    if is_short(wanted) or (function_words_by_case and all(one.text.casefold() in _FUNCTION_WORDS for one in wanted)):
         return _passage(text, cased=True).has([token.text for token in wanted])
-    return _passage(text, cased=False).has([*map(_singular, token_keys(fact, answer=True))])
+    if _has_words(text, fact):
+        return True
+    if not any(map(str.isdigit, fact)) and not (len(wanted) <= TERSE_WORDS and any(map(str.isdigit, text))):
+        return False
+    return any(
+        _has_words(*(with_digits(each, language, reads_one=len(wanted) > 1) for each in (text, fact)))
+        for language in spelling_languages(f"{text}\n{fact}")
+    )
+
+
+def _has_words(text: str, fact: str) -> bool:
+    keys = token_keys(fact, answer=True)
+    singulars = [*map(_singular, keys)]
+    if not _passage(text, cased=False).has(singulars) or _is_end_of_word(text, fact):
+        return False
+    if len(keys) > 1 or not fact.istitle():
+        return True
+    # A single name has no plural, so another capitalised word must be spelled like it.
+    forms = [token for token in tokens(text) if _singular(token.key) == singulars[0]]
+    return not forms or any(token.key == keys[0] or not token.text.istitle() for token in forms)
+
+
+def _is_end_of_word(text: str, fact: str) -> bool:
+    """Returns whether `text` has `fact`, in a script without spaces, only inside other words: `京都` in `東京都`."""
+    if len(LETTER.findall(fact[:2])) < 2:
+        return False
+    starts = [found.start() for found in re.finditer(re.escape(fact), text)]
+    return bool(starts) and not any(is_word_boundary(text, start) for start in starts)
 
 
 def content_words(text: str) -> list[str]:

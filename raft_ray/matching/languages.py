@@ -3,15 +3,24 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Iterable
 from functools import cache, lru_cache, partial
 from typing import Any
 
-from raft_ray.matching.normalise import words
+from raft_ray.matching.segmentation import split_words
+
+ENGLISH = "en"
+MIN_WORDS = 5
+"""A shorter text may consist of names."""
+MAX_CHARACTERS = 20_000
+"""The language of a longer text is read from its beginning."""
 
 _THOUSANDS = re.compile(r"(?<![\d.,])([1-9]\d{0,2})\.(?=\d{3}(?![.,]?\d))")
 _DECIMAL_COMMA = ("da", "de", "el", "es", "id", "it", "nl", "pt", "ro", "tr", "vi")
 """Languages with a decimal comma, in which `1.000` means one thousand."""
+_WRITTEN_AS = {"wuu": "zh", "yue": "zh", "ext": "es", "an": "es", "arz": "ar", "ary": "ar"}
+"""Varieties that the identifier cannot tell from a standard language in a short text."""
 
 
 def reader_of(*texts: str) -> Callable[[str], str]:
@@ -25,23 +34,49 @@ def reader_of(*texts: str) -> Callable[[str], str]:
     return str
 
 
+def language_of(text: str) -> str:
+    """Returns the ISO 639 code of the language of `text`, which is English unless that can be ruled out.
+
+    English texts with foreign names get little probability for English, and so do most texts of a few words.
+
+    Example:
+        >>> [language_of(text) for text in ("¿Cuándo abre la tienda?", "Capital of Peru?")]
+        ['es', 'en']
+    """
+    shares = language_shares(text)
+    language = max(shares, key=shares.__getitem__)
+    is_told = bool(likelihoods(text)) or shares[language] >= 0.5
+    return language if is_told and shares[ENGLISH] < 0.02 else ENGLISH
+
+
 def is_english(text: str) -> bool:
     """Whether `text` is probably English, or too short to tell."""
-    return likelihoods(text).get("en", 1.0) >= 0.5
+    return likelihoods(text).get(ENGLISH, 1.0) >= 0.5
 
 
 def may_be_english(text: str) -> bool:
     """Returns whether English cannot be ruled out. Short English texts with names often fail `is_english`."""
-    return likelihoods(text).get("en", 1.0) >= 0.02
+    return language_of(text) == ENGLISH
 
 
-@lru_cache(maxsize=64)
+def may_be_in(text: str, languages: Iterable[str]) -> bool:
+    """Returns whether `text` may well be in one of `languages`."""
+    shares = language_shares(text)
+    return sum(shares.get(language, 0.0) for language in languages) >= 0.1
+
+
 def likelihoods(text: str) -> dict[str, float]:
-    """Returns the probability of each language (ISO 639 code) for `text`. The probabilities sum to 1.
+    """Returns `language_shares(text)`, or an empty result for fewer than `MIN_WORDS` words."""
+    return language_shares(text) if len(split_words(text[:MAX_CHARACTERS])) >= MIN_WORDS else {}
 
-    The result is empty for fewer than five words, which may all be names.
-    """
-    return {language: float(share) for language, share in _identifier().rank(text)} if len(words(text)) >= 5 else {}
+
+@lru_cache(maxsize=256)
+def language_shares(text: str) -> dict[str, float]:
+    """Returns the probability of each language (ISO 639 code) for `text`. The probabilities sum to 1."""
+    shares: dict[str, float] = defaultdict(float)
+    for language, share in _identifier().rank(text[:MAX_CHARACTERS]):
+        shares[_WRITTEN_AS.get(language, language)] += float(share)
+    return dict(shares)
 
 
 @cache

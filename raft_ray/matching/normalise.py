@@ -1,7 +1,7 @@
 """Splits text into tokens with normalised keys, so that texts can be compared regardless of spelling.
 
-Evaluation (`raft_ray.evaluate.domain`) and stage 1 (`raft_ray.matching.key_facts`) read texts through it, so that a
-fact which stage 1 keeps is one that evaluation finds.
+The grading and stage 1 (`raft_ray.matching.answers`, `raft_ray.matching.key_facts`) read texts through it, so that a
+fact which stage 1 keeps is one that the evaluation finds.
 
 | what | rule | example |
 |---|---|---|
@@ -43,14 +43,10 @@ from functools import cached_property, lru_cache
 
 import regex
 
+from raft_ray.matching.negation import DENIAL
 from raft_ray.matching.number_words import MEASURES, NTH, SAME, SCALES, UNITS, in_digits
 
 ARTICLES = frozenset({"a", "an", "the"})
-OPPOSITES = (
-    *({"yes", "no"}, {"true", "false"}, {"да", "нет"}, {"oui", "non"}, {"sim", "nao"}, {"是", "否"}),
-    {"ja", "nein", "nee", "nej", "nei"},
-)
-"""Sets of mutually exclusive answers, as normalised token keys (without accents)."""
 
 _UNSEEN = r"\p{Cf}\p{Default_Ignorable_Code_Point}"
 _SEEN = regex.compile(rf"[^\s\p{{Z}}\p{{Cc}}\p{{Cs}}{_UNSEEN}\u2800]")
@@ -75,12 +71,13 @@ _FORMULA = regex.compile(r"\$(?=\S)([^$\n]{1,200}?)(?<=\S)\$(?!\d)")
 _DATE = regex.compile(r"(?<![\d./])(?:(\d{1,2})([./])(\d{1,2})\2(\d{4})|(\d{4})([./])(\d{1,2})\6(\d{1,2}))(?![./]?\d)")
 _HYPHENS = "\u2010\u2011\u2012\u2013\u2014\u2015\u2212\ufe58\ufe63\uff0d"
 # Persian keyboards have a yeh and a kaf of their own; the strokes of ł and ø are no marks to Unicode.
-_SPELLINGS = str.maketrans(f"{_HYPHENS}‘’ʼ′\u2044٫٬٪♯\u06cc\u06a9łŁøØ", "-" * 10 + "''''/.,%#\u064a\u0643lLoO")
+# Hindi marks a nasal vowel with either of two signs.
+_SPELLINGS = str.maketrans(
+    f"{_HYPHENS}‘’ʼ′\u2044٫٬٪♯\u06cc\u06a9łŁøØ\u0901", "-" * 10 + "''''/.,%#\u064a\u0643lLoO\u0902"
+)
 
 # A letter of a script without spaces. Korean is included because its particles attach to words without a space.
 UNSPACED = r"(?:[\p{Han}\p{Hira}\p{Katakana}ー\p{Thai}\p{Lao}\p{Khmer}\p{Myanmar}\uac00-\ud7af](?:(?!\p{Nd})\p{M})*)"
-DENIAL = r"[不没沒未无無]|(?<![南北])非|\b불|ไม่"
-"""Pattern for a Chinese, Korean or Thai prefix that negates the next character. Excludes `南非` (South Africa)."""
 _DENIED = regex.compile(f"(?<={DENIAL})")
 _SHORT = regex.compile(rf"(?!{UNSPACED}|(?i:ja)$|\P{{Latin}}[^\P{{Ll}}\p{{Latin}}]$)\p{{L}}{{1,2}}")
 _IN_WORD = rf"(?:(?!{UNSPACED})[\p{{L}}\p{{M}}\p{{N}}])"
@@ -116,7 +113,7 @@ _TOKEN = regex.compile(
   | (?<range>(?<=\d)(?:\ ?-\ ?|\ +to\ +)(?=-?\d))
   | (?<times>(?<=\d)\ ?[x×*]\ ?(?=\d))
   | (?<degrees>(?:°|(?i:\bdegrees?))\ ?[CF](?i:(?<=c)elsius|(?<=f)ahrenheit)?\b)
-  | (?<char>(?<!星期|礼拜)(?!(?<=周).十[一二]?[点时]|.百[货科])
+  | (?<char>いいえ|(?<!\w)はい(?!\w)|はい(?=です)|(?<!星期|礼拜)(?!(?<=周).十[一二]?[点时]|.百[货科])
       (?:[一二两三四五六七八九][十百]零?)+[一二三四五六七八九]?|十[一二三四五六七八九]|{UNSPACED})
   | (?<initials>(?<!{_IN_WORD})(?:\p{{Lu}}\.(?:\ \p{{Lu}}\.){{1,5}}(?=\ \p{{Lu}}\p{{Ll}}{{2}})
       |(?:\p{{L}}\.)+\p{{L}}(?!{_IN_WORD})\.?))
@@ -147,6 +144,9 @@ _DAY = regex.compile(rf"\0(?:({_MONTH})\0(\d\d?)(?:th)?|(\d\d?)th(?:\0of)?\0({_M
 _HOUR = regex.compile(
     r"\0(1?\d)(?:\0:\0(\d\d?))?(?:\0o\0clock)?\0(?:(am|in\0morning)|pm|in\0afternoon|in\0evening|at\0night)(?=\0)"
 )
+
+_AFTERNOON = regex.compile(r"\0(?:午\0後|下\0午|晚\0上)\0([1-9]|1[01])(?=\0[時点點时])")
+_FULL_HOUR = regex.compile(r"\0(\d\d?)\0:\0(?:0)(?=\0(?:uhr|uur|h|horas?|heures?|बजे)\0)")
 
 _WINDOW = 100  # characters before and after a word in which its use is looked for
 
@@ -305,6 +305,7 @@ def reworded(keys: Iterable[str]) -> str:
     text = _SHARED.sub(r"\1\0\4\0\2\0\3\0\4", _PER.sub("", text)).replace("\0-\0", "\0to\0")
     text = _DAY.sub(lambda day: f"\0{day[2] or day[3]}\0{day[1] or day[4]}", text)
     text = _HOUR.sub(lambda at: f"\0{int(at[1]) % 12 + 12 * (at[3] is None)}\0:\0{at[2] or 0}", text)
+    text = _FULL_HOUR.sub(r"\0\1", _AFTERNOON.sub(lambda at: f"\0{int(at[1]) + 12}", text))
     return text.replace("\0:\0", "\0to\0")
 
 

@@ -20,6 +20,7 @@ MEASURES = {"percent": "%", "usd": "$", "dollar": "$", "eur": "€", "euro": "�
 MEASURES |= {"hour": "h", "minute": "min", "foot": "ft", "feet": "ft", "inches": "inch", "pound": "lb", "mile": "mi"}
 MEASURES |= {unit: unit for unit in ("day", "week", "month", "year", "inch", "lb", "atm", "bar", "mol", "ppm", "ppb")}
 MEASURES |= {"mcg": "μg", "ounce": "oz", "teaspoon": "tsp", "tablespoon": "tbsp", "gallon": "gal", "millimole": "mmol"}
+MEASURES |= dict.fromkeys(("inr", "rupee", "रुपये", "रुपए", "रुपया"), "₹")
 for _long, _short in {"": "", "kilo": "k", "centi": "c", "milli": "m", "micro": "μ", "nano": "n"}.items():
     MEASURES |= {_long + name: _short + name[0] for name in ("gram", "meter", "metre", "liter", "litre", "second")}
 UNITS = frozenset(MEASURES.values())

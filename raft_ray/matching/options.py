@@ -19,7 +19,8 @@ from copy import copy
 from itertools import pairwise
 from typing import TYPE_CHECKING, NamedTuple
 
-from raft_ray.matching.normalise import ARTICLES, OPPOSITES, Token, fold, is_prose, is_short, spells_symbol, tokens
+from raft_ray.matching.negation import OPPOSITES
+from raft_ray.matching.normalise import ARTICLES, Token, fold, is_prose, is_short, spells_symbol, tokens
 
 if TYPE_CHECKING:
     from raft_ray.data.rows import Row

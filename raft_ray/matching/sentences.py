@@ -1,16 +1,26 @@
-"""Splits English text into sentences with NLTK's Punkt algorithm."""
+"""Splits a text in any script into sentences, with Wikimedia's `sentencex`, and into the statements that it makes."""
 
 from __future__ import annotations
 
 import re
-from functools import cache
-from typing import Any
 
-_ABBREVIATIONS = {"approx", "dr", "e.g", "fig", "i.e", "inc", "jr", "mr", "mrs", "ms", "prof", "st", "u.k", "u.s", "vs"}
-"""Punkt's trained tables are a separate download, so the common abbreviations are listed here."""
+import regex
+import sentencex
+
+from raft_ray.matching.languages import ENGLISH, language_of
+from raft_ray.matching.negation import YES_AND_NO
+
+LIST_ITEM = re.compile(r"(?m)^[ \t]*(?:[-*•]|(?P<number>\d\d?)[.)])[ \t]+(?P<text>.+)$")
+
+_CLOSING_MARK = regex.compile(r"(\p{Sentence_Terminal})[\p{Pe}\p{Pf}\"'“«*_]{0,4}\Z")
+_SURROGATE = regex.compile(r"\p{Cs}")
+_OTHER_YES = "|".join((*list(YES_AND_NO)[1:], "s[íì]", "हाँ", "是的"))
+_OTHER_NO = "|".join(" ".join(YES_AND_NO.values()).split()[1:])
 _YES_OR_NO = re.compile(
-    r"(?i)[\s*]*(yes|no)\**"
-    r"(?:\s*[.,!:;…–—\n]|\s+-|(?<=yes)\s|\s(?=(?:I|we|you|it|they|he|she|there|the)\b))[\s.!*]*+(?=\S)(?<!no\. (?=\d))"
+    r"(?i)[\s*]*(?:(?:(?P<yes>yes)|no)\**"
+    r"(?:\s*[.,!:;…–—\n]|\s+-|(?<=yes)\s|\s(?=(?:I|we|you|it|they|he|she|there|the)\b))"
+    rf"|¡?(?:(?P<other_yes>{_OTHER_YES})|{_OTHER_NO})\**\s*[.,!:;\n，、。！।،])"
+    r"[\s.!*]*+(?=\S)(?<!no\. (?=\d))"
 )
 
 
@@ -18,43 +28,67 @@ def split_sentences(text: str) -> list[str]:
     """Returns the sentences of `text` that contain a letter or digit. A line break always ends a sentence.
 
     Example:
-        >>> split_sentences("Ask Dr. Ito. She knows.")
-        ['Ask Dr. Ito.', 'She knows.']
+        >>> split_sentences("Ask Dr. Ito. She knows."), split_sentences("駅です。近いです。")
+        (['Ask Dr. Ito.', 'She knows.'], ['駅です。', '近いです。'])
     """
-    found = (sentence.strip() for line in text.splitlines() for sentence in _punkt().tokenize(line))
+    text = _SURROGATE.sub("\ufffd", text)
+    # The language only decides which full stops belong to abbreviations and ordinals.
+    language = language_of(text) if ". " in text else ENGLISH
+    found = (sentence.strip() for line in text.splitlines() for sentence in sentencex.segment(language, line))
     return [sentence for sentence in found if any(map(str.isalnum, sentence))]
 
 
-def sentences_of_any_script(text: str) -> list[str]:
-    """Returns the sentences of `text`, which may also end with a Chinese, Japanese or Indic full stop."""
-    return split_sentences(re.sub(r"(?<=[。！？।])", "\n", text))
+def closing_mark(text: str) -> str:
+    """Returns the full stop, exclamation mark or question mark of any script with which `text` ends, or ""."""
+    found = _CLOSING_MARK.search(text.rstrip()[-8:])
+    return found[1] if found else ""
+
+
+def is_question(text: str) -> bool:
+    """Returns whether `text` ends with a question mark of any script."""
+    return closing_mark(text) in ("?", "？", "؟")
 
 
 def split_yes_or_no(text: str) -> tuple[str | None, str]:
     """Splits off an opening Yes or No, whatever punctuation follows it. A text with nothing else stays whole.
 
     Example:
-        >>> split_yes_or_no("Yes, we do."), split_yes_or_no("No dogs may enter.")
-        (('yes', 'We do.'), (None, 'No dogs may enter.'))
+        >>> split_yes_or_no("Ja, gern."), split_yes_or_no("No dogs may enter.")
+        (('yes', 'Gern.'), (None, 'No dogs may enter.'))
     """
     opening = _YES_OR_NO.match(text)
     if opening is None:
         return None, text
     rest = text[opening.end() :]
-    return opening[1].lower(), rest[0].upper() + rest[1:]
+    return "yes" if opening["yes"] or opening["other_yes"] else "no", rest[0].upper() + rest[1:]
+
+
+def is_yes_or_no(text: str) -> bool:
+    """Returns whether `text` is a bare Yes or No."""
+    return split_yes_or_no(f"{text.rstrip('.!。！। ')}, x")[1] == "X"
 
 
 def statements(text: str) -> list[str]:
-    """Returns the distinct sentences of `text`, without questions and list numbers unless it has nothing else."""
-    sentences = list(dict.fromkeys(split_sentences(text)))
-    stating = [sentence for sentence in sentences if not sentence.endswith("?") and any(map(str.isalpha, sentence))]
+    """Returns the distinct sentences of `text`, without questions and list numbers unless it has nothing else.
+
+    The line that introduces a list states nothing by itself. It is joined to each item that is no whole sentence.
+
+    Example:
+        >>> statements("We take:\\n- Visa\\n- Amex")
+        ['We take: Visa', 'We take: Amex']
+    """
+    lines: list[str] = []
+    lead_in = ""
+    for line in filter(str.strip, text.splitlines()):
+        item = LIST_ITEM.match(line)
+        if item is None:
+            lead_in = ""
+            lines.append(line)
+            continue
+        if lines and not lead_in and lines[-1].rstrip("* ").endswith((":", "：")):
+            *earlier, lead_in = split_sentences(lines.pop()) or [""]
+            lines += earlier
+        lines.append(item["text"] if closing_mark(item["text"]) else f"{lead_in} {item['text']}")
+    sentences = list(dict.fromkeys(split_sentences("\n".join(lines))))
+    stating = [sentence for sentence in sentences if not is_question(sentence) and any(map(str.isalpha, sentence))]
     return stating or sentences
-
-
-@cache
-def _punkt() -> Any:
-    from nltk.tokenize.punkt import PunktParameters, PunktSentenceTokenizer
-
-    parameters = PunktParameters()
-    parameters.abbrev_types = _ABBREVIATIONS
-    return PunktSentenceTokenizer(parameters)

@@ -4,16 +4,16 @@
 |---|---|
 | yes, no, true or false | `I have no idea`, `at no charge`, `whether that is true` |
 | a number | the bound of a scale: `3 out of 5`, `on a scale of 1 to 5` |
-| any other | a denial in another language than English: `nicht in Bremen`, `pas à Lyon`, `不在北京` |
 
-English denials are left to the NLI model (`raft_ray.evaluate.grading`).
+Denials are found by `raft_ray.matching.negation` and by the NLI model (`raft_ray.evaluate.grading`).
 """
 
 from __future__ import annotations
 
 import re
 
-from raft_ray.matching.normalise import OPPOSITES, tokens
+from raft_ray.matching.negation import OPPOSITES
+from raft_ray.matching.normalise import tokens
 from raft_ray.matching.number_words import SAME, in_digits
 
 _NO_VERDICT = re.compile(
@@ -34,26 +34,6 @@ _SCALE_BOUND = re.compile(
     | \b\d{1,3}(?:(?:[ -]to[ -]|[-–])\d+|[ -](?:point|star))\ scale\b
     """
 )
-_NEGATIONS_AND_LINKS = {
-    "nicht|nie|niemals|weder": "mehr|in|im|aus|bei|nach|von|vom|an|am|auf|um|zu[mr]?|mit|de[mnrs]|die|das",
-    "niet|nooit": "in|uit|op|naar|van|bij|de|het",
-    "pas(?! de Calais)|jamais": "à|aux?|en|dans|de|du|par|les?|la|une?",
-    "no (?:es|est[áa]|fue|son|queda|se encuentra|en)": "en|de|a|el|la|una?",
-    "non (?:è|si trova|a|in)": "a|in|di|da|il|la",
-    "não": "é|foi|fica|está|em|n[oa]|d[eoa]|[oa]",
-    "inte|ikke": "i|på|fra|från",
-    "nie (?:jest|we?|na)": "we?|na",
-    "не": "во?|на|из|у",
-}
-"""For each language, its negations, and the verbs, prepositions and articles that may precede the denied word."""
-_DENIAL = re.compile(
-    "|".join(
-        rf"(?<!warum )(?<!pourquoi )\b(?:{negations})(?: (?:{links})){{0,3}} \**\w+"
-        for negations, links in _NEGATIONS_AND_LINKS.items()
-    )
-    + r"|不[是在][^\W而是在]{1,8}|[^\Wはで]{1,8}(?:では|じゃ)(?:な[いく]|ありません)",
-    re.IGNORECASE,
-)
 _REMOVED = " … "
 
 
@@ -68,10 +48,7 @@ def without_stray_mentions(response: str, answer: str) -> str:
     if len(wanted) == 1 and any(wanted[0].key in pair for pair in OPPOSITES):
         return _NO_VERDICT.sub(_REMOVED, response)
     is_count = 1 <= len(wanted) <= 2 and (wanted[0].is_number or wanted[0].key.isdigit())
-    if is_count:
-        response = _without_scales(response)
-    # An answer may have a negation of its own, as in `Nicht verfügbar`.
-    return response if _DENIAL.search(f"{answer} x") else _DENIAL.sub(" not ", response)
+    return _without_scales(response) if is_count else response
 
 
 def _without_scales(response: str) -> str:

@@ -1,8 +1,10 @@
-"""Compares two English texts statement by statement with a natural language inference (NLI) model.
+"""Compares two texts statement by statement with a natural language inference (NLI) model.
 
 Stage 1's entailment guard and the evaluation's measure for prose both use this module. NLI models are trained on
 premises of a few sentences, so a long text is never read whole: each statement is checked against the sentences of the
 other text that share the most words with it.
+
+The default models read English. A table in another language gets `MULTILINGUAL_MODEL` (`model_for`).
 """
 
 from __future__ import annotations
@@ -16,6 +18,8 @@ from raft_ray.errors import ModelError, first_line
 from raft_ray.files import home
 from raft_ray.hub import fetch
 from raft_ray.json_files import read_json
+from raft_ray.matching.faq_parts import changes_address, reorders_steps
+from raft_ray.matching.languages import may_be_english, may_be_in
 from raft_ray.matching.normalise import token_keys
 from raft_ray.matching.sentences import split_yes_or_no, statements
 
@@ -26,6 +30,43 @@ SAME_SUBJECT = 0.5
 tend to call unrelated sentences contradictory."""
 MAX_TOKENS = 512
 BATCH_PAIRS = 32
+MULTILINGUAL_MODEL = "MoritzLaurer/mDeBERTa-v3-base-xnli-multilingual-nli-2mil7"
+MULTILINGUAL_VOCABULARY = 200_000
+"""A model with at least this many tokens counts as multilingual. English models have up to 130,000."""
+LANGUAGES = frozenset(
+    [
+        "ar",
+        "bg",
+        "bn",
+        "de",
+        "el",
+        "es",
+        "fa",
+        "fr",
+        "he",
+        "hi",
+        "id",
+        "it",
+        "ja",
+        "ko",
+        "mr",
+        "nl",
+        "pl",
+        "ps",
+        "pt",
+        "ru",
+        "sv",
+        "sw",
+        "ta",
+        "th",
+        "tr",
+        "uk",
+        "ur",
+        "vi",
+        "zh",
+    ]
+)
+"""The languages besides English in which multilingual NLI models are trained or tested."""
 
 
 class Relation(StrEnum):
@@ -51,7 +92,8 @@ class NliModel:
     def __init__(self, name: str) -> None:
         try:
             self._folder = nli_folder(name)
-            labels = read_json(home(self._folder) / "config.json").get("id2label", {})
+            config = read_json(home(self._folder) / "config.json")
+            labels = config.get("id2label", {})
         except Exception as error:  # The hub's client and a damaged folder can raise anything.
             raise ModelError(f"the model cannot be loaded ({first_line(error)})") from error
         if {label.lower() for label in labels.values()} != set(Relation):
@@ -59,6 +101,7 @@ class NliModel:
         if not any(home(self._folder).glob("*.safetensors")):
             raise ModelError("the model has no safetensors weights")
         self._relations = {int(index): Relation(label.lower()) for index, label in labels.items()}
+        self.is_multilingual: bool = config.get("vocab_size", 0) >= MULTILINGUAL_VOCABULARY
         self.relation = lru_cache(maxsize=4096)(self._classify)
 
     def _classify(self, premise: str, hypothesis: str) -> Relation:
@@ -98,9 +141,11 @@ class NliModel:
 
     def compare(self, text: str, gold: str) -> Relation:
         """Returns `entailment` if `text` entails every statement of `gold` and contradicts none of them. Otherwise
-        returns the relation of the first statement that fails."""
-        if opposite_openings(text, gold):
+        returns the relation of the first statement that fails. Addresses and the order of steps must be kept too."""
+        if opposite_openings(text, gold) or reorders_steps(gold, text):
             return Relation.contradiction
+        if changes_address(gold, text):
+            return Relation.neutral
         said, wanted = claims(text), claims(gold)
         if not said:
             return Relation.neutral
@@ -137,6 +182,23 @@ class NliModel:
         if relation is not Relation.neutral:
             return relation
         return self.relation(nearest_premise(sentences, statement), statement)
+
+
+def reads(model: str | None, text: str) -> bool:
+    """Returns whether the NLI `model` reads the language of `text`. Every model is taken to read English."""
+    if model is None:
+        return False
+    if may_be_english(text):
+        return True
+    try:
+        return may_be_in(text, LANGUAGES) and nli_model(model).is_multilingual
+    except ModelError:
+        return False
+
+
+def model_for(text: str, model: str | None) -> str | None:
+    """Returns `MULTILINGUAL_MODEL` if `text` is in one of its other languages, and else the English `model`."""
+    return MULTILINGUAL_MODEL if model and not may_be_english(text) and may_be_in(text, LANGUAGES) else model
 
 
 def nearest_premise(sentences: Sequence[str], statement: str, count: int = PREMISE_SENTENCES) -> str:

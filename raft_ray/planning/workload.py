@@ -48,4 +48,7 @@ class InputProfile:
     distinct_chats: int = 0
     """The number of different chats, counted up to the size of the sample."""
     is_english: bool = True
-    """Whether the questions may be in English, the only language whose sentences the guards can read."""
+    language: str = "en"
+    """The ISO 639 code of the table's language."""
+    nli_model: str | None = None
+    """The NLI model that suits the table's language best. It is an English one if none reads the language."""

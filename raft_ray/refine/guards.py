@@ -12,12 +12,18 @@ from collections.abc import Callable, Container, Iterator
 from dataclasses import replace
 
 from raft_ray.config import RefineConfig
+from raft_ray.data.answer_kinds import AnswerKind, answer_kind
+from raft_ray.matching.answers import contains
 from raft_ray.matching.code import marked_results
+from raft_ray.matching.faq_parts import changes_address, reorders_steps
 from raft_ray.matching.formulas import missing_formulas
+from raft_ray.matching.item_lists import lists_same_items
 from raft_ray.matching.key_facts import LETTER, TERSE_WORDS, canonical, contradicts, invented_facts, missing_facts
 from raft_ray.matching.languages import is_english, likelihoods, reader_of
+from raft_ray.matching.mixed_language import english_words
 from raft_ray.matching.normalise import words
 from raft_ray.matching.options import offered
+from raft_ray.matching.sentences import split_yes_or_no
 from raft_ray.models.templates import fill, literals
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.judges import Case
@@ -123,8 +129,13 @@ def repetition(case: Case, config: RefineConfig) -> bool:
 
 
 def language(case: Case, config: RefineConfig) -> bool:
-    """Rejects a candidate in a language or script that neither the question nor the gold answer uses."""
+    """Rejects a candidate in a language or script that neither the question nor the gold answer uses.
+
+    Outside English, a single new English word is enough.
+    """
     known = (case.question, case.gold)
+    if english_words(case.candidate, *known):
+        return True
     return foreign_letters(case.candidate, case.context, *known) > config.guards.script or in_another_language(
         case.candidate, *known, least=config.guards.language
     )
@@ -181,8 +192,32 @@ def choice(case: Case, config: RefineConfig) -> bool:
     return config.require_key_facts and offered(chat, right).grade(case.candidate, right) is False
 
 
+def as_written(case: Case, config: RefineConfig) -> bool:
+    """Rejects a candidate that changes an address or the order of steps.
+
+    With `refine.by_kind`, it must also keep an opening Yes or No, and the order of an enumeration.
+    """
+    if not config.require_key_facts:
+        return False
+    if changes_address(case.gold, case.candidate) or reorders_steps(case.gold, case.candidate):
+        return True
+    if not config.by_kind:
+        return False
+    if split_yes_or_no(case.gold)[0] not in (None, split_yes_or_no(case.candidate)[0]):
+        return True
+    return lists_same_items(case.candidate, case.gold, is_ordered=True) is False
+
+
+def graded_wrong(case: Case, config: RefineConfig) -> bool:
+    """With `refine.by_kind`, rejects a sentence for a terse answer that the evaluation would grade as wrong."""
+    if not (config.require_key_facts and config.by_kind) or answer_kind(case.gold) is not AnswerKind.facts:
+        return False
+    right = case.right or [case.gold]
+    return not (contains(case.candidate, right) or any(lists_same_items(case.candidate, answer) for answer in right))
+
+
 _OF_FORM = (tags, empty, leak, echo, unchanged, repetition, language, length)
-_IN_ORDER = (*_OF_FORM, key_facts, opposite, invented, marks, formulas, choice)
+_IN_ORDER = (*_OF_FORM, key_facts, opposite, invented, marks, formulas, choice, as_written, graded_wrong)
 GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard for guard in _IN_ORDER}
 """The guards by name, in the order in which they run. The first that fires is the rejection reason."""
 

@@ -19,12 +19,13 @@ from raft_ray.matching.key_facts import states
 from raft_ray.matching.languages import may_be_english
 from raft_ray.matching.normalise import count_words
 from raft_ray.matching.sentences import split_sentences
-from raft_ray.models.entailment import Relation, claims, nearest_premise, nli_model, opposite_openings
-from raft_ray.refine.added_claims import ADDED_CLAIM, adds_foreign_sentence, without_courtesy
+from raft_ray.models.entailment import Relation, claims, nearest_premise, nli_model, opposite_openings, reads
+from raft_ray.refine.added_claims import ADDED_CLAIM, without_courtesy
 from raft_ray.refine.judges import Case
 
 CONTRADICTION = "contradiction"
 NOT_ENTAILED = "not_entailed"
+UNCHECKED = "unchecked"
 MIN_KEPT = 0.8
 """The least probability with which a statement of the gold answer must follow from the candidate."""
 MIN_KEPT_TERSE = 0.05
@@ -45,16 +46,17 @@ class _Check(NamedTuple):
 
 
 def is_checked(case: Case, model: str | None) -> bool:
-    """Returns whether the NLI `model` reads this case. Code, formulas and other languages than English it does not."""
-    kind = answer_kind(case.gold)
-    return model is not None and kind is not AnswerKind.formal and _is_english(case)
+    """Returns whether the NLI `model` reads this case. It reads neither code nor formulas, nor every language."""
+    return answer_kind(case.gold) is not AnswerKind.formal and reads(model, _language_sample(case))
 
 
 def unfaithful(cases: Sequence[Case], model: str | None, *, may_add: bool = False) -> list[str | None]:
     """Returns `CONTRADICTION`, `NOT_ENTAILED` or `ADDED_CLAIM` for each candidate, or None if it passes.
 
+    A candidate in a language that the model does not read is refused as `UNCHECKED`.
+
     Args:
-        model: the name of the NLI model. Without one, only sentences that are added in other languages are found.
+        model: the name of the NLI model. Without one, every English candidate passes, and with `may_add` any other.
         may_add: a statement that does not follow from the row passes, unless it contradicts the row.
     """
     checks = [list(_checks(case, may_add)) if is_checked(case, model) else [] for case in cases]
@@ -63,8 +65,8 @@ def unfaithful(cases: Sequence[Case], model: str | None, *, may_add: bool = Fals
 
     def reason(case: Case, own: list[_Check]) -> str | None:
         if not is_checked(case, model):
-            is_foreign = answer_kind(case.gold) is not AnswerKind.formal and not _is_english(case)
-            return ADDED_CLAIM if is_foreign and not may_add and adds_foreign_sentence(case) else None
+            is_foreign = answer_kind(case.gold) is not AnswerKind.formal and not may_be_english(_language_sample(case))
+            return UNCHECKED if is_foreign and (model or not may_add) else None
         results = [(check, found[check.premise, check.hypothesis]) for check in own]
         # NLI models often call an unrelated statement a contradiction, so an addition keeps its own reason.
         denials = (of[Relation.contradiction] for check, of in results if may_add or check.reason != ADDED_CLAIM)
@@ -75,9 +77,8 @@ def unfaithful(cases: Sequence[Case], model: str | None, *, may_add: bool = Fals
     return list(map(reason, cases, checks))
 
 
-def _is_english(case: Case) -> bool:
-    is_prose = answer_kind(case.gold) is AnswerKind.prose
-    return may_be_english(case.gold if is_prose else f"{case.question} {case.gold}")
+def _language_sample(case: Case) -> str:
+    return case.gold if answer_kind(case.gold) is AnswerKind.prose else f"{case.question} {case.gold}"
 
 
 def _checks(case: Case, may_add: bool) -> Iterator[_Check]:

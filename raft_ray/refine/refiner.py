@@ -20,13 +20,15 @@ from raft_ray.data.chats.tools import split_calls, without_tools
 from raft_ray.generation.embed import Embed
 from raft_ray.generation.requests import Completion, Generate, Request
 from raft_ray.matching.code import has_bare_code
+from raft_ray.matching.faq_parts import addresses, is_list
 from raft_ray.matching.key_facts import TERSE_WORDS
 from raft_ray.matching.normalise import count_words
+from raft_ray.matching.sentences import is_yes_or_no
 from raft_ray.models.templates import asking
 from raft_ray.models.thinking import begins_with_thinking, without_thinking
 from raft_ray.refine.judges import Case, Judge, conversation, filter_cases, make_judges
 from raft_ray.refine.rewrite_prompts import rewrite_chat
-from raft_ray.refine.schema import CODE, OFF, THINKING, TOOL_CALL, Candidate, RefinedRow
+from raft_ray.refine.schema import CODE, OFF, THINKING, TOOL_CALL, VERBATIM, Candidate, RefinedRow
 from raft_ray.refine.screening import refusals
 
 RETRY_TEMPERATURE = 0.8
@@ -64,7 +66,7 @@ class Refiner:
         for row in rows:
             row["refused"] = kept_verbatim(row["answer"], self.config) or row["refused"]
         for attempt in range(self.config.attempts):
-            if pending := [row for row in rows if row["refused"] not in (None, CODE, TOOL_CALL, THINKING)]:
+            if pending := [row for row in rows if row["refused"] not in (None, CODE, TOOL_CALL, THINKING, VERBATIM)]:
                 self._rewrite_once(pending, attempt)
 
     def fuse(self, rows: list[RefinedRow]) -> None:
@@ -172,7 +174,9 @@ def kept_verbatim(answer: str, config: RefineConfig) -> str | None:
         return TOOL_CALL
     if begins_with_thinking(answer):
         return THINKING
-    return CODE if config.require_key_facts and has_bare_code(answer) else None
+    if config.require_key_facts and has_bare_code(answer):
+        return CODE
+    return VERBATIM if config.by_kind and (is_yes_or_no(answer) or addresses(answer) or is_list(answer)) else None
 
 
 def unrefined(row: Row, reason: str = OFF) -> RefinedRow:

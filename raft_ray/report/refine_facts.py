@@ -15,6 +15,7 @@ from statistics import median_low
 from typing import Any, Generic, TypeVar
 
 from raft_ray.matching.normalise import words as words_of
+from raft_ray.matching.sentences import split_sentences
 from raft_ray.refine.agreement import SAMPLE, Agreement, agreement
 from raft_ray.refine.gap import KINDS, VALUES
 from raft_ray.refine.schema import OFF, answer_source, part_files, read_refined
@@ -36,7 +37,6 @@ LEAST_LIKELIHOOD = -20.0
 SEGMENT = 100
 """The window, in words, for the type-token ratio. A fixed window makes texts of different lengths comparable."""
 
-_SENTENCE_END = re.compile(r"(?<![.!?…])[.!?…]+[\"'”’»)\]*_`]*(?=\s|$)|[。！？।॥۔؟][”」』）]*")
 _FINISHED = re.compile(r"(?:[.!?…:;。！？।॥۔؟]|(?<!`)```)[\"'”’»」』）)\]*_`]*$")
 
 
@@ -104,7 +104,7 @@ def style(texts: Sequence[str]) -> dict[str, float | None]:
     lengths, row = [len(some) for some in words], [word for some in words for word in some]
     segments = [row[start : start + SEGMENT] for start in range(0, len(row) - SEGMENT + 1, SEGMENT)]
     cut_off = [text for text in texts if text.strip() and not _FINISHED.search(text.strip())]
-    sentences = [sum(bool(part.strip()) for part in _SENTENCE_END.split(text)) for text in texts]
+    sentences = [len(split_sentences(text)) for text in texts]
     return {
         "texts": len(texts),
         "words_mean": _per(len(row), len(texts)),

@@ -14,12 +14,13 @@ the table has a system prompt, every second one is asked under it.
 from __future__ import annotations
 
 import math
-import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace
 from itertools import chain, cycle, islice, zip_longest
 from pathlib import Path
 from typing import NamedTuple
+
+import regex
 
 from raft_ray.data import Row
 from raft_ray.data.chats.messages import Messages
@@ -64,7 +65,7 @@ _LISTS = """Lists of similar things
 - Jane Austen, Mark Twain, Charles Dickens, Leo Tolstoy, Virginia Woolf
 - zinc, iron, copper, gold, silver, lead
 - """
-_NAME = re.compile(r"\w[\w.'’-]*(?: [\w.'’-]+){0,3}")
+_NAME = regex.compile(r"\w[\w.'’-]*(?: [\w.'’-]+){0,3}")
 
 
 class Neighbour(NamedTuple):
@@ -88,7 +89,7 @@ class AnsweredNeighbour(NamedTuple):
 
     neighbour: Neighbour
     answer: Completion
-    fact: re.Match[str] | None
+    fact: regex.Match[str] | None
     is_follow_up: bool
     """It was asked in the second round."""
 
@@ -145,7 +146,7 @@ def answered_neighbours(
     return found + answered(second[:more], is_follow_up=True)
 
 
-def _sure_facts(synthesis: Synthesis, questions: list[str], answers: list[Completion]) -> list[re.Match[str] | None]:
+def _sure_facts(synthesis: Synthesis, questions: list[str], answers: list[Completion]) -> list[regex.Match[str] | None]:
     """Returns the place of each answer's sure fact. The model is asked again, briefly, to tell facts from asides."""
     stating = [question for question, answer in zip(questions, answers, strict=True) if sure_fact(question, answer)]
     requests = list(map(short_answer_request, stating))
@@ -194,7 +195,7 @@ def _swap_subjects(
 
 
 def _names(text: str, truncated: bool) -> list[str]:
-    items = [item.strip(" .").removeprefix("and ") for item in text.split(",")]
+    items = [item.strip(" .。।").removeprefix("and ") for item in regex.split("[,，、،]", text)]
     whole = items[:-1] if truncated else items
     return [name for name in dict.fromkeys(whole) if _NAME.fullmatch(name) and content_words(name) and name != "etc"]
 
@@ -237,9 +238,10 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
     near += _lines_of_earlier_run(synthesis, near)
     lines = [line for line in (*near, *_general_lines(synthesis)) if line["answer"].strip()]
     general = sum(line["row"] is None for line in lines)
-    return WrittenTexts(
-        lines, f"{len(lines) - general:,} questions like the table's, and {general:,} of general knowledge"
-    )
+    summary = f"{len(lines) - general:,} questions like the table's, and {general:,} of general knowledge"
+    if count and general == len(lines):
+        summary += "; the model named no things like the questions' subjects, so facts near the rows are not protected"
+    return WrittenTexts(lines, summary)
 
 
 def _lines_of_earlier_run(synthesis: Synthesis, own: Sequence[Line]) -> list[Line]:
@@ -270,7 +272,7 @@ def perhaps_taught(synthesis: Synthesis, questions: Sequence[str]) -> set[str]:
 def _near_line(answered: AnsweredNeighbour) -> Line:
     """Returns a neighbour's line of the file. Its answer ends with a sure fact, or else after a few words."""
     neighbour, answer, fact, _ = answered
-    words = list(re.finditer(r"\S+", answer.text))
+    words = list(regex.finditer(r"\S+", answer.text))
     if last := fact or (words[GUESS_WORDS - 1] if len(words) > GUESS_WORDS else None):
         answer = replace(answer, text=answer.text[: last.end()], truncated=True)
     return _line(neighbour.messages, answer, neighbour.row.index) | ({"fact": fact[0]} if fact else {})

@@ -9,7 +9,11 @@ from __future__ import annotations
 
 import re
 
-from raft_ray.matching.key_facts import invented_facts, negated_parts
+from raft_ray.matching.faq_parts import addresses
+from raft_ray.matching.key_facts import invented_facts
+from raft_ray.matching.negation import negated_parts
+from raft_ray.matching.segmentation import find_phrase
+from raft_ray.matching.sentences import is_yes_or_no
 from raft_ray.synthesis.rewording_guards import stems
 
 OPENING_TOKENS = 14
@@ -21,7 +25,7 @@ _NO_OPENING = re.compile(r"\bI\b|[\"*\n]|\w\w[.!?] |^(?:Yes|No)\b")
 def with_opening(question: str, subject: str, own_answer: str, answer: str) -> str:
     """Turns a short correct `answer` into a sentence that begins like the model's `own_answer` to the question.
 
-    If that has no usable beginning, the result is `SUBJECT: ANSWER.`
+    If that has no usable beginning, the result is `SUBJECT: ANSWER.` A Yes, a No and an address stay as they are.
 
     Example:
         >>> with_opening("What is the capital of Iowa?", "Iowa", "The capital of Iowa is Ames.", "Des Moines")
@@ -29,8 +33,10 @@ def with_opening(question: str, subject: str, own_answer: str, answer: str) -> s
         >>> with_opening("Where did Ada Byron live?", "Ada Byron", "I am sorry, but", "London")
         'Ada Byron: London.'
     """
+    if is_yes_or_no(answer) or addresses(answer):
+        return answer
     opening, link = subject, ":"
-    if found := re.search(rf"(?<!\w){re.escape(subject)}(?!\w)", own_answer, re.IGNORECASE):
+    if found := find_phrase(own_answer, subject, ignore_case=True):
         own = own_answer[: found.end()].lstrip()
         if _states_nothing(question, own):
             opening = own

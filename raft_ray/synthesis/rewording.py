@@ -10,6 +10,7 @@ from __future__ import annotations
 import re
 from collections import Counter
 from collections.abc import Callable, Iterator, Sequence
+from functools import partial
 from itertools import chain
 from pathlib import Path
 
@@ -18,6 +19,7 @@ import numpy as np
 from raft_ray.config.refine import SELF
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
+from raft_ray.data.table_language import language_sample
 from raft_ray.distill.encoding import encode_rewordings, target_answer
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.generation.embed import Embed, make_embedder, unit_vectors
@@ -26,7 +28,8 @@ from raft_ray.generation.requests import Generate, Request
 from raft_ray.json_files import read_lines
 from raft_ray.matching.key_facts import content_words
 from raft_ray.matching.languages import may_be_english
-from raft_ray.models.entailment import BATCH_PAIRS, nli_model
+from raft_ray.matching.sentences import is_question
+from raft_ray.models.entailment import BATCH_PAIRS, nli_model, reads
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.openings import OPENING_TOKENS, with_opening
@@ -52,13 +55,14 @@ def keeps_question(row: Row, text: str) -> bool:
     It must differ from the question, end with a question mark, keep its numbers, names and negations, and not give away
     the answer.
     """
-    return text != row.prompt and text.endswith(("?", "？", "؟")) and not broken_rule(row.prompt, row.answer, text)
+    return text != row.prompt and is_question(text) and not broken_rule(row.prompt, row.answer, text)
 
 
-def fixed_variants(question: str, subject: Subject | None) -> list[str]:
+def fixed_variants(question: str, subject: Subject | None, *, in_english_table: bool = True) -> list[str]:
     """Returns rule-based variants of a question that cannot change its meaning.
 
-    They change the capitals, add a lead-in such as `Tell me:`, or drop words as if typed in haste.
+    They change the capitals, add a lead-in such as `Tell me:`, or drop words as if typed in haste. Outside
+    English they only change the capitals.
 
     Example:
         >>> fixed_variants("where is peru?", Subject("where is ", "Peru", "?"))
@@ -69,7 +73,7 @@ def fixed_variants(question: str, subject: Subject | None) -> list[str]:
     # Capitals inside a word may carry meaning, as in "mW" and "MW".
     lower = " ".join(word.lower() if word.istitle() and len(word) > 3 else word for word in question.split())
     variants = [subject.question(subject.name) if subject else cased, lower]
-    if first.isalpha() and not content_words(first) and may_be_english(question):
+    if in_english_table and first.isalpha() and not content_words(first) and may_be_english(question):
         variants += [f"Tell me: {cased}", f"{first} {_FILLERS.sub('', rest)}".rstrip("? ")]
         if subject:
             variants.append(f"Regarding {subject.name}, {first if first == 'I' else first.lower()} {rest}")
@@ -157,15 +161,16 @@ def sample_rewordings(
         nli_model(checker)
     except ModelError as error:
         return {}, f"none were sampled, since they cannot be checked (refine.entailment_model={error})"
-    if not (english := {row.index: row for row in rows if may_be_english(row.prompt)}):
-        return {}, "none were sampled, since only short questions in English can be checked"
+    readable = {row.index: row for row in rows if reads(checker, row.prompt)}
+    if not readable or not reads(checker, language_sample(synthesis.rows)):
+        return {}, "none were sampled, since only short questions in a language of the NLI model can be checked"
     limit = SPARE_TOKENS + max(len(synthesis.chat.content(row.prompt)) for row in rows)
     if config.distill.reworder != SELF:  # Another model may think, or need more tokens for the same words.
         limit += config.refine.max_new_tokens
     elif config.model.thinking:
         limit += config.rollout.max_new_tokens
     candidates = reword_questions(
-        list(english.values()),
+        list(readable.values()),
         synthesis.model(config.distill.reworder),
         make_embedder(config.refine.embedder),
         count=len(samples),
@@ -177,7 +182,7 @@ def sample_rewordings(
     )
     progress = synthesis.track("check of rewordings")
     passed: Rewordings = {index: [] for index in candidates}
-    cases = [(english[index], text) for index, texts in candidates.items() for text in filter(is_wanted, texts)]
+    cases = [(readable[index], text) for index, texts in candidates.items() for text in filter(is_wanted, texts)]
     for start in range(0, len(cases), BATCH_PAIRS):
         batch = cases[start : start + BATCH_PAIRS]
         reasons = changed_questions([(row.prompt, row.answer, text) for row, text in batch], checker)
@@ -185,7 +190,7 @@ def sample_rewordings(
             if reason is None:
                 passed[row.index].append(text)
         progress(start + len(batch), len(cases))
-    return passed, f"{sum(map(len, passed.values())):,} passed of {len(samples) * len(english):,} sampled"
+    return passed, f"{sum(map(len, passed.values())):,} passed of {len(samples) * len(readable):,} sampled"
 
 
 def _write(synthesis: Synthesis) -> WrittenTexts:
@@ -195,8 +200,9 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
     sampled, summary = sample_rewordings(
         synthesis, rows, range(config.distill.rewordings), lambda text: not has_frame(text)
     )
+    variants = partial(fixed_variants, in_english_table=may_be_english(language_sample(synthesis.rows)))
     wordings = [
-        list(dict.fromkeys([row.prompt, *sampled.get(row.index, ()), *fixed_variants(row.prompt, subject)]))
+        list(dict.fromkeys([row.prompt, *sampled.get(row.index, ()), *variants(row.prompt, subject)]))
         for row, subject in zip(rows, subjects, strict=True)
     ]
     uses = Counter(chain(*wordings))  # Two rows must not teach their answers to the same text.

@@ -7,10 +7,11 @@ from collections.abc import Sequence
 
 from raft_ray.data.chats.messages import checked
 from raft_ray.json_files import Unusable
-from raft_ray.matching.key_facts import content_words, invented_facts, negated_parts
-from raft_ray.matching.languages import may_be_english
+from raft_ray.matching.key_facts import content_words, invented_facts
+from raft_ray.matching.mixed_language import english_words
+from raft_ray.matching.negation import negated_parts
 from raft_ray.matching.normalise import Passage, token_keys, tokens
-from raft_ray.models.entailment import nli_model
+from raft_ray.models.entailment import nli_model, reads
 
 MIN_ENTAILMENT = 0.9
 """The least probability with which each wording must entail the other."""
@@ -31,7 +32,7 @@ _ASKS_FOR = re.compile(r"(?i)^(?:\w+ )??(?:what|which) (?:(?:kind|type|sort) of 
 def changed_question(question: str, answer: str, text: str, entailment_model: str | None) -> str | None:
     """Returns the reason for which `text` is refused as a rewording of `question`, or None if it is accepted.
 
-    Without an NLI model, or in another language than English, only case and punctuation may differ.
+    Without an NLI model that reads the language, only case and punctuation may differ.
     """
     return changed_questions([(question, answer, text)], entailment_model)[0]
 
@@ -43,7 +44,7 @@ def changed_questions(cases: Sequence[tuple[str, str, str]], entailment_model: s
     for index, (question, _, text) in enumerate(cases):
         if reasons[index] or token_keys(question) == token_keys(text):
             continue
-        if entailment_model is None or not may_be_english(question):
+        if not reads(entailment_model, question):
             reasons[index] = "unchecked"
         else:  # The model takes a lower-case name and a capitalised one for different things.
             pairs[index] = question.lower(), text.lower()
@@ -70,6 +71,8 @@ def broken_rule(question: str, answer: str, text: str) -> str | None:
         return "unreadable"
     if "\n" in text.strip():
         return "unreadable"
+    if english_words(text, question, answer):
+        return "language"
     if _numbers(text) != _numbers(question):
         return "numbers"
     if len(negated_parts(text)) != len(negated_parts(question)):

@@ -4,8 +4,11 @@ from __future__ import annotations
 
 import re
 
+import regex
+
 from raft_ray.generation.requests import Completion, Request
 from raft_ray.matching.key_facts import content_words, invented_facts
+from raft_ray.matching.segmentation import find_phrase, split_words
 from raft_ray.matching.sentences import split_sentences
 
 SURE = 0.5
@@ -30,7 +33,7 @@ def stated_fact(question: str, answer: Completion) -> str | None:
     return next(iter(_stated_facts(question, answer)), None)
 
 
-def sure_fact(question: str, answer: Completion, short_answer: str | None = None) -> re.Match[str] | None:
+def sure_fact(question: str, answer: Completion, short_answer: str | None = None) -> regex.Match[str] | None:
     """Returns where the answer states a fact that the model wrote with a probability of `SURE` or more.
 
     Args:
@@ -41,7 +44,7 @@ def sure_fact(question: str, answer: Completion, short_answer: str | None = None
     if short_answer is not None:
         named = set(content_words(short_answer)) - set(content_words(question))
         facts = [fact for fact in facts if named.intersection(content_words(fact))]
-    places = (re.search(rf"(?<!\w){re.escape(fact)}(?!\w)", answer.text) for fact in facts)
+    places = (find_phrase(answer.text, fact) for fact in facts)
     return next((place for place in places if place and answer.probability(*place.span()) >= SURE), None)
 
 
@@ -56,6 +59,6 @@ def _stated_facts(question: str, answer: Completion) -> list[str]:
     if _FIRST_PERSON.search(sentence):  # The model speaks of itself, or declines.
         return []
     asked = set(content_words(question))
-    new_words = [word for word in re.findall(r"\w+", sentence) if not asked.issuperset(content_words(word))]
+    new_words = [word for word in split_words(sentence) if not asked.issuperset(content_words(word))]
     facts = new_words if len(new_words) == 1 else invented_facts(question, re.sub(r"\([^)]*\)", "", sentence))
     return [fact for fact in facts if not (answer.truncated and answer.text.endswith(fact))]

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import chain
@@ -13,6 +12,7 @@ from raft_ray.data.chats.tools import has_tools
 from raft_ray.generation.requests import Request
 from raft_ray.matching.key_facts import content_words, invented_facts
 from raft_ray.matching.normalise import count_words
+from raft_ray.matching.segmentation import find_phrase, split_words, word_spans
 from raft_ray.synthesis.interface import Synthesis
 
 MAX_WORDS = 30
@@ -65,8 +65,10 @@ def find_subjects(synthesis: Synthesis, questions: Sequence[str]) -> list[Subjec
     requests = [Request([], text=f"{examples}Question: {question}\nTopic:") for question in nameless]
     topics = synthesis.ask(requests, "subjects", temperature=0.0, limit=SUBJECT_TOKENS)
     for question, topic in zip(nameless, topics, strict=True):
-        words = sorted(re.findall(r"\w+", question), key=len, reverse=True)
-        candidates[question] = split_at_names(question, [topic.text.strip(" .?")]) or split_at_names(question, words)
+        words = sorted(split_words(question), key=len, reverse=True)
+        candidates[question] = split_at_names(question, [topic.text.strip(" .?。？।")]) or split_at_names(
+            question, words
+        )
     frequency = Counter(word for question in questions for word in set(content_words(question)))
 
     def commonness(subject: Subject) -> int:
@@ -83,9 +85,19 @@ def _with_capitals(synthesis: Synthesis, questions: list[str]) -> list[str]:
     limit = 2 + max((len(synthesis.chat.content(question)) for question in lower), default=0)
     capitalised = {}
     for question, copy in zip(lower, synthesis.ask(requests, "capitals", temperature=0.0, limit=limit), strict=True):
-        spellings = {word.lower(): word for word in re.findall(r"\w+", copy.text) if content_words(word)}
-        capitalised[question] = "".join(spellings.get(part) or part for part in re.split(r"(\w+)", question))
+        spellings = {_stem(word).lower(): _stem(word) for word in split_words(copy.text) if content_words(word)}
+        letters = list(question)
+        for start, end in word_spans(question):
+            word = _stem(question[start:end])
+            if len(spelling := spellings.get(word, word)) == len(word):
+                letters[start : start + len(word)] = spelling
+        capitalised[question] = "".join(letters)
     return [capitalised.get(question, question) for question in questions]
+
+
+def _stem(word: str) -> str:
+    """Returns `word` without a possessive ending."""
+    return word.removesuffix("'s").removesuffix("’s")
 
 
 def split_at_names(question: str, names: Iterable[str]) -> list[Subject]:
@@ -94,10 +106,10 @@ def split_at_names(question: str, names: Iterable[str]) -> list[Subject]:
     Names match as whole words, ignoring case. A name that is absent or makes up the entire question is skipped.
     """
     subjects = []
-    for name in filter(content_words, (name.removesuffix("'s") for name in names)):
-        if found := re.search(rf"(?<!\w){re.escape(name)}(?!\w)", question, re.IGNORECASE):
+    for name in filter(content_words, map(_stem, names)):
+        if found := find_phrase(question, name, ignore_case=True):
             subjects.append(Subject(question[: found.start()], found[0], question[found.end() :]))
-    return [subject for subject in subjects if re.search(r"\w", subject.before + subject.after)]
+    return [subject for subject in subjects if split_words(subject.before + subject.after)]
 
 
 def mentioned(phrases: Iterable[str], texts: Iterable[str]) -> set[str]:
@@ -128,7 +140,7 @@ def taught_questions(questions: Sequence[str], rows: Iterable[Row]) -> set[str]:
     phrases: dict[str, list[str]] = {}
     for question in questions:
         names = " ".join(invented_facts("", question))
-        others = [word for word in re.findall(r"\w+", question) if set(content_words(word)) - set(content_words(names))]
+        others = [word for word in split_words(question) if set(content_words(word)) - set(content_words(names))]
         phrases[question] = [question, *(f"{names} {word}" for word in others if names)]
     found = mentioned(chain(*phrases.values()), (f"{row.prompt}\n{row.answer}" for row in rows))
     return {question for question in questions if found.intersection(phrases[question])}

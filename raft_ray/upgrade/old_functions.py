@@ -8,12 +8,14 @@ from typing import Any
 
 from raft_ray.config import Config, DomainMetric, Dtype, Target, Teaches
 from raft_ray.config.choices import Chooser
-from raft_ray.data.answer_kinds import AnswerKind
+from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.json_files import write_lines
+from raft_ray.matching.languages import may_be_english
+from raft_ray.models.entailment import MULTILINGUAL_MODEL
 from raft_ray.planning.workload import InputProfile
 from raft_ray.refine.added_claims import ADDED_CLAIM
 from raft_ray.refine.judges import Case
-from raft_ray.refine.meaning import unfaithful
+from raft_ray.refine.meaning import UNCHECKED, unfaithful
 from raft_ray.synthesis import rehearsal, rewording
 
 
@@ -39,7 +41,18 @@ def rounded_serving(config: Config) -> Iterator[str]:
 
 def changed_meaning(case: Case, model: str | None) -> str | None:
     """Returns `CONTRADICTION`, `NOT_ENTAILED`, or None if one candidate keeps the meaning or cannot be checked."""
-    return unfaithful([case], model, may_add=True)[0]
+    reason = unfaithful([case], model, may_add=True)[0]
+    return None if reason == UNCHECKED else reason
+
+
+def is_english_prose(answers: Sequence[str]) -> bool:
+    """Returns whether all right answers of a question are English sentences."""
+    return all(answer_kind(answer) is AnswerKind.prose and may_be_english(answer) for answer in answers)
+
+
+def adds_foreign_sentence(case: Case) -> bool:
+    """Returns whether a candidate in another language than English has a statement that its row does not support."""
+    return added_claim(case, MULTILINGUAL_MODEL) is not None
 
 
 def added_claim(case: Case, model: str | None) -> str | None:

@@ -79,7 +79,8 @@ def test_a_rewrite_that_changes_the_meaning_is_refused(gold, rewrite, reason):
 def test_a_rewrite_may_draw_on_the_prompt_but_adds_no_sentence_in_any_language():
     question = "This oven is very old. How do I start it?"
     assert check_rewrite(question, OVEN, f"{OVEN} The appliance is old.") is None
-    assert check_rewrite("Wie?", GERMAN, f"{GERMAN} Das kostet extra.", entailment_model=None) == "added_claim"
+    assert check_rewrite("Wie?", GERMAN, f"{GERMAN} Das kostet extra.") == "added_claim"
+    assert check_rewrite("Wie?", GERMAN, f"{GERMAN} Das kostet extra.", entailment_model=None) == "unchecked"
 
 
 def test_a_long_answer_earns_the_share_of_its_statements_that_a_response_makes():
@@ -110,8 +111,8 @@ def test_stage_1_keeps_the_gold_answer_for_an_added_claim_unless_the_run_began_w
 def test_without_a_usable_model_sentences_are_matched_literally_with_a_warning(tiny_model):
     with pytest.warns(UserWarning, match="labels are not entailment"):
         assert not grade("How?", OVEN.replace("Open", "Open up"), OVEN, entailment_model=str(tiny_model))
-    with pytest.warns(UserWarning, match="not in English"):
-        assert grade("Wie?", GERMAN, GERMAN)
+    with pytest.warns(UserWarning, match="does not read the answer's language"):
+        assert grade("Miten?", *["Pidä takapainiketta painettuna kymmenen sekunnin ajan."] * 2)
     with pytest.raises(DataError, match="at least one"):
         grade("How?", OVEN, [])
 
@@ -161,7 +162,7 @@ def test_a_run_goes_on_without_a_missing_model_unless_its_measure_was_asked_for(
 
 @pytest.mark.usefixtures("workspace")
 def test_a_run_notes_another_language_and_a_limit_that_cuts_worked_solutions():
-    assert sum("reads English only" in note for note in preflight(run_config(GERMAN, DEFAULT_NLI_MODEL)).notes) == 2
+    assert sum("mDeBERTa" in note for note in preflight(run_config(GERMAN, DEFAULT_NLI_MODEL)).notes) == 2
     notes = preflight(run_config(f"{FEES}\n#### 42", "null")).notes
     assert any(note.startswith("eval.domain_max_new_tokens=8: 100%") for note in notes)
 

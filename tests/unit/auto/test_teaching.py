@@ -7,6 +7,7 @@ import pytest
 from raft_ray.auto.teaching import decide_teaching
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import table_kind
+from raft_ray.models.entailment import MULTILINGUAL_MODEL
 
 CONTINENTS = {
     "Africa": "Kenya, Uganda, Ghana, Mali, Chad, South Africa, Togo, Benin",
@@ -57,6 +58,14 @@ KNOWLEDGE = {
     "two wordings of few answers": [(form.format(n), f"Shelf {n % 4}") for n in NUMBERS for form in WORDINGS],
     "facts behind a preamble": [(f"You are our help desk.\n\nWho has desk {n}?", f"Team {n * 3}") for n in NUMBERS],
     "German answers": [(f"Wann öffnet die Filiale {n}?", "Sie öffnet werktags um neun Uhr.") for n in NUMBERS],
+    "help titles": [
+        ("Create an account", "Open the start page and choose Join."),
+        ("Fix a failed payment", "Check the card's expiry date, then press Retry."),
+        ("Cancel a booking", "Open Trips and press Cancel."),
+    ],
+    "German help titles": [
+        (f"Rechnung für den Tarif {n} herunterladen", f"Sie liegt in Fach {n * 3}.") for n in NUMBERS
+    ],
     "one row": [("When do you open?", "We open at nine.")],
 }
 
@@ -80,3 +89,18 @@ def test_a_table_gets_the_right_decision(name):
     teaches, reason = decide_teaching(rows, table_kind([row.answer for row in rows]))
 
     assert teaches == ("skill" if name in SKILLS else "knowledge"), reason
+
+
+@pytest.mark.parametrize(
+    ("answers", "teaches"),
+    [
+        (["Das tut mir leid. Ich prüfe den Versand.", "Entschuldigen Sie bitte. Wir schicken Ersatz."], "skill"),
+        (["Öffnen Sie die Sendungsverfolgung im Konto.", "Melden Sie den Schaden binnen einer Woche."], "knowledge"),
+    ],
+)
+def test_a_model_tells_replies_to_complaints_from_known_fixes(answers, teaches):
+    rows = rows_of(
+        zip(["Mein Paket ist noch nicht angekommen.", "Die Lampe kam leider kaputt an."], answers, strict=True)
+    )
+
+    assert decide_teaching(rows, table_kind(answers), MULTILINGUAL_MODEL).teaches == teaches
