@@ -19,6 +19,7 @@ nav:
   - Install: install.md
   - Tutorial: tutorial.md
   - Training on your table: auto.md
+  - Training on documents: documents.md
   - How knowledge is taught: knowledge.md
   - How facts are kept: keeping-facts.md
   - How learning is measured: measuring.md

@@ -2,12 +2,14 @@
 
     settle ──> refine ──> synthesise ──> train ──> evaluate ──> report
 
-The driver holds rows, settings and progress; models, trajectories, targets and weights never come here. Each stage
-leaves its result in the run folder, and a resumed run takes up a finished stage's result instead of doing it again.
+Documents become rows while the run is settled (`actors.study`). The driver holds rows, settings and progress; models,
+trajectories, targets and weights never come here. Each stage leaves its result in the run folder, and a resumed run
+takes up a finished stage's result instead of doing it again.
 """
 
 from __future__ import annotations
 
+import shlex
 import time
 from dataclasses import replace
 from functools import partial
@@ -36,6 +38,7 @@ from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.config.scope import Scope
 from raft_ray.data.row_table import Tables
+from raft_ray.documents.store import study_folder
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.evaluate.answers import keep, remove_answers
 from raft_ray.evaluate.use import measures_use
@@ -47,6 +50,7 @@ from raft_ray.refine.schema import SUMMARY, describe_summary
 from raft_ray.report import write_refine_report, write_report
 from raft_ray.report.advice import advise
 from raft_ray.report.details import summary_table, unscored
+from raft_ray.report.document_section import describe_open_book
 from raft_ray.report.inputs import read_evaluation, read_run
 from raft_ray.report.learned import learning_notes
 from raft_ray.report.model_card import add_card_scores
@@ -88,7 +92,8 @@ def refined_rows(config: Config, prepared: Prepared, bars: Bars, run_dir: Path, 
         try_model(config, prepared.folder, run_dir)
         bars.update("Trial of the model", 1, 1)
     _refine(config, prepared, bars, run_dir / name, name.replace("refined", "refine"))
-    return data.read_table(str(run_dir / name), replace(config.data, on_bad_row=OnBadRow.skip), split="train")
+    refined = data.read_table(str(run_dir / name), replace(config.data, on_bad_row=OnBadRow.skip), split="train")
+    return refined.with_contexts_of(prepared.train)
 
 
 def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: str = "refine") -> None:
@@ -200,6 +205,7 @@ def _show(evaluation: dict[str, Any]) -> None:
     """
     console.print(summary_table(evaluation))
     print_lines(learning_notes(evaluation["methods"][evaluation["main"]]))
+    print_lines(filter(None, [describe_open_book(evaluation["main"], evaluation["methods"])]))
     tell(unscored(evaluation["methods"]))
     if why := evaluation["methods"][evaluation["main"]].get("failed"):
         raise RaftError(f"{evaluation['main']} could not be evaluated: {why}")
@@ -211,6 +217,8 @@ def refine(config: Config, *, tables: Tables | None = None) -> Path:
     with running(plan.config, plan) as (bars, run_dir):
         _refine(plan.config, plan, bars, run_dir / "refined")
     print_lines([f"Report: {write_refine_report(run_dir)}"])
+    if study_folder(plan.config):
+        print_lines([f"Read and correct the rows: raft-ray export {shlex.quote(str(run_dir))} rows.xlsx"])
     return run_dir / "refined"
 
 

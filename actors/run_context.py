@@ -22,6 +22,7 @@ from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config
 from raft_ray.config.scope import Scope
 from raft_ray.distill.encoding import teacher_folder
+from raft_ray.documents.store import keep_copy
 from raft_ray.errors import ConfigError
 from raft_ray.machine import Machine, this_machine
 from raft_ray.models import source
@@ -93,6 +94,7 @@ def running(
                 fetch_weights(chain.from_iterable(models_of(each, scope) for each in configs), bars)
                 check_node(one for one, _ in trainings)
                 with saved(config, run_dir), notices_logged(run_dir):
+                    keep_copy(config, run_dir)
                     data.write_bad_rows(prepared.train.bad, run_dir / "bad_rows.jsonl")
                     if bad := len(prepared.train.bad):
                         tell([f"left out: {bad} of the rows, listed in {run_dir / 'bad_rows.jsonl'}"])

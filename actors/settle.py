@@ -9,6 +9,7 @@ import os
 import sys
 from collections.abc import Iterable
 from copy import deepcopy
+from functools import partial
 from typing import TYPE_CHECKING
 
 from actors.migration import migrate
@@ -43,7 +44,8 @@ def final_config(
 ) -> Config:
     """Returns a copy of `config` with its final values. A config that is settled already comes back equal.
 
-    It migrates an old run folder that is resumed, and chooses and prints the keys of `run.auto`.
+    It migrates an old run folder that is resumed, has a model write the rows of any documents, and chooses and prints
+    the keys of `run.auto`.
 
     Args:
         overrides: those of a command, whose names of the hub are then pinned to commits.
@@ -53,6 +55,8 @@ def final_config(
     migrate(config, overrides)
     if overrides is not None:
         settle_names(config, overrides)
+    if scope.reads_rows:
+        _study(config)
     suggests = not settings.names(overrides or [], "model.path")
     print_choices(config, scope, joined_machine(config), compares=compares, suggests_model=suggests, tables=tables)
     if scope is Scope.ALL and not compares:  # A stage 1 that will not run needs no models and no API keys.
@@ -60,6 +64,16 @@ def final_config(
             check_values(config)
         config.refine.enabled &= needs_stage1(config)
     return config
+
+
+def _study(config: Config) -> None:
+    """Replaces the documents among `data.train` by the rows that a model writes about them."""
+    from raft_ray.documents.finding import sort_sources
+
+    if (sources := sort_sources(config.data)).has_documents:
+        from actors.study import study_documents
+
+        study_documents(config, sources, partial(joined_machine, config))
 
 
 def joined_machine(config: Config) -> Machine | None:

@@ -96,6 +96,8 @@ def _reference_trial(
     """
     if not config.shows_reference or config.practises:  # Practice has a trial of its own.
         return None
+    if config.teacher.reference is ShowReference.context:
+        return None
     chooses = config.teacher.reference is ShowReference.auto
     if has_begun(run_dir):
         stored = read_reference_trial(run_dir)

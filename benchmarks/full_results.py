@@ -1,4 +1,4 @@
-"""Compares the base model, SFT, the paper's RAFT and the preset `auto` on three tables (`make results DATA=FOLDER`).
+"""Compares the base model, SFT, the paper's RAFT and the preset `auto` on four data sets (`make results DATA=FOLDER`).
 
     python benchmarks/full_results.py FOLDER [KEY=VALUE ...] [--only PATTERN] [--out FOLDER] [--runs FOLDER]
 
@@ -41,9 +41,11 @@ METHODS = {
     "sft": [*_PLAIN, "distill.method=sft"],
     "auto": [],
     "no-practice": ["distill.practice.rows=0"],
+    "no-teacher": ["distill.balance=fixed", "distill.fixed_lambda=0"],
     "paper": [*_PLAIN, *_PAPER, *_FUSER],
 }
 LABELS = {"auto": "RAFT+", "sft": "SFT", "no-practice": "RAFT+ without practice", "paper": "RAFT", "base": "base"}
+LABELS |= {"no-teacher": "RAFT+ with cross-entropy alone", "open-book": "base with the passage in view"}
 MODELS = {
     "135M": "HuggingFaceTB/SmolLM2-135M-Instruct",
     "360M": "HuggingFaceTB/SmolLM2-360M-Instruct",
@@ -68,7 +70,10 @@ class Cell(NamedTuple):
 
 def cells() -> Iterator[Cell]:
     for table, size, method in product(("facts", "labels", "prose"), ("135M", "Granite"), METHODS):
-        yield Cell(size, table, method, 0)
+        if method != "no-teacher":
+            yield Cell(size, table, method, 0)
+    for method in ("sft", "no-teacher", "auto"):
+        yield Cell("Granite", "documents", method, 0)
     for method in ("sft", "auto"):
         yield Cell("360M", "facts", method, 0)
 
@@ -99,6 +104,7 @@ def summarise(result: api.RunResult) -> dict[str, Any]:
 def _scores(block: dict[str, Any]) -> dict[str, Any]:
     """Grades are kept as a string with one digit per question."""
     parts = {"domain": block["domain"], "use": block.get("use"), "ifeval": block["ifeval"], **(block["facts"] or {})}
+    parts["open_book"] = block.get("open_book")
     grades = {name: "".join(str(int(each)) for each in part["correct"]) for name, part in parts.items() if part}
     return grades | {"drift": block["drift"]["kl"], "words": block["length"]["words_mean"], "scorer": block["scorer"]}
 
@@ -110,6 +116,8 @@ def _by_table(measured: Measured) -> dict[str, dict[str, list[dict[str, Any]]]]:
         methods = tables[f"{cell.table}, {cell.size}"]
         training = measured[cell.name]
         methods.setdefault("base", [training["base"]])
+        if grades := training["base"].get("open_book"):
+            methods.setdefault("open-book", [{"domain": grades, "drift": 0.0}])
         # Each seed draws its own prompts of IFEval, so it is compared with its own evaluation of the base.
         own = {"seed": cell.seed, "lr": training["lr"], "base_ifeval": training["base"].get("ifeval", "")}
         methods.setdefault(cell.method, []).append(training["tuned"] | own)
@@ -147,7 +155,7 @@ def _row(table: str, method: str, scores: dict[str, Any]) -> list[str]:
     if "1" in scores.get("base_ifeval", ""):
         ifeval = _percent(ratio(_grades([scores], "ifeval"), _grades([scores], "base_ifeval")), 0)
     return [
-        "" if is_trained else table,
+        table if method == "base" else "",
         LABELS[method] + (", second seed" if scores.get("seed") else ""),
         _percent(estimate(_grades([scores], "domain")), 1),
         *(grades and f"{grades.count('1')} of {len(grades)}" for grades in (scores.get("use", ""), *facts)),

@@ -1,7 +1,8 @@
-"""The three tables of `make results`, cut from public data sets.
+"""The tables of `make results`, cut from public data sets.
 
 The folder holds each data set as JSON lines with `question` and `answer`, under the names below. The facts and the
-prose are tested on the training rows, in questions that a language model reworded.
+prose are tested on the training rows, in questions that a language model reworded. The documents have a `title`, a
+`document` and the `questions` that people wrote about it.
 """
 
 from __future__ import annotations
@@ -14,6 +15,8 @@ from typing import Any, NamedTuple
 LABELS = "business_banking77"
 FACTS = "web_webquestions"
 PROSE = "science_medquad"
+WIKI = "documents_wiki/passages.jsonl"
+STORIES = "documents_stories/stories.jsonl"
 
 _PROSE_WORDINGS = {
     r"How many people are affected by (.+?) \?": r"How common is \1?",
@@ -32,7 +35,12 @@ class Splits(NamedTuple):
 
 
 def load_tables(folder: Path) -> dict[str, Splits]:
-    return {"labels": _labels(folder), "facts": _facts(folder), "prose": _prose(folder)}
+    return {
+        "labels": _labels(folder),
+        "facts": _facts(folder),
+        "prose": _prose(folder),
+        "documents": _documents(folder),
+    }
 
 
 def _labels(folder: Path) -> Splits:
@@ -62,6 +70,24 @@ def _prose(folder: Path) -> Splits:
         for row in _spread([row for row in short if re.fullmatch(pattern, row["question"])], 8):
             table.train.append(row)
             table.test.append(row | {"question": re.sub(pattern, reworded, row["question"])})
+    return table
+
+
+def _documents(folder: Path) -> Splits:
+    """Returns ten passages of Wikipedia and three stories, with the questions that make sense without them."""
+    table = Splits([], [])
+    for each in [*_read(folder / WIKI)[:10], *_read(folder / STORIES)[:3]]:
+        title, text = each["title"], each["document"]
+        table.train.append({"title": title, "text": text})
+        table.test.extend(
+            {
+                "question": asked.get("standalone_question") or f"{title}: {asked['question']}",
+                "answers": asked["answers"],
+                "teacher_context": f"{title}\n\n{text}",
+            }
+            for asked in each["questions"]
+            if not asked.get("standalone_gives_answer")
+        )
     return table
 
 

@@ -16,6 +16,7 @@ run:
     - eval.entailment_model
     # From the answers' kind and the lengths of the rows.
     - distill.target
+    - distill.off_policy
     - refine.tau
     - refine.attempts
     - refine.fallback_model

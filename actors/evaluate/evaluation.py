@@ -276,6 +276,9 @@ class Evaluation:
                     with _timed(block, "score"):
                         block |= actor.call("measure")
                         self.probes[name] = actor.call("probe")
+                    if name == "base" and self.asked.domain and all(row.teacher_context for row in self.asked.domain):
+                        with _timed(block, "open book"):
+                            block["open_book"] = self._open_book(actor)
                     if before:
                         with _timed(block, "earlier"):
                             block["earlier"] = earlier_part(self._answer_earlier(actor, name), before)
@@ -286,6 +289,16 @@ class Evaluation:
                         with _timed(block, "facts"):
                             block["facts"] = self.facts.measure(actor, name, self.models[name])
         return pairs, answered
+
+    def _open_book(self, actor: Process) -> dict[str, Any]:
+        """Returns the base's accuracy with each question's context in view, which is the ceiling of a training."""
+        correct: list[bool] = []
+        total = len(self.asked.domain)
+        while len(correct) < total:
+            self.report("base with the passage", len(correct), total)
+            correct += actor.call("answer_open_book", len(correct))
+        self.report("base with the passage", total, total)
+        return {"accuracy": sum(correct) / total, "n": total, "correct": correct}
 
     def _answers_before(self, actor: Process) -> list[GradedResponse]:
         """Returns the earlier run's own answers to its questions, or an empty list if this run continues none."""

@@ -96,7 +96,9 @@ def refine(
     The path of the new rows is `RunResult.refined`. Arguments and errors are those of `run`.
     """
     checked, tables = _ready("refine", config, overrides, run_dir, resume, train=train)
-    if not checked.refine.enabled:
+    from raft_ray.documents.store import study_folder
+
+    if not (checked.refine.enabled or study_folder(checked)):
         warn_once("refine.enabled=false: every row gets its gold answer; set refine.enabled=true to refine them")
     from actors.run import refine as refine_rows
 

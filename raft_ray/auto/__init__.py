@@ -57,6 +57,7 @@ def choose_settings(
     from raft_ray.auto.protection import choose_first_base, choose_protection
     from raft_ray.auto.recipe import (
         choose_batches,
+        choose_context_teacher,
         choose_limits,
         choose_nli_models,
         choose_practice,
@@ -74,6 +75,7 @@ def choose_settings(
     profile = choose_held_out(chooser, profile)
     choose_target(chooser, profile, scope)
     choose_protection(chooser, profile)
+    choose_context_teacher(chooser, profile)
     choose_limits(chooser, profile)
     choose_placement(chooser, profile, machine or usable_machine(), scope, suggests_model=suggests_model)
     choose_first_base(chooser)

@@ -24,6 +24,8 @@ from raft_ray.planning.workload import InputProfile, Lengths
 
 LONGEST_ROWS = 16
 """The number of rows with the most characters that are tokenized beside the sample."""
+QUESTIONS_PER_PASSAGE = 2
+"""Rows are about documents if a context has at least this many of them on average."""
 
 
 def profile_inputs(config: Config, scope: Scope, tables: Tables | None = None) -> InputProfile:
@@ -42,7 +44,10 @@ def profile_inputs(config: Config, scope: Scope, tables: Tables | None = None) -
     text = language_sample(train or test)
     language = language_of(text)
     teaching = Teaching(data.teaches, "you have said so")
-    if kind and data.teaches is Teaches.auto:
+    is_documents = _are_about_passages(train)
+    if is_documents and data.teaches is Teaches.auto:
+        teaching = Teaching(Teaches.knowledge, "its questions are about documents")
+    elif kind and data.teaches is Teaches.auto:
         teaching = decide_teaching(sample, kind, model_for(text, config.eval.entailment_model))
     if kind is AnswerKind.labels and teaching.teaches is Teaches.knowledge:
         kind = AnswerKind.facts
@@ -71,8 +76,16 @@ def profile_inputs(config: Config, scope: Scope, tables: Tables | None = None) -
         distinct_chats=min(chats, len({str(row.messages) for row in sample})),
         is_english=language == ENGLISH,
         language=language,
+        contexts=train.contexts,
+        is_documents=is_documents,
         nli_model=model_for(text, DEFAULT_NLI_MODEL),
     )
+
+
+def _are_about_passages(table: RowTable) -> bool:
+    if 2 * table.contexts <= len(table):
+        return False
+    return QUESTIONS_PER_PASSAGE * len({hash(row.teacher_context) for row in table}) <= table.contexts
 
 
 def _lengths(table: RowTable, chat: Chat) -> Lengths:
@@ -85,7 +98,8 @@ def _lengths(table: RowTable, chat: Chat) -> Lengths:
         longest += nlargest(LONGEST_ROWS, table, key=lambda row: sum(len(turn["content"]) for turn in row.messages))
     prompts, answers = zip(*sampled, *_token_counts(longest, chat), strict=True)
     usual = sorted(answer for _, answer in sampled)[int(0.95 * len(sampled))]
-    return Lengths(max(prompts), max(answers), usual)
+    contexts = nlargest(LONGEST_ROWS, {row.teacher_context or "" for row in table}, key=len) if table.contexts else []
+    return Lengths(max(prompts), max(answers), usual, max((len(chat.content(text)) for text in contexts), default=0))
 
 
 def _token_counts(rows: list[Row], chat: Chat) -> list[tuple[int, int]]:

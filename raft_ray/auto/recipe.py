@@ -5,7 +5,7 @@ from __future__ import annotations
 import math
 
 from raft_ray.auto.measurement import choose_validation_steps
-from raft_ray.config import Config, DomainMetric, Target, Teaches
+from raft_ray.config import Config, DomainMetric, RehearsalKind, ShowReference, Target, Teaches
 from raft_ray.config.choices import Chooser
 from raft_ray.config.resume import stored_settings
 from raft_ray.config.scope import Scope
@@ -49,6 +49,11 @@ DAMPED_PROMPTS = 96
 TERSE_TOKENS = 10
 TERSE_WEIGHT = 4
 """The weight of rehearsal beside answers of up to `TERSE_TOKENS` tokens."""
+DOCUMENT_EPOCHS = 4
+"""Each fact of a document stands in several rows, so fewer passes are needed than for a table."""
+DOCUMENT_BATCH = 16
+CONTEXT_FRAME_TOKENS = 64
+"""Room for the words that introduce a row's context to the teacher."""
 THINKING_TOKENS = 1024
 """Added to each token limit of a model that thinks before it answers."""
 
@@ -95,6 +100,11 @@ def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None
     config = chooser.config
     if not profile.rows or profile.is_refined:
         return
+    if profile.is_documents and config.refine.rewriter == "self":
+        values: dict[str, object] = {"distill.target": Target.gold}
+        if "distill.target" in config.run.auto and profile.contexts == profile.rows:
+            config.refine.enabled = False
+        return chooser.propose(values, "The answers about the documents stay as they are")
     if config.distill.method.spec.samples:
         _choose_gold(chooser, profile, scope)
     if config.target is Target.gold and Scope.TRAIN in scope:
@@ -104,7 +114,7 @@ def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None
     if profile.kind is not AnswerKind.facts:
         chooser.propose({"refine.attempts": PROSE_ATTEMPTS}, "A refused rewrite is written again")
         return
-    values: dict[str, object] = {"refine.attempts": SENTENCE_ATTEMPTS}
+    values = {"refine.attempts": SENTENCE_ATTEMPTS}
     if config.refine.rewriter == "self" and split_revision(config.model.path)[0] != FALLBACK_MODEL:
         values["refine.fallback_model"] = FALLBACK_MODEL
     chooser.propose(values, "Terse facts are trained as whole sentences")
@@ -139,6 +149,22 @@ def _why_bare(config: Config, profile: InputProfile) -> str | None:
     return None if profile.is_english else "only English sentences can be checked"
 
 
+def choose_context_teacher(chooser: Chooser, profile: InputProfile) -> None:
+    """Proposes that the teacher reads the rows' contexts, and for documents that it scores the rows' own answers."""
+    config = chooser.config
+    if not config.shows_reference or 2 * profile.contexts <= profile.rows:
+        return
+    if config.teacher.reference is ShowReference.auto:
+        config.teacher.reference = ShowReference.context
+        chooser.lines.append("The teacher reads each row's context: teacher.reference=context")
+    rehearsal = config.distill.rehearsal
+    may_store = not rehearsal.rows or rehearsal.kind is RehearsalKind.replay_kl
+    if profile.is_documents and may_store and config.teacher.reference is ShowReference.context:
+        chooser.propose(
+            {"distill.off_policy": True}, "It scores each answer once, so a passage is read only a few times"
+        )
+
+
 def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
     """Proposes token limits that hold the answers, and a context that holds the teacher's longest prompt."""
     config = chooser.config
@@ -168,6 +194,8 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
         chooser.propose({"distill.rehearsal.weight": weight}, "Rehearsal is weighted to balance answers of this length")
     # The teacher reads the question and the reference once per earlier turn.
     needed = (config.teacher.reference_turns + 1) * (prompt + answer) + config.longest_rollout
+    if context := max(profile.train.longest_context, profile.test.longest_context):
+        needed = max(needed, CONTEXT_FRAME_TOKENS + context + prompt + config.eval.domain_max_new_tokens)
     longest_general = max(config.eval.ifeval_max_new_tokens, config.eval.general_max_new_tokens)
     needed = max(needed, prompt + config.eval.domain_max_new_tokens, longest_general + 512)
     if config.run.earlier:  # The earlier rows must fit as well.
@@ -187,6 +215,8 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     config, learner = chooser.config, chooser.config.learner
     is_skill = profile.teaches is Teaches.skill
     batch = 8 if rows <= 1000 else 16 if rows <= 10_000 else 32
+    if profile.is_documents and rows >= MIN_STEPS * DOCUMENT_BATCH / DOCUMENT_EPOCHS:
+        batch = max(batch, DOCUMENT_BATCH)
     chats = rows - profile.later_turns
     batch = learner.num_workers * math.ceil(min(batch, rows) * chats / rows / learner.num_workers)
     counted = f"{rows:,} turns in {chats:,} chats" if profile.later_turns else f"{rows:,} rows"
@@ -194,7 +224,12 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
 
     min_steps = MIN_FURTHER_STEPS if config.run.earlier else MIN_STEPS
     for_min_steps = min(MAX_EPOCHS, math.ceil(min_steps * learner.global_batch_size / chats))
-    if not is_skill and profile.kind and (usual_epochs := MEMORISING_EPOCHS.get(profile.kind)):
+    if profile.is_documents and not is_skill:
+        epochs = max(DOCUMENT_EPOCHS, for_min_steps)
+        chooser.propose({"learner.epochs": epochs}, "Each fact is asked for by several questions")
+        if profile.contexts < rows and config.distill.method.spec.teacher_reads_answer:
+            chooser.propose({"distill.rewordings": REWORDINGS}, "The table's questions are also asked in other words")
+    elif not is_skill and profile.kind and (usual_epochs := MEMORISING_EPOCHS.get(profile.kind)):
         epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
         chooser.propose({"learner.epochs": epochs}, "Knowledge is learned row by row")
         if learner.epochs > 1 and epochs > 3 and config.distill.method.spec.teacher_reads_answer:
@@ -225,7 +260,7 @@ def _skill_epochs(profile: InputProfile) -> int:
 def choose_practice(chooser: Chooser, profile: InputProfile) -> None:
     """Proposes reverse questions and rollouts on messages about the rows, for knowledge that is reworded."""
     config = chooser.config
-    is_possible = profile.is_english and not config.model.thinking
+    is_possible = profile.is_english and not (config.model.thinking or profile.contexts)
     # After bare answers, a teacher that is shown the row repeats that answer whatever it is asked.
     has_sentences = profile.kind is AnswerKind.prose or config.target is not Target.gold
     if not (is_possible and has_sentences and profile.teaches is Teaches.knowledge and config.distill.rewordings):

@@ -174,6 +174,8 @@ def preflight(
         train = _training_rows(methods, encoders, tokens, rewriters, checked, tables.get("train"))
         notes[:0] = [f"data.train={config.data.train}: {line}" for line in train.notices]
         notes += [unread_passages(f"data.train={config.data.train}", train), *blind_filters(methods, train, embedder)]
+        if train.contexts and scope is Scope.REFINE and config.refine.enabled:
+            notes.append("a refined folder does not store the teacher's contexts; `raft-ray run` trains with them")
         notes += [short_rewrites(each, train, chat.content) for each in methods]
         notes += [
             foreign_answers("refine.entailment_model", train, "they are not rewritten", each.refine.entailment_model)
@@ -399,7 +401,7 @@ def _training_rows(
             rewriter.prompt(without_tools(row.messages))
         for (_, target), encode_row in wanted.items():
             # What stage 1 will write is not known; `encode` looks at it.
-            encode_row(row.index, row.messages, target_answer(row, target))
+            encode_row(row.index, row.messages, target_answer(row, target), row.teacher_context)
         if (row.index + 1) % MANY == 0:
             checked(row.index + 1)
 

@@ -32,7 +32,7 @@ from raft_ray.errors import ConfigError, ModelError
 from raft_ray.files import home
 from raft_ray.gpu_driver import INSTALL_GPU_BUILD, MIN_CAPABILITY, MIN_DRIVER, find_driver, gpu_build_advice
 from raft_ray.machine import GIB, Machine, cores, lacks_libnuma, memory, this_machine
-from raft_ray.printable import plain
+from raft_ray.printable import plain, printable
 
 if TYPE_CHECKING:
     from raft_ray.planning.memory import Plan
@@ -101,7 +101,12 @@ def doctor(
     if config is not None:
         if model is not None:
             raise ConfigError(f"--model {model}: goes without a CONFIG; set model.path={model} after {config}")
-        return _plan(named_config(config, overrides), gpu_gib)
+        from raft_ray.documents.preview import previewed_documents
+
+        with previewed_documents(loaded := named_config(config, overrides)) as lines:
+            for line in lines:
+                print(printable(line))
+            return _plan(loaded, gpu_gib)
     if gpu_gib is not None:
         raise ConfigError(f"--gpu-gib {gpu_gib:g}: goes with a CONFIG, whose memory is planned; name one before it")
     table = Table("", "what", "found", Column("fix", overflow="fold"))

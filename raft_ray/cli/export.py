@@ -35,6 +35,8 @@ def export_run(
     datasets.load_from_disk; jsonl a file for TRL, axolotl or LLaMA-Factory.
     adapter is a folder for peft and vllm serve --lora-modules, merged the
     whole model. Both can be exported from a checkpoint during a run.
+    A run on documents gives its questions with their passages, files and
+    pages, as .jsonl, .xlsx or .parquet.
 
     [bold]Examples[/bold]
       raft-ray export runs/refined refined-hf
@@ -54,6 +56,11 @@ def export_run(
     if step is not None or overrides:
         extra = " ".join(overrides or [f"--step {step}"])
         raise ConfigError(f"{extra}: refined rows have no steps or keys; leave it out, or add --format adapter")
+    from raft_ray.documents.row_export import export_document_rows
+    from raft_ray.documents.store import ROWS
+
+    if (run / ROWS).exists() and form in (None, out.suffix[1:]):
+        return say(f"exported {export_document_rows(run, out):,} rows", out)
     from raft_ray.refine.export import FORMATS
     from raft_ray.refine.export import export as export_rows
     from raft_ray.refine.schema import part_files

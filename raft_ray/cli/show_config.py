@@ -50,9 +50,12 @@ def _with_choices(config: Config) -> Config:
     if settings.MISSING in config.data.sources:
         lines = [f"{unchosen}; set data.train to see its values"]
     else:
+        from raft_ray.documents.preview import previewed_documents
+
         try:
             chosen = settings.load(config)
-            lines = choose_settings(chosen, Scope.ALL, suggests_model=False)
+            with previewed_documents(chosen) as lines:
+                lines += choose_settings(chosen, Scope.ALL, suggests_model=False)
             chosen.model.date = config.model.date  # The file may be read on another day.
             config = chosen
         except RaftError as error:

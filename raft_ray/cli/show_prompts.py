@@ -47,7 +47,15 @@ def show_prompts(
       raft-ray show-prompts raft data.train=train.jsonl teacher.template=my.txt
       raft-ray show-prompts auto data.train=chats.jsonl --json
     """
-    loaded = named_config(config, overrides)
+    from raft_ray.documents.preview import previewed_documents
+
+    with previewed_documents(loaded := named_config(config, overrides)) as lines:
+        for line in lines:
+            print(printable(line), file=sys.stderr if as_json else sys.stdout)
+        _show(loaded, row, as_json=as_json)
+
+
+def _show(loaded: Config, row: int, *, as_json: bool) -> None:
     for model in loaded.refine.models.values():
         model.api_key_env = None  # No endpoint is asked.
     left_to_choose = set(loaded.run.auto)
@@ -158,7 +166,7 @@ def print_row(chat: Chat, row: EncodedRow, console: Console) -> None:
         console.print()
     end = repr(chat.tokenizer.decode(row.answer[-1:]))
     told = f"The answer has {len(row.answer)} tokens and ends with id {row.answer[-1]:d} ({plain(end)})."
-    if row.teacher_prompt:
+    if row.teacher_prompt and not row.response:
         told += " In training the response is what the student samples; the teacher gets the same ids."
     console.print(told, highlight=False)
     console.print(plain(chat.summary()), highlight=False)

@@ -144,6 +144,20 @@ class ColumnsConfig:
     """A chat that ends with the answer, unless `answer` names one; null reads `messages` or `conversation(s)`."""
     reasoning: str | None = None
     """The reasoning before the answer, which `model.thinking` trains on as thinking; null reads `reasoning_content`."""
+    teacher_context: str | None = None
+    """A text that only the teacher reads, in the place of the answer, such as the passage that a question is about;
+    null reads `teacher_context` or `privileged_context`."""
+
+
+@dataclass
+class DocumentsConfig:
+    """How the documents among `data.train` become questions and answers."""
+
+    questions: PositiveInt = 50
+    """The questions that are sampled for each 100 words. Those that fail a guard or repeat another are dropped."""
+    writer: str = "self"
+    """The model that writes the questions and answers: `self` is the original one, and a name in `refine.models` is a
+    larger model or an endpoint."""
 
 
 class Turns(StrEnum):
@@ -174,7 +188,8 @@ class DataConfig:
     """A file (`.jsonl`, `.json`, `.csv`, `.tsv`, also `.gz` or `.zst`; `.parquet`, `.arrow`), a glob, a folder, a
     Hugging Face data set (`owner/name` or `owner/name:configuration`), `domain:NAME` or `domain:NAME:COUNT` (chemistry,
     geography), or a list of these. A refined file or folder trains as it is. A workbook is `FILE.xlsx` or
-    `FILE.xlsx#SHEET`."""
+    `FILE.xlsx#SHEET`. For documents (`.md`, `.txt`, `.html`, `.pdf`, `.docx`, or a table of texts), a model writes the
+    rows first."""
     test: str | None = None
     """The domain's test questions, in the same formats; with null, `eval.table_rows` of the training rows are
     asked."""
@@ -201,6 +216,7 @@ class DataConfig:
     """The version of the rules by which files become rows. A stored run keeps its version, and so resumes with the rows
     that it began with (docs/upgrading.md). New runs need not set it."""
     teaches: Teaches = Teaches.auto
+    documents: DocumentsConfig = field(default_factory=DocumentsConfig)
 
     @property
     def sources(self) -> list[str]:

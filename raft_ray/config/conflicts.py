@@ -21,6 +21,7 @@ from raft_ray.config import (
     Offload,
     Optimizer,
     RehearsalKind,
+    ShowReference,
     SyncBackend,
     Turns,
 )
@@ -197,10 +198,11 @@ def _answers(config: Config) -> Iterator[str]:
     original = None if config.model.adapter else config.model.path
     if config.holds_to_first_base:
         original = config.teacher.path
-    if distill.off_policy and (not (uses_distillation and distill.method.spec.has_plain_teacher)):
+    is_blind = distill.method.spec.has_plain_teacher or config.teacher.reference is ShowReference.context
+    if distill.off_policy and not (uses_distillation and is_blind):
         yield (
-            "$distill.off_policy: needs the teacher of distill.method=opd, which does not see the answer that it "
-            "scores, not $distill.method; leave it out"
+            "$distill.off_policy: needs a teacher that does not see the answer which it scores (distill.method=opd, or "
+            "teacher.reference=context), not $distill.method; leave it out"
         )
     if distill.balance is Balance.budget and (not rehearses or replays):
         yield (

@@ -202,8 +202,9 @@ class DistillConfig:
     """Cap on λ: a student close to its teacher has a KL near 0, and the ratio explodes. Null is no cap, but
     1000 with a drift budget."""
     off_policy: bool = False
-    """The KL of `opd` is taken on the answer's own tokens, which nobody samples. On gold answers, with `loss=dft` and
-    a fixed λ, it is ASFT (arXiv 2509.23753; the authors' code has λ = 0.1, T = 1 and the whole vocabulary)."""
+    """The KL is taken on the answer's own tokens, which nobody samples. It needs `opd` or `teacher.reference=context`.
+    With `opd` on gold answers, `loss=dft` and a fixed λ, it is ASFT (arXiv 2509.23753; the authors' code has
+    λ = 0.1, T = 1 and the whole vocabulary)."""
     rehearsal: RehearsalConfig = field(default_factory=RehearsalConfig)
     rewordings: NonNegativeInt = 0
     """How many rewordings of each short question are sampled before training. Those that ask the same are kept, with

@@ -17,7 +17,7 @@ from typing import Any
 from raft_ray.compat.added_keys import ADDED_KEYS, CHANGED_AFTER_FORMAT_1, CHANGED_IN_PRESETS
 from raft_ray.compat.formats import originals
 from raft_ray.compat.old_models import EMBEDDED
-from raft_ray.config import DEFAULT_MODEL, BestBy, Config, Keep, Schedule, Teaches, settings
+from raft_ray.config import DEFAULT_MODEL, BestBy, Config, Keep, Schedule, ShowReference, Teaches, settings
 from raft_ray.config.keys import assigned, typed
 from raft_ray.config.references import at_commit, texts
 from raft_ray.config.settings import names
@@ -138,6 +138,8 @@ def keep_choices(config: Config) -> None:
             settings.set_value(config, key, attrgetter(key)(saved))
         if config.data.teaches is Teaches.auto:  # The user may have spelled the default out.
             config.data.teaches = saved.data.teaches
+        if (config.teacher.reference, saved.teacher.reference) == (ShowReference.auto, ShowReference.context):
+            config.teacher.reference = ShowReference.context
         config.run.auto = []
 
 

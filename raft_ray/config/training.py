@@ -39,6 +39,9 @@ class ShowReference(StrEnum):
     auto = "auto"
     """The shortest of these prompts with which the teacher repeats the reference, as measured on a sample of the
     training rows before step 0. The run folder's `teacher.json` stores the result."""
+    context = "context"
+    """The rows bring a context (`data.columns.teacher_context`), so the teacher is not tried on their answers, and
+    `distill.off_policy` is allowed. A row without one has the template."""
 
 
 class OnLongReference(StrEnum):

@@ -74,7 +74,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
             "teacher.template teacher.on_long_reference teacher.reference",
         ),
         (
-            config.shows_reference and config.teacher.reference is not ShowReference.template,
+            config.shows_reference and config.teacher.reference in (ShowReference.turn, ShowReference.auto),
             "distill.method=raft with teacher.reference=turn or auto",
             "teacher.reference_turns",
         ),

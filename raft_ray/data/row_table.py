@@ -13,7 +13,7 @@ import tempfile
 from array import array
 from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import islice
 from typing import Any
@@ -52,6 +52,7 @@ _SCHEMA = pa.schema(
         "fused": pa.large_string(),
         "file": pa.string(),
         "unit": pa.string(),
+        "teacher_context": pa.large_string(),
     }
 )
 
@@ -84,6 +85,8 @@ class RowTable:
         """The number of rows with a fused answer."""
         self.rewrites = 0
         """The number of rows with an accepted rewrite."""
+        self.contexts = 0
+        """The number of rows with a context for the teacher."""
         self.unread: Counter[str] = Counter()
         """For each unused field, the number of rows with a long text in it. Only each file's first rows count."""
         self.solutions: Counter[str] = Counter()
@@ -159,6 +162,7 @@ class RowTable:
             self._count += 1
             self.fused += row.fused is not None
             self.rewrites += row.rewrite is not None
+            self.contexts += row.teacher_context is not None
             yield row
 
     def without(self, indices: Collection[int]) -> RowTable:
@@ -167,6 +171,15 @@ class RowTable:
         rest.bad = self.bad
         rest.write(row for row in self if row.index not in indices)
         return rest
+
+    def with_contexts_of(self, source: RowTable) -> RowTable:
+        """Returns these refined rows with the teacher's contexts of the rows that they were made from."""
+        if not source.contexts or len(source) != len(self):
+            return self
+        joined = RowTable()
+        joined.bad = self.bad
+        joined.write(replace(row, teacher_context=old.teacher_context) for row, old in zip(self, source, strict=True))
+        return joined
 
     def write(self, found: Iterable[Row | BadRow]) -> None:
         """Writes the good rows to the table's file, and collects the bad ones in `self.bad`."""

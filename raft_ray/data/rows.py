@@ -22,7 +22,7 @@ from raft_ray.data.files.readers import SourceOffset, ending
 from raft_ray.data.files.sources import Source, Split
 from raft_ray.data.standard_records import standard_records
 from raft_ray.data.tables.answer_leaks import reveals_answer
-from raft_ray.data.tables.examples import ExampleReader
+from raft_ray.data.tables.examples import ExampleReader, context_field
 from raft_ray.data.tables.record import MISCOUNTED, is_numbered, unread_fields
 from raft_ray.data.tables.shapes import DOCUMENT
 from raft_ray.data.tally import Tally
@@ -69,6 +69,8 @@ class Row:
     """The row's file if the source has several files, otherwise empty."""
     unit: str = field(default="row", compare=False)
     """What `line` counts: `line` or `row`."""
+    teacher_context: str | None = None
+    """A text that the teacher reads in the place of the answer, and that the student never sees."""
 
     @property
     def prompt(self) -> str:
@@ -152,7 +154,8 @@ def iterate(
         if not standard.is_built_in and examples[-1]["fused"] is None:  # Domains and refined rows have fixed names.
             absent = {name: key for name, key in absent.items() if name not in record}
             if place.line <= UNREAD_SAMPLE_ROWS:
-                names = [name for name in unread_fields(record, examples[-1]) if name != columns.reasoning]
+                read = (columns.reasoning, examples[-1].get("teacher_context") and context_field(record, columns))
+                names = [name for name in unread_fields(record, examples[-1]) if name not in read]
                 unread.update(names)
                 solutions.update(name for name in names if reveals_answer(name, record[name], examples[-1]["answers"]))
         else:
@@ -188,10 +191,10 @@ def iterate(
 def _named(columns: ColumnsConfig, split: Split) -> dict[str, str]:
     """Returns the optional columns that the user named for this split, as a map to their `data.columns` keys.
 
-    The keys are `input` and `reasoning` for training, and `answers` and `choices` for testing. At least one row must
-    have each such column.
+    The keys are `input`, `reasoning` and `teacher_context` for training, and `answers` and `choices` for testing. At
+    least one row must have each such column.
     """
-    keys = ("input", "reasoning") if split == "train" else ("answers", "choices")
+    keys = ("input", "reasoning", "teacher_context") if split == "train" else ("answers", "choices")
     return {name: key for key in keys for _, name in leaves(getattr(columns, key)) if name not in (None, key)}
 
 
@@ -210,9 +213,7 @@ def check_rows(rows: Sized, bad: list[BadRow], config: DataConfig, source: Sourc
         if ending(Path(bad[0].file or str(source))).startswith((".csv", ".tsv")):
             fix += "; a table needs a header that names its columns"
         if all(row.reason.startswith(DOCUMENT) for row in bad):
-            fix = (
-                "write questions and answers about the documents, by hand or with a language model, and train on those"
-            )
+            fix = "a model writes questions about documents that data.train names as local files (docs/documents.md)"
             if "," in bad[0].reason.removeprefix(DOCUMENT):
                 fix += "; if the rows have both, name them with data.columns.prompt=NAME data.columns.answer=NAME"
         elif all("chat template" in row.reason or "not trained on" in row.reason for row in bad):

@@ -13,6 +13,7 @@ from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace
 from itertools import chain, groupby, islice
+from pathlib import Path
 from typing import Any
 
 from raft_ray.config import ColumnsConfig, DataConfig
@@ -27,6 +28,7 @@ from raft_ray.data.tables.column_roles import has_usual_roles, infer_roles, usab
 from raft_ray.data.tables.null_padding import without_padding
 from raft_ray.data.tables.record import field_for, with_usual_names
 from raft_ray.data.tally import Tally
+from raft_ray.files import ROWS_FOLDER
 from raft_ray.json_files import Unusable
 
 _SAMPLE_ROWS = 64
@@ -42,7 +44,7 @@ class StandardRecord:
     fields: dict[str, Any] | Unusable
     columns: ColumnsConfig
     is_built_in: bool = False
-    """Whether the record is of a built-in domain, to which `data.columns` does not apply."""
+    """Whether the record is of a built-in domain or about a document, so that `data.columns` does not apply."""
     tally: Counter[Tally] = field(default_factory=Counter)
     """The conversions that were applied to it."""
 
@@ -63,9 +65,12 @@ def standard_records(source: Source, config: DataConfig, split: Split, notices: 
                 fields = record if isinstance(record, Unusable) else _with_parts(record)
                 yield StandardRecord(place, fields, columns, is_built_in)
             continue
-        layout = _FileLayout(found, config.columns)
+        # Rows that were written about documents have the usual names, whatever the user's tables have.
+        is_written = ROWS_FOLDER in (path := Path(file or "".join(source))).parts and path.name.startswith("document_")
+        layout = _FileLayout(found, ColumnsConfig() if is_written else config.columns)
         for place, record in layout.records:
             standard = layout.convert(place, record)
+            standard.is_built_in = is_written
             if layout.is_inferred and layout.columns not in told and isinstance(standard.fields, dict):
                 told.append(layout.columns)
                 notices.append(layout.describe(place, standard.fields))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
+from dataclasses import replace
 
 from raft_ray import models
 from raft_ray.config import Config, OnBadRow, Target
@@ -61,7 +62,7 @@ def encode(
         answer = target_answer(row, target)
         try:
             try:
-                found = encode_row(row.index, row.messages, answer)
+                found = encode_row(row.index, row.messages, answer, row.teacher_context)
             except DataError as error:
                 if answer == row.answer:
                     raise
@@ -69,11 +70,14 @@ def encode(
                     raise DataError(
                         f"{error}; or train on its gold answer instead with data.on_bad_row=skip"
                     ) from error
-                found = encode_row(row.index, row.messages, row.answer)
+                found = encode_row(row.index, row.messages, row.answer, row.teacher_context)
                 said = f"{target.value} answer: {error}; trained on its gold answer"
                 unfit.append(BadRow(row.line, row.unit, row.file, said))
         except DataError as error:
             raise DataError(f"data.train={config.data.train}: {row.where}: {error}") from error
+        if config.distill.off_policy and config.shows_reference and row.teacher_context:
+            # The teacher scores stored responses in groups, and reads a passage once for all rows of a group.
+            found = replace(found, response=tuple(found.answer))
         encoded.extend([found])
     return encoded, unfit
 
@@ -97,7 +101,7 @@ def encode_rewordings(
             messages = [*row.messages[:-1], {"role": "user", "content": question}]
             answer = (answers or {}).get(index, {}).get(question) or target_answer(row, config.target)
             with suppress(DataError):
-                yield encoder.row(index, messages, answer)
+                yield encoder.row(index, messages, answer, row.teacher_context)
 
 
 def target_answer(row: Row, target: Target) -> str:

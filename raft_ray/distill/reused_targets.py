@@ -1,7 +1,8 @@
 """Spares the teacher the responses that it has scored before, in a training whose student also samples.
 
-Stored responses (`replay_kl`, neighbours) are scored once, in fixed groups, and kept in the user's cache. Which rows
-share a forward pass decides how its results are rounded, so fixed groups give a restarted teacher the same bits.
+Stored responses (`replay_kl`, neighbours, `off_policy`) are scored once, in fixed groups, and kept in the user's cache.
+Which rows share a forward pass decides how its results are rounded, so fixed groups give a restarted teacher the same
+bits.
 
 A sampled response is kept if it is exactly the row's answer, which the student repeats once it has learned the row. The
 teacher reads that answer, so its targets serve every wording of the question. A hit changes the rounding of the other
@@ -47,7 +48,9 @@ class ReusingTeacher:
         self._free_tokens = MAX_BYTES // (BYTES_PER_TARGET * config.distill.top_k)
         self._groups: dict[int, list[EncodedRow]] = {}
         # Each of several teachers would score every group.
-        if config.teacher.actors == 1 and (config.keeps_answers or config.distill.neighbours.rows):
+        if config.teacher.actors == 1 and (
+            config.keeps_answers or config.distill.neighbours.rows or config.distill.off_policy
+        ):
             self._group_stored_rows()
 
     def __call__(self, trajectories: Sequence[Trajectory]) -> list[TopK]:

@@ -1,6 +1,6 @@
 """Domain accuracy: the share of responses that are right, by each measure that was taken.
 
-A written response is matched by `contains` or `exact` (`raft_ray.matching.answers`). Where rows name choices, the
+A written response is matched by `contains` or `exact` (`raft_ray.matching.right_answers`). Where rows name choices, the
 model's choice can be read off its log-likelihoods instead (`raft_ray.models.likelihood`).
 """
 
@@ -11,7 +11,7 @@ from statistics import fmean
 from typing import Any
 
 from raft_ray.config import DomainMetric
-from raft_ray.matching.answers import contains, exact
+from raft_ray.matching.right_answers import contains, exact
 
 __all__ = ["contains", "domain_scores", "exact"]
 

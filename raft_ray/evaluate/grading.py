@@ -1,7 +1,7 @@
 """Grades a written response to a domain question by each measure of `eval.domain_metric` that reads text.
 
-The matching rules are in `raft_ray.matching.answers`. This module adds the measures that need a model or a library,
-compares lists as sets, and gives no credit for a copied passage or a stray mention of the answer.
+The matching rules are in `raft_ray.matching.right_answers`. This module adds the measures that need a model or a
+library, compares lists as sets, and gives no credit for a copied passage or a stray mention of the answer.
 """
 
 from __future__ import annotations

@@ -49,10 +49,12 @@ def measures_use(config: Config) -> bool:
 def write_reverse_questions(base: Synthesis, trained: Collection[str] = ()) -> list[ReverseQuestion]:
     """Returns a reverse question for each of up to `MAX_ROWS` rows that has one.
 
+    Rows about a passage get none, since the passage's other questions ask them from other sides.
+
     Args:
         trained: the messages that the evaluated models practised, none of which is asked.
     """
-    rows = list(filter(can_reword, base.rows.sample(MAX_ROWS)))
+    rows = [row for row in base.rows.sample(MAX_ROWS) if can_reword(row) and not row.teacher_context]
     reversals = find_reversals(base, rows, _statements(base, rows))
     plainest = [
         replace(each.row, messages=each.chat(each.questions()[0]), answer=each.subject, answers=[each.subject])

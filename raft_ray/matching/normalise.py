@@ -1,7 +1,7 @@
 """Splits text into tokens with normalised keys, so that texts can be compared regardless of spelling.
 
-The grading and stage 1 (`raft_ray.matching.answers`, `raft_ray.matching.key_facts`) read texts through it, so that a
-fact which stage 1 keeps is one that the evaluation finds.
+The grading and stage 1 (`raft_ray.matching.right_answers`, `raft_ray.matching.key_facts`) read texts through it,
+so that a fact which stage 1 keeps is one that the evaluation finds.
 
 | what | rule | example |
 |---|---|---|

@@ -10,15 +10,13 @@ from functools import lru_cache
 import regex
 from icu4py.breakers import WordBreaker
 
-Span = tuple[int, int]
-
 _SURROGATE = regex.compile(r"\p{Cs}")
 _IN_WORD = regex.compile(r"\w")
 _HANGUL = regex.compile(r"\p{Hangul}")
 
 
 @lru_cache(maxsize=256)
-def word_spans(text: str) -> tuple[Span, ...]:
+def word_spans(text: str) -> tuple[tuple[int, int], ...]:
     """Returns the start and the end of each word and number of `text`."""
     spans = []
     start = 0

@@ -26,7 +26,7 @@ from raft_ray.data.chats.messages import Messages
 from raft_ray.data.chats.tools import RESULT, has_tools, last_question, split_calls, without_call_ids
 from raft_ray.errors import DataError
 from raft_ray.models.chat import Chat
-from raft_ray.models.templates import asking, load_prompt
+from raft_ray.models.templates import asking, load_prompt, with_context
 from raft_ray.models.thinking import without_thinking
 from raft_ray.sequences import common_prefix_length
 
@@ -281,8 +281,10 @@ class PromptEncoder:
             )
         return ids
 
-    def row(self, row: int, messages: Messages, target: str) -> EncodedRow:
+    def row(self, row: int, messages: Messages, target: str, context: str | None = None) -> EncodedRow:
         """Encodes a row's prompt and target, and the teacher's prompt if responses are scored.
+
+        A teacher that would read the target reads the row's `context` instead, if there is one.
 
         Raises:
             DataError: if the row does not fit the context.
@@ -294,7 +296,17 @@ class PromptEncoder:
                 f"{len(prompt)} tokens of prompt and {longest} of response do not fit a context of "
                 f"{self.context}; lower data.max_prompt, data.max_answer or rollout.max_new_tokens"
             )
-        return EncodedRow(row, prompt, answer, self.teacher_prompt(messages, target) if self.max_new_tokens else [])
+        if not self.max_new_tokens:
+            return EncodedRow(row, prompt, answer, [])
+        if context is None or self.teacher_template is None:
+            return EncodedRow(row, prompt, answer, self.teacher_prompt(messages, target))
+        teacher_prompt = (self.teacher or self.chat).prompt(with_context(messages, context))
+        if len(teacher_prompt) + longest > self.context:
+            raise DataError(
+                f"the teacher's prompt has {len(teacher_prompt)} tokens with the row's context, which leaves no room "
+                f"for a response of {longest} in {self.context}; shorten the context, or raise model.context"
+            )
+        return EncodedRow(row, prompt, answer, teacher_prompt)
 
     def _with_reference(self, messages: Messages, reference: str) -> list[int]:
         assert self.teacher_template is not None

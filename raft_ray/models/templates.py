@@ -71,6 +71,18 @@ def asking(template: str, messages: Sequence[dict[str, str]], **answers: str) ->
     return chat
 
 
+def with_context(messages: Sequence[dict[str, str]], context: str) -> Messages:
+    """Returns a copy of a chat whose system prompt ends with `context`, as something that the model knows."""
+    text = f"You know the following. Answer from it in complete sentences, and never mention a source.\n\n{context}"
+    chat = list(messages)
+    at = next(index for index, message in enumerate(chat) if message["role"] in ("system", "developer", "user"))
+    if chat[at]["role"] == "user":
+        chat.insert(at, {"role": "system", "content": text})
+    else:
+        chat[at] = chat[at] | {"content": f"{chat[at]['content']}\n\n{text}"}
+    return chat
+
+
 def literals(template: str, fields: tuple[str, ...]) -> list[str]:
     """Returns the template's fixed text, split at fields and line breaks into stripped, non-empty pieces."""
     pieces = re.split("{(?:" + "|".join(map(re.escape, fields)) + ")}|\n", template)

@@ -43,20 +43,20 @@ class TokenCache:
                 )
         weakref.finalize(self, self._database.close)
 
-    def around(self, encoder: PromptEncoder) -> Callable[[int, Messages, str], EncodedRow]:
+    def around(self, encoder: PromptEncoder) -> Callable[..., EncodedRow]:
         """Returns a function that tokenizes a training row like `encoder.row`, but reuses token ids from this cache.
 
         Encoders with the same settings share cache entries.
         """
         settings = text_hash(repr(encoder))
 
-        def row(index: int, messages: Messages, target: str) -> EncodedRow:
-            key = text_hash(json.dumps([settings, messages, target], sort_keys=True))
+        def row(index: int, messages: Messages, target: str, context: str | None = None) -> EncodedRow:
+            key = text_hash(json.dumps([settings, messages, target, context], sort_keys=True))
             # Rows for which it has no room are tokenized again.
             with suppress(sqlite3.DatabaseError):
                 if found := self._database.execute("SELECT ids FROM rows WHERE key = ?", [key]).fetchone():
                     return EncodedRow(index, *json.loads(zlib.decompress(found[0])))
-            made = encoder.row(index, messages, target)
+            made = encoder.row(index, messages, target, context)
             # Compresses well, since the teacher's prompt repeats the prompt and the answer.
             ids = zlib.compress(json.dumps([made.prompt, made.answer, made.teacher_prompt]).encode())
             with suppress(sqlite3.DatabaseError):

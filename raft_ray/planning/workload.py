@@ -16,6 +16,8 @@ class Lengths:
     longest_answer: int = 0
     usual_answer: int = 0
     """The 95th percentile."""
+    longest_context: int = 0
+    """The longest text that only the teacher reads."""
 
 
 @dataclass(frozen=True)
@@ -52,3 +54,7 @@ class InputProfile:
     """The ISO 639 code of the table's language."""
     nli_model: str | None = None
     """The NLI model that suits the table's language best. It is an English one if none reads the language."""
+    contexts: int = 0
+    """The number of rows with a text that only the teacher reads."""
+    is_documents: bool = False
+    """Whether most rows are questions about passages, each of which has several."""

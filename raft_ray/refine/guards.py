@@ -13,7 +13,6 @@ from dataclasses import replace
 
 from raft_ray.config import RefineConfig
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
-from raft_ray.matching.answers import contains
 from raft_ray.matching.code import marked_results
 from raft_ray.matching.faq_parts import changes_address, reorders_steps
 from raft_ray.matching.formulas import missing_formulas
@@ -23,6 +22,7 @@ from raft_ray.matching.languages import is_english, likelihoods, reader_of
 from raft_ray.matching.mixed_language import english_words
 from raft_ray.matching.normalise import words
 from raft_ray.matching.options import offered
+from raft_ray.matching.right_answers import contains
 from raft_ray.matching.sentences import split_yes_or_no
 from raft_ray.models.templates import fill, literals
 from raft_ray.models.thinking import without_thinking
@@ -192,7 +192,7 @@ def choice(case: Case, config: RefineConfig) -> bool:
     return config.require_key_facts and offered(chat, right).grade(case.candidate, right) is False
 
 
-def as_written(case: Case, config: RefineConfig) -> bool:
+def changed_form(case: Case, config: RefineConfig) -> bool:
     """Rejects a candidate that changes an address or the order of steps.
 
     With `refine.by_kind`, it must also keep an opening Yes or No, and the order of an enumeration.
@@ -217,7 +217,7 @@ def graded_wrong(case: Case, config: RefineConfig) -> bool:
 
 
 _OF_FORM = (tags, empty, leak, echo, unchanged, repetition, language, length)
-_IN_ORDER = (*_OF_FORM, key_facts, opposite, invented, marks, formulas, choice, as_written, graded_wrong)
+_IN_ORDER = (*_OF_FORM, key_facts, opposite, invented, marks, formulas, choice, changed_form, graded_wrong)
 GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard for guard in _IN_ORDER}
 """The guards by name, in the order in which they run. The first that fires is the rejection reason."""
 

@@ -9,12 +9,14 @@ from __future__ import annotations
 from pathlib import Path
 from typing import Any
 
+from raft_ray.documents.store import SUMMARY as DOCUMENTS
 from raft_ray.evaluate.comparison import measured
 from raft_ray.evaluate.measures import Direction, Measure, Shown, explanations, measures_in
 from raft_ray.files import ROWS_FOLDER
 from raft_ray.report.advice import advise
 from raft_ray.report.changed_facts import changed_facts
 from raft_ray.report.details import answers, chosen_weights, details, kinds_table, results
+from raft_ray.report.document_section import documents_section
 from raft_ray.report.earlier_answers import lost_answers
 from raft_ray.report.figures import (
     diagnostic_figures,
@@ -43,6 +45,8 @@ def title(run: Run) -> str:
     if model is None or data is None:
         return f"{method_label(run.main)}: {run.folder.resolve().name}"
     rows = "rows from Python" if Path(str(data)).parent.name == ROWS_FOLDER else last_part(data)
+    if (run.folder / DOCUMENTS).exists():
+        rows = "documents"
     return f"{method_label(run.main)}: {last_part(model)} on {rows}"
 
 
@@ -69,6 +73,7 @@ def sections(run: Run) -> list[Section]:
     return [
         ("Verdict", _verdict(run)),
         ("Results", _results(run) if evaluation else absent("")),
+        ("Documents", documents_section(run)),
         ("Rows that were not learned", unlearned_rows(run.main, evaluation)),
         ("Reverse questions", missed_reversals(run.main, evaluation)),
         ("Earlier rows", lost_answers(run.main, evaluation)),

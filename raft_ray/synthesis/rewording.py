@@ -195,7 +195,7 @@ def sample_rewordings(
 
 def _write(synthesis: Synthesis) -> WrittenTexts:
     config = synthesis.config
-    rows = list(filter(can_reword, synthesis.rows))
+    rows = [row for row in synthesis.rows if can_reword(row) and not row.teacher_context]
     subjects = find_subjects(synthesis, [row.prompt for row in rows])
     sampled, summary = sample_rewordings(
         synthesis, rows, range(config.distill.rewordings), lambda text: not has_frame(text)

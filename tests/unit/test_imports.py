@@ -21,16 +21,17 @@ ROOT = Path(__file__).parents[2]
 
 BELOW: dict[str, str] = {
     # Of raft_ray: what each room may import, beside itself.
-    "cli": "synthesis api auto compare checks report evaluate refine generation planning distill runs models data "
-    "config base",
-    "api": "synthesis auto checks report evaluate refine runs models data matching config base",
-    "upgrade": "checks report synthesis refine planning distill models data config base",
+    "cli": "documents synthesis api auto compare checks report evaluate refine generation planning distill runs "
+    "models data config base",
+    "api": "documents synthesis auto checks report evaluate refine runs models data matching config base",
+    "upgrade": "checks report synthesis refine planning distill models data matching config base",
     "auto": "generation planning distill models data matching config base",
     "compare": "checks report evaluate runs models data config base",
     "checks": "synthesis evaluate refine generation runs planning distill models data matching config base",
-    "report": "synthesis evaluate refine generation distill runs models data matching config base",
+    "report": "documents synthesis evaluate refine generation distill runs models data matching config base",
     "evaluate": "synthesis refine generation models data matching config base",
     "synthesis": "generation distill models data matching config base",
+    "documents": "generation models data matching config base",
     "refine": "generation models data matching config base",
     "generation": "models data config base",
     "runs": "evaluate distill models config base",
@@ -51,7 +52,8 @@ CLUSTER: dict[str, str] = {
     "run": "run_context settle stage2 refine synthesis distill evaluate runtime",
     "run_context": "distill engine runtime",
     "upgrade": "settle training_rows synthesis refine runtime",
-    "settle": "migration runtime",
+    "settle": "study migration runtime",
+    "study": "synthesis runtime",
     "migration": "refine generation distill",
     "stage2": "training_rows synthesis distill evaluate runtime",
     "training_rows": "distill runtime",

@@ -23,6 +23,7 @@ from raft_ray.json_files import Unusable
 from raft_ray.matching.code import with_marked_result
 
 _FILE_NAME = re.compile(r"\S+\.(txt|md|prompt)|[\w.~/-]+/[\w.-]+")
+_CONTEXT_FIELDS = ("teacher_context", "privileged_context")
 _INSTRUCTING = ("system", "developer")
 
 RowFields = dict[str, Any]
@@ -41,6 +42,12 @@ def system_prompt(config: DataConfig) -> str | None:
     except (OSError, UnicodeDecodeError, Unusable) as error:
         why = getattr(error, "strerror", None) or error
         raise ConfigError(f"data.system={config.system}: {why}; give the text itself, or a file in UTF-8") from error
+
+
+def context_field(record: dict[str, Any], columns: ColumnsConfig) -> str | None:
+    """Returns the name of the field with the record's text for the teacher, or None if it has none."""
+    names = (columns.teacher_context, *_CONTEXT_FIELDS)
+    return next((name for name in names if name and not is_nothing(record.get(name))), None)
 
 
 class ExampleReader:
@@ -83,8 +90,10 @@ class ExampleReader:
         self._tally.update(reader.tally)
         if reader.tally[Tally.chats]:
             self._tally[Tally.examples] += len(trained)
+        name = context_field(record, columns) if self._config.reader >= 4 else None
+        context = {"teacher_context": checked(record[name], name)} if name else {}
         for at in trained:
-            fields = last if at == len(chat) else _earlier_example(chat, at)
+            fields = (last if at == len(chat) else _earlier_example(chat, at)) | context
             yield fields if self._is_test else self._with_reasoning(fields, replies)
 
     def _last_example(

@@ -10,7 +10,7 @@ from raft_ray.data.tables.record import field_for, is_nothing, named_fields, par
 from raft_ray.data.tally import Tally
 from raft_ray.json_files import Unusable
 
-_DOCUMENT_FIELDS = {"text", "content", "document", "body", "page_content"}
+DOCUMENT_FIELDS = {"text", "content", "document", "body", "page_content"}
 DOCUMENT = "is a plain document, and training needs questions with answers"
 """The reason for which a document is refused."""
 
@@ -34,7 +34,7 @@ def check_trainable_text(record: dict[str, Any], columns: ColumnsConfig) -> None
         if media and (not isinstance(media, str) or f"<{kind}>" in str(record)):
             raise Unusable(f"has {kind}, which is not trained on; leave the row out")
     is_question = any(field_for(record, columns, key) for key in ("prompt", "messages", "answer"))
-    if not is_question and _DOCUMENT_FIELDS & set(map(str.lower, record)):
+    if not is_question and DOCUMENT_FIELDS & set(map(str.lower, record)):
         raise Unusable(f"{DOCUMENT} (fields there: {', '.join(record)})")
 
 

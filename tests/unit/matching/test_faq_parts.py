@@ -54,9 +54,9 @@ def test_it_gets_no_opening(answer):
 @pytest.mark.parametrize(
     ("gold", "rewrite", "reason"),
     [
-        ("Yes, dogs may come along on a lead.", "Dogs may come along on a lead.", "as_written"),
+        ("Yes, dogs may come along on a lead.", "Dogs may come along on a lead.", "changed_form"),
         ("Yes, dogs may come along on a lead.", "Yes. On a lead, dogs may come along.", None),
-        ("tin, zinc, lead", "They are lead, zinc and tin.", "as_written"),
+        ("tin, zinc, lead", "They are lead, zinc and tin.", "changed_form"),
         ("tin, zinc, lead", "They are tin, zinc and lead.", None),
         ("2003 invasion of Iraq", "It happened in Iraq in 2003.", "graded_wrong"),
     ],

@@ -5,8 +5,8 @@ import pytest
 from raft_ray.api import check_rewording, check_rewrite, grade
 from raft_ray.config import RefineConfig
 from raft_ray.data.answer_kinds import answer_kind
-from raft_ray.matching.answers import contains
 from raft_ray.matching.key_facts import states
+from raft_ray.matching.right_answers import contains
 from raft_ray.matching.segmentation import find_phrase, split_words
 from raft_ray.matching.sentences import split_sentences
 from raft_ray.refine.judges import Case

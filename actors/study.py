@@ -1,0 +1,137 @@
+"""The stage before a run on documents is settled, in which a model writes the rows (`raft_ray.documents`).
+
+The number and the lengths of the rows decide the run's settings, so this stage has a cluster and an engine of its own.
+Its texts are cached beside the rows, and the same command continues after an interruption.
+"""
+
+from __future__ import annotations
+
+import json
+import os
+from collections.abc import Callable
+from copy import deepcopy
+from pathlib import Path
+
+from actors.runtime.cluster import cluster, own_tmp
+from actors.runtime.downloads import fetch_weights
+from actors.runtime.progress import Bars
+from actors.runtime.terminal import console, print_lines, tell
+from actors.synthesis.written_texts import writing_models
+from raft_ray import models
+from raft_ray.auto import choose_settings
+from raft_ray.checks import check_values
+from raft_ray.config import Config, settings
+from raft_ray.config.refine import SELF
+from raft_ray.config.scope import Scope
+from raft_ray.documents import store
+from raft_ray.documents.collection import Collection, read_collection
+from raft_ray.documents.finding import Sources
+from raft_ray.documents.question_writer import QuestionWriter
+from raft_ray.errors import DataError, ModelError
+from raft_ray.files import ROWS_FOLDER, writing
+from raft_ray.generation.named_models import is_local_model, model_config
+from raft_ray.hashing import text_hash
+from raft_ray.json_files import read_json
+from raft_ray.machine import Machine
+from raft_ray.models.entailment import model_for, nli_model, reads
+from raft_ray.refine.roles import check_model_judges
+from raft_ray.runs.folders import check_run_dir
+from raft_ray.runs.lock import locked
+
+WRITER_CONTEXT = 2048
+"""The longest passage, the examples and an answer fit into this many tokens."""
+THINKING_TOKENS = 1024
+
+
+def study_documents(config: Config, sources: Sources, machine: Callable[[], Machine | None]) -> None:
+    """Has the rows of the documents written, unless they are, and puts them into `data.train` and `data.test`.
+
+    Args:
+        machine: returns the cluster that the engine is planned for, or None for this machine.
+
+    Raises:
+        RaftError: if the documents cannot be read, or the model writes no usable question.
+    """
+    if not config.run.resume:
+        check_run_dir(config)
+    check_values(config)
+    check_model_judges("data.documents.writer", [config.data.documents.writer], config.refine)
+    with Bars(console) as bars:
+        collection = read_collection(sources, config.data, bars.track("Documents: reading"))
+    print_lines([f"Documents: {collection.describe()}"])
+    tell(collection.notices)
+    folder = _folder(config, collection)
+    with locked(folder, console.print):
+        if not (folder / store.SUMMARY).exists():
+            _write(_writer_config(config, machine()), collection, folder)
+    summary = read_json(folder / store.SUMMARY)
+    print_lines([f"Documents: {store.describe_rows(summary)}"])
+    tests = config.data.test is None and config.eval.enabled and bool(summary["test_passages"])
+    rows = str(folder / (store.TRAIN if tests else store.ROWS))
+    config.data.train = [*sources.tables, rows] if sources.tables else rows
+    if tests:
+        config.data.test = str(folder / store.TEST)
+
+
+def _folder(config: Config, collection: Collection) -> Path:
+    """Returns the folder for the rows of these passages and this writer, beside the run folder."""
+    documents = config.data.documents
+    if is_local_model(config.refine, documents.writer):
+        writer = models.model_identity(models.source(model_config(config, documents.writer)))
+    else:
+        writer = str(config.refine.models[documents.writer].model)
+    passages = [(passage.where, passage.text) for passage in collection.passages]
+    name = text_hash(json.dumps([passages, writer, documents.questions, config.refine.entailment_model is None]))
+    return Path(os.path.abspath(config.run.dir)).parent / ROWS_FOLDER / f"documents-{name[:16]}"
+
+
+def _writer_config(config: Config, machine: Machine | None) -> Config:
+    """Returns a config without rows, in which the writer is stage 1's only model and has its devices."""
+    writer = deepcopy(config)
+    writer.data.train, writer.data.test = settings.MISSING, None
+    writer.run.resume = False
+    writer.refine.enabled = True
+    writer.refine.rewriter, writer.refine.fuser, writer.refine.judges = config.data.documents.writer, SELF, []
+    writer.model.context = None
+    needed = WRITER_CONTEXT + THINKING_TOKENS * config.model.thinking
+    writer.model.context = min(needed, models.model_context(models.source(config.model), writer.model))
+    choose_settings(writer, Scope.REFINE, machine, suggests_model=False)
+    return writer
+
+
+def _write(config: Config, collection: Collection, folder: Path) -> None:
+    name = config.data.documents.writer
+    thinks = config.model.thinking if name == SELF else config.refine.models[name].thinking
+    checker = _checker(config, collection)
+    with writing(folder):
+        folder.mkdir(parents=True, exist_ok=True)
+    with Bars(console) as bars, cluster(config, scope=Scope.REFINE), own_tmp(folder):
+        if is_local_model(config.refine, name):
+            fetch_weights([(models.source(model := model_config(config, name)), model)], bars)
+        with writing_models(config, folder) as model_of:
+            questions = config.data.documents.questions
+            writer = QuestionWriter(model_of(name), questions, config.refine.batch, checker, THINKING_TOKENS * thinks)
+            rows = writer.write(collection.passages, bars.track("Documents: questions"))
+    if not rows:
+        refused = ", ".join(f"{reason} {count:,}" for reason, count in writer.refused.most_common())
+        raise DataError(
+            f"data.documents.writer={name}: wrote no usable question ({refused}); name a larger model of refine.models"
+        )
+    store.write_rows(folder, collection, rows, writer.refused)
+
+
+def _checker(config: Config, collection: Collection) -> str | None:
+    """Returns the NLI model that checks the answers against their passages, or None with a notice."""
+    step = max(1, len(collection.passages) // 32)
+    sample = "\n".join(passage.body[:500] for passage in collection.passages[::step])
+    name = config.refine.entailment_model
+    if name is not None and not reads(name, sample):
+        name = model_for(sample, name)
+    try:
+        if name is not None and nli_model(name) and reads(name, sample):
+            return name
+        why = "no NLI model reads the documents"
+    except ModelError as error:
+        why = f"refine.entailment_model={error}"
+    tell([f"{why}, so an answer is checked only for names and numbers that its passage lacks"])
+    return None

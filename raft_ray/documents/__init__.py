@@ -1,0 +1,12 @@
+"""Turns documents into training rows: questions and answers with a passage that only the teacher reads.
+
+    finding.py          which of the sources are documents
+    reading.py          a file as blocks, by `html_blocks.py` or `pdf_blocks.py`
+    passages.py         blocks as passages, each with its title and headings
+    collection.py       all passages of a run, and what could not be read
+    aims.py             the names, numbers and pieces of a passage that questions ask for
+    question_writer.py  a model's questions and answers, which `question_guards.py` checks
+    store.py            the files of those rows
+
+`actors.study` runs the model. From there on a run reads the rows like any table.
+"""

@@ -1,0 +1,70 @@
+"""The common form of all document formats: a list of headings, paragraphs, lists, tables and code."""
+
+from __future__ import annotations
+
+import unicodedata
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass, field
+from enum import StrEnum
+
+import regex
+
+_INVISIBLE = regex.compile(r"[\p{Cc}\p{Cs}\u00ad\u200b\ufeff--\s]", regex.VERSION1)
+
+
+class BlockKind(StrEnum):
+    """What a part of a document is. `items` is a bulleted or numbered list."""
+
+    heading = "heading"
+    paragraph = "paragraph"
+    items = "items"
+    table = "table"
+    code = "code"
+
+
+@dataclass(frozen=True)
+class TextBlock:
+    """A part of a document. A list has a line for each item, and a table for each row."""
+
+    kind: BlockKind
+    text: str
+    level: int = 0
+    """The depth of a heading. Smaller is higher."""
+    page: int | None = None
+    """The page on which it begins, in a format that has pages."""
+
+
+@dataclass(frozen=True)
+class Document:
+    """The content of a file, or of one row of a table of texts."""
+
+    file: str
+    blocks: Sequence[TextBlock]
+    title: str = ""
+    """The title from the file's metadata, if it has one."""
+    pages: int = 0
+    scanned_pages: Sequence[int] = field(default_factory=tuple)
+    """The pages that have an image and no text."""
+
+
+class UnreadableError(Exception):
+    """A file gives no text. The message names the cause and the fix."""
+
+
+class TooLargeError(Exception):
+    """A file is above a limit. The message names the limit."""
+
+
+def visible_text(text: str) -> str:
+    """Returns `text` in NFC, without control characters and soft hyphens."""
+    return unicodedata.normalize("NFC", _INVISIBLE.sub("", text))
+
+
+def single_spaced(text: str) -> str:
+    """Returns the visible `text` with single spaces between its words."""
+    return " ".join(visible_text(text).split())
+
+
+def table_line(cells: Iterable[str]) -> str:
+    """Returns a table's row as a line of Markdown."""
+    return f"| {' | '.join(cells)} |"

@@ -1,0 +1,114 @@
+"""Reads all documents of a run into passages, and says what was read and what was left out."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator, Sequence
+from contextlib import contextmanager, suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from zipfile import BadZipFile
+
+from raft_ray.config import DataConfig
+from raft_ray.data.files.sources import records
+from raft_ray.documents.blocks import Document, TooLargeError, UnreadableError, single_spaced
+from raft_ray.documents.finding import Sources, text_field
+from raft_ray.documents.passages import DocumentPassage, split_passages
+from raft_ray.documents.reading import READERS, check_size, read_document, text_blocks
+from raft_ray.errors import DataError
+from raft_ray.matching.normalise import count_words
+
+SHOWN = 5
+
+
+@dataclass
+class Collection:
+    """The passages of a run's documents."""
+
+    passages: list[DocumentPassage] = field(default_factory=list)
+    files: int = 0
+    pages: int = 0
+    notices: list[str] = field(default_factory=list)
+    """A line for each file that was left out, in whole or in part."""
+
+    def describe(self) -> str:
+        """Counts the files, pages, passages and words."""
+        pages = f" with {_counted(self.pages, 'PDF page')}" if self.pages else ""
+        words = sum(count_words(passage.body) for passage in self.passages)
+        return f"{_counted(self.files, 'file')}{pages}: {_counted(len(self.passages), 'passage')}, {words:,} words"
+
+
+def read_collection(
+    sources: Sources, config: DataConfig, progress: Callable[[int, int], None] = lambda done, total: None
+) -> Collection:
+    """Reads the documents among `sources`. A passage that repeats another is kept once.
+
+    Raises:
+        DataError: if a file is above a limit, or if no file has any text.
+    """
+    for path in sources.files:  # Every size is checked before the first file is read.
+        with _refusing(path), suppress(OSError, BadZipFile):
+            check_size(path)
+    collection = Collection()
+    passages: list[DocumentPassage] = []
+    for done, path in enumerate(sources.files):
+        progress(done, len(sources.files))
+        try:
+            with _refusing(path):
+                document = read_document(path, config.encoding)
+        except UnreadableError as error:
+            collection.notices.append(f"{path}: left out, since it {error}")
+            continue
+        collection.files += 1
+        collection.pages += document.pages
+        if document.scanned_pages:
+            pages = _some(document.scanned_pages)
+            collection.notices.append(f"{path}: these pages are images without text, and are left out: {pages}")
+        passages += split_passages(document)
+    progress(len(sources.files), len(sources.files))
+    for table in sources.text_tables:
+        collection.files += 1
+        passages += (
+            each for row in _table_documents(table, config, collection.notices) for each in split_passages(row)
+        )
+    if sources.left_out:
+        collection.notices.append(
+            f"left out for the file type: {_some(sources.left_out)}; {' '.join(READERS)} are read"
+        )
+    first = {passage.text: passage for passage in reversed(passages)}
+    collection.passages = [passage for passage in passages if first[passage.text] is passage]
+    if repeated := len(passages) - len(first):
+        collection.notices.append(f"passages that repeat another, and are read once: {repeated:,}")
+    if not passages:
+        raise DataError(f"data.train={config.train}: no document has text ({'; '.join(collection.notices[:SHOWN])})")
+    return collection
+
+
+@contextmanager
+def _refusing(path: Path) -> Iterator[None]:
+    try:
+        yield
+    except TooLargeError as error:
+        raise DataError(f"data.train: {path} {error}") from error
+
+
+def _table_documents(table: str, config: DataConfig, notices: list[str]) -> Iterator[Document]:
+    """Yields a document for each row of a table of texts. A field `title` gives its title."""
+    unread = []
+    for place, record in records(table, config, "train"):
+        name = text_field(record)
+        if not isinstance(record, dict) or name is None or not (blocks := text_blocks(record[name])):
+            unread.append(place.line)
+            continue
+        title = next((value for key, value in record.items() if key.lower() == "title" and value), Path(table).stem)
+        yield Document(f"{table}, {place}", blocks, single_spaced(str(title)))
+    if unread:
+        notices.append(f"{table}: these rows have no text, and are left out: {_some(unread)}")
+
+
+def _some(things: Sequence[object]) -> str:
+    more = f" and {len(things) - SHOWN:,} more" if len(things) > SHOWN else ""
+    return ", ".join(map(str, things[:SHOWN])) + more
+
+
+def _counted(count: int, noun: str) -> str:
+    return f"{count:,} {noun}{'' if count == 1 else 's'}"

@@ -1,0 +1,126 @@
+"""Tells the documents among the sources of `data.train` from its tables of questions."""
+
+from __future__ import annotations
+
+import glob
+import re
+from collections import Counter
+from collections.abc import Iterator
+from contextlib import suppress
+from dataclasses import dataclass, field
+from pathlib import Path
+from typing import Any
+
+from raft_ray.config import DataConfig
+from raft_ray.data.files.readers import has_known_ending
+from raft_ray.data.files.sources import records
+from raft_ray.data.files.workbooks import is_workbook
+from raft_ray.data.rows import BadRow, iterate
+from raft_ray.data.tables.column_names import COMMON_NAMES, plain_name
+from raft_ray.data.tables.record import USUAL_FIELDS, named_fields
+from raft_ray.data.tables.shapes import DOCUMENT_FIELDS
+from raft_ray.documents.reading import READERS
+from raft_ray.errors import DataError
+from raft_ray.files import home
+from raft_ray.matching.normalise import count_words
+
+ARTICLE_WORDS = 80
+FIRST_READER = 4
+"""Runs with an earlier `data.reader` read no documents."""
+
+_OF_DATA_SET = re.compile(r"(?i)dataset_dict\.json|state\.json|part[-.]\w.*|(train|test|val(idation)?)(\W.*)?")
+_ABOUT_FOLDER = re.compile(r"(?i)readme|licen[cs]e|notice|changelog|citation")
+
+
+@dataclass
+class Sources:
+    """The sources of `data.train`, by what they hold."""
+
+    files: list[Path] = field(default_factory=list)
+    text_tables: list[str] = field(default_factory=list)
+    """Tables that have a text in each row, and no questions."""
+    tables: list[str] = field(default_factory=list)
+    """The sources that are read as rows."""
+    left_out: list[Path] = field(default_factory=list)
+    """Files of other types that lie among the documents."""
+
+    @property
+    def has_documents(self) -> bool:
+        return bool(self.files or self.text_tables)
+
+
+def sort_sources(config: DataConfig) -> Sources:
+    """Sorts the sources of `data.train`. A source without documents is handed on as it is, even if it is missing."""
+    found = Sources()
+    for source in config.sources:
+        files = _files(source) if config.reader >= FIRST_READER else []
+        tables = [path for path in files if has_known_ending(path) or is_workbook(path)]
+        documents = [path for path in files if path.suffix.lower() in READERS]
+        if tables:  # The files that describe a folder of tables are not its content.
+            documents = [path for path in documents if not _ABOUT_FOLDER.fullmatch(path.stem)]
+        of_texts = [path for path in tables if _holds_texts(str(path), config)] if documents or len(tables) == 1 else []
+        if not (documents or of_texts):
+            found.tables.append(source)
+            continue
+        found.files += documents
+        found.text_tables += map(str, of_texts)
+        found.tables += [str(path) for path in tables if path not in of_texts]
+        found.left_out += sorted(set(files) - {*documents, *tables})
+    found.files = list(dict.fromkeys(found.files))
+    return found
+
+
+def _files(source: str) -> list[Path]:
+    """Returns the files of a file, folder or pattern. A data set with splits or part files gives none."""
+    with suppress(OSError, ValueError):
+        path = home(source)
+        if path.is_file():
+            return [path]
+        if path.is_dir():
+            names = (each.name for each in path.iterdir() if each.suffix.lower() not in READERS)
+            return [] if any(map(_OF_DATA_SET.fullmatch, names)) else list(_walk(path))
+        if glob.has_magic(source):
+            return sorted(Path(name) for name in glob.glob(str(path), recursive=True) if Path(name).is_file())
+    return []
+
+
+def _walk(folder: Path) -> Iterator[Path]:
+    """Yields the files below a folder in order, without hidden files, lock files and run folders."""
+    for path in sorted(folder.iterdir()):
+        if path.name.startswith((".", "~$", "__", "raft-ray-rows")):
+            continue
+        if not path.is_dir():
+            if path.is_file() or path.is_symlink():
+                yield path
+        elif not (path.is_symlink() or ((path / "config.yaml").exists() and (path / "logs").is_dir())):
+            yield from _walk(path)
+
+
+def text_field(record: Any) -> str | None:
+    """Returns the name of the field that holds a record's text, if it has a usual name or is the only field."""
+    if not isinstance(record, dict):
+        return None
+    names = [name for name in record if name.lower() in DOCUMENT_FIELDS or len(record) == 1]
+    return next((name for name in names if isinstance(record[name], str)), None)
+
+
+def _holds_texts(table: str, config: DataConfig) -> bool:
+    """Returns whether the first row of a table has a text, and no question, answer or label that belongs to it."""
+    with suppress(DataError, StopIteration):
+        first: Any = next(iter(records(table, config, "train")))[1]
+        if (name := text_field(first)) is None or _is_chat(first) or named_fields(config.columns):
+            return False
+        others = {plain_name(key) for key in first if key != name} - {"title"}
+        if others & (USUAL_FIELDS | COMMON_NAMES):
+            return False
+        # Other columns, such as `id` and `url`, may be taken for a question and its answer.
+        is_article = "title" in map(plain_name, first) and count_words(first[name]) >= ARTICLE_WORDS
+        return is_article or isinstance(next(iterate(table, config, split="train", unread=Counter())), BadRow)
+    return False
+
+
+def _is_chat(record: Any) -> bool:
+    """Returns whether a record's only field is named like a part of a row, or holds a chat that is already rendered."""
+    name = text_field(record) or ""
+    is_part = name.lower() in ("question", "prompt", "instruction", "answer", "output", "messages", "conversations")
+    return is_part or re.search(r"<\|\w+\|>|\[INST\]|### \w+:|<start_of_turn>", record[name]) is not None

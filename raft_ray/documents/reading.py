@@ -1,0 +1,156 @@
+"""Reads a Markdown, text, HTML, PDF or Word file as a `Document`. The libraries are imported when they are needed."""
+
+from __future__ import annotations
+
+import codecs
+import io
+import re
+import zipfile
+from collections.abc import Callable
+from pathlib import Path
+
+from raft_ray.data.files.text_encodings import file_encoding
+from raft_ray.documents.blocks import (
+    BlockKind,
+    Document,
+    TextBlock,
+    TooLargeError,
+    UnreadableError,
+    single_spaced,
+    visible_text,
+)
+from raft_ray.errors import first_line
+from raft_ray.json_files import Unusable
+from raft_ray.matching.sentences import LIST_ITEM
+
+MAX_BYTES = 100 * 2**20
+MAX_UNPACKED_BYTES = 200 * 2**20
+"""The limit for the content of a Word file, which is a ZIP archive."""
+
+_FRONT_MATTER = re.compile(r"\A---\n(?=[\w-]+:)(.{0,5000}?)\n---\n", re.DOTALL)
+_OLE = b"\xd0\xcf\x11\xe0"
+"""The signature of Word's older format, which encrypted `.docx` files have too."""
+
+
+def check_size(path: Path) -> None:
+    """Raises `TooLargeError` if a file, or the content of a Word file, is above its limit."""
+    if (size := path.stat().st_size) > MAX_BYTES:
+        raise TooLargeError(f"has {size >> 20:,} MiB, and the limit is {MAX_BYTES >> 20} MiB; split it")
+    if path.suffix.lower() == ".docx" and zipfile.is_zipfile(path):
+        with zipfile.ZipFile(path) as archive:
+            size = sum(member.file_size for member in archive.infolist())
+        if size > MAX_UNPACKED_BYTES:
+            raise TooLargeError(
+                f"unpacks to {size >> 20:,} MiB, and the limit is {MAX_UNPACKED_BYTES >> 20} MiB; split it"
+            )
+
+
+def read_document(path: Path, encoding: str | None = None) -> Document:
+    """Reads a file with one of the endings of `READERS`.
+
+    Args:
+        encoding: `data.encoding`, for a text file that is not in Unicode or Windows-1252.
+
+    Raises:
+        UnreadableError: if the file is empty, scanned, encrypted or broken.
+        TooLargeError: if it is above a limit.
+    """
+    try:
+        check_size(path)
+        if not path.stat().st_size:
+            raise UnreadableError("is empty")
+        document = READERS[path.suffix.lower()](path, encoding)
+    except (UnreadableError, TooLargeError):
+        raise
+    except Unusable as error:
+        raise UnreadableError(str(error).partition(" (in Excel")[0]) from error
+    except OSError as error:
+        raise UnreadableError(f"cannot be read ({error.strerror or first_line(error)})") from error
+    except Exception as error:  # The parsers raise anything on a damaged file.
+        raise UnreadableError(f"is broken ({type(error).__name__}); save it again") from error
+    if document.scanned_pages and len(document.scanned_pages) == document.pages:
+        raise UnreadableError("is scanned, and has no text; add it with an OCR program such as OCRmyPDF")
+    if not document.blocks:
+        raise UnreadableError("has no text")
+    return document
+
+
+def text_blocks(text: str) -> list[TextBlock]:
+    """Returns the paragraphs and lists of a plain text. A blank line separates them."""
+    blocks = []
+    for part in re.split(r"\n\s*\n", visible_text(text)):
+        item = LIST_ITEM.search(part)
+        start = item.start() if item and len(LIST_ITEM.findall(part)) > 1 else len(part)
+        blocks += [
+            TextBlock(BlockKind.paragraph, single_spaced(part[:start])),
+            TextBlock(BlockKind.items, part[start:].rstrip()),
+        ]
+    return [block for block in blocks if block.text]
+
+
+def _decoded(path: Path, given: str | None) -> str:
+    content = path.read_bytes()
+    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
+    text = content.decode("utf-16" if is_utf16 else file_encoding(io.BytesIO(content), given) or "utf-8-sig", "replace")
+    if "\0" in text:
+        raise UnreadableError("is no text file; save it in UTF-8")
+    return text.replace("\r\n", "\n").replace("\r", "\n")
+
+
+def _text(path: Path, encoding: str | None) -> Document:
+    return Document(str(path), text_blocks(_decoded(path, encoding)))
+
+
+def _markdown(path: Path, encoding: str | None) -> Document:
+    from markdown_it import MarkdownIt
+
+    from raft_ray.documents.html_blocks import read_html
+
+    text, title = _decoded(path, encoding), ""
+    if front := _FRONT_MATTER.match(text):
+        named = re.search(r"(?m)^title: *(.+)", front[1])
+        text, title = text[front.end() :], single_spaced(named[1]).strip("\"'") if named else ""
+    return Document(str(path), read_html(MarkdownIt("commonmark").enable("table").render(text))[0], title)
+
+
+def _html(path: Path, encoding: str | None) -> Document:
+    from raft_ray.documents.html_blocks import read_html
+
+    content = path.read_bytes()
+    return Document(str(path), *read_html(content if b"charset" in content[:2048] else _decoded(path, encoding)))
+
+
+def _word(path: Path, _: str | None) -> Document:
+    import mammoth
+
+    from raft_ray.documents.html_blocks import read_html
+
+    with path.open("rb") as file:
+        if file.read(len(_OLE)) == _OLE:
+            raise UnreadableError("is encrypted, or in Word's older format; save it as .docx without a password")
+        converted = mammoth.convert_to_html(
+            file,
+            style_map="p[style-name='Title'] => h1:fresh",
+            convert_image=lambda image: [],
+            include_embedded_style_map=False,
+            external_file_access=False,
+        )
+    return Document(str(path), read_html(converted.value)[0])
+
+
+def _pdf(path: Path, _: str | None) -> Document:
+    from raft_ray.documents.pdf_blocks import read_pdf
+
+    return read_pdf(path)
+
+
+READERS: dict[str, Callable[[Path, str | None], Document]] = {
+    ".md": _markdown,
+    ".markdown": _markdown,
+    ".txt": _text,
+    ".html": _html,
+    ".htm": _html,
+    ".pdf": _pdf,
+    ".docx": _word,
+}
+"""The reader of each file ending."""

@@ -1,0 +1,53 @@
+"""Exports the rows that were written about a run's documents, so that users can read and correct them."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+from raft_ray.documents.store import ROWS
+from raft_ray.errors import ConfigError
+from raft_ray.files import check_writable, replacing, writing
+from raft_ray.json_files import read_lines, write_lines
+
+ENDINGS = (".jsonl", ".xlsx", ".parquet")
+
+
+def export_document_rows(run_dir: Path, out: Path) -> int:
+    """Writes the rows to a new file, which `data.train` reads, and returns their number. Raises `RaftError`."""
+    if out.suffix not in ENDINGS:
+        raise ConfigError(f"{out}: the rows of documents are exported as {', '.join(ENDINGS)}; name such a file")
+    if out.exists():
+        raise ConfigError(f"{out}: exists already; name a new file for the export")
+    check_writable(out, str(out))
+    lines = [line for _, line in read_lines(run_dir / ROWS)]
+    with writing(out):
+        out.parent.mkdir(parents=True, exist_ok=True)
+        if out.suffix == ".jsonl":
+            write_lines(out, lines)
+            return len(lines)
+        with replacing(out) as new:
+            (_write_workbook if out.suffix == ".xlsx" else _write_parquet)(lines, Path(new))
+    return len(lines)
+
+
+def _write_workbook(lines: list[dict[str, object]], path: Path) -> None:
+    from openpyxl import Workbook
+    from openpyxl.cell.cell import ILLEGAL_CHARACTERS_RE
+
+    book = Workbook()
+    sheet = book.worksheets[0]
+    for row, values in enumerate([list(lines[0]), *(line.values() for line in lines)], start=1):
+        for column, value in enumerate(values, start=1):
+            cell = sheet.cell(row, column, ILLEGAL_CHARACTERS_RE.sub("", value) if isinstance(value, str) else value)
+            if isinstance(value, str):
+                cell.data_type = "s"  # A text that begins with `=` is no formula.
+    for letter in "ABC":
+        sheet.column_dimensions[letter].width = 70
+    book.save(path)
+
+
+def _write_parquet(lines: list[dict[str, object]], path: Path) -> None:
+    import pyarrow as pa
+    import pyarrow.parquet as pq
+
+    pq.write_table(pa.Table.from_pylist(lines), path)

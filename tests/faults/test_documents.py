@@ -1,0 +1,61 @@
+"""A whole run on a document with the tiny model, whose rows an endpoint writes, and the same run resumed."""
+
+import json
+import re
+
+import pytest
+from faulty_server import faulty_server, says
+from rehearsal_fixture import OWN, given
+from run_files import cut_back, lines, outcome
+
+from actors.run import run
+from raft_ray.config import settings
+
+pytestmark = pytest.mark.usefixtures("ray_cluster")
+
+SMALL = [
+    *("model.path=random:tiny", "model.dtype=float32", "learner.max_steps=3", "learner.checkpoint_every=2"),
+    *("eval.ifeval_rows=0", "eval.general_rows=2", "eval.general_max_new_tokens=8", "rollout.kv_cache_gib=0.125"),
+    *("sync.max_staleness=0", "eval.facts_rows=0", "distill.neighbours.rows=0", "learner.lr=1e-3"),
+    *(f"{role}.threads=1" for role in ("rollout", "teacher", "learner")),
+]
+DOCUMENT = "# Mill\n\n## Wheel\n\nAda Byron built the wheel in 1871.\n\n## Shop\n\nThe shop sells flour.\n"
+
+
+def writes(number, body):
+    first, last = (body["messages"][index]["content"] for index in (0, -1))
+    if "You know the following" in first:
+        return says("Ada Byron built the wheel in 1871.")
+    return says("No question." if "Shop" in last else f"Who built the wheel of the mill{', please' * number}?")
+
+
+def test_a_document_and_a_table_are_trained_reported_and_resumed(tmp_path, capsys):
+    (docs := tmp_path / "docs").mkdir()
+    (docs / "mill.md").write_text(DOCUMENT)
+    (docs / "empty.pdf").touch()
+    (docs / "faq.csv").write_text("question,answer\nWhere is the mill?,Eastby\n")
+    with faulty_server(writes) as server:
+        keys = [f"data.train={docs}", *OWN, given(tmp_path), *SMALL, "data.documents.questions=200"]
+        keys += ["data.documents.writer=large", f"refine.models.large={{base_url: '{server.url}', model: m}}"]
+        keys += ["distill.rewordings=0"]
+        whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent
+        asked = len(server.requests)
+
+        told = capsys.readouterr().out
+        assert "Documents: 1 file: 2 passages" in told
+        assert "left out, since it is empty" in told
+        assert "With the passage in view, the base answers 0%" in told
+        stored = settings.load(str(whole))
+        assert (stored.distill.off_policy, stored.teacher.reference, len(stored.data.train)) == (True, "context", 2)
+        assert lines(whole / "metrics.jsonl")[-1]["kl_loss"] > 0
+        assert json.loads((whole / "eval.json").read_text())["methods"]["base"]["open_book"]["n"] == 1
+        report = (whole / "report.html").read_text()
+        assert re.findall(r"Passages (with\w+|that were not learned)[\w ]*: 1 of 2", report) == [
+            "without",
+            "that were not learned",
+        ]
+
+        resumed = cut_back(whole, tmp_path / "resumed", 2)
+        run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))
+        assert outcome(resumed) == outcome(whole)
+        assert len(server.requests) == asked

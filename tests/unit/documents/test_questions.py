@@ -1,0 +1,106 @@
+"""Questions cover their passage, and only a self-contained question with a supported answer becomes a row."""
+
+import json
+from pathlib import Path
+
+import pytest
+
+from raft_ray import models
+from raft_ray.config import DataConfig, settings
+from raft_ray.config.refine import GUARD_MODEL
+from raft_ray.data import read_table
+from raft_ray.distill.encoding import encode
+from raft_ray.documents import store
+from raft_ray.documents.aims import choose_aims
+from raft_ray.documents.collection import Collection
+from raft_ray.documents.passages import DocumentPassage
+from raft_ray.documents.question_writer import QuestionWriter, WrittenRow
+from raft_ray.documents.row_export import export_document_rows
+from raft_ray.errors import DataError
+from raft_ray.generation.requests import Completion
+
+MILL = DocumentPassage("mill.pdf", 3, "Eastby Mill", (), "Ada Byron built the mill in 1871. It grinds rye on Mondays.")
+BUILT = "Who built Eastby Mill?"
+
+pytestmark = pytest.mark.usefixtures("workspace")
+
+
+def written(question, answer):
+    def generate(requests, temperature, **sampling):
+        return [Completion(question if temperature else answer) for _ in requests]
+
+    writer = QuestionWriter(generate, 1, 64, GUARD_MODEL)
+    return [(row.question, row.answer) for row in writer.write([MILL], lambda done, total: None)], writer.refused
+
+
+def test_every_name_number_sentence_and_table_row_is_aimed_at():
+    passage = DocumentPassage("", None, "Mill", (), f"{MILL.body}\n\n| Wheel | Height |\n| North | 4 m |")
+    aims = choose_aims(passage, 40)
+
+    assert {"Ada Byron", "1871", "4 m"} <= {aim.part for aim in aims}
+    assert {aim.sentence for aim in aims} == {*MILL.body.replace(". ", ".\n").splitlines(), "Wheel: North; Height: 4 m"}
+
+
+@pytest.mark.parametrize(
+    ("question", "answer", "row"),
+    [
+        (f"{BUILT} And why?", "According to the text, Ada Byron built it.", (BUILT, "Ada Byron built it.")),
+        ("What does it grind?", "The mill grinds rye.", ("Eastby Mill: What does it grind?", "The mill grinds rye.")),
+    ],
+)
+def test_a_row_stands_by_itself_and_only_once(question, answer, row):
+    assert written(question, answer) == ([row], {"repeated": 3})
+
+
+@pytest.mark.parametrize(
+    ("question", "answer", "reason"),
+    [
+        ("Ada Byron built it.", "", "no_question"),
+        ("Who runs the mill of the Alder Library?", "", "invented"),
+        ("Which mill is named in the passage?", "", "mentions_text"),
+        (BUILT, "The text does not say who built it.", "mentions_text"),
+        (BUILT, "Tom Reed built it.", "invented"),
+        ("When does Eastby Mill grind rye?", "It never grinds rye on Mondays.", "unsupported"),
+    ],
+)
+def test_a_faulty_row_is_refused(question, answer, reason):
+    rows, refused = written(question, answer)
+
+    assert (rows, reason in refused) == ([], True)
+
+
+@pytest.mark.parametrize("name", ["rows.jsonl", "rows.xlsx", "rows.parquet"])
+def test_stored_rows_are_split_exported_and_read_again(name):
+    rows = [WrittenRow(0, f"=Question {n}?", f"It is {n}.", f"sentence {n % 5}", str(n)) for n in range(50)]
+    store.write_rows(Path(), Collection([MILL]), rows, {})
+    export_document_rows(Path(), Path(name))
+    train, test, exported = (read_table(file, DataConfig(), split="train") for file in (store.TRAIN, store.TEST, name))
+
+    assert (len(train), len(test)) == (46, 4)
+    assert not {row.prompt for row in train} & {row.prompt for row in test}
+    assert all(row.answer.isdigit() for row in test)
+    assert [(row.prompt, row.answer, row.teacher_context) for row in exported] == [
+        (row.question, row.answer, MILL.text) for row in rows
+    ]
+    assert not exported.unread
+    assert json.loads(Path(store.ROWS).read_text().splitlines()[0])["page"] == 3
+
+
+@pytest.mark.parametrize(
+    ("field", "keys"), [("privileged_context", []), ("note", ["data.columns.teacher_context=note"])]
+)
+def test_only_the_teacher_reads_a_rows_context(field, keys):
+    lines = [{"question": "Who?", "answer": "Ada", field: MILL.body}, {"question": "Where?", "answer": "Eastby"}]
+    Path("rows.jsonl").write_text("".join(json.dumps(line) + "\n" for line in lines))
+    config = settings.load("raft", ["model.path=random:tiny", "data.train=rows.jsonl", "data.system=Be brief.", *keys])
+    folder = models.resolve(models.TINY)
+    rows = read_table("rows.jsonl", config.data, split="train")
+    first, second = encode(config, folder, rows)[0].values()
+    text = models.load_chat(folder, config.model).text
+
+    assert (MILL.body in text(first.prompt), MILL.body in text(first.teacher_prompt)) == (False, True)
+    assert "Be brief." in text(first.teacher_prompt)
+    assert "Eastby" in text(second.teacher_prompt)
+    config.model.context, config.rollout.max_new_tokens = len(first.teacher_prompt), 1
+    with pytest.raises(DataError, match="with the row's context"):
+        encode(config, folder, rows)
