@@ -48,6 +48,7 @@ run:
     - learner.lr
     - learner.measure_lr
     - distill.rehearsal.count
+    - distill.rehearsal.prompts
     # From the machine.
     - model.dtype
     - rollout.actors

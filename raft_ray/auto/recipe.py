@@ -7,6 +7,7 @@ import math
 from raft_ray.auto.measurement import choose_validation_steps
 from raft_ray.config import Config, DomainMetric, RehearsalKind, ShowReference, Target, Teaches
 from raft_ray.config.choices import Chooser
+from raft_ray.config.method import BUILTIN
 from raft_ray.config.resume import stored_settings
 from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
@@ -16,6 +17,7 @@ from raft_ray.generation.embed import WORDLLAMA
 from raft_ray.hub import split_revision
 from raft_ray.models.entailment import MULTILINGUAL_MODEL
 from raft_ray.planning.workload import InputProfile
+from raft_ray.synthesis.rehearsal import builtin_prompts
 
 MEASURED_PARAMETERS = 135e6
 MEASURED_RATE = 2.5e-4
@@ -248,6 +250,8 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
         least = min(DAMPED_PROMPTS, 2 * steps) if config.distill.damping.rank else 0
         schedule["distill.rehearsal.count"] = max(rehearsed, least, min(rehearsed * steps // 2, 2000))
     chooser.propose(schedule, f"The training has {steps:,} steps")
+    if rehearsed and config.distill.rehearsal.count <= len(builtin_prompts()):
+        chooser.propose({"distill.rehearsal.prompts": BUILTIN}, "The shipped general prompts are enough for it")
     choose_validation_steps(chooser, steps)
 
 

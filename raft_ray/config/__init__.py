@@ -31,7 +31,7 @@ from raft_ray.config.common import (
     Tracker,
     Turns,
 )
-from raft_ray.config.method import Balance, DistillConfig, Loss, Method, RehearsalKind, Target
+from raft_ray.config.method import BUILTIN, Balance, DistillConfig, Loss, Method, RehearsalKind, Target
 from raft_ray.config.refine import RefineConfig, RefineGuardsConfig, RefineModelConfig, SimilarityOn
 from raft_ray.config.training import (
     Graphs,
@@ -202,6 +202,11 @@ class Config:
     def invents_prompts(self) -> bool:
         """Whether the original model generates the general prompts that are rehearsed to limit forgetting."""
         return self.distill.rehearsal.rows > 0 and self.distill.rehearsal.prompts == "self"
+
+    @property
+    def reads_prompts(self) -> bool:
+        """Whether the general prompts that are rehearsed come from a file or data set of the user's."""
+        return self.distill.rehearsal.rows > 0 and self.distill.rehearsal.prompts not in ("self", BUILTIN)
 
     @property
     def writes_questions(self) -> bool:

@@ -14,6 +14,9 @@ from raft_ray.config.kinds import (
     PositiveInt,
 )
 
+BUILTIN = "builtin"
+"""The value of `distill.rehearsal.prompts` for the shipped prompts."""
+
 
 class Method(StrEnum):
     """What stage 2 trains (`distill.method`)."""
@@ -118,8 +121,9 @@ class RehearsalConfig:
     slowly by the same factor."""
     kind: RehearsalKind = RehearsalKind.rollout
     prompts: str = "self"
-    """`self`: the original model writes them, once, into `rehearsal.jsonl` of the run folder. Else a source of the
-    kinds that `data.train` takes, with fields of the usual names: the prompts of its first `count` rows."""
+    """`self`: the original model writes them, once, into `rehearsal.jsonl` of the run folder. `builtin`: the 260
+    prompts that come with raft-ray. Else a source of the kinds that `data.train` takes, with fields of the usual names:
+    the prompts of its first `count` rows."""
     split: str = "train"
     """The split of `prompts`, where that is a data set or a folder."""
     count: PositiveInt = 1000

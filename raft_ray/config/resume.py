@@ -19,6 +19,7 @@ from raft_ray.compat.formats import originals
 from raft_ray.compat.old_models import EMBEDDED
 from raft_ray.config import DEFAULT_MODEL, BestBy, Config, Keep, Schedule, ShowReference, Teaches, settings
 from raft_ray.config.keys import assigned, typed
+from raft_ray.config.method import BUILTIN
 from raft_ray.config.references import at_commit, texts
 from raft_ray.config.settings import names
 from raft_ray.config.usage import unused
@@ -101,7 +102,7 @@ def settle_names(config: Config, overrides: list[str]) -> None:
             continue
         is_model = key[:2] == ("compare", "models") or key[-2:] == ("eval", "base")
         name = "path" if is_model else [part for part in key if isinstance(part, str)][-1]
-        if name in _HUB_REPO_TYPES:
+        if name in _HUB_REPO_TYPES and (name, text) != ("prompts", BUILTIN):
             owner[key[-1]] = at_commit(text, _HUB_REPO_TYPES[name])
 
 

@@ -94,7 +94,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (distill.rewordings > 0, "distill.rewordings above 0", "distill.reworder distill.openings"),
         (rehearses, "rehearsal, as with distill.rehearsal.rows=4", "distill.rehearsal."),
         (rehearses and not config.uses_replay, "rehearsal that a teacher scores", "distill.rehearsal.max_drift"),
-        (rehearses and not config.invents_prompts, "rehearsal on distill.rehearsal.prompts", "distill.rehearsal.split"),
+        (config.reads_prompts, "rehearsal on distill.rehearsal.prompts", "distill.rehearsal.split"),
         (config.run.earlier is not None, "--from RUN", "distill.earlier_rows"),
         (asked.every > 0, "eval.every", "eval.validation eval.best_by"),
         (config.data.teaches is not Teaches.auto, "data.teaches=knowledge or skill", "eval.table_rows"),

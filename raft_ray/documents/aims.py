@@ -54,7 +54,7 @@ def choose_aims(passage: DocumentPassage, per_hundred_words: int) -> list[Aim]:
 
 def _round(sentences: list[str], title: str, draw: random.Random) -> list[Aim]:
     """Returns one aim for each name, number and piece. Each sentence has one before any has a second."""
-    ranked = []
+    ranked: list[tuple[int, Aim]] = []
     for sentence in sentences:
         facts = [Aim(sentence, fact, True) for fact in invented_facts(title, sentence)]
         pieces = [Aim(sentence, piece, False) for piece in _pieces(sentence, draw)]

@@ -132,7 +132,7 @@ def question_chat(passage: DocumentPassage, aim: Aim) -> Messages:
     def request(part: str) -> str:
         return f'Write one self-contained question whose answer is this part: "{part}"'
 
-    chat = []
+    chat: Messages = []
     for part, question in _EXAMPLE_QUESTIONS.items():
         opening = "" if chat else f"Text: {_EXAMPLE}\n\n"
         chat += [{"role": "user", "content": opening + request(part)}, {"role": "assistant", "content": question}]

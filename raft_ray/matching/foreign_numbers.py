@@ -55,7 +55,7 @@ def _values(language: str) -> dict[str, int]:
     if language not in RbnfEngine.get_supported_languages():
         return {}
     engine = RbnfEngine.for_language(language)
-    values = {}
+    values: dict[str, int] = {}
     for number in _USUAL:
         with suppress(RbnfError):
             spellings = engine.format_number(number).text_by_ruleset.values()

@@ -111,7 +111,7 @@ def _step_tokens(config: Config, workload: Workload) -> float:
         # The teacher reads the row before the message. A response is one sentence, or the beginning of one.
         message = (trained + 1) * QUESTION_TOKENS + row + WRITTEN_TOKEN * config.rollout.max_new_tokens
         per_row += message * distill.practice.rows / config.learner.global_batch_size
-    elif config.uses_distillation:
+    elif config.uses_distillation and not distill.off_policy:
         response = min(workload.answer_tokens, config.rollout.max_new_tokens)
         per_row += 2 * row + 2 * workload.prompt_tokens + (trained + 1 + WRITTEN_TOKEN) * response
     rehearsed = distill.rehearsal.rows * (PROMPT_TOKENS + distill.rehearsal.max_new_tokens) / distill.rehearsal.every
@@ -129,7 +129,9 @@ def _preparation_tokens(config: Config, workload: Workload) -> float:
     if config.refine.enabled:
         written += workload.rows * config.refine.attempts * (workload.prompt_tokens + 2 * workload.answer_tokens)
     if distill.rehearsal.rows:
-        written += distill.rehearsal.count * (2 * PROMPT_TOKENS + distill.rehearsal.max_new_tokens)
+        written += distill.rehearsal.count * (
+            (1 + config.invents_prompts) * PROMPT_TOKENS + distill.rehearsal.max_new_tokens
+        )
     if distill.neighbours.rows:
         general = GENERAL_QUESTIONS if distill.neighbours.general is None else distill.neighbours.general
         written += (2 * distill.neighbours.count + general) * QUESTION_TOKENS

@@ -58,6 +58,9 @@ def next_commands(config: Config, run_dir: Path) -> list[str]:
         chat.append("model.trust_remote_code=true")
     serve = [*serve_command(config, run_dir / "model"), *(tools := tool_flags(run_dir))]
     lines = [f"Talk to it: {shlex.join(chat)}", f"Serve it:   {shlex.join(serve)}"]
+    if config.eval.enabled and config.eval.ifeval_rows == 0:
+        ifeval = ["raft-ray", "eval", str(run_dir), "eval.ifeval_rows=null", "eval.ifeval_max_new_tokens=512"]
+        lines.insert(0, f"Test instruction following on IFEval's 541 prompts: {shlex.join(ifeval)}")
     if "PARSER" in tools:
         lines.append("Replace PARSER with the name that vLLM's manual on tool calling gives for this model")
     if (run_dir / SYSTEM_FILE).exists():

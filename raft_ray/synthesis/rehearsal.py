@@ -2,7 +2,7 @@
 
 ```
  the model itself (`rehearsal_writer.py`, Sieve) ─────┐
- a file, data set, .. (`given_prompts`) ──────────────┴─> with_forms ──> RUN/rehearsal.jsonl ──> encode_prompts
+ the shipped ones, or a source (`given_prompts`) ─────┴─> with_forms ──> RUN/rehearsal.jsonl ──> encode_prompts
                     the model's own answers, for `replay` ───┘
 ```
 
@@ -24,12 +24,15 @@ import numpy.typing as npt
 import yaml
 
 from raft_ray.config import ColumnsConfig, Config, OnBadRow
+from raft_ray.config.method import BUILTIN
 from raft_ray.data.chats.messages import Messages, checked, read_chat
+from raft_ray.data.files.readers import Records, SourceOffset
 from raft_ray.data.files.sources import records
 from raft_ray.data.rows import UNREAD_SAMPLE_ROWS, BadRow, with_source
 from raft_ray.data.tables.record import prompt_of, unread_beside_prompt
 from raft_ray.errors import DataError, RaftError
 from raft_ray.generation.embed import unit_vectors
+from raft_ray.hashing import text_seed
 from raft_ray.json_files import Unusable, read_lines
 from raft_ray.matching.normalise import token_keys, visible
 from raft_ray.models.chat import Chat
@@ -80,6 +83,18 @@ def room(config: Config, chat: Chat, context: int) -> Callable[[Messages], bool]
     return lambda messages: len(chat.prompt(messages)) <= most
 
 
+def builtin_prompts() -> list[str]:
+    """Returns the shipped general prompts, in an order that mixes their kinds. None is asked in the evaluation."""
+    return sorted(Path(__file__).with_name("rehearsal_prompts.txt").read_text("utf-8").splitlines(), key=text_seed)
+
+
+def _prompt_records(config: Config) -> Records:
+    rehearsal = config.distill.rehearsal
+    if rehearsal.prompts == BUILTIN:
+        return ((SourceOffset(line), {"prompt": text}) for line, text in enumerate(builtin_prompts(), start=1))
+    return records(rehearsal.prompts, replace(config.data, train_split=rehearsal.split), "train")
+
+
 def given_prompts(config: Config, chat: Chat, context: int) -> GivenPrompts:
     """Reads the first `distill.rehearsal.count` usable prompts from the data source `distill.rehearsal.prompts`.
 
@@ -91,7 +106,7 @@ def given_prompts(config: Config, chat: Chat, context: int) -> GivenPrompts:
     fits = room(config, chat, context)
     found = GivenPrompts()
     try:
-        for place, record in records(rehearsal.prompts, replace(config.data, train_split=rehearsal.split), "train"):
+        for place, record in _prompt_records(config):
             try:
                 if isinstance(record, Unusable):
                     raise record

@@ -55,7 +55,8 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
         summary = f"{len(prompts)} prompts that the model wrote, {refused}"
     else:
         prompts = given_prompts(config, synthesis.chat, synthesis.context).prompts
-        summary = f"{len(prompts)} prompts of {shown(rehearsal.prompts)}"
+        source = f"of {shown(rehearsal.prompts)}" if config.reads_prompts else "that come with raft-ray"
+        summary = f"{len(prompts)} prompts {source}"
     lines = with_forms(prompts, rehearsal.forms, config.run.seed)
     summary += f"; {sum(line['form'] is not None for line in lines)} end with a form"
     if config.keeps_answers:
@@ -69,7 +70,7 @@ def _lines_of_earlier_run(config: Config) -> list[Line]:
 
     The user's cache may lack them, and it has no texts of a fine-tuned model.
     """
-    if config.run.earlier is None or not config.invents_prompts:
+    if config.run.earlier is None or config.reads_prompts:
         return []
     folder = home(config.run.earlier)
     now = config.distill.rehearsal
@@ -133,7 +134,7 @@ def _answered(synthesis: Synthesis, lines: list[Line]) -> list[Line]:
         "answers",
         temperature=config.rollout.temperature,
         limit=config.distill.rehearsal.max_new_tokens,
-        shared=config.invents_prompts,
+        shared=not config.reads_prompts,
     )
     answered = [
         {**line, "answer": text.text, "truncated": text.truncated} for line, text in zip(lines, texts, strict=True)
@@ -152,11 +153,11 @@ def _answered(synthesis: Synthesis, lines: list[Line]) -> list[Line]:
 def changed_source(synthesis: Synthesis, folder: Path) -> str:
     """Returns a warning if `distill.rehearsal.prompts` now gives other prompts than those saved in `folder`.
 
-    A resumed training keeps the saved ones. Returns "" if they match, or if the model invented the prompts.
+    A resumed training keeps the saved ones. Returns "" if they match, or if the prompts are not the user's.
     """
     config = synthesis.config
     rehearsal = config.distill.rehearsal
-    if config.invents_prompts:
+    if not config.reads_prompts:
         return ""
     kept = read_prompts(folder, rehearsal.count)
     given = given_prompts(config, synthesis.chat, synthesis.context).prompts

@@ -25,7 +25,7 @@ BELOW: dict[str, str] = {
     "models data config base",
     "api": "documents synthesis auto checks report evaluate refine runs models data matching config base",
     "upgrade": "checks report synthesis refine planning distill models data matching config base",
-    "auto": "generation planning distill models data matching config base",
+    "auto": "synthesis generation planning distill models data matching config base",
     "compare": "checks report evaluate runs models data config base",
     "checks": "synthesis evaluate refine generation runs planning distill models data matching config base",
     "report": "documents synthesis evaluate refine generation distill runs models data matching config base",
