@@ -94,7 +94,8 @@ def _decoded(path: Path, given: str | None) -> str:
     text = content.decode("utf-16" if is_utf16 else file_encoding(io.BytesIO(content), given) or "utf-8-sig", "replace")
     if "\0" in text:
         raise UnreadableError("is no text file; save it in UTF-8")
-    return text.replace("\r\n", "\n").replace("\r", "\n")
+    # Markdown takes a no-break space for a letter, and would miss the heading or the item that it follows.
+    return text.replace("\r\n", "\n").replace("\r", "\n").replace("\xa0", " ")
 
 
 def _text(path: Path, encoding: str | None) -> Document:
