@@ -47,6 +47,9 @@ STRESSED_SHARE = 0.4
 """The share of C that the stressed rows get, which are those that the rehearsed text repeats."""
 MAX_STRESS = 12
 """A token of a stressed row counts at most this many times."""
+MAX_LENGTH = 30
+"""An input is shortened to this multiple of the median length. An attention sink's can be thousands of times longer,
+and its rounding errors in float32 would exceed the small eigenvalues. Its direction is still damped almost wholly."""
 
 
 def sample_pairs(table: Mapping[int, EncodedRow], indices: Sequence[int], limit: int = SAMPLE_TOKENS) -> list[Pair]:
@@ -104,9 +107,10 @@ def _principal(inputs_NI: Tensor) -> tuple[Tensor, Tensor]:
 
     Returns the M eigenvalues of XᵀX that exceed rounding error, [M] in falling order, and their eigenvectors, [M, I].
     """
+    lengths_N1 = inputs_NI.norm(dim=1, keepdim=True)
+    inputs_NI = inputs_NI * (MAX_LENGTH * lengths_N1.median() / lengths_N1).nan_to_num(1.0).clamp(max=1)
     is_wide = inputs_NI.shape[1] > len(inputs_NI)
     values, vectors = torch.linalg.eigh(inputs_NI @ inputs_NI.T if is_wide else _lower_gram(inputs_NI))
-    # An attention sink's input can be thousands of times longer than the others, so the median sets the scale.
     counts = values > 1e-4 * inputs_NI.square().sum(1).median()
     values, vectors = values[counts].flip(0), vectors.T[counts].flip(0)
     return values, torch.nn.functional.normalize(vectors @ inputs_NI) if is_wide else vectors

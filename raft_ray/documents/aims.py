@@ -12,7 +12,7 @@ from raft_ray.documents.passages import DocumentPassage
 from raft_ray.matching.key_facts import content_words, invented_facts
 from raft_ray.matching.normalise import count_words
 from raft_ray.matching.segmentation import word_spans
-from raft_ray.matching.sentences import LIST_ITEM, split_sentences
+from raft_ray.matching.sentences import LIST_ITEM, closing_mark, split_sentences
 
 MIN_QUESTIONS = 4
 PIECE_WORDS = (4, 8)
@@ -29,9 +29,13 @@ class Aim(NamedTuple):
 
 
 def sentences_of(passage: DocumentPassage) -> list[str]:
-    """Returns the sentences, items and table rows of a passage. A row names the header of each cell."""
+    """Returns the sentences, items and table rows of a passage.
+
+    A row names the header of each cell, and an item that is no sentence follows the words that introduce its list.
+    """
     sentences = []
     header: list[str] = []
+    lead_in = ""
     for line in passage.body.splitlines():
         cells = line[2:-2].split(" | ") if line.startswith("| ") and line.endswith(" |") else []
         if cells and len(cells) == len(header):
@@ -40,8 +44,14 @@ def sentences_of(passage: DocumentPassage) -> list[str]:
             header = cells
         else:
             header = header if cells else []
-            sentences += split_sentences(item["text"] if (item := LIST_ITEM.match(line)) else line)
-    return list(filter(content_words, sentences)) or [passage.body]
+            if item := LIST_ITEM.match(line):
+                sentences += split_sentences(
+                    item["text"] if closing_mark(item["text"]) else f"{lead_in} {item['text']}"
+                )
+            elif own := split_sentences(line):
+                sentences += own
+                lead_in = own[-1] if own[-1].endswith((":", "：")) else ""
+    return [each for each in sentences if content_words(each) and not each.endswith((":", "："))] or [passage.body]
 
 
 def choose_aims(passage: DocumentPassage, per_hundred_words: int) -> list[Aim]:

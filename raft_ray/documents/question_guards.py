@@ -5,23 +5,27 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from raft_ray.documents.aims import sentences_of
+from raft_ray.documents.aims import Aim, sentences_of
 from raft_ray.documents.passages import DocumentPassage
 from raft_ray.generation.requests import Completion
 from raft_ray.matching.key_facts import content_words, invented_facts
 from raft_ray.matching.mixed_language import english_words
 from raft_ray.matching.normalise import count_words
-from raft_ray.matching.sentences import closing_mark, is_question, split_sentences
+from raft_ray.matching.sentences import LIST_ITEM, closing_mark, is_question, split_sentences, statements
 from raft_ray.models.entailment import nli_model
 
 MIN_QUESTION_WORDS = 3
 ANSWER_SENTENCES = 2
+MAX_QUOTED_WORDS = 50
+MIN_QUOTED_SHARE = 0.6
+"""A sentence of the passage may answer a question if it has this share of the question's words."""
 MIN_SUPPORT = 0.5
 """The least probability with which an answer must follow from its passage."""
 
 _SOURCE = r"(?:the|this|that|your) (?:(?:given|provided|above) )?(?:text|passage|context|excerpt|sentence|information)"
 _MENTIONS_SOURCE = re.compile(
-    rf"(?i)\b{_SOURCE}\b|\bthis part\b|\b(?:mentioned|described|stated|provided|specified)(?: above| here| in th|\W*$)"
+    rf"(?i)\b{_SOURCE}\b|\b(?:this part|states that|provides information)\b"
+    r"|\b(?:mentioned|described|stated|provided|specified)(?: above| here| in th|\W*$)"
 )
 _LEAD_IN = re.compile(rf"(?i)^(?:according to|based on) {_SOURCE}(?: provided| given)?, *|,? according to {_SOURCE}")
 
@@ -33,7 +37,12 @@ def tidy_question(written: Completion) -> str:
 
 
 def tidy_answer(written: Completion) -> str:
-    """Returns the first whole sentences of a completion without a reference to the text, or "" if it has none."""
+    """Returns the first whole sentences of a completion without a reference to the text, or "" if it has none.
+
+    A list counts only as a whole.
+    """
+    if LIST_ITEM.search(written.text):
+        return "" if written.truncated else _without_lead_in(written.text.strip())
     sentences = split_sentences(written.text)
     if written.truncated and sentences and not closing_mark(sentences[-1]):
         sentences.pop()
@@ -63,6 +72,14 @@ def answer_fault(question: str, answer: str, passage: DocumentPassage) -> str | 
     return _text_fault(answer, passage)
 
 
+def quoted_answer(question: str, aim: Aim, passage: DocumentPassage) -> str | None:
+    """Returns the sentence at which a question was aimed if it can take the place of a refused answer, or None."""
+    asked = set(content_words(question)) - set(content_words(passage.title))
+    said = set(content_words(aim.sentence))
+    fits = len(asked & said) >= max(2, MIN_QUOTED_SHARE * len(asked)) and bool(said - asked)
+    return aim.sentence if fits and count_words(aim.sentence) <= MAX_QUOTED_WORDS else None
+
+
 def _text_fault(text: str, passage: DocumentPassage) -> str | None:
     if any(found[0].lower().strip("?. ") not in passage.text.lower() for found in _MENTIONS_SOURCE.finditer(text)):
         return "mentions_text"
@@ -87,11 +104,7 @@ def self_contained(question: str, passage: DocumentPassage) -> str:
 def supported(answers: Sequence[tuple[str, DocumentPassage]], model: str) -> list[bool]:
     """Returns whether each sentence of each answer follows from its passage, by the NLI `model`."""
     pairs = [
-        [
-            (_premise(sentence, passage), sentence)
-            for sentence in split_sentences(answer)
-            if sentence not in passage.body
-        ]
+        [(_premise(sentence, passage), sentence) for sentence in statements(answer) if sentence not in passage.body]
         for answer, passage in answers
     ]
     flat = [pair for own in pairs for pair in own]

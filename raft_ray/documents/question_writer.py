@@ -1,6 +1,7 @@
 """Has a model write questions about passages, and answer them with the passage in view.
 
     passage ── aims ──> questions ── guards ──> answers ── guards, NLI model ──> rows
+                                                    └── refused ──> the passage's own sentence, if it fits
 
 The model writes plain text, one question or answer at a time, since small models cannot write JSON.
 """
@@ -17,6 +18,7 @@ from raft_ray.documents.passages import DocumentPassage
 from raft_ray.documents.question_guards import (
     answer_fault,
     question_fault,
+    quoted_answer,
     self_contained,
     supported,
     tidy_answer,
@@ -31,15 +33,24 @@ QUESTION_TOKENS = 36
 ANSWER_TOKENS = 56
 TEMPERATURE = 0.8
 
-_EXAMPLE = (
-    "Alder Library\n\nThe Alder Library opened on Mill Lane in 1962. Its Map Room, which Rita Kowalski runs, holds "
-    "4,000 charts. It closes in August because the roof needs repair."
+_EXAMPLES = (
+    (
+        "Alder Library\n\nThe library opened on Mill Lane in 1962. Rita Kowalski runs its Map Room.",
+        Aim("Rita Kowalski runs its Map Room.", "Rita Kowalski", is_fact=True),
+        "Who runs the Map Room of the Alder Library?",
+    ),
+    (
+        "The Lost Key\n\nA shepherd came home late. He slept in the barn, because he had dropped his key.",
+        Aim("He slept in the barn, because he had dropped his key.", "because he had dropped his key", is_fact=False),
+        "Why did the shepherd sleep in the barn?",
+    ),
+    (
+        "Tin\n\nTin is a soft metal. It melts at 232 degrees, and is used to coat steel cans.",
+        Aim("It melts at 232 degrees, and is used to coat steel cans.", "to coat steel cans", is_fact=False),
+        "What is tin used for?",
+    ),
 )
-_EXAMPLE_QUESTIONS = {
-    "1962": "In what year did the Alder Library open?",
-    "Rita Kowalski": "Who runs the Map Room of the Alder Library?",
-    "because the roof needs repair": "Why does the Map Room of the Alder Library close in August?",
-}
+"""A text, an aim and a question. With several questions on one text, a small model copies that text's names."""
 
 
 @dataclass(frozen=True)
@@ -97,44 +108,47 @@ class QuestionWriter:
             question = tidy_question(written)
             fault = written.trouble if not question and written.trouble else question_fault(question, passages[index])
             question = self_contained(question, passages[index])
-            if self._passes(fault or ("repeated" if canonical(question) in seen else None)):
+            if fault or canonical(question) in seen:
+                self.refused[fault or "repeated"] += 1
+            else:
                 seen.add(canonical(question))
                 yield index, aim, question
 
     def _answered(self, passages: Sequence[DocumentPassage], asked: list[tuple[int, Aim, str]]) -> list[WrittenRow]:
         chats = [with_context([{"role": "user", "content": text}], passages[index].text) for index, _, text in asked]
+        answers = list(map(tidy_answer, self._ask(list(map(Request, chats)), 0.0, ANSWER_TOKENS)))
+        sources = [passages[index] for index, _, _ in asked]
+        faults = list(map(answer_fault, (question for _, _, question in asked), answers, sources))
+        if self.checker is not None:
+            places = [place for place, fault in enumerate(faults) if fault is None]
+            follows = supported([(answers[place], sources[place]) for place in places], self.checker)
+            for place, is_supported in zip(places, follows, strict=True):
+                faults[place] = None if is_supported else "unsupported"
         rows = []
-        answers = self._ask(list(map(Request, chats)), 0.0, ANSWER_TOKENS)
-        for (index, aim, question), written in zip(asked, answers, strict=True):
-            answer = tidy_answer(written)
-            if self._passes(answer_fault(question, answer, passages[index])):
-                is_asked = aim.is_fact and states(answer, aim.part) and not states(question, aim.part)
-                rows.append(WrittenRow(index, question, answer, aim.sentence, aim.part if is_asked else None))
-        if self.checker is None:
-            return rows
-        follows = supported([(row.answer, passages[row.passage]) for row in rows], self.checker)
-        return [row for row, each in zip(rows, follows, strict=True) if self._passes(None if each else "unsupported")]
+        for (index, aim, question), written, fault in zip(asked, answers, faults, strict=True):
+            answer = quoted_answer(question, aim, passages[index]) if fault else written
+            if answer is None:
+                self.refused[fault or ""] += 1
+                continue
+            is_asked = aim.is_fact and states(answer, aim.part) and not states(question, aim.part)
+            rows.append(WrittenRow(index, question, answer, aim.sentence, aim.part if is_asked else None))
+        return rows
 
     def _ask(self, requests: list[Request], temperature: float, limit: int) -> list[Completion]:
         if not requests:
             return []
         return self.generate(requests, temperature=temperature, max_new_tokens=limit + self.extra_tokens, seed=0)
 
-    def _passes(self, fault: str | None) -> bool:
-        if fault:
-            self.refused[fault] += 1
-        return fault is None
-
 
 def question_chat(passage: DocumentPassage, aim: Aim) -> Messages:
     """Returns the chat that asks for one question about a part of a passage, after three examples."""
 
-    def request(part: str) -> str:
-        return f'Write one self-contained question whose answer is this part: "{part}"'
+    def request(text: str, aim: Aim) -> dict[str, str]:
+        task = f'Write one self-contained question about this sentence. Its answer is: "{aim.part}"'
+        language = "" if may_be_english(text) else "\nWrite it in the language of the text."
+        return {"role": "user", "content": f"Text: {text}\n\nSentence: {aim.sentence}\n{task}{language}"}
 
     chat: Messages = []
-    for part, question in _EXAMPLE_QUESTIONS.items():
-        opening = "" if chat else f"Text: {_EXAMPLE}\n\n"
-        chat += [{"role": "user", "content": opening + request(part)}, {"role": "assistant", "content": question}]
-    language = "" if may_be_english(passage.body) else "\nWrite it in the language of the text."
-    return [*chat, {"role": "user", "content": f"Text: {passage.text}\n\n{request(aim.part)}{language}"}]
+    for text, example, question in _EXAMPLES:
+        chat += [request(text, example), {"role": "assistant", "content": question}]
+    return [*chat, request(passage.text, aim)]

@@ -241,6 +241,8 @@ def checkpoint_layers(model: Any) -> None:
             "learner.gradient_checkpointing=false"
         )
     model.gradient_checkpointing_enable(gradient_checkpointing_kwargs={"use_reentrant": False})
+    # transformers makes the embeddings require gradients, which sends the backward pass through all frozen layers.
+    model.disable_input_require_grads()
 
 
 def use_liger(model: Any) -> None:

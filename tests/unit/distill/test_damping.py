@@ -8,6 +8,7 @@ from step_fixture import tiny_model
 from actors.engine.weights import adapter_tensors, full_tensors
 from raft_ray.config import Config
 from raft_ray.distill import damping
+from raft_ray.distill.student import as_trained
 from raft_ray.errors import RaftError
 from raft_ray.models.damped_adapter import add_damped_adapter, damped_inputs, read_bases, set_bases
 from raft_ray.models.prompts import EncodedRow
@@ -93,3 +94,24 @@ def test_a_repeated_row_is_damped_more_than_one_that_occurs_once():
 def test_the_lower_triangle_of_the_gram_matrix_is_whole():
     inputs = torch.randn(20, 10, generator=torch.Generator().manual_seed(0))
     torch.testing.assert_close(damping._lower_gram(inputs, block=4).tril(), (inputs.T @ inputs).tril())
+
+
+@pytest.mark.parametrize("tokens", [100, 400], ids=["wider than long", "longer than wide"])
+def test_an_attention_sink_does_not_drown_the_small_directions_in_rounding(tokens):
+    torch.manual_seed(0)
+    kept = torch.randn(tokens, 128) * torch.logspace(0, -1.5, 128) @ torch.linalg.qr(torch.randn(128, 128)).Q
+    kept[:10] = 2000 * torch.randn(128)
+    single, double = (damping._principal(inputs)[0] for inputs in (kept, kept.double()))
+
+    assert single.median() == pytest.approx(double.median().item(), rel=0.05)
+
+
+def test_gradient_checkpointing_leaves_the_frozen_layers_out_of_the_backward_pass():
+    config = Config()
+    config.distill.damping.rank, config.learner.gradient_checkpointing = 4, True
+    model = as_trained(tiny_model(0), config, None).train()
+    output = model(ids := torch.arange(8)[None], labels=ids, output_hidden_states=True)
+    output.loss.backward()
+
+    assert not output.hidden_states[0].requires_grad
+    assert all(each.grad is not None for each in model.parameters() if each.requires_grad)

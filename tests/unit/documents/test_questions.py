@@ -60,13 +60,20 @@ def test_a_row_stands_by_itself_and_only_once(question, answer, row):
         ("Which mill is named in the passage?", "", "mentions_text"),
         (BUILT, "The text does not say who built it.", "mentions_text"),
         (BUILT, "Tom Reed built it.", "invented"),
-        ("When does Eastby Mill grind rye?", "It never grinds rye on Mondays.", "unsupported"),
+        ("What about Eastby Mill on Mondays?", "It never grinds rye on Mondays.", "unsupported"),
     ],
 )
 def test_a_faulty_row_is_refused(question, answer, reason):
     rows, refused = written(question, answer)
 
     assert (rows, reason in refused) == ([], True)
+
+
+def test_the_passages_own_sentence_takes_the_place_of_a_refused_answer():
+    assert written("In which year did Ada Byron finish?", "In 1900.")[0] == []
+    assert written("When did Ada Byron open Eastby Mill?", "In 1900.")[0] == [
+        ("When did Ada Byron open Eastby Mill?", "Ada Byron built the mill in 1871.")
+    ]
 
 
 @pytest.mark.parametrize("name", ["rows.jsonl", "rows.xlsx", "rows.parquet"])
