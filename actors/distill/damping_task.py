@@ -37,6 +37,9 @@ def training_bases(config: Config, folder: str, table: EncodedRows, run_dir: Pat
     if not has_begun(run_dir):
         earlier = table.indices_of_kind(EARLIER)
         uses = [*table.indices_of_kind(REVERSALS), *table.indices_of_kind(PRACTICE)]
+        # A neighbour whose teacher is told to answer in the table's language changes the student too.
+        rehearsed = (table[index] for index in table.indices_of_kind("neighbours"))
+        uses += [row.row for row in rehearsed if row.teacher_prompt not in ([], row.prompt)]
         once, repeated = split_repeated(table, sorted(set(table.indices(rehearses=True)).difference(earlier, uses)))
         kept = sample_pairs(table, once)
         stressed = sample_pairs(table, [*repeated, *earlier], TAUGHT_TOKENS)

@@ -50,3 +50,20 @@ questions:
       rewrite: How tall is the north tower?
     - prompt: Where was the company founded?
       rewrite: In which place did the company start?
+
+# After English examples, a small model translates a question instead of rewording it.
+foreign_questions:
+  template: "Ask this question in other words, in {language}: {prompt}"
+  examples:
+    - language: French
+      prompt: Combien coûte un billet pour le musée ?
+      rewrite: Quel est le prix d'un billet pour le musée ?
+    - language: Italian
+      prompt: Posso pagare con la carta?
+      rewrite: È possibile pagare con la carta?
+    - language: Spanish
+      prompt: ¿Cuándo sale el último tren?
+      rewrite: ¿A qué hora es la salida del último tren?
+    - language: German
+      prompt: Wer leitet das Labor?
+      rewrite: Wer ist für das Labor verantwortlich?

@@ -19,10 +19,11 @@ def load_examples() -> str:
     return (configs_dir() / "prompts" / "rewrite_examples.yaml").read_text(encoding="utf-8")
 
 
-def rewording_chat(question: str) -> Messages:
-    """Returns the chat that asks for `question` in other words."""
-    kind = parse_examples(load_examples())["questions"]
-    return asking(kind["template"], with_examples(kind, [{"role": "user", "content": question}]))
+def rewording_chat(question: str, language: str | None = None) -> Messages:
+    """Returns the chat that asks for `question` in other words, in the named `language` if that is not English."""
+    kind = parse_examples(load_examples())["foreign_questions" if language else "questions"]
+    chat = with_examples(kind, [{"role": "user", "content": question}])
+    return asking(kind["template"], chat, language=language or "")
 
 
 def with_examples(kind: dict[str, Any], messages: Messages) -> Messages:

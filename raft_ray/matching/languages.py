@@ -15,6 +15,14 @@ MIN_WORDS = 5
 """A shorter text may consist of names."""
 MAX_CHARACTERS = 20_000
 """The language of a longer text is read from its beginning."""
+LANGUAGE_NAMES = {
+    **{"ar": "Arabic", "bg": "Bulgarian", "bn": "Bengali", "de": "German", "el": "Greek", "es": "Spanish"},
+    **{"fa": "Persian", "fr": "French", "he": "Hebrew", "hi": "Hindi", "id": "Indonesian", "it": "Italian"},
+    **{"ja": "Japanese", "ko": "Korean", "mr": "Marathi", "nl": "Dutch", "pl": "Polish", "ps": "Pashto"},
+    **{"pt": "Portuguese", "ru": "Russian", "sv": "Swedish", "sw": "Swahili", "ta": "Tamil", "th": "Thai"},
+    **{"tr": "Turkish", "uk": "Ukrainian", "ur": "Urdu", "vi": "Vietnamese", "zh": "Chinese"},
+}
+"""The languages besides English in which multilingual NLI models are trained or tested."""
 
 _THOUSANDS = re.compile(r"(?<![\d.,])([1-9]\d{0,2})\.(?=\d{3}(?![.,]?\d))")
 _DECIMAL_COMMA = ("da", "de", "el", "es", "id", "it", "nl", "pt", "ro", "tr", "vi")
@@ -47,6 +55,12 @@ def language_of(text: str) -> str:
     language = max(shares, key=shares.__getitem__)
     is_told = bool(likelihoods(text)) or shares[language] >= 0.5
     return language if is_told and shares[ENGLISH] < 0.02 else ENGLISH
+
+
+def language_name(text: str) -> str | None:
+    """Returns the words by which a prompt names the language of `text`, or None for English."""
+    language = language_of(text)
+    return None if language == ENGLISH else LANGUAGE_NAMES.get(language, "the same language")
 
 
 def is_english(text: str) -> bool:

@@ -19,7 +19,7 @@ from raft_ray.files import home
 from raft_ray.hub import fetch
 from raft_ray.json_files import read_json
 from raft_ray.matching.faq_parts import changes_address, reorders_steps
-from raft_ray.matching.languages import may_be_english, may_be_in
+from raft_ray.matching.languages import LANGUAGE_NAMES, may_be_english, may_be_in
 from raft_ray.matching.normalise import token_keys
 from raft_ray.matching.sentences import split_yes_or_no, statements
 
@@ -33,40 +33,6 @@ BATCH_PAIRS = 32
 MULTILINGUAL_MODEL = "MoritzLaurer/mDeBERTa-v3-base-xnli-multilingual-nli-2mil7"
 MULTILINGUAL_VOCABULARY = 200_000
 """A model with at least this many tokens counts as multilingual. English models have up to 130,000."""
-LANGUAGES = frozenset(
-    [
-        "ar",
-        "bg",
-        "bn",
-        "de",
-        "el",
-        "es",
-        "fa",
-        "fr",
-        "he",
-        "hi",
-        "id",
-        "it",
-        "ja",
-        "ko",
-        "mr",
-        "nl",
-        "pl",
-        "ps",
-        "pt",
-        "ru",
-        "sv",
-        "sw",
-        "ta",
-        "th",
-        "tr",
-        "uk",
-        "ur",
-        "vi",
-        "zh",
-    ]
-)
-"""The languages besides English in which multilingual NLI models are trained or tested."""
 
 
 class Relation(StrEnum):
@@ -191,14 +157,14 @@ def reads(model: str | None, text: str) -> bool:
     if may_be_english(text):
         return True
     try:
-        return may_be_in(text, LANGUAGES) and nli_model(model).is_multilingual
+        return may_be_in(text, LANGUAGE_NAMES) and nli_model(model).is_multilingual
     except ModelError:
         return False
 
 
 def model_for(text: str, model: str | None) -> str | None:
     """Returns `MULTILINGUAL_MODEL` if `text` is in one of its other languages, and else the English `model`."""
-    return MULTILINGUAL_MODEL if model and not may_be_english(text) and may_be_in(text, LANGUAGES) else model
+    return MULTILINGUAL_MODEL if model and not may_be_english(text) and may_be_in(text, LANGUAGE_NAMES) else model
 
 
 def nearest_premise(sentences: Sequence[str], statement: str, count: int = PREMISE_SENTENCES) -> str:

@@ -7,6 +7,9 @@ these answers. A hash of the new subject holds a share of all neighbours out for
 Most of a small model's answers are guesses, and only a few forms of question reach what it knows. A second round
 therefore asks more questions of those forms, and a neighbour whose answer the model is sure of is rehearsed more often.
 
+A small model often answers a question of another language in English. For such a table, the model that writes and
+scores the neighbours' answers is told to use the table's language, which the student thereby learns to do unasked.
+
 The questions of `general_questions.txt` are rehearsed in the same way. None of them asks one of the far facts. If
 the table has a system prompt, every second one is asked under it.
 """
@@ -25,13 +28,16 @@ import regex
 from raft_ray.data import Row
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.general import general_facts
+from raft_ray.data.table_language import language_sample
 from raft_ray.files import home
 from raft_ray.generation.embed import make_embedder, unit_vectors
 from raft_ray.generation.requests import Completion, Request
 from raft_ray.hashing import text_seed
 from raft_ray.json_files import read_lines
 from raft_ray.matching.key_facts import content_words, invented_facts
+from raft_ray.matching.languages import language_name, may_be_english
 from raft_ray.models.prompts import EncodedRow
+from raft_ray.models.templates import asking
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.rehearsal import encode_prompts, read_answers, read_prompts, show_prompt
 from raft_ray.synthesis.stated_facts import SHORT_ANSWER_TOKENS, short_answer_request, sure_fact
@@ -117,7 +123,14 @@ def write_neighbours(synthesis: Synthesis, count: int, *, held_out: bool) -> lis
 
 
 def answered_neighbours(
-    synthesis: Synthesis, count: int, phase: str, *, held_out: bool, limit: int, most: int | None = None
+    synthesis: Synthesis,
+    count: int,
+    phase: str,
+    *,
+    held_out: bool,
+    limit: int,
+    most: int | None = None,
+    language: str | None = None,
 ) -> list[AnsweredNeighbour]:
     """Has the original model answer up to `count` neighbours, and then more of the forms that it answered surely.
 
@@ -126,10 +139,11 @@ def answered_neighbours(
         held_out: as for `write_neighbours`.
         limit: the most tokens of an answer.
         most: limits the questions of both rounds together.
+        language: the language in which the model is told to answer, if any.
     """
 
     def answered(neighbours: list[Neighbour], is_follow_up: bool) -> list[AnsweredNeighbour]:
-        requests = [Request(each.messages, scored=True) for each in neighbours]
+        requests = [Request(_in_language(each.messages, language), scored=True) for each in neighbours]
         answers = synthesis.ask(requests, phase, temperature=0.0, limit=limit)
         facts = _sure_facts(synthesis, [each.question for each in neighbours], answers)
         return [AnsweredNeighbour(*each, is_follow_up) for each in zip(neighbours, answers, facts, strict=True)]
@@ -144,6 +158,10 @@ def answered_neighbours(
         return found
     second = _swap_subjects(synthesis, sources, more, held_out=held_out, earlier=first, first_list=count)
     return found + answered(second[:more], is_follow_up=True)
+
+
+def _in_language(messages: Messages, language: str | None) -> Messages:
+    return asking(f"{{prompt}}\nAnswer in {language}.", messages) if language else messages
 
 
 def _sure_facts(synthesis: Synthesis, questions: list[str], answers: list[Completion]) -> list[regex.Match[str] | None]:
@@ -233,14 +251,21 @@ def _without_far_facts(neighbours: Iterable[Neighbour]) -> list[Neighbour]:
 
 def _write(synthesis: Synthesis) -> WrittenTexts:
     count = synthesis.config.distill.neighbours.count
-    found = answered_neighbours(synthesis, count, "neighbours' answers", held_out=False, limit=NEIGHBOUR_TOKENS)
+    language = language_name(language_sample(synthesis.rows))
+    phase = "neighbours' answers"
+    found = answered_neighbours(synthesis, count, phase, held_out=False, limit=NEIGHBOUR_TOKENS, language=language)
     near = [_near_line(each) for each in found if each.fact or not each.is_follow_up]
+    if language:
+        near = [line | {"teacher": _in_language(line["messages"], language)} for line in near]
+        near = [line for line in near if not may_be_english(line["answer"])]
     near += _lines_of_earlier_run(synthesis, near)
     lines = [line for line in (*near, *_general_lines(synthesis)) if line["answer"].strip()]
     general = sum(line["row"] is None for line in lines)
     summary = f"{len(lines) - general:,} questions like the table's, and {general:,} of general knowledge"
     if count and general == len(lines):
-        summary += "; the model named no things like the questions' subjects, so facts near the rows are not protected"
+        summary += (
+            "; the model wrote no usable question or answer like the rows, so facts near the rows are not protected"
+        )
     return WrittenTexts(lines, summary)
 
 
@@ -314,6 +339,9 @@ def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterable[EncodedR
         answers=read_answers(folder, FILE),
         scored=synthesis.config.uses_rollouts,
     )
+    for index, (_, line) in enumerate(read_lines(folder / FILE), first):
+        if line.get("teacher") and rows[index].teacher_prompt:
+            rows[index] = replace(rows[index], teacher_prompt=synthesis.chat.prompt(line["teacher"]))
     repeated = enumerate(sure * (SURE_REPEATS - 1), first + len(rows))
     return [*rows.values(), *(replace(rows[first + place], row=index) for index, place in repeated)]
 

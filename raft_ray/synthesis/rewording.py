@@ -27,7 +27,7 @@ from raft_ray.generation.few_shot import rewording_chat
 from raft_ray.generation.requests import Generate, Request
 from raft_ray.json_files import read_lines
 from raft_ray.matching.key_facts import content_words
-from raft_ray.matching.languages import may_be_english
+from raft_ray.matching.languages import language_name, may_be_english
 from raft_ray.matching.sentences import is_question
 from raft_ray.models.entailment import BATCH_PAIRS, nli_model, reads
 from raft_ray.models.prompts import EncodedRow
@@ -61,8 +61,8 @@ def keeps_question(row: Row, text: str) -> bool:
 def fixed_variants(question: str, subject: Subject | None, *, in_english_table: bool = True) -> list[str]:
     """Returns rule-based variants of a question that cannot change its meaning.
 
-    They change the capitals, add a lead-in such as `Tell me:`, or drop words as if typed in haste. Outside
-    English they only change the capitals.
+    They change the capitals, add a lead-in such as `Tell me:`, or drop words as if typed in haste. In a table
+    of another language they add no English word.
 
     Example:
         >>> fixed_variants("where is peru?", Subject("where is ", "Peru", "?"))
@@ -77,6 +77,9 @@ def fixed_variants(question: str, subject: Subject | None, *, in_english_table: 
         variants += [f"Tell me: {cased}", f"{first} {_FILLERS.sub('', rest)}".rstrip("? ")]
         if subject:
             variants.append(f"Regarding {subject.name}, {first if first == 'I' else first.lower()} {rest}")
+    elif not in_english_table:
+        variants.append(lower.strip("¿?？؟ "))
+        variants += [f"{subject.name}: {cased}"] if subject else []
     return variants
 
 
@@ -91,12 +94,13 @@ def reword_questions(
     seed: int,
     progress: Callable[[int, int], None] = lambda done, total: None,
     first_sample: int = 0,
+    language: str | None = None,
 ) -> Rewordings:
     """Samples `count` rewordings of each row's question and returns the distinct ones that pass.
 
     A rewording must pass `keeps_question` and be similar to its question. It must not be more similar to a question
     with another answer, or the two rows would teach different answers to it. Samples are numbered from `first_sample`
-    on, and each number has its own seed.
+    on, and each number has its own seed. `language` names the rows' language if it is not English.
     """
 
     def directions(texts: list[str]) -> np.ndarray:
@@ -108,7 +112,7 @@ def reword_questions(
     for start in range(0, len(wanted), batch):
         progress(start, len(wanted))
         part = wanted[start : start + batch]
-        requests = [Request(rewording_chat(rows[place].prompt), sample) for place, sample in part]
+        requests = [Request(rewording_chat(rows[place].prompt, language), sample) for place, sample in part]
         completions = generate(requests, temperature=TEMPERATURE, max_new_tokens=max_new_tokens, seed=seed)
         for (place, _), completion in zip(part, completions, strict=True):
             row, text = rows[place], completion.text.strip()
@@ -175,6 +179,7 @@ def sample_rewordings(
         make_embedder(config.refine.embedder),
         count=len(samples),
         first_sample=samples.start,
+        language=language_name(language_sample(synthesis.rows)),
         max_new_tokens=limit,
         batch=config.refine.batch,
         seed=config.run.seed,

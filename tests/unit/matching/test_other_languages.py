@@ -93,7 +93,7 @@ def test_a_short_question_is_not_taken_for_english(text, reason):
 
 
 def test_no_english_lead_in_is_put_before_a_question_of_another_table():
-    assert fixed_variants("Was kostet es?", None, in_english_table=False) == ["Was kostet es?"] * 2
+    assert fixed_variants("Was kostet es?", None, in_english_table=False) == [*["Was kostet es?"] * 2, "Was kostet es"]
 
 
 def test_sentences_end_in_every_script():

@@ -76,7 +76,7 @@ def test_no_rehearsed_question_is_a_far_fact():
         ("What money is used in Peru?", "How much money is used in Peru?", "question_word"),
         ("What money is used in Peru?", "What is the amount of money used in Peru?", "question_word"),
         ("How many rivers cross Peru?", "Which rivers cross Peru?", "question_word"),
-        ("Wann öffnet das Schwimmbad am Morgen?", "Wann schließt das Schwimmbad am Morgen?", "unchecked"),
+        ("Wann öffnet das Schwimmbad am Morgen?", "Wann schließt das Schwimmbad am Morgen?", "meaning"),
     ],
 )
 def test_a_rewording_that_asks_something_else_is_refused(question, rewording, reason):
