@@ -1,4 +1,4 @@
-"""A whole run on a document with the tiny model, whose rows an endpoint writes, and the same run resumed."""
+"""A whole run on a document with the tiny model, whose rows an endpoint writes, resumed and taught more."""
 
 import json
 import re
@@ -9,7 +9,9 @@ from rehearsal_fixture import OWN, given
 from run_files import cut_back, lines, outcome
 
 from actors.run import run
+from raft_ray import api
 from raft_ray.config import settings
+from raft_ray.data.taught_rows import read_taught
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 
@@ -29,7 +31,7 @@ def writes(number, body):
     return says("No question." if "Shop" in last else f"Who built the wheel of the mill{', please' * number}?")
 
 
-def test_a_document_and_a_table_are_trained_reported_and_resumed(tmp_path, capsys):
+def test_a_document_and_a_table_are_trained_reported_resumed_and_added_to(tmp_path, capsys):
     (docs := tmp_path / "docs").mkdir()
     (docs / "mill.md").write_text(DOCUMENT)
     (docs / "empty.pdf").touch()
@@ -59,3 +61,11 @@ def test_a_document_and_a_table_are_trained_reported_and_resumed(tmp_path, capsy
         run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))
         assert outcome(resumed) == outcome(whole)
         assert len(server.requests) == asked
+
+        (tmp_path / "more.md").write_text(
+            "# Pond\n\nAda Byron built the wheel in 1871. The pond of the mill has carp.\n"
+        )
+        more = api.run("auto", [*keys, "eval.enabled=false"], train=tmp_path / "more.md", from_run=whole)
+        taught = read_taught(more.run_dir).rows
+        assert len(taught) > len(lines(more.run_dir / "document_rows.jsonl")) > 0
+        assert taught[0].answers == ["Eastby"]

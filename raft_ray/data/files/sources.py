@@ -46,7 +46,7 @@ _NOT_ITS_FILES = {
     ".hoodie": "a Hudi table, whose files hold deleted rows too",
     "_temporary": "a table that Spark has not finished writing",
 }
-_NO_HUB_NAMES = {".txt", ".gz", ".zst", ".xlsx", ".yaml"}
+_NO_HUB_NAMES = {".txt", ".gz", ".zst", ".xlsx", ".yaml", ".md", ".html", ".pdf", ".docx"}
 _log = logging.getLogger(__name__)
 
 
@@ -85,7 +85,8 @@ def _parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Rec
         if _is_read(path):
             return _files([path], config, where)
         kind = f"unknown file type {ending(path)}" if path.suffix else "a file without an ending"
-        raise DataError(f"{where}: {kind}; convert it to {KINDS} (text also as .gz or .zst)")
+        documents = ", or a document to .docx, .pdf or .md" * (path.suffix.lower() in (".doc", ".odt", ".rtf", ".rst"))
+        raise DataError(f"{where}: {kind}; convert it to {KINDS} (text also as .gz or .zst){documents}")
     if glob.has_magic(source):
         found = sorted(Path(name) for name in glob.glob(str(path), recursive=True) if not Path(name).is_dir())
         _check_links(found, where)
