@@ -9,7 +9,7 @@ from raft_ray.documents.aims import Aim, sentences_of
 from raft_ray.documents.passages import DocumentPassage
 from raft_ray.generation.requests import Completion
 from raft_ray.matching.key_facts import content_words, invented_facts
-from raft_ray.matching.mixed_language import english_words
+from raft_ray.matching.mixed_language import mixed_in_words
 from raft_ray.matching.normalise import count_words
 from raft_ray.matching.sentences import LIST_ITEM, closing_mark, is_question, split_sentences, statements
 from raft_ray.models.entailment import nli_model
@@ -83,7 +83,7 @@ def quoted_answer(question: str, aim: Aim, passage: DocumentPassage) -> str | No
 def _text_fault(text: str, passage: DocumentPassage) -> str | None:
     if any(found[0].lower().strip("?. ") not in passage.text.lower() for found in _MENTIONS_SOURCE.finditer(text)):
         return "mentions_text"
-    if english_words(text, passage.text):
+    if mixed_in_words(text, passage.text):
         return "language"
     return "invented" if invented_facts(passage.text, text) else None
 

@@ -1,21 +1,25 @@
-"""Finds English words that a model has mixed into another language. An NLI model reads such a text without noticing."""
+"""Finds words of another language that a model has mixed into a text, which an NLI model does not notice."""
 
 from __future__ import annotations
+
+from collections.abc import Sequence
 
 from raft_ray.matching.key_facts import content_words
 from raft_ray.matching.languages import ENGLISH, language_of, language_shares
 from raft_ray.matching.segmentation import split_words
 
 MIN_ODDS = 3
-"""A content word is English if that is this many times as likely as the text's language. For a function word,
-1 is enough."""
+"""A word is of another language if that is this many times as likely as the text's. For an English function word, 1 is
+enough."""
 
 
-def english_words(text: str, *known: str) -> list[str]:
-    """Returns the English words of `text` that the `known` texts lack, if those are in another language.
+def mixed_in_words(text: str, *known: str, languages: Sequence[str] = (ENGLISH,)) -> list[str]:
+    """Returns the words of `text` that the `known` texts lack and that are of one of `languages` instead of theirs.
+
+    The result is empty if the known texts are in English.
 
     Example:
-        >>> english_words("You can reservar por teléfono.", "Puedes reservar una bicicleta por teléfono.")
+        >>> mixed_in_words("You can reservar por teléfono.", "Puedes reservar una bicicleta por teléfono.")
         ['you', 'can']
     """
     source = "\n".join(known)
@@ -23,12 +27,13 @@ def english_words(text: str, *known: str) -> list[str]:
     if language == ENGLISH:
         return []
     given = set(split_words(source.casefold()))
-    new = (word for word in split_words(text.casefold()) if word not in given)
-    return [word for word in new if word.isascii() and word.isalpha() and len(word) > 1 and _is_english(word, language)]
+    new = (word for word in split_words(text.casefold()) if word not in given and word.isalpha() and len(word) > 1)
+    others = [other for other in languages if other != language]
+    return [word for word in new if word.isascii() and any(_is_of(word, other, language) for other in others)]
 
 
-def _is_english(word: str, language: str) -> bool:
+def _is_of(word: str, other: str, language: str) -> bool:
     if word == "the":  # The identifier has no feature for this word.
         return True
     shares = language_shares(f" {word} ")
-    return shares[ENGLISH] >= (MIN_ODDS if content_words(word) else 1) * shares[language]
+    return shares[other] >= (1 if other == ENGLISH and not content_words(word) else MIN_ODDS) * shares[language]

@@ -19,7 +19,7 @@ from raft_ray.matching.formulas import missing_formulas
 from raft_ray.matching.item_lists import lists_same_items
 from raft_ray.matching.key_facts import LETTER, TERSE_WORDS, canonical, contradicts, invented_facts, missing_facts
 from raft_ray.matching.languages import is_english, likelihoods, reader_of
-from raft_ray.matching.mixed_language import english_words
+from raft_ray.matching.mixed_language import mixed_in_words
 from raft_ray.matching.normalise import words
 from raft_ray.matching.options import offered
 from raft_ray.matching.right_answers import contains
@@ -134,7 +134,7 @@ def language(case: Case, config: RefineConfig) -> bool:
     Outside English, a single new English word is enough.
     """
     known = (case.question, case.gold)
-    if english_words(case.candidate, *known):
+    if mixed_in_words(case.candidate, *known):
         return True
     return foreign_letters(case.candidate, case.context, *known) > config.guards.script or in_another_language(
         case.candidate, *known, least=config.guards.language

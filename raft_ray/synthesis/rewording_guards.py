@@ -8,13 +8,15 @@ from collections.abc import Sequence
 from raft_ray.data.chats.messages import checked
 from raft_ray.json_files import Unusable
 from raft_ray.matching.key_facts import content_words, invented_facts
-from raft_ray.matching.mixed_language import english_words
+from raft_ray.matching.mixed_language import mixed_in_words
 from raft_ray.matching.negation import negated_parts
 from raft_ray.matching.normalise import Passage, token_keys, tokens
 from raft_ray.models.entailment import nli_model, reads
 
 MIN_ENTAILMENT = 0.9
 """The least probability with which each wording must entail the other."""
+_PROMPT_LANGUAGES = ("en", "fr", "it", "es", "de")
+"""The languages of the prompt's examples, from which a small model borrows words."""
 _STEM = 4
 """Words that share this many first letters count as forms of one word."""
 _ASKS = re.compile(r"(?i)\b(who|when|where|why|how many|how much)m?\b")
@@ -71,7 +73,7 @@ def broken_rule(question: str, answer: str, text: str) -> str | None:
         return "unreadable"
     if "\n" in text.strip():
         return "unreadable"
-    if english_words(text, question, answer):
+    if mixed_in_words(text, question, answer, languages=_PROMPT_LANGUAGES):
         return "language"
     if _numbers(text) != _numbers(question):
         return "numbers"

@@ -92,6 +92,12 @@ def test_a_short_question_is_not_taken_for_english(text, reason):
     assert check_rewording("¿Cuándo abre la tienda?", "A las nueve", text) == reason
 
 
+def test_a_rewording_borrows_no_word_from_the_languages_of_the_examples():
+    assert (
+        check_rewording("Was kostet ein Stadtrad pro Tag?", "11 Euro", "Was kostet un Stadtrad pro Tag?") == "language"
+    )
+
+
 def test_no_english_lead_in_is_put_before_a_question_of_another_table():
     assert fixed_variants("Was kostet es?", None, in_english_table=False) == [*["Was kostet es?"] * 2, "Was kostet es"]
 
