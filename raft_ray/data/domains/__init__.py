@@ -157,7 +157,7 @@ def _chemistry(tables: dict[str, Any]) -> Iterator[Fact]:
             "clause": tables["uses"].get(symbol, ""),
         }
         # Only natural elements whose symbol is neither the start of the name nor an English word.
-        if number <= 94 and not name.startswith(symbol.lower()) and symbol not in tables["mixed_in_words"]:
+        if number <= 94 and not name.startswith(symbol.lower()) and symbol not in tables["english_words"]:
             yield Fact("symbol", name, symbol, words=words)
         if number <= 103 and series in tables["families"] and symbol not in tables["no_family"]:
             gold, *others = tables["families"][series]
