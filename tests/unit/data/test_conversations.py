@@ -121,7 +121,7 @@ def test_a_label_that_is_the_answer_marks_nothing(read):
     [
         ({"messages": FIRST, "audios": ["a.wav"]}, "has audio"),
         ({"prompt": "<video>Q", "answer": "A", "video": "a.mp4"}, "has video"),
-        ({"text": LONG}, "plain document.* write questions and answers.* train on those$"),
+        ({"text": LONG}, "plain document.* a model writes questions about documents"),
         ({"messages": [user("Q"), reply("A", weight=0.5)]}, "write 1 or 0"),
         ({"messages": [user("Q"), reply("", tool_calls=[{"name": "f", "arguments": "{"}])]}, "message 2 is not JSON"),
         ({"prompt": "Q", "answer": "A", "history": "earlier"}, "not a list of .question, answer. pairs"),

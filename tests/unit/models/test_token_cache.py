@@ -46,7 +46,7 @@ def test_trainings_tokenize_only_the_answers_that_stage_1_has_changed(
     assert len(rows) == 9
     tokenized.reset_mock()
     found = [encode(each, prepared.folder, rows, prepared.tokens) for each in 2 * methods]
-    assert [call.args[-1] for call in tokenized.call_args_list] == ["Changed."] * 2  # RAFT and OPD, once each.
+    assert [call.args[3] for call in tokenized.call_args_list] == ["Changed."] * 2  # RAFT and OPD, once each.
     assert found == [encode(each, prepared.folder, rows) for each in 2 * methods]
 
 

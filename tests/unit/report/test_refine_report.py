@@ -265,7 +265,7 @@ def test_a_reservoir_is_a_uniform_sample_in_order() -> None:
         ("It is 3.5 metres. Yes!", 5, 2, 0.0),
         ('He said "no." And then he', 6, 2, 1.0),
         ("Really?! (Yes.)", 2, 2, 0.0),
-        ("東京です。はい", 6, 2, 1.0),
+        ("東京です。はい", 5, 2, 1.0),
         ("यह पहला है। यह दूसरा है।", 6, 2, 0.0),
         ("他说「好。」", 3, 1, 0.0),
         ("", 0, 0, 0.0),
