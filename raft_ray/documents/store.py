@@ -71,12 +71,15 @@ def table_lines(rows: Iterable[WrittenRow], passages: Sequence[DocumentPassage])
 def choose_test_rows(rows: Sequence[WrittenRow]) -> list[WrittenRow]:
     """Returns the test questions, spread over the passages. Each sentence keeps two questions for the training.
 
-    Questions for a name or a number come first, since their answers are graded most reliably.
+    Questions for a name or a number come first, since their answers are graded most reliably. Such a question
+    is held out only if another one for the same name or number stays.
     """
     left = Counter((row.passage, row.sentence) for row in rows)
+    facts_left = Counter((row.passage, row.fact) for row in rows)
     by_passage = defaultdict(list)
     for row in sorted(rows, key=lambda row: (row.fact is None, text_seed(row.question))):
-        if left[row.passage, row.sentence] > 2:
+        if left[row.passage, row.sentence] > 2 and (row.fact is None or facts_left[row.passage, row.fact] > 1):
+            facts_left[row.passage, row.fact] -= 1
             left[row.passage, row.sentence] -= 1
             by_passage[row.passage].append(row)
     in_turn = filter(None, chain.from_iterable(zip_longest(*by_passage.values())))

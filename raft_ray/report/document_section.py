@@ -8,7 +8,7 @@ from pathlib import Path
 from raft_ray.documents.store import SUMMARY, TEST, describe_rows
 from raft_ray.json_files import read_json, read_lines
 from raft_ray.report.inputs import Blocks, Record, Run, at
-from raft_ray.report.parts import Bar, Example, Figure, Part, drawn, folded_examples
+from raft_ray.report.parts import Bar, Column, Example, Figure, Part, drawn, folded_examples
 from raft_ray.report.words import format_percent, labelled
 
 SHOWN_PASSAGES = 100
@@ -69,5 +69,5 @@ def _unlearned(run: Run, summary: Record) -> list[Example]:
 
 
 def _example(passage: Record, missed: list[str]) -> Example:
-    texts = [("Passage", passage["text"]), *(("Missed", question) for question in missed)]
-    return Example(f"{passage['topic']} ({passage['where']})", [], texts)
+    column = Column("Passage", "base", [(passage["text"], [])])
+    return Example(f"{passage['topic']} ({passage['where']})", [column], [("Missed", question) for question in missed])

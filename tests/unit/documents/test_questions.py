@@ -78,14 +78,14 @@ def test_the_passages_own_sentence_takes_the_place_of_a_refused_answer():
 
 @pytest.mark.parametrize("name", ["rows.jsonl", "rows.xlsx", "rows.parquet"])
 def test_stored_rows_are_split_exported_and_read_again(name):
-    rows = [WrittenRow(0, f"=Question {n}?", f"It is {n}.", f"sentence {n % 5}", str(n)) for n in range(50)]
+    rows = [WrittenRow(0, f"=Question {n}?", f"It is {n}.", f"sentence {n % 5}", str(n % 30)) for n in range(50)]
     store.write_rows(Path(), Collection([MILL]), rows, {})
     export_document_rows(Path(), Path(name))
     train, test, exported = (read_table(file, DataConfig(), split="train") for file in (store.TRAIN, store.TEST, name))
 
     assert (len(train), len(test)) == (46, 4)
     assert not {row.prompt for row in train} & {row.prompt for row in test}
-    assert all(row.answer.isdigit() for row in test)
+    assert all(int(row.answer) < 20 for row in test)  # The other numbers are asked for once.
     assert [(row.prompt, row.answer, row.teacher_context) for row in exported] == [
         (row.question, row.answer, MILL.text) for row in rows
     ]
