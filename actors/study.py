@@ -19,6 +19,7 @@ from actors.runtime.terminal import console, print_lines, tell
 from actors.synthesis.written_texts import writing_models
 from raft_ray import models
 from raft_ray.auto import choose_settings
+from raft_ray.auto.recipe import THINKING_TOKENS
 from raft_ray.checks import check_values
 from raft_ray.config import Config, settings
 from raft_ray.config.refine import SELF
@@ -40,7 +41,6 @@ from raft_ray.runs.lock import locked
 
 WRITER_CONTEXT = 2048
 """The longest passage, the examples and an answer fit into this many tokens."""
-THINKING_TOKENS = 1024
 
 
 def study_documents(config: Config, sources: Sources, machine: Callable[[], Machine | None]) -> None:

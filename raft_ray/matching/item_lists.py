@@ -6,12 +6,12 @@ import json
 import re
 
 from raft_ray.matching.normalise import count_words, token_keys
+from raft_ray.matching.sentences import LIST_ITEM
 
 MAX_ITEM_WORDS = 4
 """A longer text between two commas is a clause, and not an item."""
 MAX_BULLET_WORDS = 8
 
-_BULLET = re.compile(r"(?m)^[ \t]*(?:[-*•]|\d\d?[.)])[ \t]+(.+)$")
 _SEPARATOR = re.compile(r"(?<!\d),|,(?!\d)|[;|\n、，；]|\s(?:and|&|und|et|и)\s")
 _CLAUSE_WORD = re.compile(
     r"\b(?:[Yy]es|[Nn]o|[Nn]ot|[Ww]e|[Yy]ou|[Ii]t|[Tt]hey|I(?= )|is|are|was|were|has|have|but|then|if|because|which)\b"
@@ -43,15 +43,15 @@ def split_items(text: str) -> list[str]:
     """
     parts = _array_items(text)
     if parts is None:
-        parts = _BULLET.findall(text) or _SEPARATOR.split(text)
+        parts = _bullets(text) or _SEPARATOR.split(text)
     return [part.strip() for part in parts if token_keys(part)]
 
 
 def is_item_list(text: str) -> bool:
     """Returns whether `text` consists of two or more short items and nothing else."""
     items = split_items(text)
-    if _BULLET.search(text):
-        if _BULLET.sub("", text).strip():
+    if LIST_ITEM.search(text):
+        if LIST_ITEM.sub("", text).strip():
             return False
         limit = MAX_BULLET_WORDS
     else:
@@ -115,6 +115,10 @@ def item_key(item: str) -> tuple[str, ...]:
     return tuple(token_keys(item, answer=True))
 
 
+def _bullets(text: str) -> list[str]:
+    return [item["text"] for item in LIST_ITEM.finditer(text)]
+
+
 def _is_item(text: str, max_words: int = MAX_ITEM_WORDS) -> bool:
     return count_words(text) <= max_words and not _CLAUSE_WORD.search(text)
 
@@ -127,7 +131,7 @@ def _is_place(answer: str, question: str) -> bool:
 
 def _enumerations(response: str) -> list[list[str]]:
     """Returns the items of the response's bulleted list, or else the parts of each of its sentences."""
-    if len(bullets := _BULLET.findall(response)) > 1:
+    if len(bullets := _bullets(response)) > 1:
         return [[_DESCRIPTION.sub("", bullet) for bullet in bullets]]
     return [split_items(sentence) for sentence in _LIST_END.split(response)]
 
