@@ -29,7 +29,7 @@ from raft_ray.documents.collection import Collection, read_collection
 from raft_ray.documents.finding import Sources
 from raft_ray.documents.question_writer import QuestionWriter
 from raft_ray.errors import DataError, ModelError
-from raft_ray.files import ROWS_FOLDER, writing
+from raft_ray.files import ROWS_FOLDER
 from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.hashing import text_hash
 from raft_ray.json_files import read_json
@@ -103,8 +103,6 @@ def _write(config: Config, collection: Collection, folder: Path) -> None:
     name = config.data.documents.writer
     thinks = config.model.thinking if name == SELF else config.refine.models[name].thinking
     checker = _checker(config, collection)
-    with writing(folder):
-        folder.mkdir(parents=True, exist_ok=True)
     with Bars(console) as bars, cluster(config, scope=Scope.REFINE), own_tmp(folder):
         if is_local_model(config.refine, name):
             fetch_weights([(models.source(model := model_config(config, name)), model)], bars)

@@ -97,7 +97,7 @@ class EvalActor:
             self.earlier_limit = max(self.config.eval.domain_max_new_tokens, int(1.25 * longest_answer) + _OPENING)
             longest_prompt = max(len(self.chat.prompt(row.messages)) for row in earlier)
             needed = max(needed, longest_prompt + self.earlier_limit)
-        if self.asked.domain and all(row.teacher_context for row in self.asked.domain):
+        if self.asked.has_contexts:
             longest_prompt = max(len(self.chat.prompt(request.chat)) for request in self._open_book_requests())
             needed = max(needed, longest_prompt + self.config.eval.domain_max_new_tokens)
         self.context = min(sources.model_context(folder, model), needed)
@@ -207,12 +207,12 @@ class EvalActor:
         """Grades the loaded model on a batch of the test questions, each with its context in view."""
         batch = slice(first, first + self.config.eval.batch)
         sampling = Sampling(temperature=0.0, max_new_tokens=self.config.eval.domain_max_new_tokens, seed=0)
-        texts = [completion.text for completion in self.complete(self._open_book_requests()[batch], sampling)]
+        texts = [completion.text for completion in self.complete(self._open_book_requests(batch), sampling)]
         answers = [row.answers for row in self.asked.domain[batch]]
         return list(map(self.graders[self.written_metric], texts, answers, self.domain_options[batch]))
 
-    def _open_book_requests(self) -> list[Request]:
-        return [Request(with_context(row.messages, row.teacher_context or "")) for row in self.asked.domain]
+    def _open_book_requests(self, batch: slice = slice(None)) -> list[Request]:
+        return [Request(with_context(row.messages, row.teacher_context or "")) for row in self.asked.domain[batch]]
 
     def _grade(self, question: int, response: str) -> None:
         """Grades a response as soon as it is written, so that a slow measure counts toward its batch's time limit."""

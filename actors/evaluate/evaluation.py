@@ -276,7 +276,7 @@ class Evaluation:
                     with _timed(block, "score"):
                         block |= actor.call("measure")
                         self.probes[name] = actor.call("probe")
-                    if name == "base" and self.asked.domain and all(row.teacher_context for row in self.asked.domain):
+                    if name == "base" and self.asked.has_contexts:
                         with _timed(block, "open book"):
                             block["open_book"] = self._open_book(actor)
                     if before:

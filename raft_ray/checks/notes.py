@@ -11,7 +11,7 @@ from typing import Any
 
 import numpy as np
 
-from raft_ray.config import Balance, Config, DomainMetric, Dtype, Target
+from raft_ray.config import DEFAULT_NLI_MODEL, Balance, Config, DomainMetric, Dtype, Target
 from raft_ray.config.keys import assigned
 from raft_ray.config.settings import as_written, flatten, presets
 from raft_ray.config.usage import unread
@@ -28,7 +28,7 @@ from raft_ray.hub import COMMIT
 from raft_ray.matching.code import marked_results
 from raft_ray.matching.languages import may_be_english
 from raft_ray.models.chat import Chat
-from raft_ray.models.entailment import model_for, reads
+from raft_ray.models.entailment import MULTILINGUAL_MODEL, model_for, reads
 from raft_ray.models.loading import stretched_context
 from raft_ray.models.weight_files import stored_config
 from raft_ray.synthesis.rehearsal import GivenPrompts
@@ -101,8 +101,8 @@ def foreign_answers(key: str, rows: RowTable, effect: str, model: str | None = N
     foreign = [answer for answer in sentences if not (may_be_english(answer) or reads(model, answer))]
     if not foreign:
         return None
-    better = model_for("\n".join(foreign), key)
-    fix = f"; {key}={better} reads it" if better not in (key, model) else ""
+    is_helped = model != MULTILINGUAL_MODEL and model_for("\n".join(foreign), DEFAULT_NLI_MODEL) == MULTILINGUAL_MODEL
+    fix = f"; {key}={MULTILINGUAL_MODEL} reads it" if is_helped else ""
     return f"{key}: cannot read the language of {len(foreign)} of {len(answers)} sampled answers, and {effect}{fix}"
 
 

@@ -21,6 +21,7 @@ from raft_ray.documents.blocks import (
 )
 from raft_ray.errors import first_line
 from raft_ray.json_files import Unusable
+from raft_ray.matching.faq_parts import is_list
 from raft_ray.matching.sentences import LIST_ITEM
 
 MAX_BYTES = 100 * 2**20
@@ -80,7 +81,7 @@ def text_blocks(text: str) -> list[TextBlock]:
     blocks = []
     for part in re.split(r"\n\s*\n", visible_text(text)):
         item = LIST_ITEM.search(part)
-        start = item.start() if item and len(LIST_ITEM.findall(part)) > 1 else len(part)
+        start = item.start() if item and is_list(part) else len(part)
         blocks += [
             TextBlock(BlockKind.paragraph, single_spaced(part[:start])),
             TextBlock(BlockKind.items, part[start:].rstrip()),

@@ -79,6 +79,11 @@ class Questions:
     """The test questions of the runs that this one continues (`run.earlier`)."""
 
     @property
+    def has_contexts(self) -> bool:
+        """Whether there are domain questions, and each has a context with which the base can answer it."""
+        return bool(self.domain) and all(row.teacher_context for row in self.domain)
+
+    @property
     def choices(self) -> bool:
         """Whether there are domain test questions and all of them are multiple-choice."""
         return bool(self.domain) and all(row.choices is not None for row in self.domain)

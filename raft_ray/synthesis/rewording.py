@@ -166,7 +166,8 @@ def sample_rewordings(
     except ModelError as error:
         return {}, f"none were sampled, since they cannot be checked (refine.entailment_model={error})"
     readable = {row.index: row for row in rows if reads(checker, row.prompt)}
-    if not readable or not reads(checker, language_sample(synthesis.rows)):
+    table_text = language_sample(synthesis.rows)
+    if not readable or not reads(checker, table_text):
         return {}, "none were sampled, since only short questions in a language of the NLI model can be checked"
     limit = SPARE_TOKENS + max(len(synthesis.chat.content(row.prompt)) for row in rows)
     if config.distill.reworder != SELF:  # Another model may think, or need more tokens for the same words.
@@ -179,7 +180,7 @@ def sample_rewordings(
         make_embedder(config.refine.embedder),
         count=len(samples),
         first_sample=samples.start,
-        language=language_name(language_sample(synthesis.rows)),
+        language=language_name(table_text),
         max_new_tokens=limit,
         batch=config.refine.batch,
         seed=config.run.seed,
