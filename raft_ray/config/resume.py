@@ -141,6 +141,7 @@ def keep_choices(config: Config) -> None:
             config.data.teaches = saved.data.teaches
         if (config.teacher.reference, saved.teacher.reference) == (ShowReference.auto, ShowReference.context):
             config.teacher.reference = ShowReference.context
+            config.refine.enabled &= saved.refine.enabled  # The answers about documents are not rewritten.
         config.run.auto = []
 
 

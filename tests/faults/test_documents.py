@@ -69,3 +69,12 @@ def test_a_document_and_a_table_are_trained_reported_resumed_and_added_to(tmp_pa
         taught = read_taught(more.run_dir).rows
         assert len(taught) > len(lines(more.run_dir / "document_rows.jsonl")) > 0
         assert taught[0].answers == ["Eastby"]
+
+
+def test_a_resumed_refinement_leaves_the_answers_about_documents_as_they_are(tmp_path):
+    rows = [
+        {"question": f"Who {verb} it?", "answer": "Ada did.", "teacher_context": DOCUMENT} for verb in ("built", "ran")
+    ]
+    for _ in range(2):
+        result = api.refine("auto", SMALL, train=rows, run_dir=tmp_path / "run", resume=True)
+        assert json.loads((result.run_dir / "refined" / "_summary.json").read_text())["refused"] == {"off": 2}
