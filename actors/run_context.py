@@ -75,11 +75,10 @@ def running(
         for one, place in trainings if config.run.resume else ():
             _check_kept(one, run_dir / place)
         console.print(f"{what}, {model}, run folder {plain(run_dir)}", highlight=False)
-        if config.run.resume and is_new(run_dir):
+        begins = is_new(run_dir)
+        if config.run.resume and begins:
             tell([f"{run_dir}: no run to resume there yet; a new one begins"])
         tell(prepared.notes)
-        if planned and not on_cluster and is_new(run_dir):
-            print_lines(first_forecast(planned, prepared))
         with Bars(console) as bars:
             bars.update("Ray starts", 0, 1)
             configs = [one for one, _ in trainings] or [config]
@@ -87,8 +86,8 @@ def running(
                 bars.update("Ray starts", 1, 1)
                 if planned and on_cluster:
                     _check_memory(planned, prepared, cluster_machine())
-                    if is_new(run_dir):
-                        print_lines(first_forecast(planned, prepared))
+                if planned and begins:  # Only now, since Ray's start would slow the timed pass down.
+                    print_lines(first_forecast(planned, prepared))
                 if trainings and Scope.EVALUATE in scope and config.eval.enabled and on_cluster:
                     check_shared(run_dir)
                 fetch_weights(chain.from_iterable(models_of(each, scope) for each in configs), bars)

@@ -107,7 +107,8 @@ class WaitingTeacher:
     def ready(self) -> str:
         return "simulated"
 
-    def score(self, trajectories: list[Trajectory]) -> list[object]:
+    def score(self, *batches: list[Trajectory]) -> list[object]:
+        trajectories = [each for batch in batches for each in batch]
         seconds = self._times.teacher * len(trajectories)
         time.sleep(seconds)
         ids, values = np.zeros((TOKENS, KEPT), dtype=np.int32), np.zeros((TOKENS, KEPT), dtype=np.float16)

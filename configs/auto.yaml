@@ -44,6 +44,7 @@ run:
     # From the number of rows and the model's size.
     - learner.global_batch_size
     - learner.epochs
+    - learner.learned_at
     - learner.warmup_steps
     - learner.lr
     - learner.measure_lr
@@ -75,6 +76,7 @@ run:
     - eval.batch
     - eval.ifeval_rows
     - eval.ifeval_max_new_tokens
+    - eval.general_rows
     - eval.general_max_new_tokens
 
 refine:

@@ -24,7 +24,7 @@ import shutil
 import sys
 import tempfile
 from collections.abc import Iterator
-from dataclasses import asdict, dataclass
+from dataclasses import asdict, dataclass, field
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
@@ -73,6 +73,8 @@ class TrainingState:
     """`rows_digest` of the training set."""
     settings: dict[str, Any]
     """The settings that affect the trained model, from `what_decides`."""
+    learned: dict[str, Any] = field(default_factory=dict)
+    """The state of `raft_ray.distill.learned_rows`."""
 
     def check_settings(self, config: Config) -> str | None:
         """Compares the settings that affect the model with the checkpoint's, and describes the changes, if any.
@@ -206,7 +208,15 @@ class Checkpoints:
         """Whether `restore` must reshard for another number of ranks, which needs DeepSpeed's universal checkpoints."""
         return self._state is not None and self._state.ranks != self._ranks and self._zero_stage > 0
 
-    def save(self, engine: Any, step: int, balancer: dict[str, float], *, in_background: bool = False) -> None:
+    def save(
+        self,
+        engine: Any,
+        step: int,
+        balancer: dict[str, float],
+        *,
+        in_background: bool = False,
+        learned: dict[str, Any] | None = None,
+    ) -> None:
         """Saves the model, optimizer, random states and loss-weight state (`balancer`) as the checkpoint of `step`.
 
         All ranks must call it. The checkpoint is registered as complete when rank 0's call returns. Does nothing if
@@ -214,6 +224,7 @@ class Checkpoints:
 
         Args:
             in_background: return once DeepSpeed has written its files. Rank 0's `finish` awaits the registration.
+            learned: the state of the learned rows.
         """
         self.finish()
         if step == self._saved:
@@ -229,7 +240,8 @@ class Checkpoints:
             shutil.rmtree(folder, ignore_errors=True)
             raise
         place, digest = self._task.order.done(step), self._task.trained.rows
-        state = TrainingState(step, balancer, self._ranks, self._zero_stage, place, digest, self._task.settings)
+        settings = self._task.settings
+        state = TrainingState(step, balancer, self._ranks, self._zero_stage, place, digest, settings, learned or {})
         self._uploads.start(folder, asdict(state))
         if not in_background:
             self.finish()

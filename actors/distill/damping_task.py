@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from functools import partial
 from pathlib import Path
+from typing import Any
 
 from safetensors.numpy import save
 
@@ -12,13 +13,23 @@ from actors.runtime.progress import Bars
 from actors.runtime.remote import run_task, timeout_of
 from actors.runtime.remote_counts import RemoteCount, remote_count
 from raft_ray.config import Config
-from raft_ray.distill.damping import TAUGHT_TOKENS, damped_bases, sample_pairs, split_repeated
+from raft_ray.distill.damping import (
+    TAUGHT_TOKENS,
+    SharedPass,
+    damped_bases,
+    sample_groups,
+    sample_pairs,
+    split_repeated,
+)
+from raft_ray.distill.reused_targets import group_targets, stored_groups
 from raft_ray.distill.row_kinds import EARLIER, PRACTICE, REVERSALS
 from raft_ray.distill.teacher import load_teacher
 from raft_ray.files import write_whole
 from raft_ray.models.damped_adapter import FILE, Bases, damped_inputs, read_bases
 from raft_ray.models.head import Pair
-from raft_ray.models.prompts import EncodedRows
+from raft_ray.models.output_identity import output_identity
+from raft_ray.models.prefix_tree import tree_depth
+from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.planning.memory import student
 from raft_ray.runs.records import has_begun
 
@@ -42,10 +53,11 @@ def training_bases(config: Config, folder: str, table: EncodedRows, run_dir: Pat
         uses += [row.row for row in rehearsed if row.teacher_prompt not in ([], row.prompt)]
         once, repeated = split_repeated(table, sorted(set(table.indices(rehearses=True)).difference(earlier, uses)))
         kept = sample_pairs(table, once)
+        groups = _scored_groups(config, table, once, repeated)
         stressed = sample_pairs(table, [*repeated, *earlier], TAUGHT_TOKENS)
         taught = sample_pairs(table, [*table.indices(rehearses=False), *uses], TAUGHT_TOKENS)
         options = role_options(config, "teacher" if config.uses_teachers else "learner")
-        work = partial(_compute, config, folder, kept, taught, stressed, options["num_gpus"] > 0, run_dir)
+        work = partial(_compute, config, folder, kept, groups, taught, stressed, options["num_gpus"] > 0, run_dir)
         who = f"the damping ({run_dir / 'logs' / 'damping.log'})"
         bars.update(_PHASE, 0, 100)
         with remote_count(lambda percent: bars.update(_PHASE, percent, 100)) as count:
@@ -55,10 +67,26 @@ def training_bases(config: Config, folder: str, table: EncodedRows, run_dir: Pat
     return read_bases(run_dir)
 
 
+def _scored_groups(config: Config, table: EncodedRows, once: list[int], repeated: list[int]) -> list[list[EncodedRow]]:
+    """Returns a sample of the groups in which the teacher scores the rehearsed text, if it scores all of that text.
+
+    The damping then reads these groups, and leaves their targets in the user's cache for the teacher.
+    """
+    if not (config.uses_teachers and config.teacher.path is None):
+        return []
+    wanted = {*once, *repeated}
+    groups = [group for group in stored_groups(config, table) if any(row.row in wanted for row in group)]
+    rows = [row for group in groups for row in group]
+    if wanted - {row.row for row in rows} or any(row.teacher_prompt != row.prompt for row in rows):
+        return []
+    return sample_groups(groups)
+
+
 def _compute(
     config: Config,
     folder: str,
     kept: list[Pair],
+    groups: list[list[EncodedRow]],
     taught: list[Pair],
     stressed: list[Pair],
     on_gpu: bool,
@@ -70,5 +98,20 @@ def _compute(
     layers = list(damped_inputs(student(config, folder, settles=False)))
     model = load_teacher(config, folder, on_gpu=on_gpu)
     rank = config.distill.damping.rank
-    bases = damped_bases(model, layers, kept, taught, rank, lambda share: percent.set(int(99 * share)), stressed)
-    return save(dict(bases))
+    targets = partial(group_targets, model, config, output_identity(model, folder))
+    shared = [SharedPass([(row.prompt, list(row.response)) for row in rows], partial(targets, rows)) for rows in groups]
+    # Otherwise the teacher would pad a group, or read it in several passes.
+    if shared and all(_is_one_tree(model, each.pairs, config.teacher.tokens) for each in shared):
+        kept = []
+    else:
+        shared = []
+
+    def progress(share: float) -> None:
+        percent.set(int(99 * share))
+
+    return save(dict(damped_bases(model, layers, kept, taught, rank, progress, stressed, shared)))
+
+
+def _is_one_tree(model: Any, pairs: list[Pair], tokens: int) -> bool:
+    lengths = [len(prompt) + len(response) for prompt, response in pairs]
+    return max(lengths) <= tree_depth(model) and sum(lengths) <= tokens

@@ -19,10 +19,10 @@ steps, so the oldest step never starves.
 
 from __future__ import annotations
 
-import asyncio
 import logging
 from dataclasses import replace
 from functools import partial
+from itertools import islice
 from typing import Any
 
 import ray
@@ -30,6 +30,7 @@ import ray
 from actors.distill.actor_group import Activity, ActorGroup, ActorState
 from actors.distill.evaluations import ValidationBatch, ValidationRound
 from actors.distill.metrics import Metrics
+from actors.distill.scoring_queue import ScoringQueue, Unscored
 from actors.distill.slots import Growth
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.cluster import samples_in_bursts
@@ -85,8 +86,7 @@ class Flow:
         self._config, self._table, self._records = config, table, records
         self._metrics, self._limits = metrics, metrics.limits
         self._rollouts, self._teachers = rollouts, teachers
-        self._generated: asyncio.Queue[tuple[RolloutBatch, ray.ObjectRef, int]] = asyncio.Queue()
-        """Rollout batches that wait for a teacher, with their trajectories and the tokens that it will read."""
+        self._generated = ScoringQueue()
         self._idle: dict[str, ActorState] = {}
         """Rollout actors that wait for work, in the order in which they came."""
         self._phase = Phase.training if config.takes_turns else None
@@ -215,7 +215,9 @@ class Flow:
     async def _serve(self, actor: ActorState) -> None:
         """Feeds a rollout actor new weights and batches until it is told to leave."""
         while not actor.leaving and (batch := await self._next_work(actor)) is not None:
-            await self._rollouts.answers(actor)
+            # Either call finds a dead actor before a batch is blamed for the death.
+            if actor.version == self.published.version:
+                await self._rollouts.answers(actor)
             if actor.version != self.published.version:
                 with self._metrics.doing(actor, Activity.LOADING, batch.step) as clock:
                     await self._load(actor)
@@ -246,7 +248,7 @@ class Flow:
             self.ledger.scored(batch, [(info, trajectories) for info in infos])
         else:
             tokens = sum(len(row.teacher_prompt) + length for row, length in rows)
-            self._generated.put_nowait((batch, trajectories, tokens))
+            self._generated.put_nowait(Unscored(batch, trajectories, tokens))
         if self.ledger.generated_whole(batch.step):
             self.loops.notify()
 
@@ -270,32 +272,44 @@ class Flow:
         """Feeds a teacher actor rollout batches to score, oldest first. Never returns."""
         while True:
             actor.now(Activity.IDLE)
-            batch, trajectories, tokens = await self._teachers.while_alive(actor, self._generated.get)
-            actor.batch = batch
+            was_idle = self._generated.empty()
+            first = await self._teachers.while_alive(actor, self._generated.get)
+            work = [first, *self._generated.companions(first, self._config.teacher.tokens, self._teachers.placed)]
+            actor.batch = first.batch
             try:
-                await self._teachers.answers(actor)
-                await self._score(actor, batch, trajectories, tokens)
+                if was_idle or first.batch.failures:  # Otherwise it has answered a moment ago.
+                    await self._teachers.answers(actor)
+                await self._score(actor, work)
+            except DataLost:
+                for each in work[1:]:
+                    self.ledger.returned(each.batch)
+                raise
             except ActorLost:
-                failures = batch.failures + (actor.state is Activity.SCORING)
-                if failures < self._config.rollout.max_failures:  # Another teacher scores what is sampled already.
-                    self._generated.put_nowait((replace(batch, failures=failures), trajectories, tokens))
-                    actor.batch = None
+                for each in work:
+                    failures = each.batch.failures + (actor.state is Activity.SCORING)
+                    # Another teacher scores what is sampled already. Only a batch that was scored alone is blamed.
+                    if failures < self._config.rollout.max_failures or len(work) > 1:
+                        self._generated.put_nowait(each._replace(batch=replace(each.batch, failures=failures)))
+                        actor.batch = None
                 raise
             actor.batch = None
 
-    async def _score(self, actor: ActorState, batch: RolloutBatch, trajectories: ray.ObjectRef, tokens: int) -> None:
+    async def _score(self, actor: ActorState, work: list[Unscored]) -> None:
         """Has a teacher actor compute top-k log-probabilities for sampled responses, and queues them for training."""
-        begun = self._metrics.now()
-        head, *samples = actor.handle.score.options(num_returns=1 + len(batch.sample_ids)).remote(trajectories)
-        self._metrics.worked(batch.step, "dispatch", "pipeline", self._metrics.now() - begun)
-        with self._metrics.doing(actor, Activity.SCORING, batch.step) as clock:
-            limit = self._limits.of("score", self._teachers.timeout * len(batch.parts), tokens)
-            infos, seconds = await within(head, limit, actor.who, f"scoring {batch}")
+        begun, first = self._metrics.now(), work[0].batch
+        rows, tokens = sum(len(each.batch.sample_ids) for each in work), sum(each.tokens for each in work)
+        head, *samples = actor.handle.score.options(num_returns=1 + rows).remote(*(each.trajectories for each in work))
+        self._metrics.worked(first.step, "dispatch", "pipeline", self._metrics.now() - begun)
+        with self._metrics.doing(actor, Activity.SCORING, first.step) as clock:
+            limit = self._limits.of("score", self._teachers.timeout * len(first.parts), tokens)
+            infos, seconds = await within(head, limit, actor.who, f"scoring {first}")
             self._limits.took("score", clock(), tokens)
-        actor.rows += len(batch.sample_ids)
-        self._metrics.worked(batch.step, "teacher", actor.name, seconds)
-        self.ledger.scored(batch, list(zip(infos, samples, strict=True)))
-        if self.ledger.generated_whole(batch.step):
+        actor.rows += rows
+        self._metrics.worked(first.step, "teacher", actor.name, seconds)
+        scored = zip(infos, samples, strict=True)
+        for each in work:
+            self.ledger.scored(each.batch, list(islice(scored, len(each.batch.sample_ids))))
+        if self.ledger.generated_whole(first.step):
             self.loops.notify()
 
     async def _load(self, actor: ActorState) -> None:

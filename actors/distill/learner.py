@@ -50,7 +50,8 @@ from raft_ray.config import Graphs, Keep
 from raft_ray.distill.balancers import BudgetBalancer, EmaBalancer, make_balancer
 from raft_ray.distill.brake import STATE_KEYS, Brake
 from raft_ray.distill.encoding import teacher_folder
-from raft_ray.distill.order import Phase, balanced_shards
+from raft_ray.distill.learned_rows import LearnedRows
+from raft_ray.distill.order import Phase, SampleId, balanced_shards
 from raft_ray.distill.row_kinds import row_kinds
 from raft_ray.distill.step import StepLosses, learning_rate, train_step
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_rehearsal, make_micro_batches
@@ -121,6 +122,8 @@ class Rank:
         """The weight of each kind of rows that the training has beside the domain's."""
         self.balancer = make_balancer(config.distill)
         self.brake = Brake(None if config.uses_replay else config.distill.rehearsal.max_drift)
+        # Validation chooses the end of a training that has it.
+        self.learned = LearnedRows(task.order, config.learner.learned_at, may_end=not config.eval.every)
         use_threads(config.learner.threads)
         if (config.places_learners_first or config.takes_turns or config.shares_gpus) and rank == 0:
             # vLLM engines on a shared GPU must start before any rank loads its model. Other ranks wait for this one.
@@ -167,7 +170,7 @@ class Rank:
     def _train(self) -> None:
         learner, steps = self.config.learner, self.task.order.steps
         start = self._begin()
-        done, ends = start, self._evaluate(start)
+        done, ends = start, self._evaluate(start) or self._has_learned_all(start)
         clock, saved = Clock(torch.get_device_module(self.device).synchronize), monotonic()
         for step in range(start, steps):
             if ends:
@@ -189,11 +192,11 @@ class Rank:
                 self._call(self.task.pipeline.scored.remote(step, self.rank, [info for info, _ in batch]))
                 clock.lap("teacher")
 
-            rows = self._unsampled(step)
-            for info, sample in batch:
-                rows.append((row_in_epoch(self.table, info.sample_id.row, info.sample_id.epoch), sample))
-            batches = self._micro_batches(rows, DOMAIN)
-            rehearsal = [each for kind in self.weights for each in self._micro_batches(rows, kind)]
+            resting = self.learned.resting(step)
+            rows = self._unsampled(step, resting)
+            rows += [(self._row(info.sample_id), sample) for info, sample in batch if info.sample_id not in resting]
+            batches = self._micro_batches(rows, DOMAIN, resting)
+            rehearsal = [each for kind in self.weights for each in self._micro_batches(rows, kind, resting)]
             if rehearsal:
                 joined = join_rehearsal(batches, rehearsal, learner.max_tokens_per_microbatch)
                 if (
@@ -201,9 +204,11 @@ class Rank:
                 ):  # All ranks join them, or none does.
                     batches, rehearsal = [joined], []
             lr = learning_rate(learner, step, steps) * self.balancer.lr_factor * self.brake.lr_factor
+            lr *= self.learned.lr_factor(step)
             for group in self.deepspeed_engine.optimizer.param_groups:
                 group["lr"] = lr
             announce(self.name, "forward", step)
+            self.student.answer_nats = {} if learner.learned_at else None
             losses = train_step(
                 self.deepspeed_engine,
                 [each.to(self.device) for each in batches],
@@ -215,12 +220,15 @@ class Rank:
                 reduce=partial(self._reduce_losses, step),
                 on_gradients=partial(clock.lap, "forward_backward"),
             )
+            self.learned.update(step, self._answer_nats(step))
             clock.lap("optimizer")
             if (notice := self.brake.update(losses.drift)) and self.rank == 0:
                 self._call(partial(self.task.pipeline.notice.remote, notice))
 
             weights = self._weights(step + 1)
             metrics = self._metrics(losses, [*batches, *rehearsal]) | {"lr": lr}
+            if learner.learned_at:
+                metrics["resting"] = resting
             self._check_update(step, metrics["grad_norm"])
             if self.nonfinite_steps:
                 metrics["grad_norm"] = None  # JSON has no infinity.
@@ -230,12 +238,12 @@ class Rank:
                 self._call(self.task.pipeline.publish.remote(weights, metrics))
 
             # After publishing: a death in between repeats the step, and the records lose no line. Rollouts go on.
-            done, ends = step + 1, self._evaluate(step + 1)
+            done, ends = step + 1, self._evaluate(step + 1) or self._has_learned_all(step + 1)
             clock.skip()
             self.checkpoints.wait(0)
             if ends or step + 1 == steps or self._checkpoint_due(step + 1, monotonic() - saved):
                 is_large = self.task.checkpoint_bytes > BACKGROUND_BYTES
-                self.checkpoints.save(self.deepspeed_engine, step + 1, self._averages(), in_background=is_large)
+                self._save(step + 1, in_background=is_large)
                 saved = monotonic()
                 clock.lap("checkpoint")
         if self.rank == 0 and isinstance(self.balancer, BudgetBalancer) and (text := self.balancer.overrun()):
@@ -252,13 +260,32 @@ class Rank:
         The ranks must agree, since some may have asked the pipeline before the interrupt.
         """
         if self.all_reduce_max(int(answer is None)) or answer is None:
-            self.checkpoints.save(self.deepspeed_engine, step, self._averages())
+            self._save(step)
             raise Interrupted
         return answer
 
-    def _averages(self) -> dict[str, float]:
-        """Returns the state of the balancer and of the brake, which a checkpoint keeps together."""
-        return self.balancer.state_dict() | self.brake.state_dict()
+    def _save(self, step: int, *, in_background: bool = False) -> None:
+        """Saves a checkpoint, which keeps the states of the balancer and of the brake together."""
+        averages, learned = self.balancer.state_dict() | self.brake.state_dict(), self.learned.state_dict()
+        self.checkpoints.save(self.deepspeed_engine, step, averages, in_background=in_background, learned=learned)
+
+    def _has_learned_all(self, done: int) -> bool:
+        """Returns whether the training ends early after `done` steps, and then notes why in the model's provenance."""
+        if not self.learned.last_step <= done < self.task.order.steps:
+            return False
+        why = f"all rows were learned after {self.learned.learned_after} steps (learner.learned_at)"
+        self.trained = replace(self.trained, weights_of=done, why=why)
+        return True
+
+    def _answer_nats(self, step: int) -> dict[SampleId, float]:
+        """Returns the negative log-likelihood of each answer that any rank has trained in `step`, if that is needed."""
+        if not (watched := self.learned.watched(step)):
+            return {}
+        own = self.student.answer_nats or {}
+        indices = [self.table.wording(each.row, each.epoch) for each in watched]
+        sums = self._all_reduce_sum([float(own.get(index, 0.0)) for index in indices])
+        ranks = self._all_reduce_sum([float(index in own) for index in indices])
+        return {each: total / count for each, total, count in zip(watched, sums, ranks, strict=True) if count}
 
     def _checkpoint_due(self, step: int, seconds: float) -> bool:
         """Returns whether to save a checkpoint now. All ranks agree, although their `seconds` since the last one
@@ -275,6 +302,7 @@ class Rank:
         state = self.checkpoints.restore(self.deepspeed_engine)
         averages = state.balancer if state else {}
         self.brake.load_state_dict(averages)
+        self.learned.load_state_dict(state.learned if state else {})
         of_balancer = {key: value for key, value in averages.items() if key not in STATE_KEYS}
         # If the kind of balancer has changed (`run.allow_changes`), the new one starts from scratch.
         if of_balancer.keys() == self.balancer.state_dict().keys():
@@ -313,31 +341,33 @@ class Rank:
                 found[ref] = self._call(ref)
         return found
 
-    def _unsampled(self, step: int) -> list[tuple[EncodedRow, Any]]:
-        """Returns this rank's training examples for `step` that have only a cross-entropy loss.
+    def _row(self, sample_id: SampleId) -> EncodedRow:
+        return row_in_epoch(self.table, sample_id.row, sample_id.epoch)
+
+    def _unsampled(self, step: int, resting: set[SampleId]) -> list[tuple[EncodedRow, Any]]:
+        """Returns this rank's training examples for `step` that have only a cross-entropy loss, and are not `resting`.
 
         Each comes as `(example, None)`, since it has no teacher-scored response. Ranks get similar token counts.
         """
         order = self.task.order
-        rows = [
-            row_in_epoch(self.table, each.row, each.epoch)
-            for each in order.batch_of(step)
-            if not self.kinds[order.kind_of(each)].scored
-        ]
+        unscored = (each for each in order.batch_of(step) if not self.kinds[order.kind_of(each)].scored)
+        rows = [self._row(each) for each in unscored if each not in resting]
         shards = balanced_shards([len(row.prompt) + len(row.answer) for row in rows], self.ranks)
         return [(rows[i], None) for i in shards[self.rank]]
 
-    def _micro_batches(self, rows: list[tuple[EncodedRow, Any]], kind: str) -> list[MicroBatch]:
+    def _micro_batches(self, rows: list[tuple[EncodedRow, Any]], kind: str, resting: set[SampleId]) -> list[MicroBatch]:
         """Packs the training examples of one `kind`, such as domain or rehearsal examples, into micro-batches.
 
-        Empty ones are added until all ranks have equally many, so that their collective operations match.
+        Empty ones are added until all ranks have equally many, so that their collective operations match. The `resting`
+        rows count as rows without a loss, so the others keep their weight.
         """
         scored = self.kinds[kind].scored
+        left_out = sum(self.task.order.kind_of(each) == kind for each in resting)
         mine = [(row, sample) for row, sample in rows if row.kind == kind]
         batches = make_micro_batches(
             [row for row, _ in mine],
             [sample for _, sample in mine] if scored else None,
-            total=int(self._all_reduce_sum([float(len(mine))])[0]),
+            total=int(self._all_reduce_sum([float(len(mine))])[0]) + left_out,
             tokens=self.config.learner.max_tokens_per_microbatch,
             share_prompt=self.share_prompt,
             front_load=self.kinds[kind].front_load,

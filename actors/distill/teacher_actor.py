@@ -8,12 +8,16 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from actors.runtime.cluster import here, log_to_file, starting_threads
 from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.distill.trajectory import Sample, Trajectory
 from raft_ray.models.prompts import EncodedRows
+
+if TYPE_CHECKING:
+    from raft_ray.distill.teacher import TopK
 
 
 class TeacherActor:
@@ -42,21 +46,28 @@ class TeacherActor:
         """Returns the actor's host name. Callers use it to wait until the teacher model is loaded."""
         return here()
 
-    def score(self, trajectories: list[Trajectory]) -> list[object]:
+    def score(self, trajectories: list[Trajectory], *more: list[Trajectory]) -> list[object]:
         """Computes the teacher's top-k token ids and log-probabilities at every token of the student's responses.
+
+        `more` holds further rollout batches. Each has its own forward passes, so that its targets do not depend on
+        the others.
 
         Returns `[(infos, seconds), sample, sample, ...]`: all responses' metadata with the time taken, and then one
         `Sample` per response.
         """
-        from raft_ray.distill.teacher import teacher_prompt
-
         announce(self.name, "scoring")
         start = time.perf_counter()
-        if self._cached is not None:
-            prompts = [tuple(teacher_prompt(self._table, t.info.sample_id, self._config)) for t in trajectories]
-            scored = list(map(self._cached, prompts, (tuple(t.token_ids.tolist()) for t in trajectories)))
-        else:
-            scored = self._score(trajectories)
-        samples = [Sample(t, ids, values) for t, (ids, values, _) in zip(trajectories, scored, strict=True)]
-        infos = [sample.info(mass) for sample, (_, _, mass) in zip(samples, scored, strict=True)]
+        infos, samples = [], []
+        for batch in (trajectories, *more):
+            for trajectory, (ids, logprobs, mass) in zip(batch, self._targets(batch), strict=True):
+                samples.append(Sample(trajectory, ids, logprobs))
+                infos.append(samples[-1].info(mass))
         return [(infos, time.perf_counter() - start), *samples]
+
+    def _targets(self, batch: list[Trajectory]) -> list[TopK]:
+        from raft_ray.distill.teacher import teacher_prompt
+
+        if self._cached is None:
+            return self._score(batch)
+        prompts = [tuple(teacher_prompt(self._table, each.info.sample_id, self._config)) for each in batch]
+        return list(map(self._cached, prompts, (tuple(each.token_ids.tolist()) for each in batch)))

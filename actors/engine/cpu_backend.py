@@ -2,8 +2,12 @@
 
 from __future__ import annotations
 
+import logging
+import platform
 from functools import cache
 from typing import Any
+
+from raft_ray.config import Dtype
 
 
 @cache
@@ -53,6 +57,28 @@ def _suit_kernel(x: Any, residual: Any, weight: Any) -> bool:
     """
     is_alike = x.dtype == residual.dtype == weight.dtype and x.shape == residual.shape
     return bool(is_alike and x.shape[-1] % 16 == 0 and x.is_contiguous() and residual.is_contiguous())
+
+
+def smallest_block(dtype: Dtype, workers: int) -> int:
+    """Returns the fewest tokens that a block of the KV cache can have, and makes this process's vLLM accept that size.
+
+    Prompts share whole blocks only, and a chat template's opening is often shorter than the 32 tokens that vLLM asks
+    for. On x86 it also has a kernel for blocks of 16. That kernel does not use the matrix units for half precision, and
+    several `workers` would be processes of their own.
+    """
+    from vllm.v1.attention.backend import MultipleOf
+    from vllm.v1.attention.backends.cpu_attn import CPUAttentionBackend
+
+    if platform.machine() != "x86_64" or dtype is not Dtype.float32 or workers > 1:
+        return 32
+    sizes = staticmethod(lambda *_, **__: [MultipleOf(16)])
+    setattr(CPUAttentionBackend, "get_supported_kernel_block_sizes", sizes)  # noqa: B010
+    logging.getLogger("vllm.platforms.cpu").addFilter(_is_not_about_blocks)
+    return 16
+
+
+def _is_not_about_blocks(record: logging.LogRecord) -> bool:
+    return "prefers block_size" not in str(record.msg)
 
 
 def inspect_models_here() -> None:

@@ -20,7 +20,14 @@ from filelock import FileLock
 from pydantic import ValidationError
 
 from actors.engine import frozen_backups
-from actors.engine.cpu_backend import fuse_norms, heed_routing_biases, inspect_models_here, repack, unpack_experts
+from actors.engine.cpu_backend import (
+    fuse_norms,
+    heed_routing_biases,
+    inspect_models_here,
+    repack,
+    smallest_block,
+    unpack_experts,
+)
 from actors.runtime.cluster import use_threads
 from raft_ray import models
 from raft_ray.config import LoraConfig, ModelConfig, RolloutConfig, SyncBackend
@@ -42,8 +49,6 @@ ADAPTER = ("learner", 1)
 """The name and id under which vLLM holds the single LoRA adapter."""
 FREE_SHARE = 0.97
 """The largest fraction of a GPU's free memory that a vLLM engine takes."""
-CPU_BLOCK_SIZE = 32
-"""The fewest tokens in a block of the KV cache that vLLM's attention on the CPU supports."""
 
 
 class FairLock:
@@ -175,8 +180,7 @@ class Engine:
                 async_scheduling=False if in_flight else None,
                 gpu_memory_utilization=share,
                 kv_cache_memory_bytes=None if on_gpu else round(resources.kv_cache_gib * 1024**3),
-                # Prompts share whole blocks of the KV cache only, and the CPU's default has 128 tokens.
-                block_size=None if on_gpu else CPU_BLOCK_SIZE,
+                block_size=None if on_gpu else smallest_block(model.dtype, resources.tensor_parallel),
                 enforce_eager=not on_gpu,
                 enable_chunked_prefill=False if own_seeds and not on_gpu else None,
                 trust_remote_code=model.trust_remote_code,

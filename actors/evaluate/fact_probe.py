@@ -12,6 +12,7 @@ from typing import Any, Unpack
 from pydantic import TypeAdapter
 
 from actors.evaluate.process import Process
+from actors.synthesis.written_texts import with_written_texts
 from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.data import RowTable
@@ -58,12 +59,13 @@ class _Probe:
         def generate(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
             return list(actor.call("complete", requests, sampling))
 
+        model = with_written_texts(generate, self.config, folder) if name == "base" else generate
         return Synthesis(
             self.config,
             models.load_chat(folder, self.config.model),
             models.model_context(folder, self.config.model),
             self.rows,
-            lambda _: generate,
+            lambda _: model,
             lambda phase: partial(self.report, f"{phase} of {name}"),
             actor.call("cache_key"),
             self.earlier_rows,

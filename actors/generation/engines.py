@@ -269,8 +269,12 @@ def identity(config: Config, name: str) -> str:
     """
     if is_local_model(config.refine, name):
         model = model_config(config, name)
-        folder = source(model)
-        thinks = " thinking" if model.thinking else ""
-        return f"{model_identity(folder)} {model.dtype.value} {model_context(folder, model)}{thinks}"
+        return local_identity(source(model), model)
     remote = config.refine.models[name]
     return f"{str(remote.base_url).rstrip('/')} {remote.model}"
+
+
+def local_identity(folder: str, model: ModelConfig) -> str:
+    """Returns the `identity` of the model in `folder`, when a vLLM engine runs it with the settings `model`."""
+    thinks = " thinking" if model.thinking else ""
+    return f"{model_identity(folder)} {model.dtype.value} {model_context(folder, model)}{thinks}"

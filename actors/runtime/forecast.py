@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
+from functools import partial
 from statistics import fmean
 
 from raft_ray.checks.preflight import Prepared
@@ -16,7 +17,7 @@ from raft_ray.runs.time_left import LONG_SECONDS, rough_time, shortening_keys
 SAMPLE_ROWS = 64
 
 
-def _durations(trainings: Sequence[Config], prepared: Prepared) -> list[Duration]:
+def _durations(trainings: Sequence[Config], prepared: Prepared, rate: Callable[[], float]) -> list[Duration]:
     """Estimates each training. The last also bears stage 1 and the evaluation of the base model.
 
     The list is empty if the memory check has not counted the model's parameters.
@@ -34,14 +35,16 @@ def _durations(trainings: Sequence[Config], prepared: Prepared) -> list[Duration
         prompt_tokens=own_tokens([chat.prompt(row.messages) for row in sample]),
         answer_tokens=fmean(len(chat.turn(row.messages, row.answer)) for row in sample),
     )
-    rate = operations_per_second(config)
-    earlier = [estimate_duration(each, prepared.scope & ~Scope.REFINE, workload, rate) for each in trainings[:-1]]
-    return [*earlier, estimate_duration(config, prepared.scope, workload, rate, models=2)]
+    speed = rate()
+    earlier = [estimate_duration(each, prepared.scope & ~Scope.REFINE, workload, speed) for each in trainings[:-1]]
+    return [*earlier, estimate_duration(config, prepared.scope, workload, speed, models=2)]
 
 
 def first_forecast(trainings: Sequence[Config], prepared: Prepared) -> list[str]:
     """Returns the lines that say how long a run of these trainings takes, before any of them has begun."""
-    if not (durations := _durations(trainings, prepared)):
+    if not (
+        durations := _durations(trainings, prepared, partial(operations_per_second, trainings[-1], prepared.folder))
+    ):
         return []
     seconds = sum(each.total for each in durations)
     lines = [f"A whole run of this size takes roughly {rough_time(seconds)}; the first steps will correct this figure"]
@@ -59,7 +62,9 @@ class Forecast:
 
     @classmethod
     def of(cls, config: Config, prepared: Prepared) -> Forecast:
-        return cls(prepared.scope.of(config), next(iter(_durations([config], prepared)), None))
+        # Only the ratio of the evaluation to a step is used, for which the model need not be timed.
+        durations = _durations([config], prepared, partial(operations_per_second, config))
+        return cls(prepared.scope.of(config), next(iter(durations), None))
 
     def corrected(self, step: int, steps: int, seconds_left: float) -> list[str]:
         """Returns the lines that say how long the rest takes, given the `seconds_left` of the steps from `step` on."""

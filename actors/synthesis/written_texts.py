@@ -7,13 +7,14 @@ Stage 1's cache keeps every text, for a run that is resumed and for all rows of 
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
-from contextlib import ExitStack, contextmanager
+from collections.abc import Callable, Iterator, Mapping, Sequence
+from contextlib import ExitStack, closing, contextmanager
 from dataclasses import replace
 from functools import cache, lru_cache
 from pathlib import Path
+from typing import Unpack
 
-from actors.generation.engines import identity, single_model
+from actors.generation.engines import identity, local_identity, single_model
 from actors.generation.shared_cache import cache_actor
 from actors.runtime.cluster import here
 from actors.runtime.progress import Bars
@@ -24,8 +25,8 @@ from raft_ray.config.refine import SELF
 from raft_ray.data import RowTable
 from raft_ray.errors import ResumeError
 from raft_ray.evaluate.versions import VLLM
-from raft_ray.generation.cache import CachedGenerate
-from raft_ray.generation.requests import Generate
+from raft_ray.generation.cache import CachedGenerate, CompletionStore, Counts
+from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.models import load_chat
 from raft_ray.models.chat import Chat
 from raft_ray.runs.folders import is_comparison
@@ -33,6 +34,8 @@ from raft_ray.runs.records import has_begun, write_event
 from raft_ray.synthesis.catalogue import wanted_kinds
 from raft_ray.synthesis.interface import Synthesis, TextKind, store_texts
 from raft_ray.synthesis.rehearsal_writer import REHEARSAL, changed_source
+
+_SCOPE = "rehearsal"
 
 
 def synthesise(config: Config, plan: Prepared, rows: RowTable, bars: Bars, root: Path, run_dir: Path) -> Synthesis:
@@ -76,9 +79,31 @@ def writing_models(config: Config, root: Path) -> Iterator[Callable[[str], Gener
         def model(name: str) -> Generate:
             running.close()
             generate = running.enter_context(single_model(config, name, str(root)))
-            return CachedGenerate(generate, identity(config, name), store(), "rehearsal", scope="rehearsal")
+            return CachedGenerate(generate, identity(config, name), store(), _SCOPE, scope=_SCOPE)
 
         yield model
+
+
+def with_written_texts(generate: Generate, config: Config, folder: str) -> Generate:
+    """Returns `generate`, but with the plain texts that the model in `folder` has written for this run's training.
+
+    Those are the questions' subjects and the lists of similar things, from which the evaluation takes its own half.
+    """
+    path = Path(config.run.dir, "refine_cache.sqlite")
+    who = local_identity(folder, config.model)
+
+    def recalled(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
+        if not (requests and requests[0].text and path.exists()):
+            return generate(requests, **sampling)
+        with closing(_ReadOnlyStore(path)) as store:
+            return CachedGenerate(generate, who, store, _SCOPE, scope=_SCOPE)(requests, **sampling)
+
+    return recalled
+
+
+class _ReadOnlyStore(CompletionStore):
+    def put(self, completions: Mapping[bytes, Completion], counts: Counts, call: bytes | None = None) -> None:
+        """Keeps nothing, since the evaluation's engine seeds its samples otherwise than the training's."""
 
 
 def writer_key(config: Config, chat: Chat) -> list[object]:

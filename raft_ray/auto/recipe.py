@@ -11,6 +11,7 @@ from raft_ray.config.method import BUILTIN
 from raft_ray.config.resume import stored_settings
 from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
+from raft_ray.distill.learned_rows import PASSES
 from raft_ray.distill.order import RowOrder
 from raft_ray.files import home
 from raft_ray.generation.embed import WORDLLAMA
@@ -36,6 +37,7 @@ MIN_FURTHER_STEPS = 20
 """A model that is taught more has learned the form of the answers already."""
 MAX_EPOCHS = 20
 REWORDINGS = 6
+LEARNED_AT = 0.8
 FALLBACK_MODEL = "ibm-granite/granite-4.0-350m"
 """The smallest model tried that joins nearly every question and terse answer into a faithful sentence."""
 SENTENCE_ATTEMPTS = 4
@@ -242,6 +244,9 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     else:
         epochs = max(_skill_epochs(profile), for_min_steps)
         chooser.propose({"learner.epochs": epochs}, "The rows teach one skill together")
+
+    if not is_skill and learner.epochs > PASSES:
+        chooser.propose({"learner.learned_at": LEARNED_AT}, "Rows that are learned need fewer steps")
 
     steps = RowOrder(chats, learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
     schedule = {"learner.warmup_steps": min(steps // 15, 100)}

@@ -328,6 +328,10 @@ class LearnerConfig:
     """Measure the learning rate before step 0, from how far a first step moves the model's general answers and
     lowers the table's loss. `lr` is then only the first guess, and the training's `rate.json` has the rate. Setting
     `lr` alone turns this off."""
+    learned_at: PositiveFraction | None = None
+    """A row is learned once the student gives its whole answer this probability in two epochs in a row. It is then
+    left out of more and more epochs, and the training ends soon after all rows are learned, unless `eval.every` is
+    set. Null trains every row in every epoch."""
 
 
 @dataclass

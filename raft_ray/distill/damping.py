@@ -18,7 +18,8 @@ import random
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
-from typing import Any
+from itertools import chain
+from typing import Any, NamedTuple
 
 import numpy as np
 import torch
@@ -26,7 +27,7 @@ from torch import Tensor
 
 from raft_ray.distill.teacher import forward_passes
 from raft_ray.models.head import Pair
-from raft_ray.models.prefix_tree import predicting_hidden, tree_depth
+from raft_ray.models.prefix_tree import build_tree, predicting_hidden, tree_depth
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.sequences import common_prefix_length
 
@@ -52,6 +53,14 @@ MAX_LENGTH = 30
 and its rounding errors in float32 would exceed the small eigenvalues. Its direction is still damped almost wholly."""
 
 
+class SharedPass(NamedTuple):
+    """A forward pass over rehearsed text that serves another purpose too, such as the teacher's targets."""
+
+    pairs: list[Pair]
+    run: Callable[[], object]
+    """Reads `pairs` as one prefix tree, or does nothing if its result is known."""
+
+
 def sample_pairs(table: Mapping[int, EncodedRow], indices: Sequence[int], limit: int = SAMPLE_TOKENS) -> list[Pair]:
     """Returns the prompt and answer token ids of a reproducible random sample of the rows at `indices`.
 
@@ -68,6 +77,17 @@ def sample_pairs(table: Mapping[int, EncodedRow], indices: Sequence[int], limit:
         if tokens >= limit:
             break
     return pairs
+
+
+def sample_groups(groups: Sequence[list[EncodedRow]], limit: int = SAMPLE_TOKENS) -> list[list[EncodedRow]]:
+    """Returns a reproducible random sample of `groups` of rows with stored responses, of about `limit` tokens."""
+    chosen = []
+    for group in random.Random(0).sample(groups, len(groups)):
+        chosen.append(group)
+        limit -= len(build_tree([(row.prompt, list(row.response)) for row in group])[0].ends_N)
+        if limit <= 0:
+            break
+    return chosen
 
 
 def split_repeated(table: Mapping[int, EncodedRow], indices: Sequence[int]) -> tuple[list[int], list[int]]:
@@ -134,6 +154,7 @@ def damped_bases(
     rank: int,
     progress: Callable[[float], None] = lambda share: None,
     stressed: Sequence[Pair] = (),
+    shared: Sequence[SharedPass] = (),
 ) -> Iterator[tuple[str, np.ndarray]]:
     """Yields the name of each of the original model's `layers`, and the input directions that its updates may use.
 
@@ -143,9 +164,12 @@ def damped_bases(
     Args:
         progress: is called with the share of the work that is done.
         stressed: further pairs to keep, whose tokens count more than those of `kept`.
+        shared: further pairs to keep, in the passes in which they are read. The model must read prefix trees.
     """
     widest = max(model.get_submodule(name).in_features for name in layers)
     together = max(1, MAX_BYTES // (2 * SAMPLE_TOKENS * widest * model.dtype.itemsize))
+    passes = [*shared, *_own_passes(model, kept)], _own_passes(model, taught), _own_passes(model, stressed)
+    all_pairs = sum(len(each.pairs) for each in chain(*passes))
     done = 0.0
 
     def advance(share: float) -> None:
@@ -156,8 +180,8 @@ def damped_bases(
     for start in range(0, len(layers), together):
         names = layers[start : start + together]
         # Reading the pairs and decomposing the inputs each count as half of the work.
-        read_pair = partial(advance, len(names) / (2 * len(layers) * (len(kept) + len(taught) + len(stressed))))
-        recorded = [_layer_inputs(model, names, pairs, read_pair) for pairs in (kept, taught, stressed)]
+        read_pair = partial(advance, len(names) / (2 * len(layers) * all_pairs))
+        recorded = [_layer_inputs(model, names, each, read_pair) for each in passes]
         for name in names:
             device = model.get_submodule(name).weight.device
             kept_NI, taught_NI, stressed_NI = (torch.cat(each.pop(name)).to(device, torch.float32) for each in recorded)
@@ -167,23 +191,32 @@ def damped_bases(
             advance(1 / (2 * len(layers)))
 
 
+def _own_passes(model: Any, pairs: Sequence[Pair]) -> list[SharedPass]:
+    """Cuts `pairs` into passes that serve nothing else."""
+    depth = tree_depth(model)
+    as_trees = all(len(prompt) + len(answer) <= depth for prompt, answer in pairs)
+    # Without a tree each row is read alone, since padding would be recorded too.
+    budget = PASS_TOKENS + min((len(prompt) for prompt, _ in pairs), default=0) if as_trees else 1
+    groups = forward_passes(pairs, budget, depth)
+    return [SharedPass([pairs[index] for index in group], lambda: None) for group in groups]
+
+
 def _layer_inputs(
-    model: Any, names: Sequence[str], pairs: Sequence[Pair], read_pair: Callable[[], None]
+    model: Any, names: Sequence[str], passes: Sequence[SharedPass], read_pair: Callable[[], None]
 ) -> dict[str, list[Tensor]]:
     inputs = {name: [torch.empty(0, model.get_submodule(name).in_features, dtype=model.dtype)] for name in names}
 
     def record(name: str, layer: Any, arguments: tuple[Tensor, ...]) -> None:
         inputs[name].append(arguments[0].reshape(-1, layer.in_features).cpu())
 
-    depth = tree_depth(model)
-    as_trees = all(len(prompt) + len(answer) <= depth for prompt, answer in pairs)
-    # Without a tree each row is read alone, since padding would be recorded too.
-    budget = PASS_TOKENS + min((len(prompt) for prompt, _ in pairs), default=0) if as_trees else 1
     hooks = [model.get_submodule(name).register_forward_pre_hook(partial(record, name)) for name in names]
     try:
-        for group in forward_passes(pairs, budget, depth):
-            predicting_hidden(model, [pairs[index] for index in group])
-            for _ in group:
+        for pairs, run in passes:
+            before = len(inputs[names[0]])
+            run()
+            if len(inputs[names[0]]) == before:
+                predicting_hidden(model, pairs)
+            for _ in pairs:
                 read_pair()
             if sum(map(len, inputs[names[0]])) >= 2 * SAMPLE_TOKENS:
                 break

@@ -205,6 +205,7 @@ def sft_loss(
     chunk_size: int = CHUNK_SIZE,
     head: Head | None = None,
     loss: Loss = Loss.ce,
+    token_nats: list[Tensor] | None = None,
 ) -> Tensor:
     """Cross-entropy of the answer's tokens, Eq. 5.
 
@@ -215,6 +216,7 @@ def sft_loss(
         token_weight: [n] float, see `token_weights`.
         chunk_size, head: as in `topk_kl_from_hidden`.
         loss: what each token's cross-entropy is weighted with beside `token_weight`.
+        token_nats: a list that receives the unweighted cross-entropy of the tokens, one tensor for each chunk.
 
     Returns a float32 scalar.
 
@@ -222,12 +224,15 @@ def sft_loss(
         >>> sft_loss(torch.zeros(2, 8), torch.ones(4, 8), torch.tensor([3, 0]), torch.tensor([0.5, 0.5]))  # log 4
         tensor(1.3863)
     """
-    cross_entropy = partial(_weighted_cross_entropy, loss)
+    cross_entropy = partial(_weighted_cross_entropy, loss, [] if token_nats is None else token_nats)
     return sum_over_chunks(cross_entropy, head or Head(head_weight), chunk_size, hidden, labels, token_weight)
 
 
-def _weighted_cross_entropy(loss: Loss, logits: Tensor, labels: Tensor, token_weight: Tensor) -> Tensor:
+def _weighted_cross_entropy(
+    loss: Loss, token_nats: list[Tensor], logits: Tensor, labels: Tensor, token_weight: Tensor
+) -> Tensor:
     losses = torch.nn.functional.cross_entropy(logits, labels.long(), reduction="none")
+    token_nats.append(losses.detach())
     if loss is Loss.dft:
         token_weight = token_weight * (-losses.detach()).exp()
     if loss is Loss.eaft:

@@ -42,16 +42,11 @@ class ReusingTeacher:
     """
 
     def __init__(self, model: Any, config: Config, table: Mapping[int, EncodedRow], identity: Any) -> None:
-        self._config, self._table, self._identity = config, table, identity
+        self._model, self._config, self._table, self._identity = model, config, table, identity
         self._score = partial(score, model, top_k=config.distill.top_k, tokens=config.teacher.tokens)
         self._known: dict[_Key, TopK] = {}
-        self._free_tokens = MAX_BYTES // (BYTES_PER_TARGET * config.distill.top_k)
-        self._groups: dict[int, list[EncodedRow]] = {}
-        # Each of several teachers would score every group.
-        if config.teacher.actors == 1 and (
-            config.keeps_answers or config.distill.neighbours.rows or config.distill.off_policy
-        ):
-            self._group_stored_rows()
+        self._groups = {row.row: group for group in stored_groups(config, table) for row in group}
+        self._free_tokens = _room(config) - sum(len(table[index].response) for index in self._groups)
 
     def __call__(self, trajectories: Sequence[Trajectory]) -> list[TopK]:
         """Returns the targets of each trajectory, in order."""
@@ -81,37 +76,57 @@ class ReusingTeacher:
         answer = row_in_epoch(self._table, sample.row, sample.epoch).answer
         return (sample.row, tuple(response)) if response == answer[: len(response)] else None
 
-    def _group_stored_rows(self) -> None:
-        """Cuts the rows that have a stored response into groups, as far as their targets fit into memory.
-
-        A hash of a row's prompt decides whether a group ends with it. Runs on different tables leave different general
-        questions out, and still have most groups in common.
-        """
-        group: list[EncodedRow] = []
-        by_prompt: dict[tuple[int, ...], list[EncodedRow]] = {}
-        for row in self._table.values():
-            if not 0 < len(row.response) <= self._free_tokens:
-                continue
-            if group and (group[-1].kind != row.kind or text_seed(str(group[-1].prompt)) % GROUP_ROWS == 0):
-                group = []
-            # A repeated row joins its first copy, with which it shares the forward pass.
-            self._groups[row.row] = by_prompt.setdefault(tuple(row.prompt), group)
-            self._groups[row.row].append(row)
-            self._free_tokens -= len(row.response)
-
     def _score_group(self, rows: list[EncodedRow]) -> None:
-        prompts = [row.teacher_prompt for row in rows]
-        responses = [row.response for row in rows]
-
-        def compute() -> dict[str, np.ndarray]:
-            ids, logprobs, masses = zip(*self._score(prompts, list(map(np.array, responses))), strict=True)
-            return {"ids": np.concatenate(ids), "logprobs": np.concatenate(logprobs), "masses": np.array(masses)}
-
-        config = self._config
-        layout = [config.distill.top_k, config.teacher.tokens, config.learner.share_prompt]
-        arrays = reused_arrays(["targets", self._identity, layout, prompts, responses], compute)
+        arrays = group_targets(self._model, self._config, self._identity, rows)
         start = 0
         for row, mass in zip(rows, arrays["masses"], strict=True):
             own = slice(start, start + len(row.response))
             self._known[row.row, row.response] = arrays["ids"][own], arrays["logprobs"][own], float(mass)
             start = own.stop
+
+
+def stored_groups(config: Config, table: Mapping[int, EncodedRow]) -> list[list[EncodedRow]]:
+    """Cuts the rows that have a stored response into groups, as far as their targets fit into memory.
+
+    A hash of a row's prompt decides whether a group ends with it. Runs on different tables leave different general
+    questions out, and still have most groups in common. There are none with several teachers, each of which would score
+    every group.
+    """
+    distill = config.distill
+    if config.teacher.actors != 1 or not (config.keeps_answers or distill.neighbours.rows or distill.off_policy):
+        return []
+    groups: list[list[EncodedRow]] = []
+    by_prompt: dict[tuple[int, ...], list[EncodedRow]] = {}
+    free_tokens, last = _room(config), None
+    for row in table.values():
+        if not 0 < len(row.response) <= free_tokens:
+            continue
+        free_tokens -= len(row.response)
+        # A repeated row joins its first copy, with which it shares the forward pass.
+        if (prompt := tuple(row.prompt)) not in by_prompt:
+            if last is None or last.kind != row.kind or text_seed(str(last.prompt)) % GROUP_ROWS == 0:
+                groups.append([])
+            by_prompt[prompt], last = groups[-1], row
+        by_prompt[prompt].append(row)
+    return groups
+
+
+def group_targets(model: Any, config: Config, identity: Any, rows: Sequence[EncodedRow]) -> dict[str, np.ndarray]:
+    """Returns the concatenated `ids`, `logprobs` and `masses` of a group of stored responses, by way of the cache."""
+    prompts = [row.teacher_prompt for row in rows]
+    responses = [row.response for row in rows]
+    top_k, tokens = config.distill.top_k, config.teacher.tokens
+
+    def compute() -> dict[str, np.ndarray]:
+        scored = score(model, prompts, list(map(np.array, responses)), top_k=top_k, tokens=tokens)
+        ids, logprobs, masses = zip(*scored, strict=True)
+        return {"ids": np.concatenate(ids), "logprobs": np.concatenate(logprobs), "masses": np.array(masses)}
+
+    return reused_arrays(
+        ["targets", identity, [top_k, tokens, config.learner.share_prompt], prompts, responses], compute
+    )
+
+
+def _room(config: Config) -> int:
+    """Returns the number of response tokens whose targets a teacher may keep."""
+    return MAX_BYTES // (BYTES_PER_TARGET * config.distill.top_k)

@@ -161,6 +161,8 @@ class MicroBatch:
     rehearsal: MicroBatch | None = None
     """Rows of the next kind whose positions lie in the same tree."""
     kind: str = DOMAIN
+    answer_lengths: tuple[tuple[int, int], ...] = ()
+    """Each row's index and the number of its tokens in `labels`, in their order there."""
 
     def to(self, device: torch.device) -> MicroBatch:
         moved = MicroBatch(**tree_map_only(Tensor, lambda each: each.to(device), vars(self)))
@@ -206,6 +208,8 @@ class Student(nn.Module):
         self.loss = loss
         self.model = model
         self.temperature = temperature
+        self.answer_nats: dict[int, Tensor] | None = None
+        """If it is set to a dict, that receives the negative log-likelihood of each row's answer, by row index."""
 
     def forward(self, batch: MicroBatch | Callable[[Student], Any]) -> Any:
         """Returns a micro-batch's weighted losses, or `batch(self)` if `batch` is a function."""
@@ -221,7 +225,11 @@ class Student(nn.Module):
         """
         head = Head.of(self.model)
         chunk = chunk_positions(head, on_gpu=part.labels.is_cuda)
-        sft = sft_loss(next(hidden), head.weight, part.labels, part.answers.loss_weight, chunk, head, self.loss)
+        nats: list[Tensor] = []
+        sft = sft_loss(next(hidden), head.weight, part.labels, part.answers.loss_weight, chunk, head, self.loss, nats)
+        if self.answer_nats is not None and nats and part.answer_lengths:
+            rows, lengths = zip(*part.answer_lengths, strict=True)
+            self.answer_nats.update(zip(rows, map(torch.sum, torch.cat(nats).split(list(lengths))), strict=True))
         if part.responses is None or part.targets is None:
             return torch.stack([sft, *torch.zeros(MEASURES - 1, device=sft.device)])
         at = part.responses
@@ -336,6 +344,7 @@ def make_micro_batches(
             ids = torch.cat([torch.from_numpy(samples[i].teacher_ids.copy()) for i in group])
             batch.targets = ids, torch.cat([torch.from_numpy(samples[i].teacher_logprobs.copy()) for i in group])
         batch.kind = rows[group[0]].kind
+        batch.answer_lengths = tuple((rows[i].row, len(rows[i].answer)) for i in group)
         batches.append(batch)
     return batches
 

@@ -11,16 +11,20 @@ Shapes: B rows, L tokens, n = B·L positions, C positions of a chunk, V vocabula
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
 import torch
 
 from raft_ray.models.head import Head, Pair, last_hidden, micro_batches, pad_right
+from raft_ray.models.prefix_tree import build_tree, tree_depth, tree_groups, tree_hidden
 
 if TYPE_CHECKING:
     from transformers import PreTrainedModel, PreTrainedTokenizerBase
+
+_Pass = tuple[torch.Tensor, dict[int, list[int]]]
+"""A forward pass's hidden states [n, D], and by each pair's index the positions that predict its continuation."""
 
 
 @dataclass(frozen=True)
@@ -84,21 +88,14 @@ def log_likelihoods(
         chunk_size: the number of positions whose logits are computed at once.
         head: the model's head, if the caller has already built it.
     """
-    # The last token is only predicted, never read: pairs that differ in it alone have the same hidden states.
-    groups: defaultdict[tuple[int, ...], list[int]] = defaultdict(list)
-    for place, (context, continuation) in enumerate(pairs):
-        groups[(*context, *continuation[:-1])].append(place)
-    keys = list(groups)
     head = head or Head.of(model).in_float32()
     totals, device = torch.zeros(len(pairs), dtype=torch.float64), head.weight.device
-    for batch in micro_batches([len(ids) for ids in keys], tokens):
-        ids_BL = pad_right([keys[group] for group in batch])
-        hidden_nD = last_hidden(model, ids_BL.to(device)).flatten(0, 1)
+    is_tree = all(len(context) + len(continuation) <= tree_depth(model) for context, continuation in pairs)
+    for hidden_nD, predicting in (_tree_passes if is_tree else _padded_passes)(model, pairs, tokens, device):
         wanted = [  # (position, target token, index of the pair)
-            (row * ids_BL.shape[1] + at, token, place)
-            for row, group in enumerate(batch)
-            for place in groups[keys[group]]
-            for at, token in enumerate(pairs[place][1], start=len(pairs[place][0]) - 1)
+            (position, token, place)
+            for place, positions in predicting.items()
+            for position, token in zip(positions, pairs[place][1], strict=True)
         ]
         # Positions of a group lie side by side, so one that several pairs share is rarely computed twice.
         for part in range(0, len(wanted), chunk_size):
@@ -108,6 +105,29 @@ def log_likelihoods(
             values = logprobs_CV[inverse.to(device), targets.to(device)]
             totals.index_add_(0, owners, values.double().cpu())
     return totals.tolist()
+
+
+def _tree_passes(model: PreTrainedModel, pairs: Sequence[Pair], tokens: int, device: torch.device) -> Iterator[_Pass]:
+    """Reads the pairs as prefix trees, so that a chat template's opening or solved examples are read once a pass."""
+    lengths = [len(context) + len(continuation) for context, continuation in pairs]
+    for group in tree_groups([context for context, _ in pairs], lengths, tokens):
+        tree, predicting = build_tree([pairs[place] for place in group])
+        yield tree_hidden(model, tree, device)[0], dict(zip(group, predicting, strict=True))
+
+
+def _padded_passes(model: PreTrainedModel, pairs: Sequence[Pair], tokens: int, device: torch.device) -> Iterator[_Pass]:
+    # The last token is only predicted, never read: pairs that differ in it alone have the same hidden states.
+    groups: defaultdict[tuple[int, ...], list[int]] = defaultdict(list)
+    for place, (context, continuation) in enumerate(pairs):
+        groups[(*context, *continuation[:-1])].append(place)
+    keys = list(groups)
+    for batch in micro_batches([len(ids) for ids in keys], tokens):
+        ids_BL = pad_right([keys[group] for group in batch])
+        predicting = {}
+        for row, group in enumerate(batch):
+            end = row * ids_BL.shape[1] + len(keys[group])
+            predicting |= {place: list(range(end - len(pairs[place][1]), end)) for place in groups[keys[group]]}
+        yield last_hidden(model, ids_BL.to(device)).flatten(0, 1), predicting
 
 
 def mean_log_likelihoods(model: PreTrainedModel, pairs: Sequence[Pair], **options: Any) -> list[float]:

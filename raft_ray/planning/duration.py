@@ -68,14 +68,20 @@ def own_tokens(prompts: Sequence[list[int]]) -> float:
     return fmean(map(len, prompts)) - (common_prefix_length(min(prompts), max(prompts)) if len(prompts) > 1 else 0)
 
 
-def operations_per_second(config: Config) -> float:
-    """Returns the rate at which the learners compute. A CPU's is measured, which takes a fraction of a second."""
+def operations_per_second(config: Config, folder: str | None = None) -> float:
+    """Returns the rate at which the learners compute.
+
+    A CPU's is measured within seconds, by a pass of the model in `folder` if possible, and else by a matrix product.
+    """
     if config.learner.num_gpus:
         return GPU_RATE * config.learner.num_workers
     import torch
 
+    from raft_ray.planning.pass_timing import pass_rate
+
+    if folder is not None and (rate := pass_rate(folder, config.model)):
+        return rate
     matrix = torch.ones(768, 768, dtype=getattr(torch, config.model.dtype.value))
-    # The workers' imports run at the same time, so only a few of the products have all cores.
     times: list[float] = []
     while len(times) < 30 and sum(times) < 1:  # One product can take seconds in a precision that the CPU lacks.
         times.append(timeit.timeit(lambda: matrix @ matrix, number=1))

@@ -32,7 +32,12 @@ ROOMY_MEMORY = 15 * GIB
 
 Placement = tuple[str, LayoutKeys]
 
-_SHORT_EVALUATION = {"eval.ifeval_rows": 0, "eval.ifeval_max_new_tokens": 192, "eval.general_max_new_tokens": 128}
+_SHORT_EVALUATION = {
+    "eval.ifeval_rows": 0,
+    "eval.ifeval_max_new_tokens": 192,
+    "eval.general_rows": 24,
+    "eval.general_max_new_tokens": 128,
+}
 
 
 def usable_machine() -> Machine:

@@ -130,7 +130,7 @@ def _cell(measure: Measure, name: str, methods: Blocks) -> list[str]:
 
 
 def chosen_weights(methods: Blocks) -> list[str]:
-    """Returns a sentence for each model whose weights were selected by validation during training."""
+    """Returns a sentence for each model whose weights are not those of the last planned step."""
     return [
         f"{method_label(name)} has the weights of step {m['weights_of']}: {m['why']}."
         for name, m in methods.items()

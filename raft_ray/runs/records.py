@@ -106,17 +106,19 @@ class RunRecords:
 
         Args:
             infos: the step's samples, empty without rollouts.
-            record: the learner's metrics.
+            record: the learner's metrics. Its `resting`, if any, holds the learned samples that the step left out.
             quarantined: the step's samples that were quarantined and therefore not trained on.
         """
         sample_ids = [sample_id for sample_id in self._order.batch_of(step) if sample_id not in quarantined]
+        resting = record.get("resting")
         ages = [step - info.version for info in infos]
         own = [info for info in infos if self._order.owns(info.sample_id)]
         rows, tokens = sum(map(self._order.owns, sample_ids)), sum(info.length for info in infos)
         line: dict[str, Any] = {
             "step": step,
             "epoch": sample_ids[0].epoch,
-            **record,
+            **{key: value for key, value in record.items() if key != "resting"},
+            **({} if resting is None else {"resting_rows": len(resting)}),
             "rows": rows,
             "response_length": _mean([info.length for info in own]),
             "truncated": _mean([float(info.truncated) for info in own]),
@@ -136,7 +138,11 @@ class RunRecords:
             }
         append_lines(self._dir / "metrics.jsonl", [line])
         by_id = {info.sample_id: info for info in infos}
-        traces = [_trace(step, each, by_id.get(each), self._order.kind_of(each)) for each in sample_ids]
+        traces = [
+            _trace(step, each, by_id.get(each), self._order.kind_of(each))
+            | ({"resting": True} if each in (resting or ()) else {})
+            for each in sample_ids
+        ]
         append_lines(self._dir / "trace.jsonl", traces)
         self._write_spans(step)
         if self._trackers:

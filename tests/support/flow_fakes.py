@@ -79,8 +79,8 @@ class Actor:
         assert self.version == part.step
         return [Answer(self.name, [1], False) for _ in part.questions]
 
-    async def _score(self, infos: Any) -> Any:
-        infos = await infos
+    async def _score(self, *batches: Any) -> Any:
+        infos = [info for batch in batches for info in await batch]
         return [(infos, 0.0), *infos]
 
 

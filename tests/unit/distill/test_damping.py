@@ -9,8 +9,10 @@ from actors.engine.weights import adapter_tensors, full_tensors
 from raft_ray.config import Config
 from raft_ray.distill import damping
 from raft_ray.distill.student import as_trained
+from raft_ray.distill.teacher import targets
 from raft_ray.errors import RaftError
 from raft_ray.models.damped_adapter import add_damped_adapter, damped_inputs, read_bases, set_bases
+from raft_ray.models.prefix_tree import enable_prefix_trees
 from raft_ray.models.prompts import EncodedRow
 
 PAIRS = [([1, 2, 3 + index], [4, 5 + index, 6]) for index in range(12)]
@@ -115,3 +117,17 @@ def test_gradient_checkpointing_leaves_the_frozen_layers_out_of_the_backward_pas
 
     assert not output.hidden_states[0].requires_grad
     assert all(each.grad is not None for each in model.parameters() if each.requires_grad)
+
+
+def test_a_pass_that_is_shared_with_the_teacher_is_made_once_and_gives_the_same_bases():
+    model, passes = tiny_model(0).eval(), []
+    assert enable_prefix_trees(model)
+    model.model.register_forward_hook(lambda *_: passes.append(1))
+    layers = ["model.layers.1.mlp.down_proj"]
+    expected = dict(damping.damped_bases(model, layers, PAIRS[:8], PAIRS[8:], 4))
+
+    for run in (lambda: targets(model, PAIRS[:8], 4), lambda: None):
+        passes.clear()
+        shared = [damping.SharedPass(PAIRS[:8], run)]
+        np.testing.assert_equal(dict(damping.damped_bases(model, layers, [], PAIRS[8:], 4, shared=shared)), expected)
+        assert len(passes) == 2

@@ -427,6 +427,25 @@ async def test_a_teacher_that_dies_leaves_what_is_sampled_to_the_next_until_a_ro
     assert sampled == [4, 1, 1, 1, 1]
 
 
+@pytest.mark.parametrize("poisoned", [False, True])
+async def test_batches_that_wait_share_a_call_and_only_the_row_that_kills_teachers_is_lost(
+    start: Start, poisoned: bool
+) -> None:
+    calls: list[int] = []
+
+    async def score(actor: Actor, *batches: Any) -> Any:
+        calls.append(len(batches))
+        await running.settled()
+        if poisoned and last in [info.sample_id for batch in batches for info in await batch]:
+            raise ActorLost(f"{actor.name} died while scoring")
+        return await actor._score(*batches)
+
+    running = start(8, "rollout.actors=8", "learner.global_batch_size=8", teacher={"score": score})
+    *others, last = running.flow.ledger.order.batch_of(0)
+    assert [info.sample_id for info in await running.shard(0)] == others + [last] * (not poisoned)
+    assert max(calls) > 1
+
+
 async def test_a_node_that_takes_idle_engines_with_it_costs_no_row(start: Start) -> None:
     died, dead = asyncio.Event(), list[Actor]()
 
@@ -442,7 +461,11 @@ async def test_a_node_that_takes_idle_engines_with_it_costs_no_row(start: Start)
             raise ActorLost(f"{actor.name} died with its node")
         return await actor._generate(batch)
 
-    running = start(4, "rollout.actors=4", "sync.max_staleness=0", ready=ready, generate=generate)
+    async def load(actor: Actor, weights: WeightVersion) -> float:
+        await ready(actor)
+        return await actor._load_weights(weights)
+
+    running = start(4, "rollout.actors=4", "sync.max_staleness=0", ready=ready, generate=generate, load_weights=load)
     await running.settled()
     dead += running.made
     died.set()

@@ -1,6 +1,7 @@
 """A run says how long it will take, and how to make it shorter."""
 
 import re
+import shutil
 from dataclasses import replace
 
 import pytest
@@ -8,7 +9,8 @@ import pytest
 from actors.runtime.forecast import Forecast
 from raft_ray.config import settings
 from raft_ray.config.scope import Scope
-from raft_ray.planning.duration import Duration, Workload, estimate_duration, own_tokens
+from raft_ray.planning import pass_timing
+from raft_ray.planning.duration import Duration, Workload, estimate_duration, operations_per_second, own_tokens
 from raft_ray.runs.time_left import shortening_keys
 
 WORKLOAD = Workload(parameters=135_000_000, chats=64, rows=64, test_rows=60, prompt_tokens=16, answer_tokens=8)
@@ -39,3 +41,13 @@ def test_slow_steps_lengthen_the_evaluation_too_and_a_long_run_gets_advice():
         "The remaining 60 steps take about 10 minutes, and the evaluation up to 4 minutes"
     ]
     assert "learner.epochs=5" in forecast.corrected(10, 70, 3000)[1]
+
+
+def test_a_model_is_timed_from_its_config_alone(tiny_model, tmp_path, monkeypatch):
+    shutil.copy(tiny_model / "config.json", tmp_path)
+    config = settings.load("raft", ["model.dtype=float32"])
+    assert pass_timing.pass_rate(str(tmp_path), config.model) > 0
+
+    monkeypatch.setattr(pass_timing, "MAX_ELEMENTS", 1)
+    assert pass_timing.pass_rate(str(tmp_path), config.model) is None
+    assert operations_per_second(config, str(tmp_path)) > 0
