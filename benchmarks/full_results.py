@@ -41,7 +41,7 @@ METHODS = {
     "sft": [*_PLAIN, "distill.method=sft"],
     "auto": [],
     "no-practice": ["distill.practice.rows=0"],
-    "no-teacher": ["distill.balance=fixed", "distill.fixed_lambda=0"],
+    "no-teacher": ["distill.balance=fixed", "distill.fixed_lambda=0", "distill.rehearsal.kind=replay_kl"],
     "paper": [*_PLAIN, *_PAPER, *_FUSER],
 }
 LABELS = {"auto": "RAFT+", "sft": "SFT", "no-practice": "RAFT+ without practice", "paper": "RAFT", "base": "base"}

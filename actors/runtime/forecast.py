@@ -34,6 +34,8 @@ def _durations(trainings: Sequence[Config], prepared: Prepared, rate: Callable[[
         test_rows=len(prepared.test or sample),
         prompt_tokens=own_tokens([chat.prompt(row.messages) for row in sample]),
         answer_tokens=fmean(len(chat.turn(row.messages, row.answer)) for row in sample),
+        contexts=prepared.train.contexts,
+        context_tokens=fmean([len(chat.content(row.teacher_context)) for row in sample if row.teacher_context] or [0]),
     )
     speed = rate()
     earlier = [estimate_duration(each, prepared.scope & ~Scope.REFINE, workload, speed) for each in trainings[:-1]]

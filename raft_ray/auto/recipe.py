@@ -231,8 +231,8 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     if profile.is_documents and not is_skill:
         epochs = max(DOCUMENT_EPOCHS, for_min_steps)
         chooser.propose({"learner.epochs": epochs}, "Each fact is asked for by several questions")
-        if profile.contexts < rows and config.distill.method.spec.teacher_reads_answer:
-            chooser.propose({"distill.rewordings": REWORDINGS}, "The table's questions are also asked in other words")
+        if config.distill.method.spec.teacher_reads_answer:
+            chooser.propose({"distill.rewordings": REWORDINGS}, "Each epoch asks the questions in other words")
     elif not is_skill and profile.kind and (usual_epochs := MEMORISING_EPOCHS.get(profile.kind)):
         epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
         chooser.propose({"learner.epochs": epochs}, "Knowledge is learned row by row")

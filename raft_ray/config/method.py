@@ -213,7 +213,8 @@ class DistillConfig:
     rewordings: NonNegativeInt = 0
     """How many rewordings of each short question are sampled before training. Those that ask the same are kept, with
     some fixed variants of the question. From the second epoch on, a row is asked in each wording in turn. The run
-    folder's `rewordings.jsonl` lists them. 0 is off."""
+    folder's `rewordings.jsonl` lists them. A row with a teacher's context gets this many variants by rule instead. 0 is
+    off."""
     ema_lag: bool = False
     """Take λ from the moving averages up to the step before. This departs from Eq. 11, and saves the second forward
     pass of a step whose graphs do not fit into memory together (`learner.graphs`)."""

@@ -15,6 +15,7 @@ from raft_ray.config import Config
 from raft_ray.config.scope import Scope
 from raft_ray.distill.damping import SAMPLE_TOKENS, TAUGHT_TOKENS
 from raft_ray.distill.order import RowOrder
+from raft_ray.distill.reused_targets import GROUP_ROWS
 from raft_ray.sequences import common_prefix_length
 
 START_SECONDS = 60
@@ -47,6 +48,10 @@ class Workload:
     test_rows: int
     prompt_tokens: float
     answer_tokens: float
+    contexts: int = 0
+    """The number of rows with a context for the teacher."""
+    context_tokens: float = 0.0
+    """The mean length of these contexts."""
 
 
 @dataclass(frozen=True)
@@ -131,7 +136,7 @@ def _step_tokens(config: Config, workload: Workload) -> float:
 
 def _preparation_tokens(config: Config, workload: Workload) -> float:
     distill = config.distill
-    written = workload.rows * distill.rewordings * (1 + distill.openings) * float(QUESTION_TOKENS)
+    written = (workload.rows - workload.contexts) * distill.rewordings * (1 + distill.openings) * float(QUESTION_TOKENS)
     if config.refine.enabled:
         written += workload.rows * config.refine.attempts * (workload.prompt_tokens + 2 * workload.answer_tokens)
     if distill.rehearsal.rows:
@@ -141,7 +146,11 @@ def _preparation_tokens(config: Config, workload: Workload) -> float:
     if distill.neighbours.rows:
         general = GENERAL_QUESTIONS if distill.neighbours.general is None else distill.neighbours.general
         written += (2 * distill.neighbours.count + general) * QUESTION_TOKENS
-    return WRITTEN_TOKEN * written + (SAMPLE_TOKENS + TAUGHT_TOKENS if distill.damping.rank else 0)
+    read = float(SAMPLE_TOKENS + TAUGHT_TOKENS if distill.damping.rank else 0)
+    if distill.off_policy:  # The teacher scores each answer once, and reads a context once for a group of rows.
+        read += workload.rows * (workload.prompt_tokens + workload.answer_tokens)
+        read += workload.contexts * workload.context_tokens / GROUP_ROWS
+    return WRITTEN_TOKEN * written + read
 
 
 def _evaluation_tokens(config: Config, workload: Workload) -> float:

@@ -32,6 +32,7 @@ from raft_ray.matching.sentences import is_question
 from raft_ray.models.entailment import BATCH_PAIRS, nli_model, reads
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
+from raft_ray.synthesis.loose_wordings import loose_wordings
 from raft_ray.synthesis.openings import OPENING_TOKENS, with_opening
 from raft_ray.synthesis.rewording_frames import has_frame
 from raft_ray.synthesis.rewording_guards import broken_rule, changed_questions
@@ -203,24 +204,31 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
     config = synthesis.config
     rows = [row for row in synthesis.rows if can_reword(row) and not row.teacher_context]
     subjects = find_subjects(synthesis, [row.prompt for row in rows])
-    sampled, summary = sample_rewordings(
-        synthesis, rows, range(config.distill.rewordings), lambda text: not has_frame(text)
-    )
-    variants = partial(fixed_variants, in_english_table=may_be_english(language_sample(synthesis.rows)))
+    sampled: Rewordings = {}
+    summary = "none were sampled for questions about passages"
+    if rows or not synthesis.rows.contexts:
+        samples = range(config.distill.rewordings)
+        sampled, summary = sample_rewordings(synthesis, rows, samples, lambda text: not has_frame(text))
+    is_english = may_be_english(language_sample(synthesis.rows))
+    variants = partial(fixed_variants, in_english_table=is_english)
     wordings = [
         list(dict.fromkeys([row.prompt, *sampled.get(row.index, ()), *variants(row.prompt, subject)]))
         for row, subject in zip(rows, subjects, strict=True)
     ]
+    about_passages = [row for row in synthesis.rows if can_reword(row) and row.teacher_context]
+    for row in about_passages:
+        loose = loose_wordings(row.prompt, row.teacher_context or "", config.distill.rewordings, english=is_english)
+        wordings.append(list(dict.fromkeys([row.prompt, *loose])))
     uses = Counter(chain(*wordings))  # Two rows must not teach their answers to the same text.
     lines: list[Line] = [
         {"row": row.index, "question": row.prompt, "questions": [text for text in texts[1:] if uses[text] == 1]}
-        for row, texts in zip(rows, wordings, strict=True)
+        for row, texts in zip([*rows, *about_passages], wordings, strict=True)
     ]
     if config.distill.openings:
-        _add_answers(synthesis, lines, rows, subjects)
+        _add_answers(synthesis, lines[: len(rows)], rows, subjects)
     count = sum(len(line["questions"]) for line in lines)
     return WrittenTexts(
-        lines, f"{summary}; {len(rows):,} of {len(synthesis.rows):,} questions have {count:,} other wordings"
+        lines, f"{summary}; {len(lines):,} of {len(synthesis.rows):,} questions have {count:,} other wordings"
     )
 
 

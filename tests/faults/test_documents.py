@@ -39,7 +39,7 @@ def test_a_document_and_a_table_are_trained_reported_resumed_and_added_to(tmp_pa
     with faulty_server(writes) as server:
         keys = [f"data.train={docs}", *OWN, given(tmp_path), *SMALL, "data.documents.questions=200"]
         keys += ["data.documents.writer=large", f"refine.models.large={{base_url: '{server.url}', model: m}}"]
-        keys += ["distill.rewordings=0"]
+        keys += ["distill.rewordings=2", "refine.entailment_model=null"]
         whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent
         asked = len(server.requests)
 
@@ -49,6 +49,8 @@ def test_a_document_and_a_table_are_trained_reported_resumed_and_added_to(tmp_pa
         assert "With the passage in view, the base answers 0%" in told
         stored = settings.load(str(whole))
         assert (stored.distill.off_policy, stored.teacher.reference, len(stored.data.train)) == (True, "context", 2)
+        reworded = lines(whole / "rewordings.jsonl")
+        assert any(line["questions"] for line in reworded if "wheel" in line["question"])
         assert lines(whole / "metrics.jsonl")[-1]["kl_loss"] > 0
         assert json.loads((whole / "eval.json").read_text())["methods"]["base"]["open_book"]["n"] == 1
         report = (whole / "report.html").read_text()
