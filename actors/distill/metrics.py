@@ -116,16 +116,23 @@ class Metrics:
             "tokens_per_second": sum(metrics["tokens"] for metrics in done) / seconds,
         }
 
-    def seconds_per_step(self, together: int) -> float | None:
+    def seconds_per_step(self, together: int, *, scores_once: bool = False) -> float | None:
         """Returns the mean duration of the last steps, or None while too few are done.
 
         Args:
             together: the number of steps that may be sampled in one call. Only the first of them waits for it, so the
                 mean is taken over whole groups.
+            scores_once: the teacher scores stored responses, most of them in the first steps, and later only looks them
+                up. The learners' waits in the first epoch are then left out.
         """
         together = min(together, RECENT_STEPS - 1)
         count = (len(self._steps) - 1) // together * together
-        return (self._steps[-1][0] - self._steps[-1 - count][0]) / count if count >= MIN_TIMED_STEPS else None
+        if count < MIN_TIMED_STEPS:
+            return None
+        seconds = self._steps[-1][0] - self._steps[-1 - count][0]
+        if scores_once:
+            seconds -= sum(line["seconds"]["wait"] for _, line in list(self._steps)[-count:] if not line["epoch"])
+        return max(0.0, seconds) / count
 
     def advice(self, config: Config) -> str | None:
         """Returns advice on the role that is the bottleneck of recent steps, or None before two steps are done.

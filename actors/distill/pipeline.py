@@ -358,7 +358,8 @@ class PipelineActor:
         """Returns the time that the remaining steps take at the pace of the last ones, once that is known."""
         if self._current_flow is None:
             return None
-        step = self._metrics.seconds_per_step(self._config.sync.max_staleness + 1)
+        config = self._config
+        step = self._metrics.seconds_per_step(config.sync.max_staleness + 1, scores_once=config.uses_given_trajectories)
         return None if step is None else step * (self._order.steps - self._flow.published.version)
 
     def status(self) -> dict[str, Any]:

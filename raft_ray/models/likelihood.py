@@ -123,7 +123,7 @@ def _padded_passes(model: PreTrainedModel, pairs: Sequence[Pair], tokens: int, d
     keys = list(groups)
     for batch in micro_batches([len(ids) for ids in keys], tokens):
         ids_BL = pad_right([keys[group] for group in batch])
-        predicting = {}
+        predicting: dict[int, list[int]] = {}
         for row, group in enumerate(batch):
             end = row * ids_BL.shape[1] + len(keys[group])
             predicting |= {place: list(range(end - len(pairs[place][1]), end)) for place in groups[keys[group]]}

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from raft_ray.config import Config
+from raft_ray.config import Config, ShowReference
 
 LONG_SECONDS = 3600
 """A run that needs longer than this is told how to take less."""
@@ -31,7 +31,7 @@ def shortening_keys(config: Config, steps: int) -> str:
     keys = [f"{halving} halves the training"]
     if config.refine.enabled:
         keys.append("distill.target=gold leaves stage 1 out")
-    if config.distill.rewordings > 2:
+    if config.distill.rewordings > 2 and config.teacher.reference is not ShowReference.context:
         keys.append("distill.rewordings=2 writes fewer questions")
     if config.eval.enabled and config.eval.ifeval_rows != 0:
         keys.append("eval.ifeval_rows=0 shortens the evaluation")

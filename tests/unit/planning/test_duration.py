@@ -3,9 +3,11 @@
 import re
 import shutil
 from dataclasses import replace
+from itertools import count
 
 import pytest
 
+from actors.distill.metrics import Metrics
 from actors.runtime.forecast import Forecast
 from raft_ray.config import settings
 from raft_ray.config.scope import Scope
@@ -51,3 +53,12 @@ def test_a_model_is_timed_from_its_config_alone(tiny_model, tmp_path, monkeypatc
     monkeypatch.setattr(pass_timing, "MAX_ELEMENTS", 1)
     assert pass_timing.pass_rate(str(tmp_path), config.model) is None
     assert operations_per_second(config, str(tmp_path)) > 0
+
+
+@pytest.mark.parametrize(("scores_once", "epoch", "expected"), [(False, 0, 30), (True, 0, 10), (True, 1, 30)])
+def test_the_teachers_one_pass_over_stored_answers_does_not_count_for_every_step(scores_once, epoch, expected):
+    metrics = Metrics(None)
+    metrics.now = count(step=30).__next__
+    for _ in range(5):
+        metrics.step_done({"epoch": epoch, "seconds": {"wait": 20}})
+    assert metrics.seconds_per_step(1, scores_once=scores_once) == expected
