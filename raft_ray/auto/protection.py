@@ -12,6 +12,9 @@ NEIGHBOUR_ROWS = 8
 NEIGHBOUR_WEIGHT = 1.2
 NEIGHBOUR_FRONT_LOAD = 0.7
 SKILL_NEIGHBOUR_ROWS = 3
+DOCUMENT_NEIGHBOURS = 32
+"""A question about a passage rarely asks for a known fact once its subject is swapped, so general questions prevail."""
+DOCUMENT_NEIGHBOUR_WEIGHT = 0.6
 NEIGHBOURS_PER_ADDED_ROW = 2
 MIN_ADDED_NEIGHBOURS = 32
 """A run that continues another rehearses that run's neighbours too, so few added rows need few new ones."""
@@ -46,12 +49,16 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         values = {"distill.neighbours.rows": NEIGHBOUR_ROWS, "distill.neighbours.front_load": NEIGHBOUR_FRONT_LOAD}
         if profile.teaches is Teaches.skill:
             values = {"distill.neighbours.rows": SKILL_NEIGHBOUR_ROWS, "distill.neighbours.count": 0}
+        elif profile.is_documents:
+            values["distill.neighbours.count"] = DOCUMENT_NEIGHBOURS
         elif config.run.earlier:
             wanted = max(MIN_ADDED_NEIGHBOURS, NEIGHBOURS_PER_ADDED_ROW * profile.rows)
             values["distill.neighbours.count"] = min(distill.neighbours.count, wanted)
         chooser.propose(values, "Questions that the table does not answer keep their answers")
     if distill.neighbours.rows:
         weight = round(share if profile.teaches is Teaches.skill else NEIGHBOUR_WEIGHT * share, 2)
+        if profile.is_documents:
+            weight = max(weight, DOCUMENT_NEIGHBOUR_WEIGHT)
         chooser.propose({"distill.neighbours.weight": weight}, "They are weighted to balance answers of this length")
 
 

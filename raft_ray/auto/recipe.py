@@ -255,9 +255,23 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
         least = min(DAMPED_PROMPTS, 2 * steps) if config.distill.damping.rank else 0
         schedule["distill.rehearsal.count"] = max(rehearsed, least, min(rehearsed * steps // 2, 2000))
     chooser.propose(schedule, f"The training has {steps:,} steps")
+    _limit_rehearsal_weight(chooser, steps)
     if rehearsed and config.distill.rehearsal.count <= len(builtin_prompts()):
         chooser.propose({"distill.rehearsal.prompts": BUILTIN}, "The shipped general prompts are enough for it")
     choose_validation_steps(chooser, steps)
+
+
+def _limit_rehearsal_weight(chooser: Chooser, steps: int) -> None:
+    """Gives a stored answer that is rehearsed more than once no more weight than a row of the table has.
+
+    Adam goes on along a heavier row's gradient for many steps, which moves that one answer far past the original. When
+    the row comes again, `distill.rehearsal.max_drift` would take that for the model's drift, and lower the rate.
+    """
+    config, rehearsal = chooser.config, chooser.config.distill.rehearsal
+    recurs = rehearsal.rows * steps > rehearsal.count * rehearsal.every
+    weight = float(f"{rehearsal.rows / config.learner.global_batch_size:.2g}")
+    if config.distill.damping.rank and config.keeps_answers and recurs and weight < rehearsal.weight:
+        chooser.propose({"distill.rehearsal.weight": weight}, "A rehearsed answer that recurs weighs as much as a row")
 
 
 def _skill_epochs(profile: InputProfile) -> int:

@@ -128,9 +128,9 @@ def _step_tokens(config: Config, workload: Workload) -> float:
     rehearsed = distill.rehearsal.rows * (PROMPT_TOKENS + distill.rehearsal.max_new_tokens) / distill.rehearsal.every
     return (
         config.learner.global_batch_size * workload.rows / workload.chats * per_row
-        + rehearsed * (trained + 1 + (0 if config.keeps_answers else WRITTEN_TOKEN))
+        + rehearsed * (trained + (0 if config.keeps_answers else 1 + WRITTEN_TOKEN))
         + distill.reversals * QUESTION_TOKENS * trained
-        + distill.neighbours.rows * QUESTION_TOKENS * (trained + 1)
+        + distill.neighbours.rows * QUESTION_TOKENS * trained
     )
 
 
@@ -147,6 +147,8 @@ def _preparation_tokens(config: Config, workload: Workload) -> float:
         general = GENERAL_QUESTIONS if distill.neighbours.general is None else distill.neighbours.general
         written += (2 * distill.neighbours.count + general) * QUESTION_TOKENS
     read = float(SAMPLE_TOKENS + TAUGHT_TOKENS if distill.damping.rank else 0)
+    if distill.neighbours.rows and not distill.damping.rank:  # Otherwise the damping's pass gives their targets.
+        read += (distill.neighbours.count + GENERAL_QUESTIONS) * QUESTION_TOKENS
     if distill.off_policy:  # The teacher scores each answer once, and reads a context once for a group of rows.
         read += workload.rows * (workload.prompt_tokens + workload.answer_tokens)
         read += workload.contexts * workload.context_tokens / GROUP_ROWS

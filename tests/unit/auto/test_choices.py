@@ -261,3 +261,15 @@ def test_a_run_that_continues_another_has_the_first_base_as_its_teacher_where_it
     assert second.teacher.path == teacher
     assert second.learner.epochs == first.learner.epochs < chosen(FACTS[:20])[0].learner.epochs
     assert second.distill.neighbours.count < first.distill.neighbours.count or not second.distill.neighbours.rows
+
+
+def test_a_rehearsed_answer_that_recurs_weighs_no_more_than_a_row():
+    short, long = (chosen(FACTS, f"learner.epochs={epochs}")[0].distill.rehearsal for epochs in (10, 20))
+
+    assert (short.count, short.weight) == (96, 1.0)
+    assert (long.count, long.weight) == (96, 0.12)
+    assert chosen(FACTS, "learner.epochs=20", "distill.rehearsal.weight=2")[0].distill.rehearsal.weight == 2
+
+
+def test_only_rows_of_knowledge_rest_once_they_are_learned():
+    assert (chosen(FACTS)[0].learner.learned_at, chosen(LABELS)[0].learner.learned_at) == (0.8, None)

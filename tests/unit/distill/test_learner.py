@@ -50,7 +50,8 @@ class Run:
             optimizer=SimpleNamespace(param_groups=[{}]),
             get_global_grad_norm=lambda: self.grad_norm,
         )
-        restored = SimpleNamespace(step=start, balancer={"steps": start, "sft": 1.0, "kl": 1.0}) if start else None
+        averages = {"steps": start, "sft": 1.0, "kl": 1.0}
+        restored = SimpleNamespace(step=start, balancer=averages, learned={}) if start else None
         self.publisher = SimpleNamespace(
             push=None,
             offer=lambda version: self.say("offer", version),
@@ -323,7 +324,11 @@ def test_each_row_that_nobody_samples_is_on_one_rank() -> None:
             SimpleNamespace(kinds=row_kinds(config), task=SimpleNamespace(order=order), table=TABLE, rank=rank, ranks=3)
             for rank in range(3)
         ]
-        found = [row.row for rank in ranks for row, samples in learner.Rank._unsampled(rank, step) if not samples]
+        for rank in ranks:
+            rank._row = lambda sample: TABLE[sample.row]
+        found = [
+            row.row for rank in ranks for row, samples in learner.Rank._unsampled(rank, step, set()) if not samples
+        ]
         assert sorted(found) == sorted(each.row for each in order.batch_of(step))
 
 

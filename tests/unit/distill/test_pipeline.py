@@ -112,17 +112,22 @@ async def test_no_actor_is_sent_weights_that_another_has_found_lost(start: Calla
     sent = []
 
     async def ready(actor: Actor) -> str:
-        while actor.name == "rollout-1" and actor.name in pipeline._flow._working() and pipeline._flow.published.packed:
-            await asyncio.sleep(0.01)
+        if actor.name == "rollout-1" and not sent:  # It is still busy with earlier weights when it gets its batch.
+            await list(pipeline._rollouts)[1].loading.acquire()
         return "here"
 
     async def load_weights(_: Actor, weights: WeightVersion) -> None:
+        while len(pipeline._flow._working()) < 2:
+            await asyncio.sleep(0.01)
         sent.append(weights.packed)
         raise DataLost("gone")
 
     pipeline = start("rollout.actors=2", ready=ready, load_weights=load_weights)
     await pipeline.begins()
-    while not sent or pipeline._flow._working():
+    while pipeline._flow.published.packed:
+        await asyncio.sleep(0.01)
+    list(pipeline._rollouts)[1].loading.release()
+    while pipeline._flow._working():
         await asyncio.sleep(0.01)
     assert sent == [PACKED]
 
