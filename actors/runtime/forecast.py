@@ -2,9 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass
-from functools import partial
 from statistics import fmean
 
 from raft_ray.checks.preflight import Prepared
@@ -17,7 +16,7 @@ from raft_ray.runs.time_left import LONG_SECONDS, rough_time, shortening_keys
 SAMPLE_ROWS = 64
 
 
-def _durations(trainings: Sequence[Config], prepared: Prepared, rate: Callable[[], float]) -> list[Duration]:
+def _durations(trainings: Sequence[Config], prepared: Prepared, rate: float) -> list[Duration]:
     """Estimates each training. The last also bears stage 1 and the evaluation of the base model.
 
     The list is empty if the memory check has not counted the model's parameters.
@@ -37,16 +36,14 @@ def _durations(trainings: Sequence[Config], prepared: Prepared, rate: Callable[[
         contexts=prepared.train.contexts,
         context_tokens=fmean([len(chat.content(row.teacher_context)) for row in sample if row.teacher_context] or [0]),
     )
-    speed = rate()
-    earlier = [estimate_duration(each, prepared.scope & ~Scope.REFINE, workload, speed) for each in trainings[:-1]]
-    return [*earlier, estimate_duration(config, prepared.scope, workload, speed, models=2)]
+    earlier = [estimate_duration(each, prepared.scope & ~Scope.REFINE, workload, rate) for each in trainings[:-1]]
+    return [*earlier, estimate_duration(config, prepared.scope, workload, rate, models=2)]
 
 
 def first_forecast(trainings: Sequence[Config], prepared: Prepared) -> list[str]:
     """Returns the lines that say how long a run of these trainings takes, before any of them has begun."""
-    if not (
-        durations := _durations(trainings, prepared, partial(operations_per_second, trainings[-1], prepared.folder))
-    ):
+    rate = operations_per_second(trainings[-1], prepared.folder)
+    if not (durations := _durations(trainings, prepared, rate)):
         return []
     seconds = sum(each.total for each in durations)
     lines = [f"A whole run of this size takes roughly {rough_time(seconds)}; the first steps will correct this figure"]
@@ -65,7 +62,7 @@ class Forecast:
     @classmethod
     def of(cls, config: Config, prepared: Prepared) -> Forecast:
         # Only the ratio of the evaluation to a step is used, for which the model need not be timed.
-        durations = _durations([config], prepared, partial(operations_per_second, config))
+        durations = _durations([config], prepared, operations_per_second(config))
         return cls(prepared.scope.of(config), next(iter(durations), None))
 
     def corrected(self, step: int, steps: int, seconds_left: float) -> list[str]:
