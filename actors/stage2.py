@@ -105,7 +105,7 @@ def train_student(
     made.write_records(run_dir)
     if config.distill.damping.rank:
         training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, run_dir, bars))
-    rate = training_rate(config, prepared.folder, made.encoded, training.bases, run_dir, bars)
+    rate = training_rate(config, prepared.folder, made.encoded, made.order.steps, training.bases, run_dir, bars)
     training.settled = replace(training.settled, learner=replace(config.learner, lr=rate))
     training.forecast = Forecast.of(config, prepared).corrected
     rows_ref = ray.put(made.encoded)

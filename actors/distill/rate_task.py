@@ -18,7 +18,7 @@ from actors.runtime.remote import run_task, timeout_of
 from actors.runtime.remote_counts import RemoteCount, remote_count
 from actors.runtime.terminal import console
 from raft_ray.config import Config
-from raft_ray.distill.rate import BATCHES, DAMPED_EFFECT, UNDAMPED_EFFECT, general_pairs, measure_rate, probe_batches
+from raft_ray.distill.rate import BATCHES, general_pairs, measure_rate, probe_batches, wanted_effect
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.files import writing
 from raft_ray.models import load_chat
@@ -33,7 +33,7 @@ _PHASE = "Stage 2: learning rate"
 
 
 def training_rate(
-    config: Config, folder: str, table: EncodedRows, bases: ray.ObjectRef | None, run_dir: Path, bars: Bars
+    config: Config, folder: str, table: EncodedRows, steps: int, bases: ray.ObjectRef | None, run_dir: Path, bars: Bars
 ) -> float:
     """Returns the peak learning rate of a training. A measured one is saved in `run_dir`, and only read after step 0.
 
@@ -52,7 +52,8 @@ def training_rate(
             raise RaftError(f"{run_dir / FILE}: is missing; put it back, or set learner.lr and run.allow_changes=true")
         return stored
     general = general_pairs(load_chat(folder, config.model))
-    work = partial(_measure, config, folder, probe_batches(table), general, bases, run_dir)
+    effect = wanted_effect(steps, is_damped=config.distill.damping.rank > 0)
+    work = partial(_measure, config, folder, probe_batches(table), general, effect, bases, run_dir)
     who = f"the learning rate's measurement ({run_dir / 'logs' / 'rate.log'})"
     options = role_options(config, "learner")
     bars.update(_PHASE, 0, BATCHES)
@@ -69,6 +70,7 @@ def _measure(
     folder: str,
     batches: list[list[Pair]],
     general: list[Pair],
+    effect: float,
     bases: ray.ObjectRef | None,
     run_dir: Path,
     done: RemoteCount,
@@ -79,7 +81,6 @@ def _measure(
     plain = replace(config, learner=replace(config.learner, liger=False, gradient_checkpointing=False))
     model = load_student(plain, folder, checked=False).eval()
     set_bases(model, ray.get(bases, timeout=config.learner.timeout) if bases else {})
-    effect = DAMPED_EFFECT if config.distill.damping.rank else UNDAMPED_EFFECT
     measure = partial(measure_rate, batches=batches, general=general, guess=config.learner.lr, effect=effect)
     try:
         if config.learner.num_gpus and torch.cuda.is_available():

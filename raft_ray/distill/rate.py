@@ -36,6 +36,8 @@ from raft_ray.models.rounding import Noise, dither
 
 DAMPED_EFFECT = 0.02
 """The product D · G of a damped training's first step, in squared nats per token."""
+SHORT_STEPS = 80
+"""Each step adds to the drift, so the steps of a longer damped training share the effect of this many."""
 UNDAMPED_EFFECT = 100.0
 """The same without damping, by the laws above. Such a step changes general text thousands of times more, and warm-up
 and rehearsal keep the real drift far below what this figure implies."""
@@ -59,6 +61,16 @@ _GENERAL = {
     "What is 12 times 11?": "12 times 11 is 132.",
     "Which animal builds dams?": "The beaver builds dams from branches and mud.",
 }
+
+
+def wanted_effect(steps: int, *, is_damped: bool) -> float:
+    """Returns the product D · G that the first of a training's `steps` should have.
+
+    Example:
+        >>> wanted_effect(60, is_damped=True), wanted_effect(400, is_damped=True)
+        (0.02, 0.004)
+    """
+    return DAMPED_EFFECT * min(1.0, SHORT_STEPS / steps) if is_damped else UNDAMPED_EFFECT
 
 
 def general_pairs(chat: Chat) -> list[Pair]:

@@ -76,7 +76,7 @@ def test_a_training_that_has_begun_keeps_its_rate_and_cannot_do_without():
     Path("metrics.jsonl").write_text('{"step": 0}\n')
 
     def rate(config):
-        return training_rate(config, "", EncodedRows(), None, Path(), None)
+        return training_rate(config, "", EncodedRows(), 1, None, Path(), None)
 
     with pytest.raises(RaftError, match=r"rate\.json: is missing"):
         rate(config)
