@@ -20,13 +20,14 @@ from actors.runtime.terminal import console, print_lines, tell
 from raft_ray import data
 from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config
+from raft_ray.config.refine import SELF
 from raft_ray.config.scope import Scope
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.documents.store import keep_copy
 from raft_ray.errors import ConfigError
 from raft_ray.machine import Machine, this_machine
 from raft_ray.models import source
-from raft_ray.planning.memory import check_memory, object_store_bytes
+from raft_ray.planning.memory import check_engine_memory, check_memory, object_store_bytes
 from raft_ray.printable import plain
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
@@ -67,6 +68,10 @@ def running(
     if planned and not on_cluster:
         _check_memory(planned, prepared, this_machine())
         store_bytes = max(object_store_bytes(one, prepared.folder, prepared.counts) for one in planned)
+    running_now = scope.of(config)
+    generates = running_now.eval.enabled or (running_now.refine.enabled and SELF in config.refine.local_models)
+    if generates and not (planned or on_cluster):
+        check_engine_memory(running_now, prepared.folder, this_machine())
     if trainings:
         check_storage(config)
     with locked(run_dir, console.print):
@@ -84,6 +89,8 @@ def running(
             configs = [one for one, _ in trainings] or [config]
             with cluster(*configs, scope=scope, store_bytes=store_bytes), own_tmp(run_dir):
                 bars.update("Ray starts", 1, 1)
+                if generates and on_cluster and not planned:
+                    check_engine_memory(running_now, prepared.folder, cluster_machine())
                 if planned and on_cluster:
                     _check_memory(planned, prepared, cluster_machine())
                 if planned and begins:  # Only now, since Ray's start would slow the timed pass down.

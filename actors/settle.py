@@ -14,7 +14,7 @@ from typing import TYPE_CHECKING
 
 from actors.migration import migrate
 from actors.runtime.terminal import console
-from raft_ray.auto import print_choices
+from raft_ray.auto import chooses_recipe, print_choices
 from raft_ray.checks import check_values, needs_stage1
 from raft_ray.config import Config, settings
 from raft_ray.config.resume import settle_names
@@ -55,6 +55,8 @@ def final_config(
     migrate(config, overrides)
     if overrides is not None:
         settle_names(config, overrides)
+    if overrides is not None and scope is Scope.ALL and not (compares or chooses_recipe(config)):
+        check_values(config)  # Before the model and the rows are read for their limits.
     if scope.reads_rows:
         _study(config)
     suggests = not settings.names(overrides or [], "model.path")
@@ -79,7 +81,7 @@ def _study(config: Config) -> None:
 def joined_machine(config: Config) -> Machine | None:
     """Returns the cluster for which the keys of `run.auto` are chosen, or None if they are for this machine."""
     may_join = config.run.ray_address or os.environ.get("RAY_ADDRESS") or "ray" in sys.modules
-    if not (config.run.auto and may_join):  # A local run does not wait for the import of Ray here.
+    if not (chooses_recipe(config) and may_join):  # A local run does not wait for the import of Ray here.
         return None
     from actors.runtime.survey import survey_cluster
 

@@ -107,7 +107,8 @@ def cell(folder: str, machine: Machine) -> str:
         words.append(f"{config.rollout.tensor_parallel} GPUs per engine")
     if learner.lora.rank:
         words.append("4-bit LoRA" if config.trains_on_quantised else "LoRA")
-    words.append("hot" if config.swaps_adapters else config.sync.backend.removeprefix("object_"))
+    whole = config.sync.backend.removeprefix("object_")
+    words.append("hot" if config.swaps_adapters else "factors" if config.sends_factors else whole)
     return ", ".join(words)
 
 

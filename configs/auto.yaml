@@ -65,6 +65,7 @@ run:
     - learner.num_gpus
     - learner.num_workers
     - learner.zero_stage
+    - learner.max_tokens_per_microbatch
     - learner.gradient_checkpointing
     - learner.lora.rank
     - learner.lora.base

@@ -11,7 +11,6 @@ run:
 
 model:
   path: Qwen/Qwen2.5-3B-Instruct
-  context: 4096
 
 rollout:
   num_gpus: 0.4

@@ -2,6 +2,8 @@
 #   raft-ray run raft data.train=train.jsonl data.test=test.jsonl model.path=HuggingFaceTB/SmolLM3-3B
 run:
   dir: runs/raft
+  # These follow from the rows, unless you set them.
+  auto: [model.context, refine.max_new_tokens, rollout.kv_cache_gib]
 
 refine:
   # Rewrites below this cosine to the gold answer are dropped (Eq. 3).

@@ -3,6 +3,8 @@
 #   raft-ray run sdft data.train=train.jsonl data.test=test.jsonl model.path=HuggingFaceTB/SmolLM3-3B
 run:
   dir: runs/sdft
+  # These follow from the rows, unless you set them.
+  auto: [model.context, refine.max_new_tokens, rollout.kv_cache_gib]
 
 distill:
   method: sdft

@@ -8,7 +8,6 @@ run:
 model:
   # A Hugging Face name or folder.
   path: HuggingFaceTB/SmolLM3-3B
-  context: 4096
 
 refine:
   # Stage 1 has the GPU alone.

@@ -154,6 +154,17 @@ def tiny_model() -> Path:
 
 
 @pytest.fixture(scope="session")
+def half_model(tiny_model: Path, tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The tiny model, stored in bfloat16 as published models are."""
+    from transformers import AutoModelForCausalLM
+
+    folder = tmp_path_factory.mktemp("half") / "model"
+    shutil.copytree(tiny_model, folder)
+    AutoModelForCausalLM.from_pretrained(tiny_model, dtype="bfloat16").save_pretrained(folder)
+    return folder
+
+
+@pytest.fixture(scope="session")
 def hub_model(tiny_model: Path, common_folder: Path) -> str:
     """The name under which the hub's cache has the tiny model."""
     cached = Path(os.environ["HF_HUB_CACHE"], "models--acme--tiny")

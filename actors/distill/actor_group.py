@@ -27,7 +27,7 @@ from typing import Any
 import ray
 
 from actors.distill.evaluations import ValidationBatch
-from actors.runtime.remote import ActorLost, Hung, StartFailed, timeout_of, within
+from actors.runtime.remote import MAX_FAILED_STARTS, ActorLost, Hung, failed_twice, timeout_of, within
 from actors.runtime.room import lacks_nodes
 from raft_ray.config import Config
 from raft_ray.distill.trajectory import RolloutBatch
@@ -35,8 +35,6 @@ from raft_ray.errors import RaftError
 
 PING = 10.0
 """Seconds between health checks of an idle actor, so that a dead one is replaced before work arrives."""
-MAX_FAILED_STARTS = 3
-"""An actor is given up after this many consecutive deaths during start-up."""
 
 
 class Activity(StrEnum):
@@ -196,12 +194,9 @@ class ActorGroup:
     def _reason_to_give_up(self, actor: ActorState, error: ActorLost) -> RaftError | None:
         """Returns the reason to give up on a lost actor, or None if it should be restarted."""
         if not actor.ready:
-            if isinstance(error, StartFailed) and str(error) in actor.failed_starts:
-                return RaftError(f"{error} (twice in a row, so it is not started again)")
             actor.failed_starts.append(str(error))
-        if (deaths := len(actor.failed_starts)) >= MAX_FAILED_STARTS:
-            first = actor.failed_starts[0]
-            return RaftError(f"{first} (first error; the actor died {deaths} times in a row while it started)")
+        if len(actor.failed_starts) >= MAX_FAILED_STARTS:
+            return failed_twice(actor.failed_starts[0])
         if actor.restarts >= self._max_restarts:
             key = f"{self.role}.max_restarts={self._max_restarts}"
             return RaftError(f"{error} (restarted {actor.restarts} times, {key})")

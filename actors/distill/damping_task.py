@@ -6,6 +6,7 @@ from functools import partial
 from pathlib import Path
 from typing import Any
 
+import psutil
 from safetensors.numpy import save
 
 from actors.runtime.cluster import log_to_file, role_options, use_threads
@@ -14,6 +15,7 @@ from actors.runtime.remote import run_task, timeout_of
 from actors.runtime.remote_counts import RemoteCount, remote_count
 from raft_ray.config import Config
 from raft_ray.distill.damping import (
+    READ_TOKENS,
     TAUGHT_TOKENS,
     SharedPass,
     damped_bases,
@@ -25,6 +27,7 @@ from raft_ray.distill.reused_targets import group_targets, stored_groups
 from raft_ray.distill.row_kinds import EARLIER, PRACTICE, REVERSALS
 from raft_ray.distill.teacher import load_teacher
 from raft_ray.files import write_whole
+from raft_ray.machine import this_machine
 from raft_ray.models.damped_adapter import FILE, Bases, damped_inputs, read_bases
 from raft_ray.models.head import Pair
 from raft_ray.models.output_identity import output_identity
@@ -55,7 +58,7 @@ def training_bases(config: Config, folder: str, table: EncodedRows, run_dir: Pat
         kept = sample_pairs(table, once)
         groups = _scored_groups(config, table, once, repeated)
         stressed = sample_pairs(table, [*repeated, *earlier], TAUGHT_TOKENS)
-        taught = sample_pairs(table, [*table.indices(rehearses=False), *uses], TAUGHT_TOKENS)
+        taught = sample_pairs(table, [*table.indices(rehearses=False), *uses], READ_TOKENS)
         options = role_options(config, "teacher" if config.uses_teachers else "learner")
         work = partial(_compute, config, folder, kept, groups, taught, stressed, options["num_gpus"] > 0, run_dir)
         who = f"the damping ({run_dir / 'logs' / 'damping.log'})"
@@ -109,7 +112,8 @@ def _compute(
     def progress(share: float) -> None:
         percent.set(int(99 * share))
 
-    return save(dict(damped_bases(model, layers, kept, taught, rank, progress, stressed, shared)))
+    room = min(psutil.virtual_memory().available, this_machine().memory) // 2
+    return save(dict(damped_bases(model, layers, kept, taught, rank, progress, stressed, shared, room)))
 
 
 def _is_one_tree(model: Any, pairs: list[Pair], tokens: int) -> bool:

@@ -150,7 +150,11 @@ class Rank:
         self.nonfinite_steps = 0
         """The number of consecutive steps skipped for non-finite gradients."""
         self.publisher = Publisher(
-            config, self.student.model, rank, lambda version: self._call(task.pipeline.hold.remote(version))
+            config,
+            self.student.model,
+            rank,
+            lambda version: self._call(task.pipeline.hold.remote(version)),
+            sends_factors=config.sends_factors,
         )
 
     def run(self) -> None:

@@ -255,7 +255,7 @@ class PipelineActor:
         if self._config.samples:
             # All versions have one size, and those that no engine takes up are not packed.
             before = self._flow.published
-            record["object_store_peak"] += before.nbytes + before.bytes_to_load
+            record["object_store_peak"] += before.nbytes + before.stored_bytes
             record["sync_bytes"] = before.nbytes
         line = self._records.add(step, infos, record, quarantined)
         self._flow.evaluation = self._validation.evaluation_of(weights.version)

@@ -42,6 +42,11 @@ class RolloutActor(WeightReceiver):
         self._one = threading.Lock()
         """Serialises batches, so that one abandoned by restarted learners ends before the next begins."""
         context = models.model_context(folder, config.model)
+        frozen = None
+        if config.sends_factors:
+            from actors.engine.factors import FrozenWeights
+
+            frozen = FrozenWeights(config, folder)
         engine = Engine(
             folder,
             config.model,
@@ -51,7 +56,7 @@ class RolloutActor(WeightReceiver):
             adapter=config.learner.lora if config.swaps_adapters else None,
             in_flight=config.sync.in_flight,
         )
-        super().__init__(name, engine, config.sync)
+        super().__init__(name, engine, config.sync, frozen)
 
     def ready(self) -> str:
         """Waits until the vLLM engine is idle, and returns the actor's host name."""

@@ -15,6 +15,7 @@ from raft_ray.config import Config, Offload
 from raft_ray.distill.student import Student, as_trained, training_dtype
 from raft_ray.errors import ModelError
 from raft_ray.models.damped_adapter import Bases, set_bases
+from raft_ray.models.half_storage import convert_the_rest
 from raft_ray.models.head import Head
 from raft_ray.models.load_checks import use_liger
 from raft_ray.models.prefix_tree import enable_prefix_trees
@@ -33,10 +34,20 @@ def load_student(config: Config, folder: str, checked: bool = True) -> Any:
     """
     learner, dtype, (base, adapter) = config.learner, training_dtype(config), models.split(folder)
     name = base if learner.lora.rank else folder
-    model = models.load_model(name, config.model, dtype, dropout=learner.dropout, base=learner.lora.base, checked=False)
+    model = models.load_model(
+        name,
+        config.model,
+        dtype,
+        dropout=learner.dropout,
+        base=learner.lora.base,
+        checked=False,
+        frozen_on_cpu=config.keeps_files_mapped,
+    )
     if checked and not _passes_on_gpu(model, name, config):
         models.check_model(model, name, learner.dropout)
     as_trained(model, config, adapter)
+    if config.keeps_files_mapped and dtype is torch.float32:
+        convert_the_rest(model)  # peft gives an adapter the dtype of the weight beneath it.
     if learner.liger:
         # Last: its kernels do not run on the CPU, where the model still is.
         use_liger(model)

@@ -59,6 +59,32 @@ def _suit_kernel(x: Any, residual: Any, weight: Any) -> bool:
     return bool(is_alike and x.shape[-1] % 16 == 0 and x.is_contiguous() and residual.is_contiguous())
 
 
+@cache
+def keep_half_weights() -> None:
+    """Makes this process's later engines keep a float32 layer's weight in half precision, if that loses nothing.
+
+    The products stay in float32 (`raft_ray.models.half_storage`). A layer that training has changed keeps all its bits.
+    """
+    import torch
+    from vllm.model_executor.layers import utils
+
+    from raft_ray.models.half_storage import HALF, float32_linear
+
+    pack = utils.dispatch_cpu_unquantized_gemm
+
+    def dispatch(layer: Any, remove_weight: bool) -> None:
+        weight = layer.weight.data
+        is_plain = remove_weight and weight.ndim == 2 and weight.dtype is torch.float32 and not weight.is_meta
+        for half in (weight.to(dtype) for dtype in HALF if is_plain):
+            if torch.equal(half.float(), weight):
+                layer.cpu_linear = lambda inputs, _, bias, kept=half: float32_linear(inputs, kept, bias)
+                layer.weight = torch.nn.Parameter(weight.new_empty(0), requires_grad=False)
+                return
+        pack(layer, remove_weight)
+
+    setattr(utils, "dispatch_cpu_unquantized_gemm", dispatch)  # noqa: B010
+
+
 def smallest_block(dtype: Dtype, workers: int) -> int:
     """Returns the fewest tokens that a block of the KV cache can have, and makes this process's vLLM accept that size.
 

@@ -24,6 +24,7 @@ from actors.engine.cpu_backend import (
     fuse_norms,
     heed_routing_biases,
     inspect_models_here,
+    keep_half_weights,
     repack,
     smallest_block,
     unpack_experts,
@@ -135,6 +136,8 @@ class Engine:
         from vllm.config.lora import MaxLoRARanks
         from vllm.lora.request import LoRARequest
 
+        from raft_ray.models.half_storage import is_large
+
         if not on_gpu:
             heed_routing_biases()
             inspect_models_here()
@@ -143,6 +146,8 @@ class Engine:
         gc.enable()
         tokenizer, self._stop_ids = tokenizer_folder(folder), models.load_chat(folder, model).stop_ids
         text = models.load_config(folder, model).get_text_config()
+        if not on_gpu and is_large(text):
+            keep_half_weights()
         # vLLM overwrites this Llama 4 key according to the context length. It affects tokens from 8,192 on.
         kept = {key: value for key, value in vars(text).items() if key == "attn_temperature_tuning"}
         # Pass a local folder: given a hub name, every vLLM engine would query the hub at each start.

@@ -7,6 +7,7 @@ are processes that Ray does not know: they are sent packed weights, not referenc
 from __future__ import annotations
 
 import json
+import logging
 import re
 import tempfile
 from collections.abc import Iterable
@@ -135,6 +136,13 @@ class WorkerExtension:
         manager = self.model_runner.lora_manager._adapter_manager
         return checksum.value(), sorted(manager.get_adapter(ADAPTER[1]).loras.keys() - manager.modules.keys())
 
+
+def _is_not_about_kept_layers(record: logging.LogRecord) -> bool:
+    """vLLM warns of every layer that an update leaves as it is. `weight_report` names those instead."""
+    return "Failed to load weights" not in str(record.msg)
+
+
+logging.getLogger("vllm.model_executor.model_loader.reload.layerwise").addFilter(_is_not_about_kept_layers)
 
 _engine: Any
 for _backend, _engine in {"auto": NcclEngine, "object_store": NcclEngine, "nccl": NcclEngine, "ipc": IpcEngine}.items():

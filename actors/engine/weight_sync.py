@@ -4,7 +4,7 @@
 learner, all ranks                        pipeline                     rollout actor
   Publisher.publish(v) ─> WeightVersion ─────> keeps the newest ─────> WeightReceiver
     object_store   gather, ray.put in parts                               load_weights(weights)     pulls, between two
-      hot            the adapter alone                                     batches (or tokens) of its own
+      an adapter     its factors alone (`actors.engine.factors`)           batches (or tokens) of its own
     nccl, ipc      a rendezvous with all actors that are held            join, start_update, receive, finish_update
                    (`actors.engine.weight_push`)                           called by the learner's rank 0
 ```
@@ -20,6 +20,7 @@ from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
 from contextlib import nullcontext
 from dataclasses import dataclass, replace
+from itertools import chain
 from typing import TYPE_CHECKING, Any
 
 import ray
@@ -36,7 +37,11 @@ from raft_ray.planning.learner_memory import PACKED_BYTES
 if TYPE_CHECKING:
     import torch
 
+    from actors.engine.factors import FrozenWeights
     from actors.engine.weights import PackedWeights
+
+MERGED_BYTES = 2**28
+"""The most bytes of weights that a rollout actor merges before it hands them to vLLM."""
 
 
 @dataclass(frozen=True)
@@ -55,15 +60,23 @@ class WeightVersion:
     """The original weights, where `packed` is an adapter of theirs (`sync.adapter=hot`)."""
     further_parts: tuple[Any, ...] = ()
     """The references that follow `packed`, if the weights fill more than one part."""
+    frozen_bytes: int = 0
+    """Above 0, `packed` and `base` hold an adapter's trained and fixed factors, and engines read this many bytes of
+    frozen weights from the model's files."""
 
     @property
     def parts(self) -> list[Any]:
         return [self.packed, *self.further_parts]
 
     @property
+    def stored_bytes(self) -> int:
+        """The bytes that this version and its base take in the object store."""
+        return self.nbytes + (self.base.nbytes if self.base else 0)
+
+    @property
     def bytes_to_load(self) -> int:
         """The bytes that a newly started vLLM engine must load, including an adapter's base."""
-        return self.nbytes + (self.base.nbytes if self.base else 0)
+        return self.stored_bytes + self.frozen_bytes
 
 
 def pack(
@@ -93,6 +106,7 @@ class Publisher:
         model: the causal model, sharded by DeepSpeed under ZeRO-3.
         hold: called on rank 0 before a push: `hold(version)` brings every rollout actor to a batch's boundary, keeps it
             there, and returns their handles by name. `object_store` needs none.
+        sends_factors: the receivers have `FrozenWeights`.
 
     Example, on each rank:
         publisher = Publisher(config, model, rank, hold=lambda version: get(pipeline.hold.remote(version)))
@@ -104,10 +118,21 @@ class Publisher:
             if rank == 0: get(pipeline.publish.remote(weights, record))        # frees slots, lets held actors go on
     """
 
-    def __init__(self, config: Config, model: Any, rank: int, hold: Callable[[int], Mapping[str, Any]]) -> None:
+    def __init__(
+        self,
+        config: Config,
+        model: Any,
+        rank: int,
+        hold: Callable[[int], Mapping[str, Any]],
+        *,
+        sends_factors: bool = False,
+    ) -> None:
         import torch
 
+        from actors.engine.factors import is_sum_of_factors
+
         self._config, self._model, self._rank = config, model, rank
+        self._sends_factors = sends_factors and is_sum_of_factors(model)
         self._dtype = getattr(torch, config.model.dtype.value)
         self._base: WeightVersion | None = None
         self.push = None
@@ -129,6 +154,8 @@ class Publisher:
 
         With `sync.adapter=hot` it puts only the adapter and, the first time, the base weights.
         """
+        if self._sends_factors:
+            return self._offer_factors(version)
         if not self._config.swaps_adapters:
             return self.pack(version, part_bytes=PACKED_BYTES)
         from actors.engine.weights import adapter_tensors
@@ -138,6 +165,15 @@ class Publisher:
         tensors = peft_names(self._model, dict(adapter_tensors(self._model, self._config.learner.zero_stage)))
         adapter = ((name, tensor.to(self._dtype)) for name, tensor in tensors.items())
         return replace(pack(version, adapter, self._rank), base=self._base)
+
+    def _offer_factors(self, version: int) -> WeightVersion:
+        from actors.engine.factors import fixed_factors, trained_factors
+
+        model, stage = self._model, self._config.learner.zero_stage
+        self._base = self._base or pack(0, fixed_factors(model, stage), self._rank, PACKED_BYTES)
+        weights = pack(version, trained_factors(model, stage), self._rank, PACKED_BYTES)
+        parameters = sum(getattr(each, "ds_numel", each.numel()) for each in model.parameters())
+        return replace(weights, base=self._base, frozen_bytes=parameters * self._dtype.itemsize)
 
     def pack(self, version: int, *, merge: bool = True, part_bytes: int = sys.maxsize) -> WeightVersion:
         """Puts the full weights into the object store, with any adapter merged in if `merge` is true."""
@@ -168,13 +204,15 @@ class WeightReceiver:
 
     Args:
         name: the actor's name, for error messages.
+        frozen: the weights into which an adapter's factors are merged, if the learners send those.
     """
 
-    def __init__(self, name: str, engine: Engine, sync: SyncConfig) -> None:
+    def __init__(self, name: str, engine: Engine, sync: SyncConfig, frozen: FrozenWeights | None = None) -> None:
         self.name = name
         self.version: int | None = None
         self._engine = engine
         self._sync = sync
+        self._frozen = frozen
         self._open = False
         self._asleep = False
         self._base: int | None = None
@@ -198,18 +236,21 @@ class WeightReceiver:
                 log-probabilities.
         """
         base = weights.base
-        updates = [base, weights] if base and base.checksum != self._base else [weights]
+        updates = [base, weights] if base and (weights.frozen_bytes or base.checksum != self._base) else [weights]
         # Fetch before pausing: generation continues meanwhile, and a lost object leaves the old weights intact.
         packed = [ray.get(update.parts, timeout=for_bytes(self._sync.timeout, update.nbytes)) for update in updates]
         waking = self._engine.waking() if self._asleep else nullcontext()
         self._asleep = False
         with waking, self._engine.paused():
             announce(self.name, "loading", weights.version)
-            for update, tensors in zip(updates, packed, strict=True):
-                (self._swap_adapter if update.base else self._load_whole)(update, tensors)
+            if weights.frozen_bytes:
+                self._merge_factors(updates, packed)
+            else:
+                for update, tensors in zip(updates, packed, strict=True):
+                    (self._swap_adapter if update.base else self._load_whole)(update, tensors)
         if weights.probe is not None:
             self.version = None
-            self._compare(weights.probe, or_adapter=base is not None)
+            self._compare(weights.probe, or_adapter=base is not None and not weights.frozen_bytes)
             self.version = weights.version
 
     def sleep(self) -> None:
@@ -230,6 +271,28 @@ class WeightReceiver:
                 self.receive({"packed": part})
         self.finish_update(weights.version, weights.checksum)
         self._base = weights.checksum
+
+    def _merge_factors(self, updates: list[WeightVersion], packed: list[list[PackedWeights]]) -> None:
+        """Loads the frozen weights with the fixed and the trained factors of `updates` merged in.
+
+        An engine that holds an earlier version reloads only the layers that have changed, where vLLM can do that.
+        """
+        from actors.engine.factors import changes_mlp_outputs_alone
+        from actors.engine.weights import Checksum, host_parts
+
+        assert self._frozen is not None
+        has_weights, self.version = self.version is not None, None
+        given: dict[str, torch.Tensor] = {}
+        for update, parts in zip(updates, packed, strict=True):
+            arrived = Checksum()
+            given.update(arrived.over(chain(*parts)))
+            self._check_sum(update.version, update.checksum, arrived.value())
+        whole = not (has_weights and changes_mlp_outputs_alone(given))
+        merged = Checksum()
+        self.start_update()
+        for part in host_parts(merged.over(self._frozen.merged(given, whole=whole)), MERGED_BYTES):
+            self.receive({"packed": part})
+        self.finish_update(updates[-1].version, merged.value(), whole=whole)
 
     def _swap_adapter(self, weights: WeightVersion, parts: list[PackedWeights]) -> None:
         (packed,) = parts
@@ -281,15 +344,16 @@ class WeightReceiver:
             self._open = False
             raise
 
-    def finish_update(self, version: int, checksum: int) -> None:
+    def finish_update(self, version: int, checksum: int, *, whole: bool = True) -> None:
         """Completes a weight update in the vLLM engine, and records that the engine now holds `version`.
 
-        Raises `RaftError` if the received tensors do not match the learner's `checksum`, or a parameter is missing.
+        Raises `RaftError` if the received tensors do not match the learner's `checksum`, or a parameter is missing
+        from an update that should be `whole`.
         """
         self._open = False
         self._engine.llm.finish_weight_update()
         self._engine.weights_changed()
-        reports = self._engine.llm.collective_rpc("weight_report")
+        reports = [(crc, names if whole else []) for crc, names in self._engine.llm.collective_rpc("weight_report")]
         self._verify(version, checksum, reports, f"version {version} lacks weights for {{}}")
 
     def _verify(self, version: int, sent: int, reports: Iterable[tuple[int, list[str]]], lacks: str) -> None:
@@ -300,12 +364,15 @@ class WeightReceiver:
             lacks: the error message for missing names, with a `{}` for them.
         """
         for arrived, names in reports:
-            if self._sync.checksum and arrived != sent:
-                sums = f"(checksum {arrived:08x}) arrived, checksum {sent:08x} was sent"
-                raise RaftError(f"{self._where}: weights of version {version} {sums}")
+            self._check_sum(version, sent, arrived)
             if names:
                 raise RaftError(f"{self._where}: {lacks.format(', '.join(names[:5]))}")
         self.version = version
+
+    def _check_sum(self, version: int, sent: int, arrived: int) -> None:
+        if self._sync.checksum and arrived != sent:
+            sums = f"(checksum {arrived:08x}) arrived, checksum {sent:08x} was sent"
+            raise RaftError(f"{self._where}: weights of version {version} {sums}")
 
     def _compare(self, probe: Probe, *, or_adapter: bool) -> None:
         """Checks that vLLM reproduces the learner's log-probabilities: a kernel may ignore weights that arrived

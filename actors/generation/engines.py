@@ -4,8 +4,9 @@
     worker ── requests ──>  (a queue)  └> RefineEngine refine-NAME-1     texts depend on its requests and its seed alone
 
 Engines start with the first call, since none is needed where the cache knows everything, or with `start`. One that dies
-is started again by Ray, and its call repeated. The original model's first engine is held against transformers before
-any of them writes; other models are taken as vLLM serves them, as endpoints are.
+is started again by Ray, and its call repeated, unless it dies twice before it is ready. The original model's first
+engine is held against transformers before any of them writes; other models are taken as vLLM serves them, as endpoints
+are.
 """
 
 from __future__ import annotations
@@ -13,8 +14,9 @@ from __future__ import annotations
 import asyncio
 import time
 from collections.abc import Iterator, Sequence
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from dataclasses import dataclass, replace
+from functools import cached_property
 from itertools import count
 from pathlib import Path
 from typing import Any, Unpack
@@ -23,7 +25,7 @@ import ray
 
 from actors.engine.completions import Completer
 from actors.runtime.cluster import actor_options, here, log_to_file, on_node, sized_by, use_threads
-from actors.runtime.remote import Hung, Limits, Timeout, patiently, within
+from actors.runtime.remote import MAX_FAILED_STARTS, ActorLost, Hung, Limits, Timeout, failed_twice, patiently, within
 from raft_ray.announce import announce
 from raft_ray.config import Config, ModelConfig, RolloutConfig
 from raft_ray.config.refine import SELF
@@ -114,30 +116,37 @@ class RefineEngine:
 
     def __init__(self, plan: PoolPlan, name: str, run_dir: str, checked: bool = False) -> None:
         log_to_file(Path(run_dir), name)
-        self._name = name
+        self._plan, self._name, self._checked = plan, name, checked
+
+    @cached_property
+    def _completer(self) -> Completer:
+        """Starts the vLLM engine within a call, whose caller sees a death. Ray repeats a constructor unseen."""
         from actors.engine.vllm_engine import Engine
 
-        folder = plan.folder
-        self._context = model_context(folder, plan.model)
-        self._chat = load_chat(folder, plan.model)
+        announce(self._name, "starting")
+        plan, folder = self._plan, self._plan.folder
+        context, chat = model_context(folder, plan.model), load_chat(folder, plan.model)
         use_threads(plan.resources.threads)
         # First: the two models need not fit together, and vLLM changes some of transformers' classes.
-        probe = reference_probe(folder, plan.model, self._chat, self._context) if checked else None
-        self._engine = Engine(folder, plan.model, plan.resources, context=self._context, own_seeds=True)
-        if probe and (by := probe.difference(self._engine.logprobs(probe.prompt, probe.answer))):
+        probe = reference_probe(folder, plan.model, chat, context) if self._checked else None
+        engine = Engine(folder, plan.model, plan.resources, context=context, own_seeds=True)
+        if probe and (by := probe.difference(engine.logprobs(probe.prompt, probe.answer))):
             raise ModelError(
-                f"model.path={plan.model.path}: vLLM and transformers compute it differently, {by}, so {name} on "
+                f"model.path={plan.model.path}: vLLM and transformers compute it differently, {by}, so {self._name} on "
                 f"{here()} would not write as the model does; try other versions of the two"
             )
+        return Completer(engine, chat, context)
 
     def ready(self) -> str:
-        """Returns the actor's host name once its vLLM engine has started."""
+        """Starts the vLLM engine, and returns the actor's host name."""
+        assert self._completer
         return here()
 
     def generate(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
         """Generates a text for each request with this actor's vLLM engine, without special tokens or thinking."""
+        complete = self._completer
         announce(self._name, "generating", requests=len(requests))
-        return Completer(self._engine, self._chat, self._context)(requests, **sampling)
+        return complete(requests, **sampling)
 
 
 @dataclass(frozen=True)
@@ -227,14 +236,32 @@ class EnginePool:
         who, begun = f"RefineEngine {name} on ", time.monotonic()
         try:
             limit = Timeout(own.timeout, "rollout.timeout") * (1 + checked)  # The model is loaded twice.
-            node: str = await within(handle.ready.remote(), limit, f"{who}a node unknown", "starting")
+            node: str = await _ready(handle, limit, f"RefineEngine {name}")
             if checked and number and (refused := await self._starting[0]):
                 raise refused
         except RaftError as error:
+            ray.kill(handle)
             self._free.put_nowait(error)
             return error
         self._free.put_nowait(_Handle(who + node, handle, round(time.monotonic() - begun)))
         return None
+
+
+async def _ready(handle: Any, limit: float, who: str) -> str:
+    """Starts a `RefineEngine`'s vLLM engine and returns its host. Raises `RaftError` if it hangs, or fails twice."""
+    failures: list[ActorLost] = []
+    while len(failures) < MAX_FAILED_STARTS:
+        try:
+            node: str = await within(handle.ready.options(max_task_retries=0).remote(), limit, who, "starting")
+            return node
+        except Hung:
+            raise
+        except ActorLost as error:
+            failures.append(error)
+            # This call is repeated until Ray has restarted the process.
+            with suppress(ActorLost):
+                await within(handle.__ray_ready__.options(max_task_retries=-1).remote(), limit, who, "restarting")
+    raise failed_twice(failures[0])
 
 
 def model_of(config: Config, name: str, pools: dict[str, Any]) -> Generate:

@@ -5,7 +5,7 @@ Errors of `within`, whose caller can start another actor:
 | error | meaning | what helps |
 |---|---|---|
 | `ActorLost` | the actor died, hung or its engine failed | a new actor, the same work |
-| `StartFailed` | its start raised an exception of its own | a new actor, unless that fails the same way |
+| `StartFailed` | its start raised an exception of its own | a new actor, unless that fails to start too |
 | `DataLost` | an object that it needed is gone with its node or its owner | make the object again |
 | `RaftError` | it refused, with a message for the user | nothing: the run stops |
 
@@ -33,6 +33,8 @@ FETCH = 600.0
 """Seconds to fetch an object of bounded size, such as a part of the weights, from the store."""
 BYTES_PER_LIMIT = 8 * 2**30
 """A time limit for moving weights or checkpoints holds for this many bytes, and grows in proportion above them."""
+MAX_FAILED_STARTS = 2
+"""An actor is given up after this many consecutive deaths before it is ready."""
 FACTOR = 10.0
 FLOOR = 60.0
 """The minimum adaptive timeout in seconds, allowing for a busy machine, page faults and garbage collection."""
@@ -41,6 +43,7 @@ _FIELD = re.compile(r"^\t(class_name|actor_id|pid|name|namespace|ip): (.*)$", re
 """Matches the fields that Ray lists about a dead actor before the cause of death."""
 _SUDDEN = re.compile(r"\.? (?:Owner Id|Worker exit type): .*(?:exits with a connection error|has crashed).*")
 """Matches Ray's five sentences of guesses about a process that died without an error message."""
+_GUESS = " (killed or crashed; dmesg on its node shows a kill for memory)"
 _ID = re.compile(r"(?: \w+ Id:)? [0-9a-f]{32,}\b")
 
 
@@ -267,6 +270,11 @@ def failure(error: ray.exceptions.RayError, who: str, doing: str) -> RaftError:
     return ActorLost(f"{who} died while {doing}: {gist(error)}")
 
 
+def failed_twice(first: object) -> RaftError:
+    """Returns the error for an actor that is given up before it was ready. The `first` failure names the cause."""
+    return RaftError(f"{first} (its start failed twice in a row, so it is not started again)")
+
+
 def root_cause(error: BaseException) -> BaseException:
     """Returns the original exception inside the wrappers of Ray and Ray Train.
 
@@ -331,9 +339,11 @@ def gist(error: BaseException) -> str:
     text = str(error)
     if killed := _killed_for_memory(text):
         return killed
+    if isinstance(error, ray.exceptions.ActorUnavailableError):  # Ray names only the connection that has closed.
+        return f"its process is gone{_GUESS}"
     if isinstance(error, ray.exceptions.ObjectLostError):  # The reason, between a hint for Ray's users and ids.
         text = text.partition("\n\n")[2].partition(". ")[0].replace(error.object_ref_hex, "it")
-    text = _SUDDEN.sub(" (killed or crashed; dmesg on its node shows a kill for memory)", _FIELD.split(text)[-1])
+    text = _SUDDEN.sub(_GUESS, _FIELD.split(text)[-1])
     lines = [line.strip() for line in _ID.sub("", text).splitlines() if line.strip()]
     return " ".join(lines[-3:]).replace("The actor is dead because ", "").rstrip(".") or type(error).__name__
 

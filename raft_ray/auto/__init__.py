@@ -5,22 +5,34 @@ teaching.py       tells knowledge from a skill
 measurement.py    test questions from the table, and validation
 recipe.py         target, token limits, learning rate, batch size, passes and practice
 protection.py     rehearsal, neighbours and damping, which keep what the model knew
+row_limits.py     the context, the KV cache and the length of rewrites, in the other presets
 
 The devices are chosen by `raft_ray.planning.placement`.
 """
 
 from __future__ import annotations
 
+from contextlib import suppress
+from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from raft_ray.config import Config
 from raft_ray.config.resume import keep_choices
 from raft_ray.config.scope import Scope
+from raft_ray.errors import RaftError
 from raft_ray.machine import Machine
 from raft_ray.printable import printable
 
 if TYPE_CHECKING:
     from raft_ray.data.row_table import Tables
+
+ROW_LIMITS = frozenset({"model.context", "refine.max_new_tokens", "rollout.kv_cache_gib"})
+"""The keys that every preset leaves to be fitted to the rows."""
+
+
+def chooses_recipe(config: Config) -> bool:
+    """Returns whether `run.auto` leaves more to choose than `ROW_LIMITS`, as in the preset `auto`."""
+    return not ROW_LIMITS.issuperset(config.run.auto)
 
 
 def choose_settings(
@@ -48,6 +60,8 @@ def choose_settings(
     Raises:
         RaftError: if the rows or the model cannot be read.
     """
+    if not chooses_recipe(config):  # A program may have set these keys after it loaded a preset.
+        config.run.auto = [key for key in config.run.auto if attrgetter(key)(config) == attrgetter(key)(Config())]
     keep_choices(config)
     if not config.run.auto:
         return []
@@ -65,10 +79,16 @@ def choose_settings(
         choose_target,
         choose_teaching,
     )
+    from raft_ray.auto.row_limits import choose_row_limits
     from raft_ray.config.choices import Chooser
     from raft_ray.planning.placement import choose_placement, usable_machine
 
     chooser = Chooser(config, compares=compares)
+    if not chooses_recipe(config):
+        with suppress(RaftError):  # The checks that follow name the first fault of the config, the model or the rows.
+            choose_row_limits(chooser, scope, tables)
+        config.run.auto = []
+        return chooser.lines
     profile = profile_inputs(config, scope, tables)
     choose_teaching(chooser, profile)
     choose_nli_models(chooser, profile)

@@ -33,11 +33,7 @@ def profile_inputs(config: Config, scope: Scope, tables: Tables | None = None) -
     folder = models.settled(models.source(config.model))
     chat = models.load_chat(folder, config.model)
     data = config.data
-    has_rows = scope.reads_rows and MISSING not in data.sources
-    train = read_table(data.train, data, split="train", thinking=config.model.thinking) if has_rows else RowTable()
-    test = read_table(data.test, data, split="test") if data.test else RowTable()
-    if tables is not None:
-        tables.update({"train": train, "test": test})
+    train, test = read_tables(config, scope, tables)
     sample = train.sample(KIND_SAMPLE)
     answers = [row.answer for row in sample]
     kind = table_kind(answers) if answers else None
@@ -62,8 +58,8 @@ def profile_inputs(config: Config, scope: Scope, tables: Tables | None = None) -
         kind=kind,
         is_refined=0 < train.fused == len(train),
         has_thinking=any(map(begins_with_thinking, answers)),
-        train=_lengths(train, chat),
-        test=_lengths(test, chat),
+        train=table_lengths(train, chat),
+        test=table_lengths(test, chat),
         later_turns=len(train) - chats,
         mlp_outputs=outputs,
         mlp_width=max(
@@ -82,13 +78,25 @@ def profile_inputs(config: Config, scope: Scope, tables: Tables | None = None) -
     )
 
 
+def read_tables(config: Config, scope: Scope, tables: Tables | None) -> tuple[RowTable, RowTable]:
+    """Returns the training and the test rows, and puts them into `tables`. A table that is not read is empty."""
+    data = config.data
+    has_rows = scope.reads_rows and MISSING not in data.sources
+    train = read_table(data.train, data, split="train", thinking=config.model.thinking) if has_rows else RowTable()
+    test = read_table(data.test, data, split="test") if data.test else RowTable()
+    if tables is not None:
+        tables.update({"train": train, "test": test})
+    return train, test
+
+
 def _are_about_passages(table: RowTable) -> bool:
     if 2 * table.contexts <= len(table):
         return False
     return QUESTIONS_PER_PASSAGE * len({hash(row.teacher_context) for row in table}) <= table.contexts
 
 
-def _lengths(table: RowTable, chat: Chat) -> Lengths:
+def table_lengths(table: RowTable, chat: Chat) -> Lengths:
+    """Counts the tokens of a sample of the rows, and of the rows with the most characters."""
     sampled = _token_counts(table.sample(KIND_SAMPLE), chat)
     if not sampled:
         return Lengths()

@@ -169,6 +169,11 @@ def choose_context_teacher(chooser: Chooser, profile: InputProfile) -> None:
         )
 
 
+def rewrite_tokens(answer: int) -> float:
+    """Returns the tokens that a faithful rewrite of an answer with `answer` tokens may have."""
+    return 1.25 * answer + 24
+
+
 def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
     """Proposes token limits that hold the answers, and a context that holds the teacher's longest prompt."""
     config = chooser.config
@@ -190,7 +195,7 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
         "eval.domain_max_new_tokens": limit(1.25 * answer + 32),
     }
     if config.target is not Target.gold:
-        limits["refine.max_new_tokens"] = limit(1.25 * usual + 24)
+        limits["refine.max_new_tokens"] = limit(rewrite_tokens(usual))
     chooser.propose(limits, f"Most answers have up to {usual} tokens, and the longest has {answer}")
     if config.distill.rehearsal.rows and usual and not config.distill.damping.rank:
         # The cross-entropy is a mean over an answer's tokens, so each token of a long answer pulls less.

@@ -9,7 +9,7 @@ import typer
 from rich.console import Console
 from rich.syntax import Syntax
 
-from raft_ray.auto import choose_settings
+from raft_ray.auto import choose_settings, chooses_recipe
 from raft_ray.cli.app import BEFORE, ConfigArgument, Overrides, command, named_config
 from raft_ray.config import Config, settings
 from raft_ray.config.keys import explained
@@ -46,6 +46,8 @@ def _with_choices(config: Config) -> Config:
     """Returns `config` with the keys of `run.auto` chosen, or as it is if its rows or its model cannot be read."""
     if not config.run.auto:
         return config
+    if settings.MISSING in config.data.sources and not chooses_recipe(config):
+        return config
     unchosen = "The keys in run.auto show their defaults, since a run chooses them from its rows and model"
     if settings.MISSING in config.data.sources:
         lines = [f"{unchosen}; set data.train to see its values"]
@@ -57,7 +59,7 @@ def _with_choices(config: Config) -> Config:
             with previewed_documents(chosen) as lines:
                 lines += choose_settings(chosen, Scope.ALL, suggests_model=False)
             chosen.model.date = config.model.date  # The file may be read on another day.
-            config = chosen
+            config = chosen if lines else config
         except RaftError as error:
             lines = [f"{unchosen}, which cannot be read: {error}"]
     for line in lines:

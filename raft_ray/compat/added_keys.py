@@ -13,6 +13,7 @@ ADDED_KEYS: dict[str, Any] = {
     "data.turns": "last",
     "distill.rewordings": 0,
     "refine.by_kind": False,
+    "refine.guarded": True,
     "refine.refuse_added_claims": False,
     "refine.entailment_model": None,
     "refine.fallback_model": None,

@@ -194,6 +194,25 @@ class Config:
         return self.uses_engines and self.sync.adapter is SyncAdapter.hot
 
     @property
+    def trains_adapter(self) -> bool:
+        """Whether the original weights stay frozen in the learners, beneath a LoRA adapter or a damped update."""
+        return self.learner.lora.rank > 0 or self.distill.damping.rank > 0
+
+    @property
+    def sends_factors(self) -> bool:
+        """Whether rollout actors read the frozen weights from the model's files, and receive only an adapter's factors
+        to merge into them."""
+        is_pulled = self.sync.fallback.backend is SyncBackend.object_store and not self.swaps_adapters
+        is_sum = self.trains_adapter and not (self.learner.lora.dora or self.trains_on_quantised)
+        return self.uses_engines and is_pulled and is_sum
+
+    @property
+    def keeps_files_mapped(self) -> bool:
+        """Whether the learners compute on a CPU with whole frozen weights, which they map from the model's files."""
+        learner = self.learner
+        return self.trains_adapter and not (learner.num_gpus or learner.zero_stage == 3 or self.trains_on_quantised)
+
+    @property
     def trains_on_quantised(self) -> bool:
         """Whether learners train an adapter on a quantised base. The exported model is not quantised."""
         return self.learner.lora.rank > 0 and self.learner.lora.base is not LoraBase.full

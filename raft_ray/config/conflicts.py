@@ -172,7 +172,7 @@ def _adapters(config: Config) -> Iterator[str]:
 
 def _learners_as_teacher(config: Config) -> Iterator[str]:
     """Yields a message for each setting that is impossible or pointless with `teacher.place=learner`."""
-    if _is_set(config, "teacher.place") and config.learner.lora.rank == 0:
+    if _is_set(config, "teacher.place") and not config.trains_adapter:
         yield (
             "$teacher.place: without an adapter ($learner.lora.rank) training changes the weights that the "
             "teacher needs; set learner.lora.rank=16, or $reset"

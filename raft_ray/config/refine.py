@@ -182,6 +182,8 @@ class RefineConfig:
     fuser_may_add: bool = True
     """A fuser other than `self` may add names, numbers and statements, as the paper's stronger model does. It must
     still keep every statement of the gold answer and contradict none, and the judges decide among its answers."""
+    guarded: bool = True
+    """False accepts every rewrite that is complete and reaches `tau`, as the paper does. No guard is asked."""
 
     @property
     def roles(self) -> list[str]:

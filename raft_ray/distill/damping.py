@@ -3,17 +3,19 @@
 An update ΔW changes a layer's output by ΔW x. Training is restricted to ΔW = B S, where B is trained and S is fixed:
 
     C = E[x xᵀ]                       over the tokens of rehearsed text
-    P = (C / c + I)⁻¹                 shrinks the directions that this text uses; c is C's median eigenvalue
+    P = (C / c + I)⁻¹                 shrinks the directions that this text uses; c is about C's median eigenvalue
     S = Vᵀ P                          V: the principal directions of P x over the table's tokens
 
 MEMIT weighs its edits by C⁻¹ in a similar way. S has few rows, so B S is a LoRA adapter
-(`raft_ray.models.damped_adapter`). Neither C nor P is formed if a layer is wider than the number of tokens.
+(`raft_ray.models.damped_adapter`). P is applied by a Cholesky solve, and C is not formed if a layer is wider than the
+number of tokens.
 
 Shapes: N tokens, I inputs of a layer, R rank, M principal directions.
 """
 
 from __future__ import annotations
 
+import math
 import random
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
@@ -26,6 +28,7 @@ import torch
 from torch import Tensor
 
 from raft_ray.distill.teacher import forward_passes
+from raft_ray.errors import ModelError
 from raft_ray.models.head import Pair
 from raft_ray.models.prefix_tree import build_tree, predicting_hidden, tree_depth
 from raft_ray.models.prompts import EncodedRow
@@ -34,11 +37,15 @@ from raft_ray.sequences import common_prefix_length
 SAMPLE_TOKENS = 12288
 """About the most tokens that are read of the rehearsed text."""
 TAUGHT_TOKENS = 6144
-"""About the most tokens that are read of the table, of which only the principal directions are needed."""
+"""About the most tokens that are recorded of the table, of which only the principal directions are needed."""
+READ_TOKENS = 8 * TAUGHT_TOKENS
+"""About the most tokens that are read of the table. Those that are recorded are drawn from all of them."""
+RECORDED_TOKENS = 2 * SAMPLE_TOKENS + 2 * TAUGHT_TOKENS
+"""About the most tokens that are recorded in all, with prefixes that are read again and with the stressed rows."""
 PASS_TOKENS = 512
 """The tokens of a forward pass. Each pass reads the chat template's opening again, which gives it its weight in C."""
 MAX_BYTES = 2**32
-"""The most host memory for recorded inputs. A larger model is read again for each group of layers."""
+"""The host memory that recorded inputs may always take. If they need more, the model is read per group of layers."""
 GAIN = 28.0
 """Scales S, so that the learning rate of full fine-tuning suits a damped update too."""
 WHITENING = 0.25
@@ -84,10 +91,14 @@ def sample_groups(groups: Sequence[list[EncodedRow]], limit: int = SAMPLE_TOKENS
     chosen = []
     for group in random.Random(0).sample(groups, len(groups)):
         chosen.append(group)
-        limit -= len(build_tree([(row.prompt, list(row.response)) for row in group])[0].ends_N)
+        limit -= _tree_tokens([(row.prompt, list(row.response)) for row in group])
         if limit <= 0:
             break
     return chosen
+
+
+def _tree_tokens(pairs: Sequence[Pair]) -> int:
+    return len(build_tree(pairs)[0].ends_N)
 
 
 def split_repeated(table: Mapping[int, EncodedRow], indices: Sequence[int]) -> tuple[list[int], list[int]]:
@@ -107,13 +118,7 @@ def damped_basis(kept_NI: Tensor, taught_NI: Tensor, rank: int) -> Tensor:
     `kept_NI` holds the layer's inputs, [tokens, features], on the text to preserve, and `taught_NI` on the training
     data. The result S is [rank, features] float32. Weight updates are restricted to B S, where only B is trained.
     """
-    variance_M, directions_MI = _principal(kept_NI)
-    shrink_M = 1 - (variance_M / variance_M.median() + 1).reciprocal()
-
-    def damp(vectors_NI: Tensor) -> Tensor:
-        # With more tokens than inputs, it is cheaper to multiply the last two factors first.
-        return vectors_NI - torch.linalg.multi_dot([vectors_NI, directions_MI.T * shrink_M, directions_MI])
-
+    damp = _damping_of(_without_sinks(kept_NI))
     variance_R, directions_RI = (each[:rank] for each in _principal(damp(taught_NI)))
     basis_RI = damp(directions_RI) * (variance_R.mean() / variance_R).pow(WHITENING).clamp(max=2)[:, None]
     # Adam treats all coordinates alike, so a random rotation gives each of them the same mixture of directions.
@@ -122,22 +127,60 @@ def damped_basis(kept_NI: Tensor, taught_NI: Tensor, rank: int) -> Tensor:
     return GAIN * rotation @ basis_RI
 
 
+def _damping_of(kept_NI: Tensor) -> Callable[[Tensor], Tensor]:
+    """Returns a function that multiplies row vectors by P."""
+    if not len(kept_NI):
+        return lambda vectors_NI: vectors_NI
+    is_wide = kept_NI.shape[1] > len(kept_NI)
+    gram = _lower_gram(kept_NI.T if is_wide else kept_NI)
+    # An eigendecomposition would take minutes for each layer of a large model. On layers of SmolLM2 and Granite, the
+    # median pivot of a Cholesky factorisation is within 15% of the median eigenvalue.
+    factor, floor = _cholesky(gram, 1e-3 * float(kept_NI.square().sum(1).median()))
+    pivots = factor.diagonal().square()
+    del factor
+    factor, typical = _cholesky(gram, float(pivots[pivots >= min(5 * floor, float(pivots.max()))].median()))
+
+    def damp(vectors_NI: Tensor) -> Tensor:
+        if is_wide:
+            return vectors_NI - torch.cholesky_solve(kept_NI @ vectors_NI.T, factor).T @ kept_NI
+        return typical * torch.cholesky_solve(vectors_NI.T, factor).T
+
+    return damp
+
+
+def _cholesky(gram: Tensor, shift: float) -> tuple[Tensor, float]:
+    """Returns the Cholesky factor of `gram + shift · I`, and the shift, which grows if rounding errors exceed it."""
+    diagonal = gram.diagonal().clone()
+    for tried in (max(shift, 1e-20) * 10**power for power in range(8)):
+        gram.diagonal().add_(tried)
+        factor, failed = torch.linalg.cholesky_ex(gram)
+        gram.diagonal().copy_(diagonal)
+        if not failed:
+            return factor, tried
+    raise ModelError("distill.damping: the model's activations are not finite; set another model.dtype")
+
+
+def _without_sinks(inputs_NI: Tensor) -> Tensor:
+    """Shortens each input vector to at most `MAX_LENGTH` times the median length."""
+    lengths_N1: Tensor = inputs_NI.norm(dim=1, keepdim=True)
+    return inputs_NI * (MAX_LENGTH * lengths_N1.median() / lengths_N1).nan_to_num(1.0).clamp(max=1)
+
+
 def _principal(inputs_NI: Tensor) -> tuple[Tensor, Tensor]:
     """Finds the principal directions of X, a matrix of N input vectors of width I.
 
     Returns the M eigenvalues of XᵀX that exceed rounding error, [M] in falling order, and their eigenvectors, [M, I].
     """
-    lengths_N1 = inputs_NI.norm(dim=1, keepdim=True)
-    inputs_NI = inputs_NI * (MAX_LENGTH * lengths_N1.median() / lengths_N1).nan_to_num(1.0).clamp(max=1)
+    inputs_NI = _without_sinks(inputs_NI)
     is_wide = inputs_NI.shape[1] > len(inputs_NI)
-    values, vectors = torch.linalg.eigh(inputs_NI @ inputs_NI.T if is_wide else _lower_gram(inputs_NI))
+    values, vectors = torch.linalg.eigh(_lower_gram(inputs_NI.T if is_wide else inputs_NI))
     counts = values > 1e-4 * inputs_NI.square().sum(1).median()
     values, vectors = values[counts].flip(0), vectors.T[counts].flip(0)
     return values, torch.nn.functional.normalize(vectors @ inputs_NI) if is_wide else vectors
 
 
 def _lower_gram(inputs_NI: Tensor, block: int = 256) -> Tensor:
-    """Returns XᵀX without the blocks above the diagonal, which `torch.linalg.eigh` does not read."""
+    """Returns XᵀX without the blocks above the diagonal, which PyTorch's factorisations do not read."""
     width = inputs_NI.shape[1]
     gram_II = inputs_NI.new_zeros(width, width)
     for start in range(0, width, block):
@@ -155,6 +198,7 @@ def damped_bases(
     progress: Callable[[float], None] = lambda share: None,
     stressed: Sequence[Pair] = (),
     shared: Sequence[SharedPass] = (),
+    room: int = 0,
 ) -> Iterator[tuple[str, np.ndarray]]:
     """Yields the name of each of the original model's `layers`, and the input directions that its updates may use.
 
@@ -165,10 +209,14 @@ def damped_bases(
         progress: is called with the share of the work that is done.
         stressed: further pairs to keep, whose tokens count more than those of `kept`.
         shared: further pairs to keep, in the passes in which they are read. The model must read prefix trees.
+        room: the bytes of host memory that recorded inputs may take, if that is more than `MAX_BYTES`.
     """
     widest = max(model.get_submodule(name).in_features for name in layers)
-    together = max(1, MAX_BYTES // (2 * SAMPLE_TOKENS * widest * model.dtype.itemsize))
     passes = [*shared, *_own_passes(model, kept)], _own_passes(model, taught), _own_passes(model, stressed)
+    read = [sum(_tree_tokens(each.pairs) for each in kind) for kind in passes]
+    shares = 1.0, min(1.0, TAUGHT_TOKENS / max(1, read[1])), 1.0
+    tokens = sum(min(round(count * share), 2 * SAMPLE_TOKENS) for count, share in zip(read, shares, strict=True))
+    together = max(1, max(MAX_BYTES, room) // (tokens * widest * model.dtype.itemsize))
     all_pairs = sum(len(each.pairs) for each in chain(*passes))
     done = 0.0
 
@@ -181,7 +229,9 @@ def damped_bases(
         names = layers[start : start + together]
         # Reading the pairs and decomposing the inputs each count as half of the work.
         read_pair = partial(advance, len(names) / (2 * len(layers) * all_pairs))
-        recorded = [_layer_inputs(model, names, each, read_pair) for each in passes]
+        recorded = [
+            _layer_inputs(model, names, each, read_pair, share) for each, share in zip(passes, shares, strict=True)
+        ]
         for name in names:
             device = model.get_submodule(name).weight.device
             kept_NI, taught_NI, stressed_NI = (torch.cat(each.pop(name)).to(device, torch.float32) for each in recorded)
@@ -202,12 +252,17 @@ def _own_passes(model: Any, pairs: Sequence[Pair]) -> list[SharedPass]:
 
 
 def _layer_inputs(
-    model: Any, names: Sequence[str], passes: Sequence[SharedPass], read_pair: Callable[[], None]
+    model: Any, names: Sequence[str], passes: Sequence[SharedPass], read_pair: Callable[[], None], share: float = 1.0
 ) -> dict[str, list[Tensor]]:
+    """Returns the inputs of the named layers for a reproducible random `share` of each pass's tokens."""
     inputs = {name: [torch.empty(0, model.get_submodule(name).in_features, dtype=model.dtype)] for name in names}
 
     def record(name: str, layer: Any, arguments: tuple[Tensor, ...]) -> None:
-        inputs[name].append(arguments[0].reshape(-1, layer.in_features).cpu())
+        inputs_NI = arguments[0].reshape(-1, layer.in_features)
+        if share < 1:
+            drawn = random.Random(len(inputs[name])).sample(range(len(inputs_NI)), math.ceil(share * len(inputs_NI)))
+            inputs_NI = inputs_NI[drawn]
+        inputs[name].append(inputs_NI.cpu())
 
     hooks = [model.get_submodule(name).register_forward_pre_hook(partial(record, name)) for name in names]
     try:

@@ -53,7 +53,7 @@ def packs_experts(model: Any) -> bool:
     return any(parameter.ndim == 3 and ".experts." in name for name, parameter in model.named_parameters())
 
 
-def _adaptable(model: Any) -> set[str]:
+def adaptable_layers(model: Any) -> set[str]:
     """Names of the linear layers of a model's decoder that an adapter can be added to, and merged into."""
     from torch import nn
 
@@ -78,8 +78,13 @@ def _adaptable(model: Any) -> set[str]:
 
 def mlp_outputs(model: Any) -> list[str]:
     """Returns the ends of the names of the MLPs' output layers, such as `down_proj`. Packed experts have none."""
-    linear = _adaptable(model)
+    linear = adaptable_layers(model)
     return [end for end in _MLP_OUTPUTS if any(_ends(name, [end]) for name in linear)]
+
+
+def is_mlp_output(layer: str) -> bool:
+    """Returns whether `layer` is the name of an MLP's output layer."""
+    return _ends(layer, list(_MLP_OUTPUTS))
 
 
 def target_modules(model: Any, wanted: str | list[str]) -> tuple[list[str], list[str]]:
@@ -92,7 +97,7 @@ def target_modules(model: Any, wanted: str | list[str]) -> tuple[list[str], list
     Raises:
         ModelError: if a name matches no adaptable linear layer.
     """
-    linear = _adaptable(model)
+    linear = adaptable_layers(model)
     there = sorted({name.rpartition(".")[2] for name in linear})
     if not there:
         raise ModelError(f"{_KEY}={wanted}: {type(model).__name__} has no linear layers; set learner.lora.rank=0")
@@ -279,6 +284,18 @@ def adapter_parameters(layer: Any) -> list[nn.Parameter]:
     return [parameter for parameter in layer.parameters() if id(parameter) not in base]
 
 
+def factors(layer: Any) -> tuple[Tensor, Tensor, float]:
+    """Returns B, A and the scaling of a LoRA layer's update. Its parameters must be gathered."""
+    down = layer.lora_A[_NAME]
+    a = down.matrix() if hasattr(down, "matrix") else down.weight  # A damped A is a product.
+    return layer.lora_B[_NAME].weight.detach(), a.detach(), layer.scaling[_NAME]
+
+
+def with_update(weight: Tensor, b: Tensor, a: Tensor, scaling: float) -> Tensor:
+    """Returns `weight + scaling · b a` as a new float32 tensor."""
+    return (b.float() @ a.float()).mul_(scaling).add_(weight)
+
+
 def merged(layer: Any, dtype: torch.dtype) -> Tensor:
     """Returns a LoRA layer's merged weight W' as a new [out, in] tensor. Its parameters must be gathered.
 
@@ -289,10 +306,7 @@ def merged(layer: Any, dtype: torch.dtype) -> Tensor:
 
     from raft_ray.models.quantised import dense
 
-    down = layer.lora_A[_NAME]
-    a = (down.matrix() if hasattr(down, "matrix") else down.weight).detach().float()  # A damped A is a product.
-    b = layer.lora_B[_NAME].weight.detach().float()
-    whole: Tensor = dense(layer.base_layer).float() + layer.scaling[_NAME] * (b @ a)
+    whole = with_update(dense(layer.base_layer), *factors(layer))
     if _NAME in layer.lora_magnitude_vector:
         magnitude = layer.lora_magnitude_vector[_NAME].weight.detach()
         # Take the norm in the training dtype, so that it is rounded as it was in training.

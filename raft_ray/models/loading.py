@@ -25,7 +25,7 @@ from raft_ray.models.chat import Chat
 from raft_ray.models.load_checks import model_error
 from raft_ray.models.locations import FILES
 from raft_ray.models.template_defaults import with_date, with_thinking
-from raft_ray.models.weight_files import as_stored, finish_weights, passed_over, settle_tie, weight_files
+from raft_ray.models.weight_files import as_stored, finish_weights, passed_over, settle_tie, stored_dtype, weight_files
 
 if TYPE_CHECKING:
     import torch
@@ -180,6 +180,7 @@ def load_model(
     dropout: bool | None = None,
     base: LoraBase = LoraBase.full,
     checked: bool = True,
+    frozen_on_cpu: bool = False,
 ) -> PreTrainedModel:
     """Loads a causal language model on the CPU, and verifies that it computes what the run assumes.
 
@@ -191,19 +192,29 @@ def load_model(
         dropout: for a model that is trained, whether to keep its config's dropout. All else must be deterministic.
         base: the quantisation of linear layers. Quantised layers go to the GPU, if there is one.
         checked: if false, the caller must call `check_model`.
+        frozen_on_cpu: the weights are never trained and stay on the CPU. Those of a large float32 model then keep the
+            precision of their files (`raft_ray.models.half_storage`).
 
     Raises:
         ModelError: if loading or a check fails.
     """
     import torch
 
-    from raft_ray.models import quantised
+    from raft_ray.models import half_storage, quantised
 
     dtype = dtype if dtype is not None else getattr(torch, config.dtype.value)
     # cuDNN's attention plans anew for every shape, and most batches have a new one.
     torch.backends.cuda.enable_cudnn_sdp(False)
     arguments = {"dtype": dtype, **quantised.loading_arguments(base, dtype)}
+    if (
+        frozen_on_cpu
+        and dtype is torch.float32
+        and half_storage.is_large(load_config(folder, config).get_text_config())
+    ):
+        arguments["dtype"] = _dtype_of_files(folder, config) or dtype
     model = _from_checkpoint(resolve(folder, config), config, dropout=bool(dropout), **arguments)
+    if arguments["dtype"] is not dtype:
+        half_storage.compute_in_float32(model)
     quantised.settle_layers(model, dtype)
     quantised.check_reads(model)
     with _as_model_error(folder, "its forward pass failed"):
@@ -211,6 +222,19 @@ def load_model(
     if checked:
         check_model(model, folder, dropout)
     return model
+
+
+def mapped_model(folder: str, config: ModelConfig) -> Any:
+    """Loads a model in the precision of its files, so that its tensors are mapped from them and take no memory of their
+    own. It is not checked, and serves only as a source of weights. Raises `ModelError`."""
+    return _from_checkpoint(resolve(folder, config), config, dtype=_dtype_of_files(folder, config) or "auto")
+
+
+def _dtype_of_files(folder: str, config: ModelConfig) -> torch.dtype | None:
+    try:
+        return stored_dtype(weights_folder(folder, config))
+    except ModelError:  # Loading names the key and the fix.
+        return None
 
 
 def check_model(model: Any, folder: str, dropout: bool | None = None) -> None:
@@ -244,7 +268,7 @@ def load_frozen(folder: str, config: ModelConfig, num_gpus: float, *, trees: boo
     from raft_ray.models.prefix_tree import enable_prefix_trees
 
     devices = role_devices(num_gpus)
-    model: Any = load_model(folder, config, checked=not num_gpus)
+    model: Any = load_model(folder, config, checked=not num_gpus, frozen_on_cpu=not num_gpus)
     if trees and len(devices) == 1:
         enable_prefix_trees(model, on_gpu=num_gpus > 0)
     place_model(model.eval().requires_grad_(False), devices)
@@ -252,7 +276,7 @@ def load_frozen(folder: str, config: ModelConfig, num_gpus: float, *, trees: boo
         try:
             check_model(model, folder)
         except ModelError:  # A GPU's kernels may add up in another order each time, so the CPU has the last word.
-            load_model(folder, config)
+            load_model(folder, config, frozen_on_cpu=True)
     return model
 
 
@@ -272,6 +296,15 @@ def empty_model(folder: str, config: ModelConfig, dtype: torch.dtype | None = No
         rope.freeze(settings, config.context)
         with torch.device("meta"), meta_device_safe_creation_ops():
             return auto_class(settings).from_config(settings, dtype=dtype, trust_remote_code=trust)
+
+
+def declared_dtype(folder: str) -> torch.dtype | None:
+    """Returns the dtype in which a model's config.json says that its weights are stored. Raises `ModelError`."""
+    import torch
+
+    stored = read_json(Path(_local_folder(locations.base_folder(folder)), "config.json"), raises=ModelError)
+    dtype = getattr(torch, str(stored.get("dtype") or stored.get("torch_dtype")), None)
+    return dtype if isinstance(dtype, torch.dtype) else None
 
 
 def check_weights(name: str, config: ModelConfig) -> None:

@@ -68,4 +68,5 @@ def reference_probe(folder: str, config: ModelConfig, chat: Chat, context: int) 
     """Scores a fixed chat with transformers, loading the model temporarily on the CPU. Raises `ModelError`."""
     half = (context - 1) // 2  # vLLM needs room to generate one more token.
     prompt, answer = shortened(chat.prompt(_QUESTION))[:half], chat.turn(_QUESTION, _ANSWER)[:half]
-    return Probe(prompt, answer, model_logprobs(load_model(folder, config).eval(), prompt, answer), config.dtype)
+    model = load_model(folder, config, frozen_on_cpu=True).eval()
+    return Probe(prompt, answer, model_logprobs(model, prompt, answer), config.dtype)

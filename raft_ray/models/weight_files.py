@@ -19,6 +19,7 @@ from raft_ray.json_files import read_json
 from raft_ray.models.architectures import BESIDE_TEXT, LAYER, TIED_AS_TEXT, TIED_HEADS, TRANSPOSED_EXPERTS
 
 if TYPE_CHECKING:
+    import torch
     from torch import Tensor
 
 WHOLE = "model.safetensors"
@@ -59,6 +60,20 @@ def weight_files(folder: str | Path) -> dict[str, str]:
             return dict.fromkeys(weights.keys(), str(files[0]))
     except (OSError, SafetensorError) as error:
         raise ModelError(f"{files[0]}: not a readable safetensors file ({error})") from error
+
+
+def stored_dtype(folder: str | Path) -> torch.dtype | None:
+    """Returns the one dtype of all matrices in a folder's safetensors files, or None if there is no such dtype."""
+    import torch
+    from safetensors import safe_open
+
+    names = set()
+    for file in set(weight_files(folder).values()) if any(Path(folder).glob("*.safetensors")) else ():
+        with safe_open(file, framework="pt") as weights:
+            tensors = map(weights.get_slice, weights.keys())
+            names |= {tensor.get_dtype() for tensor in tensors if len(tensor.get_shape()) > 1}
+    dtypes = {"BF16": torch.bfloat16, "F16": torch.float16, "F32": torch.float32}
+    return dtypes.get(names.pop()) if len(names) == 1 else None
 
 
 def passed_over(folder: str, model: Any) -> dict[str, Tensor]:

@@ -43,6 +43,8 @@ def candidate_layouts(
     places = [config.teacher.place]
     if "teacher.place" in config.run.auto and (kind or config.learner.lora.rank):
         places = [TeacherPlace.learner, TeacherPlace.own]  # The frozen weights beneath an adapter are the teacher.
+    elif "teacher.place" in config.run.auto and config.distill.damping.rank:
+        places = [TeacherPlace.own, TeacherPlace.learner]  # A teacher actor scores each stored answer only once.
     for stage, learners, place in product((2, 3), _learner_counts(config, gpus), places):
         if stage == 3 and learners == 1:
             continue

@@ -8,6 +8,7 @@ one process takes               learner rank       teacher       rollout engine
   KV cache                      -                  -             kv_cache_gib, or what its share of a GPU leaves
 ```
 
+Frozen weights on a CPU are mapped from the model's files, so they count once for all processes that read them there.
 What learners on a GPU offload or page (`learner.offload`, `learner.optimizer`) is in the machine's memory. vLLM's own
 activations, CUDA graphs and buffers for new weights are not told apart: on a GPU they come out of what is called the KV
 cache here, on a CPU they are not counted.
@@ -39,6 +40,7 @@ from raft_ray.errors import ConfigError
 from raft_ray.machine import GIB, Machine, take_gpus
 from raft_ray.models.adapters import adapted_layers
 from raft_ray.models.architectures import longest_sequence
+from raft_ray.models.half_storage import HALF
 from raft_ray.models.head import Head
 from raft_ray.planning.learner_memory import PACKED_BYTES, LearnerBytes, learner_bytes
 from raft_ray.planning.live_memory import HostTensors, scoring_bytes, training_bytes
@@ -53,6 +55,7 @@ _PROCESS = round(0.4 * GIB)
 """The baseline host memory of a process that has loaded torch, in bytes."""
 CUDA_CONTEXT_BYTES = round(0.5 * GIB)
 """The GPU memory of a process's CUDA context and library workspaces, in bytes."""
+MODEL_FILES = "model files"
 _HALF = "model.dtype=bfloat16 (float16 on GPUs before Ampere)"
 
 
@@ -169,7 +172,7 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
         offloaded = _training(config, model, tokens["learner"], length, held)[1]
     traced = {role: _interpolate(line, tokens[role]) if line else None for role, line in lines.items()}
     total = student_size(config, folder).parameters
-    second = stored_weight_bytes(config, total) - total * training_dtype(config).itemsize
+    second = max(0, stored_weight_bytes(config, total) - total * training_dtype(config).itemsize)
     activations = Activations(traced["learner"], traced.get("teacher", 0), offloaded=offloaded, object_store=second)
     plan = assemble_plan(config, folder, teacher, machine, activations)
     if peaks := lines.get("learner"):
@@ -226,6 +229,7 @@ def assemble_plan(config: Config, folder: str, teacher: str, machine: Machine, a
         ),
         "rollout": replace(_rollout(config, folder), activations=activations.engine),
     }
+    files = _share_mapped_weights(config, folder, teacher, needs)
     parked = backup = 0
     if config.takes_turns:
         parked = round(held.weights * size.pinning_factor) + held.gradients + held.optimizer
@@ -243,10 +247,29 @@ def assemble_plan(config: Config, folder: str, teacher: str, machine: Machine, a
         "rollout": Need("rollout engine", process=_PROCESS + backup),
     }
     devices = _devices(config, needs, on_host, machine)
+    if files:
+        devices[-1].needs.append(Need(MODEL_FILES, files))
     if config.uses_engines:
-        version = size.parameters * training_dtype(config).itemsize
+        sent = 2 * size.trained if config.sends_factors else size.parameters
+        version = sent * training_dtype(config).itemsize + size.basis_bytes * config.sends_factors
         devices[-1].needs.append(Need("object store", version, buffers=activations.object_store))
     return Plan(size.parameters, size.trained, devices, original=served.parameters)
+
+
+def _share_mapped_weights(config: Config, folder: str, teacher: str, needs: dict[str, Need]) -> int:
+    """Takes the weights that roles on a CPU map from files out of their `needs`, and returns the bytes of the files."""
+    mapping = {}
+    if config.keeps_files_mapped and config.learner.num_workers == 1:  # Rank 0 overwrites the weights of the others.
+        mapping["learner"] = folder, training_dtype(config)
+    if config.uses_teachers and not config.teacher.num_gpus:
+        mapping["teacher"] = teacher, getattr(torch, config.model.dtype.value)
+    files: dict[str, int] = {}
+    for role, (name, dtype) in mapping.items():
+        size = model_size(config, name)
+        if size.stored_as and (mapped := size.mapped_parameters(dtype)):
+            needs[role] = replace(needs[role], weights=needs[role].weights - mapped * dtype.itemsize)
+            files[name] = mapped * size.stored_as.itemsize
+    return sum(files.values())
 
 
 def learner_holdings(config: Config, folder: str) -> LearnerBytes:
@@ -271,8 +294,9 @@ def stored_weight_bytes(config: Config, parameters: int) -> int:
 
     Engines pull one version while the learners put the next. If later versions are pushed, or are adapters, the store
     holds the first version alone. `auto` counts as two versions, since it may fall back to the object store.
+    An adapter's factors are small beside the room that the store has for samples and the export.
     """
-    if not config.uses_engines:
+    if not config.uses_engines or config.sends_factors:
         return 0
     is_pushed = config.samples and config.sync.backend in (SyncBackend.nccl, SyncBackend.ipc)
     versions = 1 if is_pushed or config.swaps_adapters else 2
@@ -330,8 +354,10 @@ def check_memory(
             _check_cache(config, need, device.name, device.capacity)
         if (needed := device.sum()) <= device.capacity:
             continue
-        largest = max(device.needs, key=lambda need: need.count * need.total)
+        processes = (need for need in device.needs if need.role != MODEL_FILES)
+        largest = max(processes, key=lambda need: need.count * need.total)
         parts = ", ".join(f"{need.count} {need.role} {_gib(need.count * need.total)}" for need in device.needs)
+        parts = parts.replace(f"1 {MODEL_FILES}", MODEL_FILES)
         raise ConfigError(
             f"model.path={config.model.path}: the {largest.role} does not fit: the roles need at least {_gib(needed)} "
             f"GiB of {device.name} ({parts}), and there are {_gib(device.capacity)}; {_fix(config, largest, device)}, "
@@ -341,13 +367,29 @@ def check_memory(
         _check_other_stages(config, folder, machine)
 
 
+def check_engine_memory(config: Config, folder: str, machine: Machine) -> None:
+    """Raises `ConfigError` if the model's vLLM engine does not fit in a command that trains nothing."""
+    alone = replace(config, rollout=config.lone_engine)
+    need = _lone_engine(alone, folder)
+    if alone.rollout.num_gpus:
+        if machine.gpus:
+            _check_cache(alone, _with_gpu_cache(alone, need, machine.gpus[0]), "GPU 0", machine.gpus[0])
+        return
+    engines = config.refine.actors if config.refine.enabled else 1
+    if engines * need.total > machine.memory:
+        fixes = ["lower refine.actors"] * (engines > 1) + [f"set {_HALF}"] * (config.model.dtype is Dtype.float32)
+        fixes += [f"lower rollout.kv_cache_gib={alone.rollout.kv_cache_gib:g}"] * (need.kv_cache > need.weights)
+        raise ConfigError(
+            f"model.path={config.model.path}: generating with it needs {_gib(engines * need.total)} GiB of memory, and "
+            f"there are {_gib(machine.memory)}; {', or '.join([*fixes, 'take a smaller model or a larger machine'])}"
+        )
+
+
 def _check_other_stages(config: Config, folder: str, machine: Machine) -> None:
     """Raises `ConfigError` if a process that runs before or after the training cannot hold the model on its GPUs."""
     generates = config.eval.enabled or config.keeps_answers or "self" in config.refine.roles
     if generates and not config.uses_engines and config.rollout.num_gpus:
-        alone = replace(config, rollout=config.lone_engine)
-        need = _with_gpu_cache(alone, _rollout(alone, folder), machine.gpus[0])
-        _check_cache(alone, need, "GPU 0", machine.gpus[0])
+        check_engine_memory(config, folder, machine)
     scores = config.eval.enabled or (config.refine.enabled and config.refine.gap)
     if scores and config.teacher.num_gpus and (whole := _teacher_weights(config, folder)) > max(machine.gpus):
         raise ConfigError(
@@ -463,6 +505,15 @@ def _process(gpus: float) -> int:
 
 
 def _rollout(config: Config, folder: str) -> Need:
+    """Returns the need of a training's engine. In float32 on a CPU, a large model's frozen layers stay in half."""
+    need, size = _lone_engine(config, folder), model_size(config, folder)
+    if config.rollout.num_gpus or not (config.sends_factors and size.itemsize == 4 and size.stored_as in HALF):
+        return need
+    halved = max(0, size.half_storable - student_size(config, folder).adapted)
+    return replace(need, weights=need.weights - 2 * halved // config.rollout.tensor_parallel)
+
+
+def _lone_engine(config: Config, folder: str) -> Need:
     rollout = config.rollout
     weights = model_size(config, folder).weight_bytes // rollout.tensor_parallel
     if not rollout.num_gpus:

@@ -13,13 +13,18 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import Any
 
+import torch
+
 from raft_ray import models
 from raft_ray.config import Config, LoraBase
 from raft_ray.distill.student import as_trained, training_dtype
+from raft_ray.models.adapters import adaptable_layers, adapted_layers
 from raft_ray.models.architectures import longest_sequence
 from raft_ray.models.damped_adapter import damped_inputs
+from raft_ray.models.half_storage import HALF, is_large
 from raft_ray.models.head import Head
 from raft_ray.models.load_checks import settle_attention
+from raft_ray.models.loading import declared_dtype
 from raft_ray.models.quantised import saved_bytes
 from raft_ray.planning.live_memory import LiveTensors
 
@@ -47,11 +52,21 @@ class ModelSize:
     head_width: int
     vocabulary: int
     context: int | None
+    stored_as: torch.dtype | None = None
+    """The dtype of the model's files, by its config."""
+    half_storable: int = 0
+    """The weights that a large model can keep in half precision while it computes in float32; 0 for a small one."""
 
     @property
     def itemsize(self) -> int:
         """The bytes of one weight."""
         return round(self.weight_bytes / self.parameters)
+
+    def mapped_parameters(self, dtype: torch.dtype) -> int:
+        """Returns how many frozen weights a process that computes in `dtype` on a CPU reads in place from the files."""
+        if dtype is self.stored_as:
+            return self.parameters
+        return self.half_storable if dtype is torch.float32 and self.stored_as in HALF else 0
 
     def cache_bytes(self, tokens: int, gpus: int = 1) -> int:
         """Returns the bytes of the keys and values of `tokens` tokens on each GPU, if every layer has attention."""
@@ -80,6 +95,8 @@ class StudentSize:
     """The bytes that each quantisation of the frozen weights saves."""
     pinning_factor: float
     """The size of the weights' copy in pinned host memory, relative to the weights."""
+    adapted: int = 0
+    """The original weights that the adapter changes."""
 
 
 _models: dict[str, ModelSize] = {}
@@ -90,7 +107,7 @@ def model_size(config: Config, folder: str) -> ModelSize:
     """Returns the size of the model in a folder or on the hub. Raises `ModelError`."""
     key = repr((_identity(config, folder), config.model.dtype))
     if key not in _models:
-        _models[key] = _count_model(models.empty_model(folder, config.model))
+        _models[key] = _count_model(models.empty_model(folder, config.model), declared_dtype(folder))
     return _models[key]
 
 
@@ -136,7 +153,7 @@ def _identity(config: Config, folder: str) -> list[object]:
         return [_identity(config, base), adapter]
 
 
-def _count_model(model: Any) -> ModelSize:
+def _count_model(model: Any, stored_as: torch.dtype | None) -> ModelSize:
     text = model.config.get_text_config()
     vocabulary, hidden = Head.of(model).weight.shape
 
@@ -163,6 +180,9 @@ def _count_model(model: Any) -> ModelSize:
         head_width=dimension("head_dim", dimension("hidden_size", hidden) // heads),
         vocabulary=vocabulary,
         context=longest_sequence(text),
+        stored_as=stored_as,
+        half_storable=sum(model.get_submodule(name).weight.numel() for name in adaptable_layers(model))
+        * is_large(text),
     )
 
 
@@ -175,6 +195,7 @@ def _count_student(model: Any) -> StudentSize:
     return StudentSize(
         parameters=sum(parameter.numel() for parameter in parameters),
         trained=sum(trained),
+        adapted=sum(layer.in_features * layer.out_features for layer in adapted_layers(model).values()),
         largest_tensor=max(parameter.numel() for parameter in parameters),
         largest_trained=max(trained),
         output_head=Head.of(model).weight.numel(),

@@ -16,10 +16,11 @@ from raft_ray.hub import split_revision
 from raft_ray.machine import GIB, Machine, has_cpu_vllm, held_gpu_memory, this_machine
 from raft_ray.planning.gpu_layouts import LayoutKeys
 from raft_ray.planning.layout_search import LayoutSearch, RatedLayout, contradicts_user
-from raft_ray.planning.memory import USABLE_HOST_SHARE, make_plan
+from raft_ray.planning.memory import USABLE_HOST_SHARE, make_plan, row_tokens
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.planning.open_models import OPEN_MODELS, fitting_models
 from raft_ray.planning.resources import gpus_needed, stage2
+from raft_ray.planning.working_memory import learner_workspace
 from raft_ray.planning.workload import InputProfile
 
 CPU_STALENESS = 3
@@ -29,6 +30,7 @@ QUICK_WORK = 4e10
 """Up to this product of a model's parameters and a row's tokens, a call with `QUICK_BATCH` rows ends within minutes."""
 ROOMY_MEMORY = 15 * GIB
 """A machine with this much memory can spare a second GiB for the KV cache."""
+MIN_MICRO_BATCH = 256
 
 Placement = tuple[str, LayoutKeys]
 
@@ -79,9 +81,14 @@ def choose_placement(
     if not config.rollout.num_gpus:
         _fill_cpu_engine(chooser, profile, machine)
         chooser.propose(_SHORT_EVALUATION, "A CPU generates slowly, so the evaluation is short")
-        cache = model_size(config, profile.folder).cache_bytes(2 * (config.model.context or profile.context))
-        if (needed := math.ceil(cache / GIB)) > config.rollout.kv_cache_gib:
-            chooser.propose({"rollout.kv_cache_gib": float(needed)}, "The KV cache shall hold two whole contexts")
+        choose_kv_cache(chooser, profile.folder, config.model.context or profile.context)
+
+
+def choose_kv_cache(chooser: Chooser, folder: str, context: int) -> None:
+    """Proposes a larger KV cache for an engine on a CPU, if it would not hold two sequences of `context` tokens."""
+    needed = math.ceil(model_size(chooser.config, folder).cache_bytes(2 * context) / GIB)
+    if needed > chooser.config.rollout.kv_cache_gib:
+        chooser.propose({"rollout.kv_cache_gib": float(needed)}, "The KV cache shall hold two whole contexts")
 
 
 def _fill_cpu_engine(chooser: Chooser, profile: InputProfile, machine: Machine) -> None:
@@ -169,12 +176,25 @@ def _place_on_cpus(chooser: Chooser, folder: str, machine: Machine, adapter: Lay
         needed = max(make_plan(each, folder, teacher, usable, passes=False).devices[-1].sum() for each in trainings)
         if needed <= usable.memory:
             _apply(chooser, layout)
+            _fit_micro_batches(chooser, folder, usable.memory - needed)
             return
     chooser.lines.append(
         f"{no_gpu}, and memory is short: the training needs {needed / GIB:.1f} GiB, and {usable.memory / GIB:.1f} are "
         f"usable; take a model of less than {usable.memory / needed:.0%} of this size, or a larger machine"
     )
     _apply(chooser, ("This training comes closest", allowed[-1][1]))
+
+
+def _fit_micro_batches(chooser: Chooser, folder: str, room: int) -> None:
+    """Proposes smaller micro-batches if their activations would take more than `room` bytes on a CPU."""
+    config = chooser.config
+    size = model_size(config, folder)
+    length = row_tokens(config, size.context)
+    usual = tokens = config.learner.max_tokens_per_microbatch
+    while tokens > MIN_MICRO_BATCH and learner_workspace(config, size, tokens, length, fuses_attention=True) > room:
+        tokens //= 2
+    if tokens < usual:
+        chooser.propose({"learner.max_tokens_per_microbatch": tokens}, "Memory has no room for larger passes")
 
 
 def _apply(chooser: Chooser, layout: Placement) -> None:

@@ -7,9 +7,10 @@ so the preset `auto` compares layouts by them. They err on the large side, and n
 from __future__ import annotations
 
 from raft_ray.config import Config
-from raft_ray.distill.damping import SAMPLE_TOKENS, TAUGHT_TOKENS
+from raft_ray.distill.damping import RECORDED_TOKENS, TAUGHT_TOKENS
 from raft_ray.distill.head_products import CHUNK_SIZE, GPU_CHUNK_BYTES
 from raft_ray.machine import GIB
+from raft_ray.models.damped_adapter import FROZEN_SHARE
 from raft_ray.planning.model_sizes import ModelSize
 
 CUDA_GRAPH_BYTES = GIB // 2
@@ -27,9 +28,10 @@ def learner_workspace(config: Config, size: ModelSize, tokens: int, length: int,
     layer = size.itemsize * (6 * size.mlp_width + 12 * _attention_width(size) + 2 * length) + scores
     kept = size.itemsize * size.hidden if config.learner.gradient_checkpointing else layer
     logits = 4 * max(GPU_CHUNK_BYTES, 4 * CHUNK_SIZE * size.vocabulary)
-    trains_head = not (config.learner.lora.rank or config.distill.damping.rank)
-    head_gradients = 2 * 4 * size.vocabulary * size.hidden if trains_head else 0
-    return tokens * size.layers * kept + max(tokens * layer, logits) + head_gradients
+    head_gradients = 0 if config.trains_adapter else 2 * 4 * size.vocabulary * size.hidden
+    # No gradient flows through the layers below a damped update.
+    frozen = int(FROZEN_SHARE * size.layers) if config.distill.damping.rank and not config.learner.lora.rank else 0
+    return tokens * (size.layers - frozen) * kept + max(tokens * layer, logits) + head_gradients
 
 
 def teacher_workspace(size: ModelSize, tokens: int) -> int:
@@ -45,12 +47,12 @@ def drift_workspace(size: ModelSize, tokens: int) -> int:
 def damping_workspace(width: int) -> int:
     """Returns the peak bytes of computing the basis of `distill.damping` for a layer with `width` inputs.
 
-    The layer's inputs are held in float32, beside either an eigendecomposition or the projection onto its directions.
+    The inputs are held in float32, once as recorded and once without attention sinks. Beside them lie either a Gram
+    matrix and its Cholesky factor, or that factor and the eigendecomposition of the table's damped inputs.
     """
-    directions = min(SAMPLE_TOKENS, width)
-    decomposition = 5 * directions**2
-    projection = 2 * (directions + TAUGHT_TOKENS) * width + directions**2
-    return 4 * ((SAMPLE_TOKENS + TAUGHT_TOKENS) * width + max(decomposition, projection))
+    kept = min(RECORDED_TOKENS - TAUGHT_TOKENS, width) ** 2
+    taught = 5 * min(TAUGHT_TOKENS, width) ** 2 + 2 * TAUGHT_TOKENS * width
+    return 4 * (2 * RECORDED_TOKENS * width + kept + max(kept, taught))
 
 
 def engine_workspace(size: ModelSize, gpu_bytes: int) -> int:

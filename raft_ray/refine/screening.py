@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 from raft_ray.config import RefineConfig
-from raft_ray.refine.guards import fired_guard
+from raft_ray.refine.guards import GUARDS, fired_guard
 from raft_ray.refine.judges import Case
 from raft_ray.refine.meaning import is_checked, unfaithful
 from raft_ray.refine.schema import BELOW_TAU
@@ -20,11 +20,13 @@ def refusals(
         similar: whether each candidate has passed the semantic filter, if that applies.
         may_add: a candidate may have names, numbers and statements that its row lacks.
     """
-    model = config.entailment_model
+    model = config.entailment_model if config.guarded else None
     reasons = []
     for case, is_similar in zip(cases, [True] * len(cases) if similar is None else similar, strict=True):
         # The rule on negations takes "avoid walking" for the opposite of "do not walk", which the NLI model does not.
         without = {"opposite"} if is_checked(case, model) else set()
+        if not config.guarded:
+            without = GUARDS.keys() - {"tags", "empty"}  # These would leave nothing of the answer.
         reason = fired_guard(case, config, without | ({"invented"} if may_add else set()))
         reasons.append(reason or (None if is_similar else BELOW_TAU))
     remaining = [case for case, reason in zip(cases, reasons, strict=True) if reason is None]

@@ -58,7 +58,7 @@ def test_a_run_with_an_adapter_that_is_killed_and_resumed_ends_as_the_undisturbe
         after = peft.PeftModel.from_pretrained(base, whole / "adapter")(input_ids=ids).logits
         assert torch.allclose(after, merged(input_ids=ids).logits, rtol=1e-4, atol=1e-4)
         assert not torch.allclose(after, before, atol=1e-2)
-    published = load_file(whole / ("adapter/adapter_model.safetensors" if sync else "model/model.safetensors"))
+    published = load_file(whole / "adapter/adapter_model.safetensors")
     nbytes = sum(tensor.nbytes for tensor in published.values())
     assert {line["sync_bytes"] for line in lines(whole / "metrics.jsonl")} == {nbytes}
     (state,) = max((whole / "checkpoints").glob("checkpoint_0*")).rglob("mp_rank_00_model_states.pt")

@@ -39,6 +39,7 @@ def undisturbed(plain: tuple[Config, list[RefinedRow]]) -> tuple[list[RefinedRow
 
 CASES: dict[str, list[Rule]] = {
     "engine and cache": [
+        once("refine-self-0", "starting"),
         once("refine-self-0", "generating"),
         once("refine-self-0", "generating", count=5),
         once("refine-cache", "writing", count=4),
@@ -122,3 +123,13 @@ def test_an_interrupted_and_a_killed_driver_are_started_again_and_ask_only_for_w
     assert 0 < found["cache"]["misses"] + found["cache"]["hits"] <= undisturbed[1]
     after = {file.name: file.stat().st_mtime_ns for file in part_files(refined_folder(mine))}
     assert {name: after[name] for name in finished} == finished
+
+
+def test_an_engine_that_dies_twice_before_it_is_ready_ends_stage_1(tmp_path: Path, socket_path: Path) -> None:
+    def at_every_start(said: Said) -> str | None:
+        return said["who"] if said["state"] == "starting" else None
+
+    message = r"^RefineEngine refine-self-0 died while starting: .*killed or crashed.*failed twice in a row[^\n]*$"
+    with Listener(socket_path, at_every_start) as listener, pytest.raises(RaftError, match=message):
+        refine(config(tmp_path / "run"))
+    assert len(listener.killed) == 2

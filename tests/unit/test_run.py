@@ -36,6 +36,7 @@ def config(tmp_path: Path) -> Config:
 @pytest.fixture(autouse=True)
 def no_tokenizer(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("actors.synthesis.written_texts.load_chat", lambda *_: None)
+    monkeypatch.setattr(run_context, "check_engine_memory", lambda *_: None)
 
 
 def prepared(config: Config) -> Prepared:

@@ -83,7 +83,7 @@ def test_every_chosen_layout_passes_the_later_checks_with_the_sync_that_it_will_
                 check_memory(config, folder, folder, machine)
                 *gpus, _ = make_plan(config, folder, folder, machine, passes=False).devices
                 assert all(gpu.sum() <= machine.free_gpu_memory[index] for index, gpu in enumerate(gpus))
-    assert syncs == {"ipc merged", "nccl merged", "object_store merged", "object_store hot"}
+    assert syncs == {"object_store merged", "object_store hot"}
 
 
 @pytest.mark.parametrize("keys", [[], ["distill.damping.rank=0"]])
@@ -126,7 +126,9 @@ def test_a_small_model_on_a_small_gpu_keeps_the_default_training(folders):
 
 
 def test_the_engine_leaves_a_desktop_its_memory(folders):
-    alone, beside = (plan_run(folders["4B"], machine_of(64, 24, held=[held * GIB])).config for held in (0, 3))
+    alone, beside = (
+        plan_run(folders["4B"], machine_of(64, 24, held=[held * GIB]), "teacher.place=own").config for held in (0, 3)
+    )
     refused = plan_run(folders["4B"], machine_of(64, 24, held=[20 * GIB]))
 
     assert alone.rollout.gpu_memory_utilization - beside.rollout.gpu_memory_utilization == pytest.approx(
@@ -141,7 +143,8 @@ def test_a_model_that_no_gpu_holds_is_split_in_every_role(folders):
 
     assert has_room(chooser)
     assert (config.learner.zero_stage, config.rollout.tensor_parallel, config.teacher.num_gpus) == (3, 2, 2)
-    assert (gpus_needed(stage2(config)), fastest_sync(config).backend) == (8, "nccl")
+    assert gpus_needed(stage2(config)) == 8
+    assert replace(config, sync=fastest_sync(config)).sends_factors
 
 
 def test_no_process_is_split_over_nodes(folders, no_suggestions):
@@ -193,6 +196,6 @@ def test_only_the_default_model_on_a_gpu_comes_with_a_suggestion(folders, worksp
         assert chooser.config.model.path == model
         return [line.partition("model.path=")[2] for line in chooser.lines if "model.path=" in line]
 
-    assert suggested(DEFAULT_MODEL, machine_of(31, 24)) == ["Qwen/Qwen3-4B"]
+    assert suggested(DEFAULT_MODEL, machine_of(31, 24)) == ["Qwen/Qwen3-8B"]
     assert suggested(DEFAULT_MODEL, machine_of(31)) == []
     assert suggested(folders["0.6B"], machine_of(31, 24)) == []

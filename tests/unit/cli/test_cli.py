@@ -455,7 +455,7 @@ def test_doctor_prints_what_a_run_takes_and_what_would_fit(workspace: Path, monk
     lines = result.output.splitlines()
     assert all(len(line) <= 80 for line in lines)
     assert [line.split()[0] for line in lines if line.startswith(" ")][1:] == [
-        *("learner", "learner", "rollout", "teacher", "object")
+        *("learner", "learner", "rollout", "teacher", "model", "object")
     ]
     assert re.search(r"^GPU 0 .* of 24.0G ", result.output, re.MULTILINE)
     assert re.search(r"^learner.max_tokens_per_microbatch: at most [\d,]+ fit$", result.output, re.MULTILINE)

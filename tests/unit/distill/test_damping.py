@@ -131,3 +131,24 @@ def test_a_pass_that_is_shared_with_the_teacher_is_made_once_and_gives_the_same_
         shared = [damping.SharedPass(PAIRS[:8], run)]
         np.testing.assert_equal(dict(damping.damped_bases(model, layers, [], PAIRS[8:], 4, shared=shared)), expected)
         assert len(passes) == 2
+
+
+@pytest.mark.parametrize("tokens", [60, 400], ids=["wider than long", "longer than wide"])
+def test_the_solve_damps_as_the_median_eigenvalue_would(tokens):
+    torch.manual_seed(0)
+    kept, vectors = torch.randn(tokens, 96) * torch.logspace(1, -1, 96)[torch.randperm(96)], torch.randn(5, 96)
+    median = torch.linalg.svdvals(kept).square().median()
+    exact = vectors @ torch.linalg.inv(kept.T @ kept / median + torch.eye(96))
+
+    assert (damping._damping_of(kept)(vectors) - exact).norm() < 0.2 * exact.norm()
+
+
+def test_the_recorded_tokens_of_a_large_table_come_from_all_of_its_rows(monkeypatch):
+    pairs = [([1 + index // 7, 1 + index % 7], [4, 5, 6, 7, 8, 9, 10]) for index in range(40)]
+    monkeypatch.setattr(damping, "PASS_TOKENS", 36)
+    model, layer = tiny_model(0), "model.layers.1.mlp.down_proj"
+    passes = damping._own_passes(model, pairs)
+    whole, part = (damping._layer_inputs(model, [layer], passes, lambda: None, share)[layer] for share in (1, 0.25))
+
+    assert len(passes) > 4
+    assert [len(each) for each in part] == [-(-len(each) // 4) for each in whole]

@@ -149,7 +149,7 @@ async def test_an_actor_that_dies_at_every_start_is_given_up_with_the_cause_of_i
         raise ActorLost(f"rollout-0 died while starting: cause {deaths}")
 
     running = start(8, "rollout.max_restarts=50", ready=ready)
-    with pytest.raises(RaftError, match=r"cause 1 \(first error; the actor died 3 times in a row while it started\)"):
+    with pytest.raises(RaftError, match=r"cause 1 \(its start failed twice in a row, so it is not started again\)"):
         await running.shard(0)
     assert deaths == MAX_FAILED_STARTS
 
@@ -514,6 +514,6 @@ async def test_waiting_for_a_node_is_no_failed_start(
         return "new"
 
     running = start(8, f"run.wait_for_nodes={waits}", "rollout.timeout=0.02", ready=ready)
-    with nullcontext() if lives else pytest.raises(RaftError, match="3 times in a row while it started"):
+    with nullcontext() if lives else pytest.raises(RaftError, match="failed twice in a row"):
         await running.shard(0)
     assert len(running.made) == (1 if lives else MAX_FAILED_STARTS)

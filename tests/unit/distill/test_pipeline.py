@@ -400,7 +400,7 @@ async def test_a_start_that_raises_the_same_twice_ends_the_run_and_the_first_is_
 
     pipeline = start("rollout.max_restarts=50", ready=ready)
     await pipeline.begins()
-    with pytest.raises(RaftError, match=rf"^{reason} \(twice in a row, so it is not started again\)$"):
+    with pytest.raises(RaftError, match=rf"^{reason} \(its start failed twice in a row, so it is not started again\)$"):
         await pipeline.shard(0)
     assert pipeline.progress()["notices"] == [f"{reason}; it is started again"]
 

@@ -12,6 +12,7 @@ import torch
 from step_fixture import rows_and_samples, tiny_model
 
 from raft_ray import models
+from raft_ray.auto.row_limits import MIN_CONTEXT
 from raft_ray.config import Config, Graphs, LearnerConfig, Offload, Optimizer, settings
 from raft_ray.distill.student import Student, make_micro_batches
 from raft_ray.errors import ConfigError
@@ -283,8 +284,8 @@ def test_a_run_that_cannot_fit_is_refused_by_role_and_key(big: str, tiny_model: 
         check_memory(config(*gpu, "rollout.gpu_memory_utilization=0.9"), big, big, Machine(64 * GIB, [24 * GIB]))
     # Without room for its weights, an engine's cache is not what to lower.
     wide = ["model.dtype=float32", "learner.lora.rank=8"]
-    with pytest.raises(ConfigError, match=r"engine does not fit.* 40\.0; set model\.dtype=bfloat16 \(float16 on"):
-        check_memory(config(*wide), big, big, Machine(40 * GIB))
+    with pytest.raises(ConfigError, match=r"engine does not fit.* 16\.0; set model\.dtype=bfloat16 \(float16 on"):
+        check_memory(config(*wide), big, big, Machine(16 * GIB))
     sharded = ["distill.method=sft", "learner.lora.rank=8", "learner.zero_stage=3", "learner.num_workers=4"]
     sharded += ["learner.num_gpus=1", "teacher.num_gpus=1", "model.dtype=float32", "refine.gap=false"]
     small = Machine(256 * GIB, [8 * GIB] * 4)
@@ -319,7 +320,7 @@ def test_the_presets_of_a_gpu_fit_it(
     if run.learner.graphs is Graphs.two_pass:
         assert plan.most["learner.max_tokens_per_microbatch"] >= run.learner.max_tokens_per_microbatch
     # Keys and values of several whole rows.
-    context, kept = run.model.context, 2 * 2 * values["num_key_value_heads"] * values["num_hidden_layers"] * 128
+    context, kept = MIN_CONTEXT, 2 * 2 * values["num_key_value_heads"] * values["num_hidden_layers"] * 128
     assert gpu.needs[1].kv_cache > 8 * context * kept
     if overrides:
         comment = (Path(__file__).parents[3] / "configs" / f"{preset}.yaml").read_text()
@@ -357,8 +358,10 @@ def test_who_sleeps_leaves_the_gpu_and_keeps_what_it_needs_in_the_machines_memor
     # Adapters are merged, so that the engine's weights come anew.
     kept = learner.weights + learner.gradients + learner.optimizer
     assert kept < host.sum() - together.devices[1].sum() < 2 * kept  # Pinned blocks are rounded up.
-    # With a hot adapter the engine keeps its weights, and the object store has no second version.
-    assert plan("sync.adapter=auto").devices[1].sum() - host.sum() == engine.weights - host.needs[-1].weights
+    # With a hot adapter the engine keeps its weights, and the object store has them in place of the factors.
+    hot = plan("sync.adapter=auto").devices[1]
+    assert hot.sum() - host.sum() == engine.weights + hot.needs[-1].weights - host.needs[-1].weights
+    assert hot.needs[-1].weights > 100 * host.needs[-1].weights
     # What fits beside an engine that sleeps does not depend on its share.
     keys = ["learner.graphs=two_pass", "rollout.gpu_memory_utilization=0.5"]
     assert plan(*keys).most == plan(keys[0]).most
@@ -367,7 +370,7 @@ def test_who_sleeps_leaves_the_gpu_and_keeps_what_it_needs_in_the_machines_memor
 @pytest.mark.parametrize(("base", "bits"), [("4bit", 4.127), ("8bit", 8)])
 def test_a_base_in_fewer_bits_is_counted_so_where_the_learners_hold_it(big: str, base: str, bits: float) -> None:
     def weights(*keys: str) -> list[int]:
-        run = config(f"model.path={big}", "learner.lora.rank=4", *keys)
+        run = config(f"model.path={big}", "learner.lora.rank=4", "learner.num_workers=2", "sync.adapter=hot", *keys)
         return [need.weights for need in make_plan(run, big, big, Machine(GIB), passes=False).devices[0].needs]
 
     (learner, *others), (whole, *same) = weights(f"learner.lora.base={base}"), weights()
@@ -453,3 +456,25 @@ def test_sizes_reuse_the_counts_of_the_memory_check(few: str, monkeypatch: pytes
 
     monkeypatch.delattr(models, "empty_model")
     assert [size(training, few, counts) for training in trainings for size in sizes] == expected
+
+
+@pytest.mark.parametrize(("dtype", "copies"), [("bfloat16", 2.2), ("float32", 2.9)])
+def test_a_damped_training_on_a_cpu_holds_the_frozen_weights_once_beside_the_engines(
+    tmp_path: Path, dtype: str, copies: float
+) -> None:
+    folder = shape(tmp_path / "model", QWEN_3B | {"dtype": "bfloat16"})
+    run = config(f"model.path={folder}", f"model.dtype={dtype}", "distill.damping.rank=512")
+    plan = make_plan(run, folder, folder, Machine(24 * GIB), passes=False)
+    weights = {need.role: need.weights for need in plan.devices[0].needs}
+
+    assert weights["model files"] > 0.85 * 2 * plan.original
+    assert 2 < sum(weights.values()) / (2 * plan.original) < copies
+
+
+def test_a_command_that_only_generates_is_refused_if_its_engine_cannot_fit(big: str) -> None:
+    run = config(f"model.path={big}", "model.dtype=float32")
+    memory.check_engine_memory(run, big, Machine(16 * GIB))
+    with pytest.raises(
+        ConfigError, match=r"generating with it needs 12\.\d GiB of memory, and there are 8\.0; set model"
+    ):
+        memory.check_engine_memory(run, big, Machine(8 * GIB))
