@@ -5,7 +5,8 @@
 
 A cold run begins with an empty cache of generations, and the warm run after it finds what the cold one has left.
 Neither downloads a model that this machine has used before. TRL trains all weights on the same rows, with the batch
-size and steps that `auto` chooses. It has no rewordings, rehearsal, teacher, checkpoints or evaluation.
+size and steps that `auto` chooses. It has no rewordings, rehearsal, teacher, checkpoints or evaluation. The
+trainer `sft` does the same in raft-ray. Every ratio is this checkout's time divided by the other's.
 """
 
 from __future__ import annotations
@@ -41,8 +42,10 @@ from raft_ray.config.scope import Scope
 from raft_ray.files import cached_models
 
 ROOT = Path(__file__).parents[1]
-TRAINERS = ("cold", "release cold", "warm", "release warm", "trl")
+TRAINERS = ("cold", "release cold", "warm", "release warm", "sft", "trl")
 WHOLE = "whole command, s"
+WRITTEN = "until the model is written, s"
+SFT = ["distill.method=sft", "distill.rehearsal.rows=0", "distill.rewordings=0", "eval.enabled=false"]
 
 
 def checked_out(commit: str, folder: Path) -> Path:
@@ -74,6 +77,7 @@ def measure(trainer: str, keys: list[str], release: str, folder: Path) -> Figure
     """Runs one trainer in `folder`, and returns the figures by the names of the table's rows."""
     run_dir = Path(tempfile.mkdtemp(prefix=f"{trainer.replace(' ', '-')}-", dir=folder)) / "run"
     keys = [*keys, f"run.dir={run_dir}"]
+    keys += SFT if trainer == "sft" else []
     checkout = checked_out(release, folder / "release") if trainer.startswith("release") else None
     if trainer == "trl":
         config = settings.load("auto", keys)
@@ -82,8 +86,8 @@ def measure(trainer: str, keys: list[str], release: str, folder: Path) -> Figure
         command = [sys.executable, str(ROOT / "benchmarks" / "peers" / "trl_sft.py"), str(run_dir.with_suffix(".yaml"))]
         variables = cpu_environment(keep_memory=True)
     else:
-        cache = folder / ("release-cache" if checkout else "cache")
-        prepare_cache(cache, cold=trainer.endswith("cold"))
+        cache = folder / ("release-cache" if checkout else "sft-cache" if trainer == "sft" else "cache")
+        prepare_cache(cache, cold=not trainer.endswith("warm"))
         command = [sys.executable, "-m", "raft_ray", "run", "auto", *keys]
         variables = {"RAFT_RAY_CACHE": str(cache), "RAFT_RAY_REUSE": "1"}
     seen = watch(command, variables, run_dir / "metrics.jsonl", checkout)
@@ -91,6 +95,7 @@ def measure(trainer: str, keys: list[str], release: str, folder: Path) -> Figure
     before = seen.first_line - steps[0]["seconds"]["total"]
     return {
         WHOLE: seen.seconds,
+        WRITTEN: seen.seconds - seconds_after_model(run_dir),
         "before the first step, s": before,
         "after the last step, s": seen.seconds - before - sum(step["seconds"]["total"] for step in steps),
         "steps": len(steps),
@@ -98,6 +103,12 @@ def measure(trainer: str, keys: list[str], release: str, folder: Path) -> Figure
         "peak memory, GiB": seen.memory / 2**30,
         **quality(run_dir / "eval.json"),
     }
+
+
+def seconds_after_model(run_dir: Path) -> float:
+    """Returns the time from the model's last file to the command's last line of output."""
+    written = max(file.stat().st_mtime for file in (run_dir / "model").glob("*.safetensors"))
+    return max(0.0, run_dir.with_suffix(".log").stat().st_mtime - written)
 
 
 def quality(path: Path) -> Figures:
@@ -115,9 +126,12 @@ def show(rounds: Rounds) -> None:
     table = medians_table("default command", rounds)
     of_release = (median_ratio(WHOLE, own, rounds.get(f"release {name}", [])) for name, own in rounds.items())
     table.add_row("time against the release", *of_release)
-    table.add_row(
-        "step against TRL's", *(median_ratio("step, s", own, rounds.get("trl", [])) for own in rounds.values())
-    )
+    for title, name, other in (
+        ("until the model is written, against TRL", WRITTEN, "trl"),
+        ("step against TRL's", "step, s", "trl"),
+        ("step against that of sft", "step, s", "sft"),
+    ):
+        table.add_row(title, *(median_ratio(name, own, rounds.get(other, [])) for own in rounds.values()))
     Console(width=120).print(table)
 
 
@@ -128,7 +142,7 @@ def main() -> None:
     parser.add_argument(
         "--test", help="the test questions; a built-in domain has its own, and a table is asked its rows"
     )
-    parser.add_argument("--release", default="40b1e52d", help="the commit to measure beside this checkout")
+    parser.add_argument("--release", default="727770ec", help="the commit to measure beside this checkout")
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--trainers", nargs="+", choices=TRAINERS, default=TRAINERS)
     parser.add_argument("--out", type=Path, help="a JSON file that keeps the measurements")

@@ -1,6 +1,6 @@
 """Measures raft-ray and TRL in turn, as whole commands on the same rows and token limits (`make bench`).
 
-    python benchmarks/speed.py [KEY=VALUE ...] [--rounds 3] [--steps 3] [--rows FILE] [--release CHECKOUT]
+    python benchmarks/speed.py [KEY=VALUE ...] [--rounds 1] [--steps 11] [--rows FILE] [--release CHECKOUT]
                                [--out FILE]
 
 The workloads are short questions, and the same under a shared system prompt of 200 words. Seconds per step leave the
@@ -100,16 +100,16 @@ def show(workload: str, rounds: Rounds) -> None:
     """Prints one workload's table."""
     table = medians_table(workload, rounds)
     if "trl" in rounds:
-        ratios = (median_ratio("step, s", rounds["trl"], own) for own in rounds.values())
-        table.add_row("steps per step of TRL", *ratios)
+        ratios = (median_ratio("step, s", own, rounds["trl"]) for own in rounds.values())
+        table.add_row("step against TRL's", *ratios)
     Console(width=120).print(table)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("overrides", nargs="*", metavar="KEY=VALUE")
-    parser.add_argument("--rounds", type=int, default=3)
-    parser.add_argument("--steps", type=int, default=3)
+    parser.add_argument("--rounds", type=int, default=1)
+    parser.add_argument("--steps", type=int, default=11)
     parser.add_argument("--rows", default="domain:chemistry", help="the questions and answers")
     parser.add_argument("--workloads", nargs="+", choices=WORKLOADS, default=list(WORKLOADS))
     trainers = ["trl", "raft-ray", "stale"]
