@@ -171,7 +171,7 @@ def choose_context_teacher(chooser: Chooser, profile: InputProfile) -> None:
 
 def rewrite_tokens(answer: int) -> float:
     """Returns the tokens that a faithful rewrite of an answer with `answer` tokens may have."""
-    return 1.25 * answer + 24
+    return 2 * answer + 16
 
 
 def choose_limits(chooser: Chooser, profile: InputProfile) -> None:

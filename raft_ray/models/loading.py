@@ -22,6 +22,7 @@ from raft_ray.models.adapter_folder import read_settings
 from raft_ray.models.architectures import READ_ONCE, auto_class, longest_sequence, stray_window, trained_part
 from raft_ray.models.builtin import MERGED, cached
 from raft_ray.models.chat import Chat
+from raft_ray.models.library_notices import hide_notices
 from raft_ray.models.load_checks import model_error
 from raft_ray.models.locations import FILES
 from raft_ray.models.template_defaults import with_date, with_thinking
@@ -287,6 +288,7 @@ def empty_model(folder: str, config: ModelConfig, dtype: torch.dtype | None = No
     from transformers import AutoConfig
     from transformers.initialization import meta_device_safe_creation_ops
 
+    hide_notices()
     folder, trust = locations.base_folder(folder), config.trust_remote_code
     dtype = dtype if dtype is not None else getattr(torch, config.dtype.value)
     with _as_model_error(folder, "no model could be made of its config"):
@@ -521,6 +523,7 @@ def load_config(folder: str, config: ModelConfig) -> Any:
     """
     from transformers import AutoConfig
 
+    hide_notices()
     files = _local_folder(folder := locations.base_folder(folder))
     load_checks.check_folder(folder, files, config)
     with _as_model_error(folder, "no model config could be loaded"):
