@@ -24,6 +24,7 @@ from actors.evaluate.results import described
 from actors.runtime import attach
 from actors.runtime.cluster import here, is_on_cluster
 from actors.runtime.forecast import Forecast
+from actors.runtime.freed_memory import release_freed_memory
 from actors.runtime.nodes import cluster_machine
 from actors.runtime.progress import Bars
 from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
@@ -110,6 +111,7 @@ def train_student(
     training.forecast = Forecast.of(config, prepared).corrected
     rows_ref = ray.put(made.encoded)
     del made
+    release_freed_memory()
     questions = None
     if config.eval.every:
         chat = load_chat(prepared.folder, config.model)

@@ -73,6 +73,10 @@ run:
     - sync.max_staleness
     - sync.backend
     - sync.adapter
+    - rollout.timeout
+    - teacher.timeout
+    - learner.timeout
+    - sync.timeout
     - refine.batch
     - eval.batch
     - eval.ifeval_rows

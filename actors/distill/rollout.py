@@ -17,6 +17,7 @@ from actors.distill.evaluations import ValidationBatch
 from actors.engine.vllm_engine import Engine
 from actors.engine.weight_sync import WeightReceiver
 from actors.runtime.cluster import here, log_to_file
+from actors.runtime.freed_memory import released_if_long
 from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import Config
@@ -102,7 +103,7 @@ class RolloutActor(WeightReceiver):
             if not updates or updates[-1][0] != version:
                 updates.append((version, written))
 
-        with self._one:
+        with self._one, released_if_long():
             self.held()  # refused before vLLM has requests
             rollout, in_flight = self._config.rollout, self._config.sync.in_flight
             rows = [row_in_epoch(self._table, sample_id.row, sample_id.epoch) for sample_id in batch.sample_ids]

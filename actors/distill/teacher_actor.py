@@ -11,6 +11,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING
 
 from actors.runtime.cluster import here, log_to_file, starting_threads
+from actors.runtime.freed_memory import released_if_long
 from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.distill.trajectory import Sample, Trajectory
@@ -59,7 +60,9 @@ class TeacherActor:
         start = time.perf_counter()
         infos, samples = [], []
         for batch in (trajectories, *more):
-            for trajectory, (ids, logprobs, mass) in zip(batch, self._targets(batch), strict=True):
+            with released_if_long():
+                targets = self._targets(batch)
+            for trajectory, (ids, logprobs, mass) in zip(batch, targets, strict=True):
                 samples.append(Sample(trajectory, ids, logprobs))
                 infos.append(samples[-1].info(mass))
         return [(infos, time.perf_counter() - start), *samples]

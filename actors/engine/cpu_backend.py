@@ -7,6 +7,7 @@ import platform
 from functools import cache
 from typing import Any
 
+from actors.runtime.freed_memory import release_freed_memory
 from raft_ray.config import Dtype
 
 
@@ -64,6 +65,7 @@ def keep_half_weights() -> None:
     """Makes this process's later engines keep a float32 layer's weight in half precision, if that loses nothing.
 
     The products stay in float32 (`raft_ray.models.half_storage`). A layer that training has changed keeps all its bits.
+    In any precision, the memory of each unpacked weight is given back, so loading takes little more than the model.
     """
     import torch
     from vllm.model_executor.layers import utils
@@ -73,6 +75,7 @@ def keep_half_weights() -> None:
     pack = utils.dispatch_cpu_unquantized_gemm
 
     def dispatch(layer: Any, remove_weight: bool) -> None:
+        release_freed_memory()
         weight = layer.weight.data
         is_plain = remove_weight and weight.ndim == 2 and weight.dtype is torch.float32 and not weight.is_meta
         for half in (weight.to(dtype) for dtype in HALF if is_plain):

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import math
 import random
+import sys
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from functools import partial
@@ -46,6 +47,8 @@ PASS_TOKENS = 512
 """The tokens of a forward pass. Each pass reads the chat template's opening again, which gives it its weight in C."""
 MAX_BYTES = 2**32
 """The host memory that recorded inputs may always take. If they need more, the model is read per group of layers."""
+EXACT_SIZE = 2560
+"""The size of the largest eigendecomposition. Beyond it, subspace iteration finds the table's directions sooner."""
 GAIN = 28.0
 """Scales S, so that the learning rate of full fine-tuning suits a damped update too."""
 WHITENING = 0.25
@@ -119,7 +122,7 @@ def damped_basis(kept_NI: Tensor, taught_NI: Tensor, rank: int) -> Tensor:
     data. The result S is [rank, features] float32. Weight updates are restricted to B S, where only B is trained.
     """
     damp = _damping_of(_without_sinks(kept_NI))
-    variance_R, directions_RI = (each[:rank] for each in _principal(damp(taught_NI)))
+    variance_R, directions_RI = (each[:rank] for each in _principal(damp(taught_NI), rank))
     basis_RI = damp(directions_RI) * (variance_R.mean() / variance_R).pow(WHITENING).clamp(max=2)[:, None]
     # Adam treats all coordinates alike, so a random rotation gives each of them the same mixture of directions.
     noise = torch.randn(rank, len(basis_RI), generator=torch.Generator().manual_seed(0))
@@ -166,15 +169,23 @@ def _without_sinks(inputs_NI: Tensor) -> Tensor:
     return inputs_NI * (MAX_LENGTH * lengths_N1.median() / lengths_N1).nan_to_num(1.0).clamp(max=1)
 
 
-def _principal(inputs_NI: Tensor) -> tuple[Tensor, Tensor]:
+def _principal(inputs_NI: Tensor, wanted: int = sys.maxsize) -> tuple[Tensor, Tensor]:
     """Finds the principal directions of X, a matrix of N input vectors of width I.
 
     Returns the M eigenvalues of XᵀX that exceed rounding error, [M] in falling order, and their eigenvectors, [M, I].
+    If X is large, only about the first `wanted` are found.
     """
     inputs_NI = _without_sinks(inputs_NI)
+    noise = 1e-4 * inputs_NI.square().sum(1).median()
+    if min(inputs_NI.shape) > max(EXACT_SIZE, 2 * wanted):
+        with torch.random.fork_rng([inputs_NI.device] if inputs_NI.is_cuda else []):
+            torch.manual_seed(0)
+            _, singular, vectors = torch.svd_lowrank(inputs_NI, q=wanted + wanted // 4, niter=3)
+        counts = singular.square() > noise
+        return singular.square()[counts], vectors.T[counts]
     is_wide = inputs_NI.shape[1] > len(inputs_NI)
     values, vectors = torch.linalg.eigh(_lower_gram(inputs_NI.T if is_wide else inputs_NI))
-    counts = values > 1e-4 * inputs_NI.square().sum(1).median()
+    counts = values > noise
     values, vectors = values[counts].flip(0), vectors.T[counts].flip(0)
     return values, torch.nn.functional.normalize(vectors @ inputs_NI) if is_wide else vectors
 

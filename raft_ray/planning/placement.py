@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 from copy import deepcopy
 from dataclasses import replace
+from operator import attrgetter
 
 from raft_ray.config import DEFAULT_MODEL, Config, Dtype, Target, settings
 from raft_ray.config.choices import Chooser
@@ -31,6 +32,8 @@ QUICK_WORK = 4e10
 ROOMY_MEMORY = 15 * GIB
 """A machine with this much memory can spare a second GiB for the KV cache."""
 MIN_MICRO_BATCH = 256
+TIMED_PARAMETERS = 5e8
+"""The size of model for which the default time limits are enough on a slow CPU."""
 
 Placement = tuple[str, LayoutKeys]
 
@@ -80,6 +83,7 @@ def choose_placement(
         _place_on_cpus(chooser, profile.folder, machine, adapter)
     if not config.rollout.num_gpus:
         _fill_cpu_engine(chooser, profile, machine)
+        _lengthen_timeouts(chooser, profile.parameters)
         chooser.propose(_SHORT_EVALUATION, "A CPU generates slowly, so the evaluation is short")
         choose_kv_cache(chooser, profile.folder, config.model.context or profile.context)
 
@@ -89,6 +93,14 @@ def choose_kv_cache(chooser: Chooser, folder: str, context: int) -> None:
     needed = math.ceil(model_size(chooser.config, folder).cache_bytes(2 * context) / GIB)
     if needed > chooser.config.rollout.kv_cache_gib:
         chooser.propose({"rollout.kv_cache_gib": float(needed)}, "The KV cache shall hold two whole contexts")
+
+
+def _lengthen_timeouts(chooser: Chooser, parameters: int) -> None:
+    """Proposes time limits in proportion to a large model's size, for a run on a CPU."""
+    if (factor := round(parameters / TIMED_PARAMETERS)) > 1:
+        keys = ("rollout.timeout", "teacher.timeout", "learner.timeout", "sync.timeout")
+        values = {key: factor * attrgetter(key)(chooser.config) for key in keys}
+        chooser.propose(values, "A CPU takes long for a model of this size")
 
 
 def _fill_cpu_engine(chooser: Chooser, profile: InputProfile, machine: Machine) -> None:

@@ -48,7 +48,7 @@ def damping_workspace(width: int) -> int:
     """Returns the peak bytes of computing the basis of `distill.damping` for a layer with `width` inputs.
 
     The inputs are held in float32, once as recorded and once without attention sinks. Beside them lie either a Gram
-    matrix and its Cholesky factor, or that factor and the eigendecomposition of the table's damped inputs.
+    matrix and its Cholesky factor, or that factor and the decomposition of the table's damped inputs.
     """
     kept = min(RECORDED_TOKENS - TAUGHT_TOKENS, width) ** 2
     taught = 5 * min(TAUGHT_TOKENS, width) ** 2 + 2 * TAUGHT_TOKENS * width

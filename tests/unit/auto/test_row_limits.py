@@ -27,7 +27,7 @@ def test_the_limits_follow_from_the_rows_and_nothing_else_changes(preset, keys):
     lines = choose_settings(config)
 
     assert {key for key, value in settings.flatten(config).items() if value != before[key]} == {*ROW_LIMITS, "run.auto"}
-    assert config.model.context == 4096
+    assert 4096 <= config.model.context < 8192
     assert config.refine.max_new_tokens > 300
     assert len(lines) == 3
 

@@ -152,3 +152,15 @@ def test_the_recorded_tokens_of_a_large_table_come_from_all_of_its_rows(monkeypa
 
     assert len(passes) > 4
     assert [len(each) for each in part] == [-(-len(each) // 4) for each in whole]
+
+
+def test_subspace_iteration_finds_the_directions_of_the_eigendecomposition(monkeypatch):
+    torch.manual_seed(0)
+    inputs = torch.randn(300, 200) / torch.arange(1, 201).sqrt()
+    exact, _ = damping._principal(inputs, 32)
+    monkeypatch.setattr(damping, "EXACT_SIZE", 1)
+    values, directions = damping._principal(inputs, 32)
+
+    assert len(values) < len(exact)
+    assert (inputs @ directions[:32].T).square().sum() > 0.99 * exact[:32].sum()
+    torch.testing.assert_close(damping._principal(inputs, 32)[1], directions)

@@ -75,7 +75,7 @@ class Run:
         ready = {
             "Checkpoints": lambda *_: checkpoints,
             "make_engine": lambda *_, universal, checked, bases: vars(self).update(checked=checked) or engine,
-            "Publisher": lambda *_: self.publisher,
+            "Publisher": lambda *_, **__: self.publisher,
             "may_share_prompts": lambda *_: (True, None),
             "tree_depth": lambda _: 0,
             "make_probe": lambda *_: "probe",

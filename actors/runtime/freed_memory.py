@@ -1,0 +1,29 @@
+"""Gives back the memory that a process has freed, so that the roles of a large model can take turns in one machine.
+
+Processes on a CPU keep freed memory (`actors.runtime.cpu_settings`), since new pages would slow a short step down.
+"""
+
+from __future__ import annotations
+
+import ctypes
+import time
+from collections.abc import Iterator
+from contextlib import contextmanager
+
+LONG_SECONDS = 5.0
+"""Beside work that takes this long, touching its pages anew costs little."""
+
+
+def release_freed_memory() -> None:
+    """Returns the free pages of this process's heap to the system. It does nothing without glibc."""
+    if trim := getattr(ctypes.CDLL(None), "malloc_trim", None):
+        trim(0)
+
+
+@contextmanager
+def released_if_long() -> Iterator[None]:
+    """Releases the freed memory after a block that has taken more than `LONG_SECONDS`."""
+    begun = time.monotonic()
+    yield
+    if time.monotonic() - begun > LONG_SECONDS:
+        release_freed_memory()
