@@ -117,6 +117,7 @@ class RefineEngine:
     def __init__(self, plan: PoolPlan, name: str, run_dir: str, checked: bool = False) -> None:
         log_to_file(Path(run_dir), name)
         self._plan, self._name, self._checked = plan, name, checked
+        use_threads(plan.resources.threads)
 
     @cached_property
     def _completer(self) -> Completer:
@@ -126,7 +127,6 @@ class RefineEngine:
         announce(self._name, "starting")
         plan, folder = self._plan, self._plan.folder
         context, chat = model_context(folder, plan.model), load_chat(folder, plan.model)
-        use_threads(plan.resources.threads)
         # First: the two models need not fit together, and vLLM changes some of transformers' classes.
         probe = reference_probe(folder, plan.model, chat, context) if self._checked else None
         engine = Engine(folder, plan.model, plan.resources, context=context, own_seeds=True)
