@@ -139,7 +139,7 @@ class RefineEngine:
 
     def ready(self) -> str:
         """Starts the vLLM engine, and returns the actor's host name."""
-        assert self._completer
+        _ = self._completer
         return here()
 
     def generate(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:

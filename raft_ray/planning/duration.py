@@ -114,7 +114,7 @@ def estimate_duration(config: Config, scope: Scope, workload: Workload, rate: fl
 def _step_tokens(config: Config, workload: Workload) -> float:
     distill = config.distill
     # The backward pass costs one forward pass for the activations, and another for weights that are trained.
-    trained = 2 if distill.damping.rank or config.learner.lora.rank else 3
+    trained = 2 if config.trains_adapter else 3
     trained += config.learner.gradient_checkpointing
     row = workload.prompt_tokens + workload.answer_tokens
     per_row = trained * row
