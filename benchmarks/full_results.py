@@ -15,7 +15,6 @@ import shutil
 from collections import defaultdict
 from collections.abc import Iterator
 from fnmatch import fnmatch
-from itertools import product
 from pathlib import Path
 from statistics import fmean
 from typing import Any, NamedTuple
@@ -25,32 +24,63 @@ from matplotlib.ticker import PercentFormatter
 from result_tables import Splits, load_tables
 
 from raft_ray import api
+from raft_ray.config import settings
 from raft_ray.files import write_whole
 from raft_ray.json_files import read_lines
 from raft_ray.runs.measured_rate import read_rate
 from raft_ray.runs.records import steps_done
 from raft_ray.stats import Estimate, estimate, ratio
 
+PAPER_KEYS = (
+    "refine.by_kind",
+    "refine.guarded",
+    "refine.require_key_facts",
+    "refine.entailment_model",
+    "refine.tau",
+    "refine.attempts",
+    "refine.fuser",
+    "teacher.reference",
+    "distill.max_lambda",
+    "distill.target",
+)
+"""The keys in which the method of the preset `paper` differs from that of `auto` without its additions."""
+_PAPER = settings.flatten(settings.load("paper", []))
 _PLAIN = ["distill.rehearsal.rows=0", "distill.rewordings=0", "sync.max_staleness=0"]
-_PAPER = ["teacher.reference=template", "distill.max_lambda=null", "distill.target=fused", "refine.by_kind=false"]
-_PAPER += ["refine.attempts=1"]
-_TERSE = ["refine.rewrite_prompt=rewrite_short", "refine.similarity_on=question_answer"]
-"""Without these keys, the paper's filter accepts hardly any rewrite of a terse fact, and nothing is left to fuse."""
-_FUSER = ["refine.fuser=large", "refine.models.large={path: HuggingFaceTB/SmolLM2-1.7B-Instruct, context: 1024}"]
+_SFT = [*_PLAIN, "distill.method=sft"]
 METHODS = {
-    "sft": [*_PLAIN, "distill.method=sft"],
+    "sft": _SFT,
+    "sft-usual-rate": [*_SFT, "learner.lr=1e-4"],
+    "paper": [*_PLAIN, *(f"{key}={json.dumps(_PAPER[key])}" for key in PAPER_KEYS)],
     "auto": [],
     "no-practice": ["distill.practice.rows=0"],
     "no-teacher": ["distill.balance=fixed", "distill.fixed_lambda=0", "distill.rehearsal.kind=replay_kl"],
-    "paper": [*_PLAIN, *_PAPER, *_FUSER],
 }
-LABELS = {"auto": "RAFT+", "sft": "SFT", "no-practice": "RAFT+ without practice", "paper": "RAFT", "base": "base"}
-LABELS |= {"no-teacher": "RAFT+ with cross-entropy alone", "open-book": "base with the passage in view"}
+LABELS = {
+    "auto": "RAFT+",
+    "sft": "SFT",
+    "paper": "RAFT",
+    "base": "base",
+    "sft-usual-rate": "SFT at LoRA's usual rate",
+    "no-practice": "RAFT+ without practice",
+    "no-teacher": "RAFT+ with cross-entropy alone",
+    "open-book": "base with the passage in view",
+}
 MODELS = {
     "135M": "HuggingFaceTB/SmolLM2-135M-Instruct",
     "360M": "HuggingFaceTB/SmolLM2-360M-Instruct",
     "Granite": "ibm-granite/granite-4.0-350m",
+    "3B": "HuggingFaceTB/SmolLM3-3B",
 }
+TRAININGS = {
+    ("3B", "half-prose"): ("sft", "sft-usual-rate", "paper", "auto"),
+    ("Granite", "facts"): ("sft", "paper", "auto", "no-practice"),
+    ("Granite", "labels"): ("sft", "auto"),
+    ("Granite", "prose"): ("sft", "paper", "auto"),
+    ("Granite", "documents"): ("sft", "auto", "no-teacher"),
+    ("135M", "facts"): ("sft", "auto"),
+    ("360M", "facts"): ("auto",),
+}
+"""The methods that are trained, by model and table."""
 FACTS = ("far", "near")
 Measured = dict[str, dict[str, Any]]
 
@@ -69,21 +99,14 @@ class Cell(NamedTuple):
 
 
 def cells() -> Iterator[Cell]:
-    for table, size, method in product(("facts", "labels", "prose"), ("135M", "Granite"), METHODS):
-        if method != "no-teacher":
+    for (size, table), methods in TRAININGS.items():
+        for method in methods:
             yield Cell(size, table, method, 0)
-    for method in ("sft", "no-teacher", "auto"):
-        yield Cell("Granite", "documents", method, 0)
-    for method in ("sft", "auto"):
-        yield Cell("360M", "facts", method, 0)
 
 
 def measure(cell: Cell, table: Splits, runs: Path, overrides: list[str]) -> dict[str, Any]:
     """Trains and evaluates, and returns the scores of the base and of the trained model."""
-    keys = [f"model.path={MODELS[cell.size]}", f"run.seed={cell.seed}", *METHODS[cell.method]]
-    if (cell.method, cell.table) == ("paper", "facts"):
-        keys += _TERSE
-    keys += overrides
+    keys = [f"model.path={MODELS[cell.size]}", f"run.seed={cell.seed}", *METHODS[cell.method], *overrides]
     result = api.run("auto", keys, train=table.train, test=table.test, run_dir=runs / cell.name, resume=True)
     shutil.rmtree(result.run_dir / "checkpoints", ignore_errors=True)
     return summarise(result)

@@ -35,10 +35,12 @@ class Splits(NamedTuple):
 
 
 def load_tables(folder: Path) -> dict[str, Splits]:
+    prose = _prose(folder)
     return {
         "labels": _labels(folder),
         "facts": _facts(folder),
-        "prose": _prose(folder),
+        "prose": prose,
+        "half-prose": Splits(prose.train[::2], prose.test[::2]),
         "documents": _documents(folder),
     }
 

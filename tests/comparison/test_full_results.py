@@ -42,3 +42,16 @@ def test_the_manual_shows_the_table_of_the_raw_results(monkeypatch):
     measured = json.loads((root / "benchmarks/results/results.json").read_text())["trainings"]
 
     assert import_module("full_results").markdown(measured) in (root / "docs/results.md").read_text()
+
+
+def test_the_rows_of_the_paper_have_the_method_of_its_preset(monkeypatch):
+    monkeypatch.syspath_prepend(Path(__file__).parents[2] / "benchmarks")
+    measured = settings.load("auto", import_module("full_results").METHODS["paper"])
+    values, preset = settings.flatten(measured), settings.flatten(settings.load("paper", []))
+
+    sections = ("refine.", "teacher.", "distill.")
+    differing = {key for key in preset if key.startswith(sections) and values[key] != preset[key]}
+
+    # None of these changes what is trained on rows that fit the context, without rehearsal.
+    assert differing == {"refine.gap", "teacher.on_long_reference", "distill.rehearsal.front_load"}
+    assert not {"refine.tau", "refine.attempts", "distill.target"} & set(measured.run.auto)
