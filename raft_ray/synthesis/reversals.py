@@ -23,9 +23,10 @@ from raft_ray.distill.encoding import target_answer
 from raft_ray.generation.requests import Request
 from raft_ray.matching.key_facts import content_words, invented_facts, states
 from raft_ray.matching.languages import may_be_english
+from raft_ray.matching.segmentation import find_phrase
 from raft_ray.matching.sentences import split_yes_or_no, statements
 from raft_ray.synthesis.interface import Synthesis
-from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects, split_at_names
+from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects, find_topics, split_at_names
 
 MAX_ROWS = 5000
 """Of a larger table, a random sample of this many rows is turned around."""
@@ -146,12 +147,19 @@ def _hides_subject(reversal: Reversal) -> bool:
 def _subjects(synthesis: Synthesis, stated: Sequence[tuple[Row, str]]) -> list[Subject | None]:
     """Returns each question's subject: the rarest name that its statement repeats, or else the model's choice.
 
-    A statement has the capitals that a question may lack, and so shows where a name begins and ends.
+    A statement has the capitals that a question may lack, and so shows where a name begins and ends. Prose is often
+    about a term, of which capitals mark only a part, as in "Fabry disease". There, the topic that the model names comes
+    first, if the statement repeats it.
     """
+    prose = [row for row, _ in stated if answer_kind(row.answer) is AnswerKind.prose]
+    topics = find_topics(synthesis, [row.prompt.strip() for row in prose])
+    topic_of = dict(zip((row.index for row in prose), topics, strict=True))
     frequency = Counter(word for row, _ in stated for word in set(content_words(row.prompt)))
 
     def repeated_name(row: Row, statement: str) -> Subject | None:
-        is_prose = answer_kind(row.answer) is AnswerKind.prose
+        is_prose = row.index in topic_of
+        if (topic := topic_of.get(row.index)) and find_phrase(statement, topic.name, ignore_case=True):
+            return topic
         # A word before the statement makes its first word count as a name.
         names = (re.sub(r"^(?:The|An?) |['’]s\b.*", "", name) for name in invented_facts("", f"and {statement}"))
         return min(
@@ -160,6 +168,8 @@ def _subjects(synthesis: Synthesis, stated: Sequence[tuple[Row, str]]) -> list[S
                 for name in names
                 for subject in split_at_names(row.prompt.strip(), [name])
                 if name[:1].isupper() and (is_prose or not states(row.answer, name))
+                # Where the question has capitals, a word without one is no name, even if it opens the statement.
+                if not is_prose or row.prompt.islower() or not subject.name.islower()
             ),
             key=lambda subject: min(frequency[word] for word in content_words(subject.name)),
             default=None,

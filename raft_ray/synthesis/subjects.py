@@ -61,20 +61,26 @@ def find_subjects(synthesis: Synthesis, questions: Sequence[str]) -> list[Subjec
     questions = _with_capitals(synthesis, [question.strip() for question in questions])
     candidates = {question: split_at_names(question, invented_facts("", question)) for question in questions}
     nameless = [question for question, names in candidates.items() if not names]
-    examples = "".join(f"Question: {question}\nTopic: {topic}\n\n" for question, topic in _TOPICS.items())
-    requests = [Request([], text=f"{examples}Question: {question}\nTopic:") for question in nameless]
-    topics = synthesis.ask(requests, "subjects", temperature=0.0, limit=SUBJECT_TOKENS)
-    for question, topic in zip(nameless, topics, strict=True):
+    for question, topic in zip(nameless, find_topics(synthesis, nameless), strict=True):
         words = sorted(split_words(question), key=len, reverse=True)
-        candidates[question] = split_at_names(question, [topic.text.strip(" .?。？।")]) or split_at_names(
-            question, words
-        )
+        candidates[question] = [topic] if topic else split_at_names(question, words)
     frequency = Counter(word for question in questions for word in set(content_words(question)))
 
     def commonness(subject: Subject) -> int:
         return min(frequency[word] for word in content_words(subject.name))
 
     return [min(candidates[question], key=commonness, default=None) for question in questions]
+
+
+def find_topics(synthesis: Synthesis, questions: Sequence[str]) -> list[Subject | None]:
+    """Returns each question split at the topic that the original model names, or None if that is not in the question."""
+    examples = "".join(f"Question: {question}\nTopic: {topic}\n\n" for question, topic in _TOPICS.items())
+    requests = [Request([], text=f"{examples}Question: {question}\nTopic:") for question in questions]
+    topics = synthesis.ask(requests, "subjects", temperature=0.0, limit=SUBJECT_TOKENS)
+    return [
+        next(iter(split_at_names(question, [topic.text.strip(" .?。？।")])), None)
+        for question, topic in zip(questions, topics, strict=True)
+    ]
 
 
 def _with_capitals(synthesis: Synthesis, questions: list[str]) -> list[str]:

@@ -55,6 +55,28 @@ def test_a_reverse_question_gives_the_answer_and_hides_the_subject(question, ans
 
 
 @pytest.mark.parametrize(
+    ("question", "answer", "topic", "subject"),
+    [
+        ("How common is Fabry disease?", "Fabry disease is found in about one of 50,000 men in the world.",
+         " Fabry disease", "Fabry disease"),
+        ("How common is iron deficiency?", "Iron deficiency is found in about one of ten women in the world.",
+         " iron deficiency", "iron deficiency"),
+        ("What is Parasites - Loiasis?", "Loiasis is an infection that is caused by a worm in central Africa.",
+         " Parasites", "Loiasis"),
+        ("What are the treatments for IBIDS?", "Treatments are meant to ease the symptoms, since there is no cure.",
+         " IBIDS", "IBIDS"),
+    ],
+)  # fmt: skip
+def test_a_reverse_question_about_prose_hides_the_whole_term(question, answer, topic, subject):
+    synthesis = scripted({question: answer}, lambda text: " disease" if text.endswith(": a") else topic)
+
+    (found,) = find_reversals(synthesis, list(synthesis.rows), [answer])
+
+    assert found.subject.lower() == subject.lower()
+    assert not any(subject.split()[0] in text for text in found.questions())
+
+
+@pytest.mark.parametrize(
     "table",
     [
         {"Which language is spoken in Peru?": "Spanish", "Which language is spoken in Chile?": "Spanish"},
