@@ -12,7 +12,7 @@ import torch
 from actors.distill.optimizer import make_optimizer
 from raft_ray import models
 from raft_ray.config import Config, Offload
-from raft_ray.distill.student import Student, as_trained, training_dtype
+from raft_ray.distill.student import Student, as_trained, beneath_adapter, training_dtype
 from raft_ray.errors import ModelError
 from raft_ray.models.damped_adapter import Bases, set_bases
 from raft_ray.models.half_storage import convert_the_rest
@@ -32,8 +32,8 @@ def load_student(config: Config, folder: str, checked: bool = True) -> Any:
     Raises:
         ModelError: if the model cannot be loaded or fails a check.
     """
-    learner, dtype, (base, adapter) = config.learner, training_dtype(config), models.split(folder)
-    name = base if learner.lora.rank else folder
+    learner, dtype, adapter = config.learner, training_dtype(config), models.split(folder)[1]
+    name = beneath_adapter(config, folder)
     model = models.load_model(
         name,
         config.model,

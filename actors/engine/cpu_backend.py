@@ -65,7 +65,6 @@ def keep_half_weights() -> None:
     """Makes this process's later engines keep a float32 layer's weight in half precision, if that loses nothing.
 
     The products stay in float32 (`raft_ray.models.half_storage`). A layer that training has changed keeps all its bits.
-    In any precision, the memory of each unpacked weight is given back, so loading takes little more than the model.
     """
     import torch
     from vllm.model_executor.layers import utils
@@ -75,7 +74,6 @@ def keep_half_weights() -> None:
     pack = utils.dispatch_cpu_unquantized_gemm
 
     def dispatch(layer: Any, remove_weight: bool) -> None:
-        release_freed_memory()
         weight = layer.weight.data
         is_plain = remove_weight and weight.ndim == 2 and weight.dtype is torch.float32 and not weight.is_meta
         for half in (weight.to(dtype) for dtype in HALF if is_plain):
@@ -83,6 +81,19 @@ def keep_half_weights() -> None:
                 layer.cpu_linear = lambda inputs, _, bias, kept=half: float32_linear(inputs, kept, bias)
                 layer.weight = torch.nn.Parameter(weight.new_empty(0), requires_grad=False)
                 return
+        pack(layer, remove_weight)
+
+    setattr(utils, "dispatch_cpu_unquantized_gemm", dispatch)  # noqa: B010
+
+
+def release_unpacked_weights() -> None:
+    """Makes this process's later engines return the memory of each weight that they have packed for their kernels."""
+    from vllm.model_executor.layers import utils
+
+    pack = utils.dispatch_cpu_unquantized_gemm
+
+    def dispatch(layer: Any, remove_weight: bool) -> None:
+        release_freed_memory()
         pack(layer, remove_weight)
 
     setattr(utils, "dispatch_cpu_unquantized_gemm", dispatch)  # noqa: B010

@@ -17,9 +17,8 @@ import torch
 from torch import Tensor
 
 from actors.engine.weights import gathered
-from raft_ray import models
 from raft_ray.config import Config
-from raft_ray.distill.student import training_dtype
+from raft_ray.distill.student import beneath_adapter, training_dtype
 from raft_ray.models.adapters import (
     adapted_layers,
     adapter_parameters,
@@ -73,7 +72,7 @@ class FrozenWeights:
     """
 
     def __init__(self, config: Config, folder: str) -> None:
-        self._model = mapped_model(models.split(folder)[0] if config.learner.lora.rank else folder, config.model)
+        self._model = mapped_model(beneath_adapter(config, folder), config.model)
         self._trained_dtype = training_dtype(config)
         self._dtype = getattr(torch, config.model.dtype.value)
 

@@ -25,6 +25,7 @@ from actors.engine.cpu_backend import (
     heed_routing_biases,
     inspect_models_here,
     keep_half_weights,
+    release_unpacked_weights,
     repack,
     smallest_block,
     unpack_experts,
@@ -148,6 +149,7 @@ class Engine:
         text = models.load_config(folder, model).get_text_config()
         if not on_gpu and is_large(text):
             keep_half_weights()
+            release_unpacked_weights()
         # vLLM overwrites this Llama 4 key according to the context length. It affects tokens from 8,192 on.
         kept = {key: value for key, value in vars(text).items() if key == "attn_temperature_tuning"}
         # Pass a local folder: given a hub name, every vLLM engine would query the hub at each start.

@@ -60,8 +60,7 @@ def choose_settings(
     Raises:
         RaftError: if the rows or the model cannot be read.
     """
-    if not chooses_recipe(config):  # A program may have set these keys after it loaded a preset.
-        config.run.auto = [key for key in config.run.auto if attrgetter(key)(config) == attrgetter(key)(Config())]
+    config.run.auto = [key for key in config.run.auto if not _is_changed(config, key)]
     keep_choices(config)
     if not config.run.auto:
         return []
@@ -104,6 +103,11 @@ def choose_settings(
     choose_rate(chooser, profile)
     config.run.auto = []
     return chooser.lines
+
+
+def _is_changed(config: Config, key: str) -> bool:
+    """Returns whether a program has set `key` after it loaded a preset. Loading itself resolves the precision."""
+    return key != "model.dtype" and attrgetter(key)(config) != attrgetter(key)(Config())
 
 
 def print_choices(config: Config, scope: Scope, machine: Machine | None = None, **options: Any) -> None:

@@ -44,6 +44,7 @@ from raft_ray.models.adapters import adapter_off, add_adapter, load_adapter
 from raft_ray.models.damped_adapter import add_damped_adapter
 from raft_ray.models.head import Head, Pair, decoder_of, last_hidden, micro_batches, pad_right
 from raft_ray.models.load_checks import attend_by, checkpoint_layers
+from raft_ray.models.locations import split
 from raft_ray.models.prefix_tree import PrefixTree, build_tree, merge_trees, tree_groups, tree_hidden
 from raft_ray.models.prompts import DOMAIN, EncodedRow
 
@@ -56,6 +57,11 @@ MEASURES = 4
 def training_dtype(config: Config) -> torch.dtype:
     """The dtype of the learners' weights: for float16 they train in bfloat16, which needs no loss scaling."""
     return torch.float32 if config.model.dtype is Dtype.float32 else torch.bfloat16
+
+
+def beneath_adapter(config: Config, folder: str) -> str:
+    """Returns the name of the weights that the learners load. LoRA continues an adapter instead of merging it."""
+    return split(folder)[0] if config.learner.lora.rank else folder
 
 
 def as_trained(model: Any, config: Config, adapter: str | None) -> Any:

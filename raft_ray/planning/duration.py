@@ -13,7 +13,7 @@ from statistics import fmean
 
 from raft_ray.config import Config
 from raft_ray.config.scope import Scope
-from raft_ray.distill.damping import SAMPLE_TOKENS, TAUGHT_TOKENS
+from raft_ray.distill.damping import READ_TOKENS, SAMPLE_TOKENS, TAUGHT_TOKENS
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.reused_targets import GROUP_ROWS
 from raft_ray.sequences import common_prefix_length
@@ -146,7 +146,10 @@ def _preparation_tokens(config: Config, workload: Workload) -> float:
     if distill.neighbours.rows:
         general = GENERAL_QUESTIONS if distill.neighbours.general is None else distill.neighbours.general
         written += (2 * distill.neighbours.count + general) * QUESTION_TOKENS
-    read = float(SAMPLE_TOKENS + TAUGHT_TOKENS if distill.damping.rank else 0)
+    read = 0.0
+    if distill.damping.rank:
+        table = workload.rows * (workload.prompt_tokens + workload.answer_tokens)
+        read += SAMPLE_TOKENS + min(max(table, TAUGHT_TOKENS), READ_TOKENS)
     if distill.neighbours.rows and not distill.damping.rank:  # Otherwise the damping's pass gives their targets.
         read += (distill.neighbours.count + GENERAL_QUESTIONS) * QUESTION_TOKENS
     if distill.off_policy:  # The teacher scores each answer once, and reads a context once for a group of rows.

@@ -73,7 +73,7 @@ def find_subjects(synthesis: Synthesis, questions: Sequence[str]) -> list[Subjec
 
 
 def find_topics(synthesis: Synthesis, questions: Sequence[str]) -> list[Subject | None]:
-    """Returns each question split at the topic that the original model names, or None if that is not in the question."""
+    """Returns each question split at the topic that the original model names, or None if the question lacks it."""
     examples = "".join(f"Question: {question}\nTopic: {topic}\n\n" for question, topic in _TOPICS.items())
     requests = [Request([], text=f"{examples}Question: {question}\nTopic:") for question in questions]
     topics = synthesis.ask(requests, "subjects", temperature=0.0, limit=SUBJECT_TOKENS)

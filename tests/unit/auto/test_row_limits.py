@@ -40,6 +40,14 @@ def test_limits_of_the_command_line_and_of_a_program_stay(keys):
     assert (config.refine.max_new_tokens, config.model.context) == (128, 9000)
 
 
+def test_a_value_that_a_program_gives_a_loaded_auto_stays(keys):
+    config = settings.load("auto", keys)
+    config.learner.epochs, config.learner.timeout = 7, 99.0
+    choose_settings(config)
+
+    assert (config.learner.epochs, config.learner.timeout) == (7, 99.0)
+
+
 def test_a_resumed_run_keeps_the_limits_that_it_began_with(keys, workspace):
     stored = settings.load("raft", [*keys, "run.dir=run", "run.auto=[]"])
     (workspace / "run").mkdir()
