@@ -88,6 +88,7 @@ help:
 
 # Few facts and a short evaluation, so that a first result comes soon.
 DEMO := data.train=domain:chemistry:16 data.test=domain:chemistry:16 "run.baselines=[sft]" run.dir=runs/demo
+DEMO += model.path=HuggingFaceTB/SmolLM2-135M-Instruct
 DEMO += learner.epochs=10 eval.ifeval_rows=0 eval.facts_rows=100 eval.general_rows=20 eval.general_max_new_tokens=64
 demo: env
 	$(BIN)/python -m raft_ray run auto $(DEMO) $(ARGS)

@@ -7,9 +7,9 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Iterable
+from collections.abc import Callable, Iterable
 from copy import deepcopy
-from functools import partial
+from functools import cache, partial
 from typing import TYPE_CHECKING
 
 from actors.migration import migrate
@@ -17,6 +17,7 @@ from actors.runtime.terminal import console
 from raft_ray.auto import chooses_recipe, print_choices
 from raft_ray.checks import check_values, needs_stage1
 from raft_ray.config import Config, settings
+from raft_ray.config.choices import Chooser
 from raft_ray.config.resume import settle_names
 from raft_ray.config.scope import Scope
 from raft_ray.machine import Machine
@@ -53,14 +54,17 @@ def final_config(
     """
     config = deepcopy(config)
     migrate(config, overrides)
+    cluster = cache(partial(joined_machine, config))
+    if "model.path" in config.run.auto and scope is not Scope.EVALUATE:
+        _choose_model(config, cluster)
     if overrides is not None:
         settle_names(config, overrides)
     if overrides is not None and scope is Scope.ALL and not (compares or chooses_recipe(config)):
         check_values(config)  # Before the model and the rows are read for their limits.
     if scope.reads_rows:
-        _study(config)
+        _study(config, cluster)
     suggests = not settings.names(overrides or [], "model.path")
-    print_choices(config, scope, joined_machine(config), compares=compares, suggests_model=suggests, tables=tables)
+    print_choices(config, scope, cluster(), compares=compares, suggests_model=suggests, tables=tables)
     if scope is Scope.ALL and not compares:  # A stage 1 that will not run needs no models and no API keys.
         if overrides is not None:
             check_values(config)
@@ -68,14 +72,25 @@ def final_config(
     return config
 
 
-def _study(config: Config) -> None:
+def _choose_model(config: Config, cluster: Callable[[], Machine | None]) -> None:
+    """Chooses `model.path` before the other keys, since it is pinned to a commit and may write the documents' rows."""
+    from raft_ray.auto.default_model import choose_model
+    from raft_ray.planning.placement import usable_machine
+
+    chooser = Chooser(config)
+    choose_model(chooser, lambda: cluster() or usable_machine())
+    for line in chooser.lines:
+        print(line, flush=True)
+
+
+def _study(config: Config, cluster: Callable[[], Machine | None]) -> None:
     """Replaces the documents among `data.train` by the rows that a model writes about them."""
     from raft_ray.documents.finding import sort_sources
 
     if (sources := sort_sources(config.data)).has_documents:
         from actors.study import study_documents
 
-        study_documents(config, sources, partial(joined_machine, config))
+        study_documents(config, sources, cluster)
 
 
 def joined_machine(config: Config) -> Machine | None:

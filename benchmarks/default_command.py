@@ -6,7 +6,8 @@
 A cold run begins with an empty cache of generations, and the warm run after it finds what the cold one has left.
 Neither downloads a model that this machine has used before. TRL trains all weights on the same rows, with the batch
 size and steps that `auto` chooses. It has no rewordings, rehearsal, teacher, checkpoints or evaluation. The
-trainer `sft` does the same in raft-ray. Every ratio is this checkout's time divided by the other's.
+trainer `sft` does the same in raft-ray. The trainer `trl lora` trains an adapter, and is the yardstick for peak memory.
+Every ratio is this checkout's figure divided by the other's.
 """
 
 from __future__ import annotations
@@ -37,14 +38,15 @@ from timed_commands import (
 
 from actors.runtime.cpu_settings import cpu_environment
 from raft_ray.auto import choose_settings
-from raft_ray.config import settings
+from raft_ray.config import DEFAULT_MODEL, settings
 from raft_ray.config.scope import Scope
 from raft_ray.files import cached_models
 
 ROOT = Path(__file__).parents[1]
-TRAINERS = ("cold", "release cold", "warm", "release warm", "sft", "trl")
+TRAINERS = ("cold", "release cold", "warm", "release warm", "sft", "trl", "trl lora")
 WHOLE = "whole command, s"
 WRITTEN = "until the model is written, s"
+MEMORY = "peak memory, GiB"
 SFT = ["distill.method=sft", "distill.rehearsal.rows=0", "distill.rewordings=0", "eval.enabled=false"]
 
 
@@ -79,12 +81,14 @@ def measure(trainer: str, keys: list[str], release: str, folder: Path) -> Figure
     keys = [*keys, f"run.dir={run_dir}"]
     keys += SFT if trainer == "sft" else []
     checkout = checked_out(release, folder / "release") if trainer.startswith("release") else None
-    if trainer == "trl":
+    if trainer.startswith("trl"):
         config = settings.load("auto", keys)
         choose_settings(config, Scope.ALL)
         settings.save(config, run_dir.with_suffix(".yaml"))
         command = [sys.executable, str(ROOT / "benchmarks" / "peers" / "trl_sft.py"), str(run_dir.with_suffix(".yaml"))]
-        variables = cpu_environment(keep_memory=True)
+        command += ["--lora"] if trainer == "trl lora" else []
+        # An allocator that keeps freed memory is faster, but raises the peak.
+        variables = cpu_environment(keep_memory=trainer == "trl")
     else:
         cache = folder / ("release-cache" if checkout else "sft-cache" if trainer == "sft" else "cache")
         prepare_cache(cache, cold=not trainer.endswith("warm"))
@@ -100,7 +104,7 @@ def measure(trainer: str, keys: list[str], release: str, folder: Path) -> Figure
         "after the last step, s": seen.seconds - before - sum(step["seconds"]["total"] for step in steps),
         "steps": len(steps),
         **phase_seconds(steps),
-        "peak memory, GiB": seen.memory / 2**30,
+        MEMORY: seen.memory / 2**30,
         **quality(run_dir / "eval.json"),
     }
 
@@ -130,6 +134,7 @@ def show(rounds: Rounds) -> None:
         ("until the model is written, against TRL", WRITTEN, "trl"),
         ("step against TRL's", "step, s", "trl"),
         ("step against that of sft", "step, s", "sft"),
+        ("peak memory against TRL's with LoRA", MEMORY, "trl lora"),
     ):
         table.add_row(title, *(median_ratio(name, own, rounds.get(other, [])) for own in rounds.values()))
     Console(width=120).print(table)
@@ -151,7 +156,7 @@ def main() -> None:
     own_test = arguments.train if arguments.train.startswith("domain:") else "null"
     sources = {"train": arguments.train, "test": arguments.test or own_test}
     keys = [f"data.{split}={Path(name).absolute() if Path(name).exists() else name}" for split, name in sources.items()]
-    keys += arguments.overrides
+    keys += [f"model.path={DEFAULT_MODEL}", *arguments.overrides]  # Releases choose different models.
     options = {"overrides": arguments.overrides, "rows": Path(arguments.train).name, "release": arguments.release}
     saved = Measurements(arguments.out, options)
     turns = list(product(range(arguments.rounds), arguments.trainers))

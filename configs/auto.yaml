@@ -51,6 +51,7 @@ run:
     - distill.rehearsal.count
     - distill.rehearsal.prompts
     # From the machine.
+    - model.path
     - model.dtype
     - rollout.actors
     - rollout.tensor_parallel

@@ -98,6 +98,14 @@ def ask_hub() -> None:
         constants.HF_HUB_OFFLINE = True
 
 
+def is_reachable() -> bool:
+    """Returns whether models can be downloaded."""
+    from huggingface_hub import constants
+
+    ask_hub()
+    return not constants.HF_HUB_OFFLINE
+
+
 def _bar_class(told: Callable[[int, int], None]) -> type[Any]:
     """Returns a silent tqdm class that reports the downloaded and the total bytes to `told`."""
     from tqdm import tqdm

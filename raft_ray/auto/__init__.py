@@ -1,5 +1,6 @@
 """Chooses the values of the keys in `run.auto`, which is how the preset `auto` fits a run to its inputs.
 
+default_model.py  the model, if the user names none
 input_profile.py  measures the rows and the model
 teaching.py       tells knowledge from a skill
 measurement.py    test questions from the table, and validation
@@ -51,7 +52,7 @@ def choose_settings(
         scope: the parts of the run that will be done.
         machine: the machine to plan for; by default this one.
         compares: the command is a comparison, whose other methods must fit into memory as well.
-        suggests_model: name a larger model that the GPUs have room for, if the run trains the default model.
+        suggests_model: name a larger model that the GPUs have room for, if the run trains a default model.
         tables: receives the tables that are read.
 
     Returns:
@@ -65,6 +66,7 @@ def choose_settings(
     if not config.run.auto:
         return []
     # These load torch, without which the command line starts.
+    from raft_ray.auto.default_model import choose_model
     from raft_ray.auto.input_profile import profile_inputs
     from raft_ray.auto.measurement import choose_held_out
     from raft_ray.auto.protection import choose_first_base, choose_protection
@@ -88,6 +90,8 @@ def choose_settings(
             choose_row_limits(chooser, scope, tables)
         config.run.auto = []
         return chooser.lines
+    if scope is not Scope.EVALUATE:
+        choose_model(chooser, lambda: machine or usable_machine())
     profile = profile_inputs(config, scope, tables)
     choose_teaching(chooser, profile)
     choose_nli_models(chooser, profile)

@@ -7,6 +7,7 @@ import math
 from raft_ray.auto.measurement import choose_validation_steps
 from raft_ray.config import Config, DomainMetric, RehearsalKind, ShowReference, Target, Teaches
 from raft_ray.config.choices import Chooser
+from raft_ray.config.common import SMALL_MODEL
 from raft_ray.config.method import BUILTIN
 from raft_ray.config.resume import stored_settings
 from raft_ray.config.scope import Scope
@@ -38,7 +39,7 @@ MIN_FURTHER_STEPS = 20
 MAX_EPOCHS = 20
 REWORDINGS = 6
 LEARNED_AT = 0.8
-FALLBACK_MODEL = "ibm-granite/granite-4.0-350m"
+FALLBACK_MODEL = SMALL_MODEL
 """The smallest model tried that joins nearly every question and terse answer into a faithful sentence."""
 SENTENCE_ATTEMPTS = 4
 PROSE_ATTEMPTS = 2

@@ -19,6 +19,10 @@ from raft_ray.config.kinds import (
 
 DEFAULT_MODEL = "HuggingFaceTB/SmolLM2-135M-Instruct"
 """An instruction model that two CPU cores can train: 270 MB, Apache-2.0."""
+SMALL_MODEL = "ibm-granite/granite-4.0-350m"
+"""The model that the preset `auto` takes on a CPU or a small GPU: 700 MB, Apache-2.0."""
+GPU_MODEL = "HuggingFaceTB/SmolLM3-3B"
+"""The model that the preset `auto` takes on a GPU of 16 GB or more: 6 GB, Apache-2.0."""
 DEFAULT_NLI_MODEL = "cross-encoder/nli-deberta-v3-xsmall"
 """A natural language inference model for English: 280 MB, Apache-2.0."""
 
@@ -98,7 +102,8 @@ class ModelConfig:
     """Section `model`: the original model, and how it is loaded."""
 
     path: str = DEFAULT_MODEL
-    """A Hugging Face folder or name, or `random:tiny`, which has two random layers and needs no download."""
+    """A Hugging Face folder or name, or `random:tiny`, which has two random layers and needs no download. The preset
+    `auto` chooses a model that suits the machine."""
     revision: str | None = None
     """Branch, tag or commit of a `model.path` on the hub, as in `model.path=owner/name@v1`; null takes main. Every key
     that takes a hub name accepts the `@` suffix. A run notes the commit, and a resumed one keeps it."""

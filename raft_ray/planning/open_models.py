@@ -27,6 +27,11 @@ class OpenModel:
     heads: int
     ties_head: bool
 
+    @property
+    def parameters(self) -> float:
+        """The number of parameters that the model's name states."""
+        return 1e9 * float(self.name.rpartition("-")[2].removesuffix("B"))
+
     def hf_config(self) -> dict[str, Any]:
         """Returns the keys of the model's config.json that decide its size."""
         return {

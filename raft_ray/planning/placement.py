@@ -9,6 +9,7 @@ from operator import attrgetter
 
 from raft_ray.config import DEFAULT_MODEL, Config, Dtype, Target, settings
 from raft_ray.config.choices import Chooser
+from raft_ray.config.common import GPU_MODEL, SMALL_MODEL
 from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.encoding import teacher_folder
@@ -37,6 +38,7 @@ TIMED_PARAMETERS = 5e8
 
 Placement = tuple[str, LayoutKeys]
 
+_DEFAULT_MODELS = (DEFAULT_MODEL, SMALL_MODEL, GPU_MODEL)
 _SHORT_EVALUATION = {
     "eval.ifeval_rows": 0,
     "eval.ifeval_max_new_tokens": 192,
@@ -63,7 +65,7 @@ def choose_placement(
 
     Args:
         scope: the parts of the run that will be done.
-        suggests_model: name a larger model that the GPUs have room for, if the run trains the default model.
+        suggests_model: name a larger model that the GPUs have room for, if the run trains a default model.
     """
     config = chooser.config
     adapter: LayoutKeys = {"learner.lora.rank": 16}
@@ -75,8 +77,8 @@ def choose_placement(
             chooser.propose(search.rate({}).values, "The roles have the GPUs that you gave them")
     elif machine.gpus:
         _place_on_gpus(chooser, search)
-        if suggests_model and Scope.TRAIN in scope and split_revision(config.model.path)[0] == DEFAULT_MODEL:
-            _suggest_model(chooser, search)
+        if suggests_model and Scope.TRAIN in scope and split_revision(config.model.path)[0] in _DEFAULT_MODELS:
+            _suggest_model(chooser, search, profile.parameters)
     else:
         if not machine.nodes and has_cpu_vllm() and this_machine().gpus:
             chooser.lines.append(f"The GPU is unused, since the CPU build of vLLM is installed: {gpu_build_advice()}")
@@ -157,17 +159,18 @@ def _shortage(search: LayoutSearch, closest: RatedLayout) -> str:
     return f"{line}; take a smaller model than {OPEN_MODELS[0].name}, or a larger machine"
 
 
-def _suggest_model(chooser: Chooser, search: LayoutSearch) -> None:
-    """Names the largest open model that fits without a smaller adapter, or else the smallest that fits with one."""
+def _suggest_model(chooser: Chooser, search: LayoutSearch, parameters: int) -> None:
+    """Names the largest open model that fits without a smaller adapter, or else the smallest that fits with one.
+
+    It is named only if it has at least twice the `parameters` of the run's model.
+    """
     suggested = None
     for name, layout in fitting_models(search):
         if suggested and layout.config.learner.lora != search.config.learner.lora:
             break
         suggested = name
-    if suggested:
-        chooser.lines.append(
-            f"The default model is very small; for a better one that fits here, add model.path={suggested}"
-        )
+    if any(model.name == suggested and model.parameters >= 2 * parameters for model in OPEN_MODELS):
+        chooser.lines.append(f"A larger model fits here too: model.path={suggested}")
 
 
 def _place_on_cpus(chooser: Chooser, folder: str, machine: Machine, adapter: LayoutKeys) -> None:

@@ -187,7 +187,7 @@ def test_the_engine_fits_beside_the_roles_that_the_user_has_placed(folders):
     check_memory(config, folders["1.7B"], folders["1.7B"], machine)
 
 
-def test_only_the_default_model_on_a_gpu_comes_with_a_suggestion(folders, workspace):
+def test_only_a_default_model_on_a_gpu_comes_with_a_suggestion(folders, workspace):
     Path(DEFAULT_MODEL).mkdir(parents=True)
     Path(DEFAULT_MODEL, "config.json").write_text(json.dumps(SHAPES["0.6B"]))
 
@@ -198,4 +198,5 @@ def test_only_the_default_model_on_a_gpu_comes_with_a_suggestion(folders, worksp
 
     assert suggested(DEFAULT_MODEL, machine_of(31, 24)) == ["Qwen/Qwen3-8B"]
     assert suggested(DEFAULT_MODEL, machine_of(31)) == []
+    assert suggested(DEFAULT_MODEL, machine_of(31, 5)) == []  # Only a model of its own size fits.
     assert suggested(folders["0.6B"], machine_of(31, 24)) == []
