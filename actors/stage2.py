@@ -44,6 +44,7 @@ from raft_ray.evaluate.validation import ValidationSet, make_validation_set, wha
 from raft_ray.files import writing
 from raft_ray.machine import this_machine
 from raft_ray.models import load_chat, split
+from raft_ray.models.entailment import unload_nli_models
 from raft_ray.models.prompts import rows_digest
 from raft_ray.planning.memory import checkpoint_bytes, with_fitting_adapter
 from raft_ray.planning.parameter_counts import KnownCounts
@@ -111,6 +112,7 @@ def train_student(
     training.forecast = Forecast.of(config, prepared).corrected
     rows_ref = ray.put(made.encoded)
     del made
+    unload_nli_models()
     release_freed_memory()
     questions = None
     if config.eval.every:

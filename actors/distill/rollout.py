@@ -56,6 +56,7 @@ class RolloutActor(WeightReceiver):
             weight_sync=config.sync.backend,
             adapter=config.learner.lora if config.swaps_adapters else None,
             in_flight=config.sync.in_flight,
+            mapped=frozen.tensors() if frozen else (),
         )
         super().__init__(name, engine, config.sync, frozen)
 

@@ -76,6 +76,10 @@ class FrozenWeights:
         self._trained_dtype = training_dtype(config)
         self._dtype = getattr(torch, config.model.dtype.value)
 
+    def tensors(self) -> list[Tensor]:
+        """Returns the frozen weights, in the precision of their files."""
+        return list(self._model.parameters())
+
     def merged(self, given: Mapping[str, Tensor], *, whole: bool) -> Iterator[tuple[str, Tensor]]:
         """Yields the tensors that `full_tensors` would yield for the learners' model, one at a time.
 

@@ -42,6 +42,7 @@ from raft_ray.models.locations import tokenizer_folder
 from raft_ray.models.weight_files import settle_tie
 
 if TYPE_CHECKING:
+    from torch import Tensor
     from vllm import RequestOutput, SamplingParams, TokensPrompt
 
     from actors.engine.weights import PackedWeights
@@ -89,6 +90,8 @@ class Engine:
             random ones: a weight that an update omits then cannot pass for a correct one.
         adapter: the config of the LoRA adapter that `swap_adapter` must load before use; None serves full weights.
         in_flight: weights may arrive during generation, so vLLM must not schedule the next tokens in advance.
+        mapped: weights that are mapped from the model's files. On a CPU, a large model's layers that equal them keep no
+            copy of their own.
 
     Example:
         engine = Engine(folder, config.model, config.rollout, context=2048)
@@ -106,6 +109,7 @@ class Engine:
         weight_sync: SyncBackend | None = None,
         adapter: LoraConfig | None = None,
         in_flight: bool = False,
+        mapped: Sequence[Tensor] = (),
     ) -> None:
         # vLLM reads these when it is imported; in one process an engine starts in 3 s instead of 27 s.
         os.environ.setdefault("VLLM_ENABLE_V1_MULTIPROCESSING", "0")
@@ -137,6 +141,7 @@ class Engine:
         from vllm.config.lora import MaxLoRARanks
         from vllm.lora.request import LoRARequest
 
+        from actors.engine.mapped_layers import use_mapped_weights
         from raft_ray.models.half_storage import is_large
 
         if not on_gpu:
@@ -149,6 +154,8 @@ class Engine:
         text = models.load_config(folder, model).get_text_config()
         if not on_gpu and is_large(text):
             keep_half_weights()
+            if mapped and resources.tensor_parallel == 1:
+                use_mapped_weights(mapped)
             release_unpacked_weights()
         # vLLM overwrites this Llama 4 key according to the context length. It affects tokens from 8,192 on.
         kept = {key: value for key, value in vars(text).items() if key == "attn_temperature_tuning"}

@@ -189,6 +189,11 @@ def nli_model(name: str) -> NliModel:
         raise ModelError(f"{name}: {error}") from error
 
 
+def unload_nli_models() -> None:
+    """Frees the weights of this process's NLI models. Each is loaded again at its next use."""
+    _load_classifier.cache_clear()
+
+
 @cache
 def _load_classifier(folder: str) -> tuple[Any, Any]:
     import torch

@@ -40,7 +40,6 @@ from raft_ray.errors import ConfigError
 from raft_ray.machine import GIB, Machine, take_gpus
 from raft_ray.models.adapters import adapted_layers
 from raft_ray.models.architectures import longest_sequence
-from raft_ray.models.half_storage import HALF
 from raft_ray.models.head import Head
 from raft_ray.planning.learner_memory import PACKED_BYTES, LearnerBytes, learner_bytes
 from raft_ray.planning.live_memory import HostTensors, scoring_bytes, training_bytes
@@ -227,7 +226,7 @@ def assemble_plan(config: Config, folder: str, teacher: str, machine: Machine, a
             process=_process(config.teacher.num_gpus),
             activations=activations.teacher,
         ),
-        "rollout": replace(_rollout(config, folder), activations=activations.engine),
+        "rollout": replace(_lone_engine(config, folder), activations=activations.engine),
     }
     files = _share_mapped_weights(config, folder, teacher, needs)
     parked = backup = 0
@@ -269,6 +268,13 @@ def _share_mapped_weights(config: Config, folder: str, teacher: str, needs: dict
         if size.stored_as and (mapped := size.mapped_parameters(dtype)):
             needs[role] = replace(needs[role], weights=needs[role].weights - mapped * dtype.itemsize)
             files[name] = mapped * size.stored_as.itemsize
+    size, dtype = model_size(config, folder), getattr(torch, config.model.dtype.value)
+    is_local = not config.rollout.num_gpus and config.rollout.tensor_parallel == 1
+    if config.sends_factors and is_local and size.stored_as and size.half_storable and size.mapped_parameters(dtype):
+        # An engine maps the linear layers of a large model, except those that the adapter changes.
+        mapped = max(0, size.half_storable - student_size(config, folder).adapted)
+        needs["rollout"] = replace(needs["rollout"], weights=needs["rollout"].weights - mapped * dtype.itemsize)
+        files[folder] = max(files.get(folder, 0), size.half_storable * size.stored_as.itemsize)
     return sum(files.values())
 
 
@@ -502,15 +508,6 @@ def _learner(config: Config, held: LearnerBytes, activations: int | None) -> Nee
 
 def _process(gpus: float) -> int:
     return CUDA_CONTEXT_BYTES if gpus else _PROCESS
-
-
-def _rollout(config: Config, folder: str) -> Need:
-    """Returns the need of a training's engine. In float32 on a CPU, a large model's frozen layers stay in half."""
-    need, size = _lone_engine(config, folder), model_size(config, folder)
-    if config.rollout.num_gpus or not (config.sends_factors and size.itemsize == 4 and size.stored_as in HALF):
-        return need
-    halved = max(0, size.half_storable - student_size(config, folder).adapted)
-    return replace(need, weights=need.weights - 2 * halved // config.rollout.tensor_parallel)
 
 
 def _lone_engine(config: Config, folder: str) -> Need:

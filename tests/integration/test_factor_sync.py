@@ -9,6 +9,7 @@ import torch
 from changed_weights import prompt_ids
 
 from actors.distill.student_engine import load_student
+from actors.engine.mapped_layers import mapped_linear
 from actors.engine.weight_sync import Publisher
 from actors.runtime.cluster import actor_options
 from raft_ray.errors import RaftError
@@ -36,10 +37,10 @@ class Served:
         self.actor.load_weights(weights)
         return self.actor._engine.logprobs(prompt, ANSWER)
 
-    def half_layers(self):
+    def mapped_layers(self):
         (model,) = self.actor._engine.llm.collective_rpc(lambda worker: worker.model_runner.get_model())
         layers = {name: getattr(layer, "cpu_linear", None) for name, layer in model.named_modules()}
-        return [name for name, linear in layers.items() if linear and "keep_half_weights" in linear.__qualname__]
+        return [name for name, linear in layers.items() if getattr(linear, "func", None) is mapped_linear]
 
 
 def shaken(model, seed):
@@ -50,12 +51,19 @@ def shaken(model, seed):
     return torch.tensor(model_logprobs(model.eval(), prompt_ids(), ANSWER))
 
 
-@pytest.mark.parametrize("key", ["distill.damping.rank=4", "learner.lora.rank=3"])
+@pytest.mark.parametrize(
+    ("key", "dtype", "tolerance"),
+    [
+        ("distill.damping.rank=4", "float32", 1e-3),
+        ("distill.damping.rank=4", "bfloat16", 0.15),
+        ("learner.lora.rank=3", "float32", 1e-3),
+    ],
+)
 def test_an_engine_computes_what_the_learner_does_from_the_factors_alone(
-    key, ray_cluster, make_config, half_model, tmp_path, monkeypatch
+    key, dtype, tolerance, ray_cluster, make_config, half_model, tmp_path, monkeypatch
 ):
     monkeypatch.setattr(half_storage, "LARGE_PARAMETERS", 1)
-    config = make_config(tmp_path, key, "model.dtype=float32", "learner.zero_stage=0")
+    config = make_config(tmp_path, key, f"model.dtype={dtype}", "learner.zero_stage=0")
     model = load_student(config, str(half_model))
     for damped in damped_inputs(model).values():
         damped.basis.normal_(generator=torch.Generator().manual_seed(0))
@@ -68,13 +76,12 @@ def test_an_engine_computes_what_the_learner_does_from_the_factors_alone(
         weights = publisher.offer(version)
         found = ray.get(served.logprobs.remote(weights, prompt_ids(), asleep=version == 2), timeout=300)
 
-        torch.testing.assert_close(torch.tensor(found), expected, atol=1e-3, rtol=0)
-        assert (expected - before).abs().max() > 0.01, "an update that does nothing would go unseen"
+        torch.testing.assert_close(torch.tensor(found), expected, atol=tolerance, rtol=0)
+        assert (expected - before).abs().max() > max(0.01, 2 * tolerance), "an update that does nothing would go unseen"
         assert weights.nbytes == sum(each.nbytes for each in model.parameters() if each.requires_grad)
         before = expected
-    # Only the layers that no adapter has changed can stay in half precision.
-    half_layers = ray.get(served.half_layers.remote())
-    assert len(half_layers) == (6 if "damping" in key else 0)
+    # Only the layers that no adapter has changed can stay in the model's files.
+    assert len(ray.get(served.mapped_layers.remote())) == (6 if "damping" in key else 0)
     with pytest.raises(RaftError, match="was sent"):
         ray.get(served.logprobs.remote(replace(weights, checksum=1), prompt_ids()), timeout=300)
     ray.kill(served)

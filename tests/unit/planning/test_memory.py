@@ -458,17 +458,15 @@ def test_sizes_reuse_the_counts_of_the_memory_check(few: str, monkeypatch: pytes
     assert [size(training, few, counts) for training in trainings for size in sizes] == expected
 
 
-@pytest.mark.parametrize(("dtype", "copies"), [("bfloat16", 2.2), ("float32", 2.9)])
-def test_a_damped_training_on_a_cpu_holds_the_frozen_weights_once_beside_the_engines(
-    tmp_path: Path, dtype: str, copies: float
-) -> None:
+@pytest.mark.parametrize(("dtype", "copies"), [("bfloat16", 1.4), ("float32", 2.1)])
+def test_a_damped_training_on_a_cpu_holds_the_frozen_weights_once(tmp_path: Path, dtype: str, copies: float) -> None:
     folder = shape(tmp_path / "model", QWEN_3B | {"dtype": "bfloat16"})
     run = config(f"model.path={folder}", f"model.dtype={dtype}", "distill.damping.rank=512")
     plan = make_plan(run, folder, folder, Machine(24 * GIB), passes=False)
     weights = {need.role: need.weights for need in plan.devices[0].needs}
 
     assert weights["model files"] > 0.85 * 2 * plan.original
-    assert 2 < sum(weights.values()) / (2 * plan.original) < copies
+    assert 1 < sum(weights.values()) / (2 * plan.original) < copies
 
 
 def test_a_command_that_only_generates_is_refused_if_its_engine_cannot_fit(big: str) -> None:
