@@ -12,6 +12,7 @@ are.
 from __future__ import annotations
 
 import asyncio
+import math
 import time
 from collections.abc import Iterator, Sequence
 from contextlib import contextmanager, suppress
@@ -32,13 +33,17 @@ from raft_ray.config.refine import SELF
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
+from raft_ray.machine import GIB
 from raft_ray.models import load_chat, model_context, model_identity, settled, source
 from raft_ray.models.probe import reference_probe
+from raft_ray.planning.model_sizes import model_size
 
 PING = 60.0
 """Seconds within which a pool must answer a ping, although its vLLM engines' work may take hours."""
 GPU_MEMORY_FRACTION = 0.9
 """The fraction of its share of a GPU's memory that a vLLM engine takes."""
+HELPER_CONTEXT = 8192
+"""The least context of a model of `refine.models` that reads more, and for which none is set."""
 
 
 @dataclass(frozen=True)
@@ -83,7 +88,16 @@ def plan_pool(config: Config, name: str) -> PoolPlan:
     own = replace(own, num_cpus=section.num_cpus, num_gpus=section.num_gpus, tensor_parallel=section.tensor_parallel)
     if section.num_gpus:
         own = replace(own, gpu_memory_utilization=GPU_MEMORY_FRACTION * min(1.0, section.num_gpus))
-    return PoolPlan(name, model, settled(source(model)), section.actors, own)
+    folder = settled(source(model))
+    if model.context is None:
+        # Its prompts hold the same rows, but in other tokens, and beside examples or a second answer.
+        needed = max(HELPER_CONTEXT, 2 * model_context(source(config.model), config.model))
+        if needed < model_context(folder, model):
+            model = replace(model, context=needed)
+    if not own.num_gpus:
+        cache = model_size(replace(config, model=model), folder).cache_bytes(model_context(folder, model))
+        own = replace(own, kv_cache_gib=max(own.kv_cache_gib, math.ceil(1.1 * cache / GIB)))
+    return PoolPlan(name, model, folder, section.actors, own)
 
 
 def light() -> dict[str, Any]:

@@ -47,6 +47,8 @@ class RefineModelConfig:
     """GPUs per engine, which takes nine tenths of that share of the memory."""
     tensor_parallel: PositiveInt = 1
     context: PositiveInt | None = None
+    """A local model's longest prompt and answer, in tokens. With null, it is twice `model.context` and at least 8,192,
+    if the model reads that many. On a CPU, the engine's KV cache grows to hold it."""
     thinking: bool = False
     """A local model thinks before it answers, as `model.thinking`."""
     base_url: str | None = None

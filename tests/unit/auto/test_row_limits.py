@@ -5,8 +5,10 @@ import shutil
 
 import pytest
 
+from actors.generation.engines import plan_pool
 from raft_ray.auto import ROW_LIMITS, choose_settings
 from raft_ray.config import settings
+from raft_ray.planning.model_sizes import model_size
 
 
 @pytest.fixture
@@ -62,3 +64,13 @@ def test_a_resumed_run_keeps_the_limits_that_it_began_with(keys, workspace):
 def test_every_preset_sets_the_limits_or_leaves_them_to_the_rows(preset):
     config = settings.load(preset)
     assert config.model.context or ROW_LIMITS.issubset(config.run.auto)
+
+
+@pytest.mark.parametrize(("given", "context"), [("null", 10000), ("3000", 3000), ("65536", 65536)])
+def test_a_fuser_with_a_long_context_gets_what_the_rows_need_and_a_cache_that_holds_it(keys, given, context):
+    fuser = ["refine.fuser=big", "refine.models.big.path=./model", f"refine.models.big.context={given}"]
+    config = settings.load("raft", [*keys, *fuser, "model.context=5000"])
+    plan = plan_pool(config, "big")
+
+    assert plan.model.context == context
+    assert plan.resources.kv_cache_gib * 2**30 > model_size(config, plan.folder).cache_bytes(context)

@@ -27,12 +27,13 @@ from raft_ray.refine.judges import Case
 
 
 @pytest.fixture
-def config(tmp_path: Path) -> Config:
+def config(tmp_path: Path, tiny_model: Path) -> Config:
     """With prompts that show what they are filled with."""
     made = Config()
+    made.model.path = str(tiny_model)
     made.refine.models = {
         "far": RefineModelConfig(base_url="http://x", model="m", output_cost=1e6),
-        "near": RefineModelConfig(path="p", num_cpus=3),
+        "near": RefineModelConfig(path=str(tiny_model), num_cpus=3),
     }
     for key, kind in (("judge_prompt", "D"), ("open_prompt", "O")):
         (tmp_path / f"{key}.txt").write_text(kind + " {prompt}{answer}{candidate}")
