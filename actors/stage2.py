@@ -105,6 +105,8 @@ def train_student(
     if not (run_dir / "config.yaml").exists():  # An existing one stays until the checkpoint has accepted the new one.
         settings.save(config, run_dir / "config.yaml")
     made.write_records(run_dir)
+    unload_nli_models()  # The damping that follows is the peak of a large model's memory.
+    release_freed_memory()
     if config.distill.damping.rank:
         training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, run_dir, bars))
     rate = training_rate(config, prepared.folder, made.encoded, made.order.steps, training.bases, run_dir, bars)
@@ -112,7 +114,6 @@ def train_student(
     training.forecast = Forecast.of(config, prepared).corrected
     rows_ref = ray.put(made.encoded)
     del made
-    unload_nli_models()
     release_freed_memory()
     questions = None
     if config.eval.every:

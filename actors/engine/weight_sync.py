@@ -42,6 +42,8 @@ if TYPE_CHECKING:
 
 MERGED_BYTES = 2**28
 """The most bytes of weights that a rollout actor merges before it hands them to vLLM."""
+EXPORT_FILES = 32
+"""About the most weight files of an exported model, unless each would exceed `PACKED_BYTES`."""
 
 
 @dataclass(frozen=True)
@@ -97,6 +99,21 @@ def pack(
         nbytes += part.nbytes
         del part  # Before the next one is copied.
     return WeightVersion(version, refs[0], checksum.value(), nbytes, further_parts=tuple(refs[1:]))
+
+
+def export_file_bytes(model_bytes: int) -> int:
+    """Returns the size of an exported model's weight files. A model that fits into one part gets a single file.
+
+    While a file is written, the learner, the object store and the writing task hold about five files' worth of weights
+    between them, beside everything that the training holds. So the files of a larger model are small.
+
+    Example:
+        >>> [export_file_bytes(gib * 2**30) // 2**20 for gib in (1, 6, 16, 60)]
+        [1024, 256, 512, 1024]
+    """
+    if model_bytes <= PACKED_BYTES:
+        return PACKED_BYTES
+    return min(max(model_bytes // EXPORT_FILES, PACKED_BYTES // 4), PACKED_BYTES)
 
 
 class Publisher:
@@ -172,8 +189,7 @@ class Publisher:
         model, stage = self._model, self._config.learner.zero_stage
         self._base = self._base or pack(0, fixed_factors(model, stage), self._rank, PACKED_BYTES)
         weights = pack(version, trained_factors(model, stage), self._rank, PACKED_BYTES)
-        parameters = sum(getattr(each, "ds_numel", each.numel()) for each in model.parameters())
-        return replace(weights, base=self._base, frozen_bytes=parameters * self._dtype.itemsize)
+        return replace(weights, base=self._base, frozen_bytes=self._model_bytes())
 
     def pack(self, version: int, *, merge: bool = True, part_bytes: int = sys.maxsize) -> WeightVersion:
         """Puts the full weights into the object store, with any adapter merged in if `merge` is true."""
@@ -187,8 +203,13 @@ class Publisher:
         if self._rank:
             deque(self._tensors(), maxlen=0)
             return
-        for ref in map(ray.put, host_parts(self._tensors(), PACKED_BYTES, whole_layers=True)):
+        size = export_file_bytes(self._model_bytes())
+        for ref in map(ray.put, host_parts(self._tensors(), size, whole_layers=True)):
             yield WeightVersion(version, ref)
+
+    def _model_bytes(self) -> int:
+        parameters: int = sum(getattr(each, "ds_numel", each.numel()) for each in self._model.parameters())
+        return parameters * int(self._dtype.itemsize)
 
     def _tensors(self, *, merge: bool = True) -> Iterator[tuple[str, torch.Tensor]]:
         from actors.engine.weights import full_tensors
