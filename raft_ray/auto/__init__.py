@@ -29,6 +29,8 @@ if TYPE_CHECKING:
 
 ROW_LIMITS = frozenset({"model.context", "refine.max_new_tokens", "rollout.kv_cache_gib"})
 """The keys that every preset leaves to be fitted to the rows."""
+_MARKS_OF_AUTO = frozenset({"model.path", "learner.measure_lr", "learner.timeout"})
+"""Keys in the list of the preset `auto` that release 0.2.0 did not choose, so that no program for it lists them."""
 
 
 def chooses_recipe(config: Config) -> bool:
@@ -61,7 +63,8 @@ def choose_settings(
     Raises:
         RaftError: if the rows or the model cannot be read.
     """
-    config.run.auto = [key for key in config.run.auto if not _is_changed(config, key)]
+    if _has_list_of_preset(config):
+        config.run.auto = [key for key in config.run.auto if not _is_changed(config, key)]
     keep_choices(config)
     if not config.run.auto:
         return []
@@ -107,6 +110,11 @@ def choose_settings(
     choose_rate(chooser, profile)
     config.run.auto = []
     return chooser.lines
+
+
+def _has_list_of_preset(config: Config) -> bool:
+    """Returns whether `run.auto` came with a preset. Keys that a program lists are chosen whatever their values."""
+    return not chooses_recipe(config) or not _MARKS_OF_AUTO.isdisjoint(config.run.auto)
 
 
 def _is_changed(config: Config, key: str) -> bool:
