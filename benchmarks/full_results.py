@@ -60,7 +60,7 @@ LABELS = {
     "sft": "SFT",
     "paper": "RAFT",
     "base": "base",
-    "sft-usual-rate": "SFT at LoRA's usual rate",
+    "sft-usual-rate": "SFT at a rate of 1e-4",
     "no-practice": "RAFT+ without practice",
     "no-teacher": "RAFT+ with cross-entropy alone",
     "open-book": "base with the passage in view",
