@@ -277,7 +277,8 @@ def _limit_rehearsal_weight(chooser: Chooser, steps: int) -> None:
     recurs = rehearsal.rows * steps > rehearsal.count * rehearsal.every
     weight = float(f"{rehearsal.rows / config.learner.global_batch_size:.2g}")
     if config.distill.damping.rank and config.keeps_answers and recurs and weight < rehearsal.weight:
-        chooser.propose({"distill.rehearsal.weight": weight}, "A rehearsed answer that recurs weighs as much as a row")
+        reason = "The rehearsed answers recur, so their weight is lowered to that of a row"
+        chooser.propose({"distill.rehearsal.weight": weight}, reason)
 
 
 def _skill_epochs(profile: InputProfile) -> int:
