@@ -7,7 +7,7 @@ from typing import TYPE_CHECKING
 
 from raft_ray.compat.old_names import install_old_modules, moved_from
 
-__version__ = "0.2.0"
+__version__ = "0.3.0"
 
 install_old_modules()
 
