@@ -41,7 +41,6 @@ from raft_ray.data.row_table import Tables
 from raft_ray.documents.store import study_folder
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.evaluate.answers import keep, remove_answers
-from raft_ray.evaluate.use import measures_use
 from raft_ray.json_files import read_json
 from raft_ray.models import other_base, settled
 from raft_ray.models.locations import whole_path
@@ -170,17 +169,16 @@ def _evaluated(
 
 
 def _rows_for_facts(config: Config) -> data.RowTable | None:
-    """Reads the training set, from which a standalone evaluation derives near facts and reverse questions.
+    """Reads the training set, from which a standalone evaluation derives near facts.
 
-    Returns None if neither is measured, or if `data.train` is unset or unreadable.
+    Returns None if facts are not measured, or if `data.train` is unset or unreadable.
     """
-    is_needed = config.eval.facts_rows != 0 or measures_use(config)
-    if not is_needed or not config.data.sources or settings.MISSING in config.data.sources:
+    if config.eval.facts_rows == 0 or not config.data.sources or settings.MISSING in config.data.sources:
         return None
     try:
         return data.read_table(config.data.train, replace(config.data, on_bad_row=OnBadRow.skip), split="train")
     except RaftError as error:
-        tell([f"near facts and reverse questions are not measured, since the training rows cannot be read: {error}"])
+        tell([f"near facts are not measured, since the training rows cannot be read: {error}"])
         return None
 
 

@@ -29,7 +29,6 @@ from raft_ray.evaluate.questions import KINDS, RECALL, AnswerId, Questions, samp
 from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.evaluate.table_questions import question_source
 from raft_ray.evaluate.text_scores import choose_text_score, score_responses
-from raft_ray.evaluate.use import measures_use
 from raft_ray.evaluate.versions import VLLM
 from raft_ray.generation.requests import Completion, Request, Sampling
 from raft_ray.hashing import text_hash
@@ -90,7 +89,7 @@ class EvalActor:
         needed = _TEMPLATE + max(
             len(self.prompts[key]) + limit * (3 if key.turn else 1) for key, limit in self.token_limits.items()
         )
-        if self.config.eval.facts_rows != 0 or measures_use(self.config):
+        if self.config.eval.facts_rows != 0:
             needed = max(needed, FACTS_CONTEXT + (self.config.eval.ifeval_max_new_tokens if model.thinking else 0))
         if earlier := self.asked.earlier:
             longest_answer = max(len(self.chat.content(row.answer)) for row in earlier)

@@ -31,7 +31,7 @@ from typing import Any
 
 from actors.evaluate.eval_actor import EvalActor
 from actors.evaluate.fact_probe import FILE as FACTS_FILE
-from actors.evaluate.fact_probe import USE_FILE, FactProbe, UseProbe
+from actors.evaluate.fact_probe import FactProbe
 from actors.evaluate.process import Process, process
 from actors.evaluate.results import described
 from actors.evaluate.score_actor import ScoreActor
@@ -52,7 +52,6 @@ from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_a
 from raft_ray.evaluate.learning_scores import GradedResponse, earlier_part
 from raft_ray.evaluate.questions import Questions, load_questions
 from raft_ray.evaluate.subset import subset
-from raft_ray.evaluate.use import measures_use
 from raft_ray.files import home, write_whole
 from raft_ray.generation.cache import CachedGenerate, Store
 from raft_ray.interrupts import interrupts
@@ -169,7 +168,7 @@ def evaluate_models(
         progress: called with a stage's name, its completed count and its total.
         base_answers: the file for the token ids of the base's answers to general prompts, written if missing. If it
             exists, the base was already evaluated on these questions and is left out of the result.
-        train: the training rows, from which the near facts and the reverse questions are written.
+        train: the training rows, from which the near facts are written.
         earlier: the rows of `run.earlier` that still hold, if a training's plan has found them already.
 
     Raises:
@@ -194,11 +193,7 @@ def evaluate_models(
     if "base" in models and config.eval.facts_rows != 0:
         file = base_answers.with_name(FACTS_FILE) if base_answers else None
         facts = FactProbe(config, train or RowTable(), file, progress, earlier.rows)
-    use = None
-    if "base" in models and train and measures_use(config):
-        file = base_answers.with_name(USE_FILE) if base_answers else None
-        use = UseProbe(config, train, file, progress, earlier.rows)
-    evaluation = Evaluation(models, config, asked, measured, progress, facts=facts, use=use)
+    evaluation = Evaluation(models, config, asked, measured, progress, facts=facts)
     evaluation.weigh()
     pairs, answered = evaluation.answer()
     if known is not None:
@@ -226,7 +221,6 @@ class Evaluation:
     probes: dict[str, Probe | None] = field(default_factory=dict)
     """vLLM's log-probabilities for one answer of each model, which `score` checks against transformers."""
     facts: FactProbe | None = None
-    use: UseProbe | None = None
 
     def weigh(self) -> None:
         """Measures each model's weight distance from the base model, if there is one."""
@@ -282,9 +276,6 @@ class Evaluation:
                     if before:
                         with _timed(block, "earlier"):
                             block["earlier"] = earlier_part(self._answer_earlier(actor, name), before)
-                    if self.use:
-                        with _timed(block, "use"):
-                            block["use"] = self.use.measure(actor, name, self.models)
                     if self.facts:
                         with _timed(block, "facts"):
                             block["facts"] = self.facts.measure(actor, name, self.models[name])

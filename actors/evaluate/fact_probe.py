@@ -1,10 +1,10 @@
-"""Asks each model the questions that the base writes on the evaluation's engine: known facts, and reverse questions."""
+"""Asks each model about the facts that the base model knows, on the evaluation's engine."""
 
 from __future__ import annotations
 
 import logging
-from collections.abc import Callable, Mapping, Sequence
-from dataclasses import dataclass, field
+from collections.abc import Callable, Sequence
+from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 from typing import Any, Unpack
@@ -19,16 +19,12 @@ from raft_ray.data import RowTable
 from raft_ray.data.taught_rows import TaughtRow
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.facts_kept import FactSet, KnownFact, find_known_facts, score_facts
-from raft_ray.evaluate.use import ReverseQuestion, score_use, write_reverse_questions
 from raft_ray.files import home, write_whole
 from raft_ray.generation.requests import Completion, Request, Sampling
 from raft_ray.synthesis.interface import Synthesis
-from raft_ray.synthesis.practice import practised_messages
 
 FILE = "base_facts.json"
 _STORED = TypeAdapter(dict[str, FactSet])
-USE_FILE = "reverse_questions.json"
-_STORED_QUESTIONS = TypeAdapter(list[ReverseQuestion])
 
 _log = logging.getLogger(__name__)
 
@@ -45,13 +41,32 @@ def earlier_near_facts(config: Config) -> list[KnownFact]:
 
 
 @dataclass
-class _Probe:
+class FactProbe:
+    """Finds factual questions that the base model can answer, and measures how many fine-tuned models still can."""
+
     config: Config
     rows: RowTable
     file: Path | None
     """Keeps the questions for models that a later evaluation adds, so that all are measured on the same ones."""
     report: Callable[[str, int, int], None]
     earlier_rows: Sequence[TaughtRow] = ()
+    facts: dict[str, FactSet] | None = None
+
+    def measure(self, actor: Process, name: str, folder: str) -> dict[str, Any] | None:
+        """Scores how well the model loaded in `actor` still answers factual questions that the base model knew.
+
+        For the name `base` it first finds and saves those questions. Returns None if they are not available.
+        """
+        model = self._loaded(actor, name, folder)
+        if name == "base":
+            self.facts = find_known_facts(model, earlier_near_facts(self.config))
+            if self.file:
+                write_whole(self.file, _STORED.dump_json(self.facts))
+        self.facts = self.facts or self._stored()
+        if self.facts is None:
+            return None
+        tuned = None if name == "base" else model
+        return {kind: score_facts(facts, tuned, f"{kind} facts") for kind, facts in self.facts.items()}
 
     def _loaded(self, actor: Process, name: str, folder: str) -> Synthesis:
         """Returns a `Synthesis` whose requests all go to the model `name`, which `actor` has loaded from `folder`."""
@@ -71,53 +86,9 @@ class _Probe:
             self.earlier_rows,
         )
 
-
-def _stored(file: Path | None, kind: TypeAdapter[Any]) -> Any:
-    try:
-        return kind.validate_json(file.read_bytes()) if file and file.exists() else None
-    except (OSError, ValueError) as error:
-        raise RaftError(f"{file}: cannot be read; remove it and eval.json to measure all models anew") from error
-
-
-@dataclass
-class FactProbe(_Probe):
-    """Finds factual questions that the base model can answer, and measures how many fine-tuned models still can."""
-
-    facts: dict[str, FactSet] | None = None
-
-    def measure(self, actor: Process, name: str, folder: str) -> dict[str, Any] | None:
-        """Scores how well the model loaded in `actor` still answers factual questions that the base model knew.
-
-        For the name `base` it first finds and saves those questions. Returns None if they are not available.
-        """
-        model = self._loaded(actor, name, folder)
-        if name == "base":
-            self.facts = find_known_facts(model, earlier_near_facts(self.config))
-            if self.file:
-                write_whole(self.file, _STORED.dump_json(self.facts))
-        self.facts = self.facts or _stored(self.file, _STORED)
-        if self.facts is None:
-            return None
-        tuned = None if name == "base" else model
-        return {kind: score_facts(facts, tuned, f"{kind} facts") for kind, facts in self.facts.items()}
-
-
-@dataclass
-class UseProbe(_Probe):
-    """Has the base model write reverse questions, and scores every model on them."""
-
-    questions: list[ReverseQuestion] = field(default_factory=list)
-
-    def measure(self, actor: Process, name: str, folders: Mapping[str, str]) -> dict[str, Any] | None:
-        """Scores the model `name` of `folders`, which `actor` has loaded. Returns None if there are no questions.
-
-        If one of the models was measured in its own run, that run's questions are asked again.
-        """
-        model = self._loaded(actor, name, folders[name])
-        if name == "base":
-            trainings = [Path(folder).parent for other, folder in folders.items() if other != "base"]
-            asked = next(filter(None, (_stored(folder / USE_FILE, _STORED_QUESTIONS) for folder in trainings)), None)
-            self.questions = asked or write_reverse_questions(model, set().union(*map(practised_messages, trainings)))
-            if self.file:
-                write_whole(self.file, _STORED_QUESTIONS.dump_json(self.questions))
-        return score_use(self.questions or _stored(self.file, _STORED_QUESTIONS) or [], model)
+    def _stored(self) -> dict[str, FactSet] | None:
+        try:
+            return _STORED.validate_json(self.file.read_bytes()) if self.file and self.file.exists() else None
+        except (OSError, ValueError) as error:
+            fix = "remove it and eval.json to measure all models anew"
+            raise RaftError(f"{self.file}: cannot be read; {fix}") from error

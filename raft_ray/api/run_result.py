@@ -44,7 +44,7 @@ class ModelScores:
     earlier_accuracy: float | None = None
     """The accuracy on the test questions of the runs that this one continues (`from_run`)."""
     use: float | None = None
-    """The accuracy on reverse questions, which give a training row's answer and ask for its subject."""
+    """The accuracy on reverse questions, which only an evaluation by release 0.3.0 has."""
     system_facts_kept: float | None = None
     """As `far_facts_kept`, under the system prompt of the training rows."""
 

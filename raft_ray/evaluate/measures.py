@@ -203,8 +203,8 @@ MEASURES: list[Measure] = [
         grades="correct",
         sample="{n:,} reverse questions",
         of_domain=True,
-        explanation="A reverse question gives a row's answer and asks for its subject, in words that the training did "
-        "not use. It shows whether the model can use what it has learned.",
+        shown=Shown.EVERYWHERE & ~Shown.VERDICT,
+        explanation="A reverse question gives a row's answer and asks for its subject. Only release 0.3.0 asked them.",
     ),
     Measure(
         name="earlier_accuracy",

@@ -26,11 +26,10 @@ LOW_MASS = 0.8
 def advise(run: Run) -> list[str]:
     """Returns one sentence per likely cause of a poor training result, for the report's "What to try".
 
-    The list is empty unless the run's main method forgot known facts or earlier rows, lost reverse questions, or
-    learned little.
+    The list is empty unless the run's main method forgot known facts or earlier rows or learned little.
     """
     lost = _lost_facts(run)
-    causes = [lost, _lost_use(run), earlier_advice(run.evaluation.get(run.main))]
+    causes = [lost, earlier_advice(run.evaluation.get(run.main))]
     if _learned_little(run):
         causes += [run.reference.warning() if run.reference else None, _cut_answers(run), _low_mass(run)]
         if not lost:  # Training longer or at a higher rate would lose more facts.
@@ -52,17 +51,6 @@ def _lost_facts(run: Run) -> str | None:
     else:
         fix = "the preset auto, which protects facts with distill.damping.rank (0 is off) and distill.neighbours.rows"
     return f"The model lost facts that the base knew ({'; '.join(shortfalls)}); try {fix}, or fewer learner.epochs."
-
-
-def _lost_use(run: Run) -> str | None:
-    own, base = (at(run.evaluation.get(name), "use.accuracy") for name in (run.main, BASE))
-    if own is None or base is None or base - own < FAR_BEHIND:
-        return None
-    fix = _doubled(run, "distill.reversals") if run.setting("distill.reversals") else "distill.reversals=6"
-    return (
-        f"The model answers {format_percent(own)} of the reverse questions, and the base {format_percent(base)}; try "
-        f"{fix}."
-    )
 
 
 def _learned_little(run: Run) -> bool:

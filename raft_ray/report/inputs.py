@@ -279,7 +279,7 @@ _PARTS = {
     "text": _Dict[str, _shape("score", "low", "high", "n", scores=_List[StrictFloat])],
     "recall": _shape("accuracy", "n", missed=_List[_MISSED_ROW]),
     "loss": _shape("nats", "n"),
-    "use": _shape("accuracy", "n", correct=_List[StrictBool], missed=_List[_shape(prompt=Any, gold=Any, answer=Any)]),
+    "use": _shape("accuracy", "n", correct=_List[StrictBool]),
     "facts": _shape(**dict.fromkeys(("far", "near", "system"), (_FACTS | None, None))),
     "domain": _shape(
         *("accuracy", "n"),

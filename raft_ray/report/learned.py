@@ -1,4 +1,4 @@
-"""Says where a run's test questions came from, and lists the training rows that the model did not learn or use."""
+"""Says where a run's test questions came from, and lists the training rows that the model did not learn."""
 
 from __future__ import annotations
 
@@ -47,14 +47,6 @@ def unlearned_rows(main: str, methods: Blocks) -> list[Part]:
         section.append(("heading", f"{heading}: {len(missed):,} of {recall['n']:,} asked"))
         section += folded_examples(examples)
     return section
-
-
-def missed_reversals(main: str, methods: Blocks) -> list[Part]:
-    """Returns the report's section on the reverse questions that the model `main` answers wrongly, if it has any."""
-    if not (use := at(methods.get(main), "use")):
-        return []
-    examples = [_example(main, miss | {"where": "the row"}) for miss in use["missed"]]
-    return [("heading", f"Wrong: {len(examples):,} of {use['n']:,} asked"), *folded_examples(examples)]
 
 
 def wrong_as_written(block: Record) -> list[Record]:

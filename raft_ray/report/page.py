@@ -26,7 +26,7 @@ from raft_ray.report.figures import (
     training_figures,
 )
 from raft_ray.report.inputs import ASIDE, Blocks, Run, at
-from raft_ray.report.learned import missed_reversals, unlearned_rows
+from raft_ray.report.learned import unlearned_rows
 from raft_ray.report.parts import Bar, Figure, Part, Section, drawn, empty_section
 from raft_ray.report.refine_page import refinement
 from raft_ray.report.timing import time_parts, timeline
@@ -75,7 +75,6 @@ def sections(run: Run) -> list[Section]:
         ("Results", _results(run) if evaluation else absent("")),
         ("Documents", documents_section(run)),
         ("Rows that were not learned", unlearned_rows(run.main, evaluation)),
-        ("Reverse questions", missed_reversals(run.main, evaluation)),
         ("Earlier rows", lost_answers(run.main, evaluation)),
         ("Facts that changed", changed_facts(run.main, evaluation)),
         ("What was gained, what it cost", drawn(*tradeoff_figures(points)) or unmeasured),

@@ -78,15 +78,9 @@ def is_clear_loss(score: Record) -> bool:
 
 
 def headline_tone(comparison: Record) -> str:
-    """Returns `bad` if the main method clearly lost facts, use of its rows or part of a general score, else `even`."""
+    """Returns `bad` if the main method clearly lost facts or part of a general score, else `even`."""
     own = comparison["methods"].get(comparison["main"])
-    return "bad" if own and (_losses(own["scores"], is_clear_loss) or _lost_use(own)) else "even"
-
-
-def _lost_use(result: Record) -> bool:
-    """Returns whether a method of `compare.json` is clearly worse than the base on reverse questions."""
-    test = at(result, "scores.use.on_base")
-    return bool(test and sign_of_models(test) < 0)
+    return "bad" if own and _losses(own["scores"], is_clear_loss) else "even"
 
 
 def has_facts(result: Record) -> bool:
@@ -225,7 +219,7 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
         if better := sorted(map(method_label, set(own["dominated_by"]) - {BASE, reference})):
             said += f"; {' and '.join(better)} did at least as well in both"
         drift_alone = not any(score for key, score in own["scores"].items() if not is_domain_score(key))
-        if learned == -1 or lost or _lost_use(own):
+        if learned == -1 or lost:
             kept = "kept part of"
         elif behind or doubts or drift_alone:
             kept = "may have kept"
@@ -233,8 +227,6 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
             kept = "kept"
         text = f"{name} {kept if moved == -1 else 'did not keep'} its promise on this data: it {said}."
     losses = [f"It lost {lost}."] if lost else []
-    if _lost_use(own):
-        losses.append("It is worse than the base when a row is asked in reverse.")
     return " ".join([text, *losses, *doubts])
 
 
@@ -354,7 +346,7 @@ def _claims(
     value = measure.value(own)
     trained = {name: block for name, block in others.items() if name != BASE}
     if score:
-        if measure.key in ("use", _leading_score(comparison["methods"][main])):
+        if measure.key == _leading_score(comparison["methods"][main]):
             return [_domain(measure, own, others, comparison["reference"], score)]
         if measure.name == "ifeval":
             return [_ifeval(own["ifeval"], others)]
@@ -422,7 +414,7 @@ def _domain(measure: Measure, own: Record, others: dict[str, Record], rival: str
     learned = score["against"]
     title = "Domain accuracy" if measure.name == "accuracy" else measure.title
     asked = f"{format_number(measure.part(own).get('n'), 6)} questions"
-    if own.get("recall") and measure.name != "use":
+    if own.get("recall"):
         asked += " in new wordings"
     listed = _listed(others, measure.path, format_percent)
     text = f"{title} {format_percent(measure.value(own))} on {asked}{listed}."

@@ -85,11 +85,6 @@ def test_terse_facts_become_another_models_sentences_and_are_practised_at_a_meas
     assert metrics[0]["lr"] == pytest.approx(read_rate(whole)) != settings.load(str(whole)).learner.lr
     assert all(step["practice_kl"] > 0 and step["reversals_ce"] > 0 and step["kl_loss"] is None for step in metrics)
     assert all(bool(line["rollout"]) == ("practice" in line) for line in lines(whole / "trace.jsonl"))
-    practised = practice.practised_messages(whole)
-    asked = [each["messages"][-1]["content"] for each in json.loads((whole / "reverse_questions.json").read_text())]
-    assert asked
-    assert not practised.intersection(asked)
-    assert RunResult(whole).scores["raft"].use == 0
 
     resumed = cut_back(whole, tmp_path / "resumed", 2)
     run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))
