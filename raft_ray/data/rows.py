@@ -23,7 +23,7 @@ from raft_ray.data.files.sources import Source, Split
 from raft_ray.data.standard_records import standard_records
 from raft_ray.data.tables.answer_leaks import reveals_answer
 from raft_ray.data.tables.examples import ExampleReader, context_field
-from raft_ray.data.tables.record import MISCOUNTED, is_numbered, unread_fields
+from raft_ray.data.tables.record import MISCOUNTED, answer_fields, is_numbered, unread_fields
 from raft_ray.data.tables.shapes import DOCUMENT
 from raft_ray.data.tally import Tally
 from raft_ray.errors import DataError
@@ -56,7 +56,7 @@ class Row:
     messages: Messages
     """The chat before the answer, `role` and `content` each; the last message is the user's or a tool's."""
     answer: str
-    """The gold answer y; in a file with `prompt` and `fused` alone, the fused answer."""
+    """The gold answer y; in a file with `prompt` and `fused` alone, the fused answer. See `is_unanswerable`."""
     answers: list[str]
     """Every answer that counts as right, the gold answer first."""
     choices: list[str] | None = None
@@ -76,6 +76,11 @@ class Row:
     def prompt(self) -> str:
         """The question: the content of the user's last message."""
         return self.messages[last_question(self.messages)]["content"]
+
+    @property
+    def is_unanswerable(self) -> bool:
+        """Whether this is a test question without an answer, which the model should decline. It has no `answers`."""
+        return not self.answer
 
     @property
     def where(self) -> str:
@@ -101,7 +106,7 @@ Check = Callable[[Row], None]
 
 def too_long_to_match(rows: Iterable[Row]) -> int:
     """Counts the rows whose correct answers all have more than `MAX_VERBATIM_WORDS` words."""
-    return sum(min(map(count_words, row.answers)) > MAX_VERBATIM_WORDS for row in rows)
+    return sum(min(map(count_words, row.answers), default=0) > MAX_VERBATIM_WORDS for row in rows)
 
 
 def iterate(
@@ -131,7 +136,7 @@ def iterate(
         DataError: if the source is missing, of an unknown kind or broken.
     """
     limit = config.limit if split == "train" else None
-    index, numbered = 0, dict[str, bool]()
+    index, numbered, has_answers = 0, dict[str, bool](), False
     tally = Counter() if tally is None else tally
     solutions = Counter() if solutions is None else solutions
     reader = ExampleReader(config, tally, is_test=split == "test", thinking=thinking)
@@ -148,6 +153,7 @@ def iterate(
             continue
         if not examples:
             continue
+        has_answers = has_answers or bool(examples[-1]["answer"] or answer_fields(record, columns))
         if split == "test":  # Every accepted answer counts there.
             del standard.tally[Tally.alternatives]
         tally.update(standard.tally)
@@ -180,6 +186,11 @@ def iterate(
                 break
         if index == limit:
             break
+    if index and not has_answers:
+        raise DataError(
+            f"data.{split}={source}: none of its rows has an answer field; add one, or name the fields to read with "
+            "data.columns.prompt=NAME data.columns.answer=NAME"
+        )
     if index and absent:
         name, key = next(iter(absent.items()))
         raise DataError(
@@ -277,7 +288,7 @@ def length_check(config: DataConfig, count_tokens: CountTokens) -> Check:
             message if message["role"] == TOOLS else {**message, "content": message["content"][:most_prompt]}
             for message in row.messages
         ]
-        for text in filter(None, names):
+        for text in [text for text in names if text is not None]:
             prompt, answer = count_tokens(begun, text[:most_answer])
             more = "more than " if begun != row.messages or len(text) > most_answer else ""
             if more and prompt <= 2 * config.max_prompt and answer <= 2 * config.max_answer:

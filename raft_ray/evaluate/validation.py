@@ -299,6 +299,8 @@ def validation_rows(
 
     def check(row: Row) -> None:
         refuse_long(row)
+        if row.is_unanswerable:
+            raise DataError("has no answer, and only data.test may have questions to decline")
         if str(row.messages) in reported:
             raise DataError("a test question (data.test), which must not choose a model")
 

@@ -12,7 +12,7 @@ from raft_ray.config import ColumnsConfig, DataConfig, Turns
 from raft_ray.data.chats.messages import Messages, checked
 from raft_ray.data.chats.tools import RESULT, last_question, read_tools
 from raft_ray.data.chats.turns import Turn, TurnReader
-from raft_ray.data.tables.record import is_nothing, named_fields, row_fields, with_usual_names
+from raft_ray.data.tables.record import is_nothing, named_fields, row_fields, unanswered_prompt, with_usual_names
 from raft_ray.data.tables.shapes import check_trainable_text, history_pairs, why_left_out, with_answer
 from raft_ray.data.tables.shown_choices import show_choices
 from raft_ray.data.tables.tidy_texts import tidy_cell, without_empty_thinking
@@ -56,7 +56,7 @@ class ExampleReader:
     Whatever it changes or leaves out is counted in `tally`.
 
     Args:
-        is_test: the examples are questions, which keep their choices and need no reasoning.
+        is_test: the examples are questions, which keep their choices and need neither reasoning nor an answer.
         thinking: reasoning is trained on as thinking.
     """
 
@@ -77,10 +77,18 @@ class ExampleReader:
             yield fields | {"messages": self._with_system(fields["messages"])}
             return
         record = with_usual_names(record, columns)
-        if reason := why_left_out(record, columns):
+        reason = why_left_out(record, columns)
+        if reason and not (self._is_test and reason is Tally.unanswerable):
             self._tally[reason] += 1
             return
-        last, reader = self._last_example(record, columns, with_choices=self._is_test and not is_list)
+        try:
+            last, reader = self._last_example(record, columns, with_choices=self._is_test and not is_list)
+        except Unusable:
+            if not (self._is_test and (prompt := unanswered_prompt(record, columns))):
+                raise
+            prompt = [each | {"content": tidy_cell(each["content"])} for each in prompt]
+            yield {"messages": self._with_system(prompt), "answer": "", "answers": [], "fused": None}
+            return
         chat = last["messages"]
         places = [at for at, message in enumerate(chat) if message["role"] == "assistant"]
         replies = dict(zip([*places, len(chat)], reader.replies, strict=True))

@@ -134,6 +134,26 @@ def prompt_of(record: dict[str, Any], columns: ColumnsConfig) -> Messages:
     return _chat(_as_usual(record, columns), columns)[0]
 
 
+def answer_fields(record: dict[str, Any], columns: ColumnsConfig) -> list[str]:
+    """Returns the names of the record's fields that may hold an answer, whether they are filled or not."""
+    usual = () if columns.answer else (*_USUAL["answer"], "chosen", "fused", "reward_model")
+    return [name for name in record if name in (columns.answer, columns.answers) or name.lower() in usual]
+
+
+def unanswered_prompt(record: dict[str, Any], columns: ColumnsConfig) -> Messages | None:
+    """Returns the prompt of a record that has a question but neither an answer nor choices, and otherwise None."""
+    values = (parsed_list(record[name]) for name in answer_fields(record, columns))
+    if any(isinstance(value, int | float) or not is_nothing(value) for value in values):
+        return None
+    if offered_choices(record, columns)[1]:
+        return None
+    try:
+        messages, said = _chat(_as_usual(record, columns), columns)
+    except Unusable:
+        return None
+    return messages if said is None else None
+
+
 def unread_fields(record: dict[str, Any], fields: dict[str, Any]) -> list[str]:
     """Returns the names of record fields whose text may belong to the question but is missing from the row's `fields`.
 

@@ -136,8 +136,8 @@ def test_a_parquet_file_is_read_with_its_lists_and_nulls(tmp_path: Path) -> None
     )
     pq.write_table(table, tmp_path / "a.parquet")
     rows, bad = read_rows(str(tmp_path / "a.parquet"), DataConfig(), split="test")
-    assert [(row.line, row.answers) for row in rows] == [(1, ["4", "four"]), (3, ["4"])]
-    assert reasons(bad) == {2: "field 'answer' is empty (fields there: prompt)"}
+    assert [(row.line, row.answers) for row in rows] == [(1, ["4", "four"]), (2, []), (3, ["4"])]
+    assert not bad
 
 
 def test_what_python_cannot_hold_of_a_parquet_file_is_a_bad_row(tmp_path: Path) -> None:
