@@ -130,11 +130,6 @@ compare-test: cpu-env llama-cpp
 api-test: cpu-env
 	$(PYTEST) tests/api $(ARGS)
 
-# Names of the first release.
-.PHONY: elastic-test resume-test chaos-test
-resume-test: faults-test
-elastic-test chaos-test: faults-test cluster-test
-
 SEED ?= 0
 chaos: cpu-env
 	PYTHONPATH=tests/support $(CPU_VENV)/bin/python benchmarks/chaos.py --seed $(SEED) $(ARGS)

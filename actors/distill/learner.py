@@ -21,7 +21,6 @@ import math
 from contextlib import nullcontext, suppress
 from dataclasses import replace
 from functools import cached_property, partial
-from operator import attrgetter
 from pathlib import Path
 from time import monotonic
 from typing import Any, TypeVar
@@ -154,7 +153,6 @@ class Rank:
             self.student.model,
             rank,
             lambda version: self._call(task.pipeline.hold.remote(version)),
-            sends_factors=config.sends_factors,
         )
 
     def run(self) -> None:
@@ -571,11 +569,6 @@ class Rank:
         found = torch.tensor(count, device=self.device)
         torch.distributed.all_reduce(found, op=torch.distributed.ReduceOp.MAX)
         return int(found)
-
-    # Aliases for the released names.
-    most = all_reduce_max
-    engine = property(attrgetter("deepspeed_engine"))
-    passed_over = property(attrgetter("nonfinite_steps"))
 
     def _all_reduce_sum(self, values: list[float]) -> list[float]:
         total = torch.tensor(values, dtype=torch.float64, device=self.device)

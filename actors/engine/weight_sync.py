@@ -123,7 +123,6 @@ class Publisher:
         model: the causal model, sharded by DeepSpeed under ZeRO-3.
         hold: called on rank 0 before a push: `hold(version)` brings every rollout actor to a batch's boundary, keeps it
             there, and returns their handles by name. `object_store` needs none.
-        sends_factors: the receivers have `FrozenWeights`.
 
     Example, on each rank:
         publisher = Publisher(config, model, rank, hold=lambda version: get(pipeline.hold.remote(version)))
@@ -135,21 +134,13 @@ class Publisher:
             if rank == 0: get(pipeline.publish.remote(weights, record))        # frees slots, lets held actors go on
     """
 
-    def __init__(
-        self,
-        config: Config,
-        model: Any,
-        rank: int,
-        hold: Callable[[int], Mapping[str, Any]],
-        *,
-        sends_factors: bool = False,
-    ) -> None:
+    def __init__(self, config: Config, model: Any, rank: int, hold: Callable[[int], Mapping[str, Any]]) -> None:
         import torch
 
         from actors.engine.factors import is_sum_of_factors
 
         self._config, self._model, self._rank = config, model, rank
-        self._sends_factors = sends_factors and is_sum_of_factors(model)
+        self._sends_factors = config.sends_factors and is_sum_of_factors(model)
         self._dtype = getattr(torch, config.model.dtype.value)
         self._base: WeightVersion | None = None
         self.push = None

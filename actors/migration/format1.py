@@ -119,7 +119,7 @@ class _Migration:
 
     def stored_config(self, place: Path) -> Config:
         """Loads a training's stored config and fills in `model.thinking` and `model.date`, which format 1 lacked."""
-        config = settings.as_written(str(self.original(place / "config.yaml")), ["run.resume=false"], warns=False)
+        config = settings.as_written(str(self.original(place / "config.yaml")), ["run.resume=false"])
         config.model.trust_remote_code &= self.command.model.trust_remote_code
         config.model.allow_pickle &= self.command.model.allow_pickle
         if config.run.storage != self.command.run.storage:

@@ -8,7 +8,6 @@ from pathlib import Path
 from raft_ray.api.command_configs import named_config
 from raft_ray.api.trained_runs import restore_thinking
 from raft_ray.checks import check
-from raft_ray.compat.old_models import available_model
 from raft_ray.config import Config
 from raft_ray.config.references import at_commit
 from raft_ray.config.resume import check_repeated
@@ -40,7 +39,7 @@ def ready_evaluation(
 
     original = measured = models.source(config.model)
     if named:
-        measured = models.given(at_commit(available_model(named), "model"), config.model)
+        measured = models.given(at_commit(named, "model"), config.model)
         models.check_weights(measured, config.model)
         models.load_chat(measured, config.model)
         # The base that a run's config names may have been trained on since.
@@ -72,7 +71,7 @@ def evaluation_target(
                 f"{target}: holds no model (config.json), adapter (adapter_config.json) or run (config.yaml)"
             )
     else:  # A built-in name, or one of the hub, which has a slash.
-        named = target.startswith(("random:", "embedded:")) or target.count("/") == 1
+        named = target.startswith("random:") or target.count("/") == 1
         is_model = named and not path.exists() and path.suffix not in (".yaml", ".yml")
     if is_model:
         if model is not None:

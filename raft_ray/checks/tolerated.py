@@ -1,4 +1,4 @@
-"""Doubtful settings that the first release ran. They run with a warning instead of being refused."""
+"""Doubtful settings, which run with a warning instead of being refused."""
 
 from __future__ import annotations
 
@@ -12,10 +12,7 @@ _TEMPERATURES = ("rollout.temperature", "eval.temperature", "refine.temperature"
 
 
 def doubtful_settings(config: Config) -> Iterator[str]:
-    """Yields a warning for each setting that is probably a mistake, such as `distill.top_k=1`.
-
-    These settings are not refused, because the first release accepted them.
-    """
+    """Yields a warning for each setting that is probably a mistake, such as `distill.top_k=1`."""
     if config.learner.zero_stage == 0 and config.model.dtype is not Dtype.float32:
         yield (
             f"learner.zero_stage=0: adds up the gradients of a model with model.dtype={config.model.dtype} in half "

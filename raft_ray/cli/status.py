@@ -9,7 +9,6 @@ import typer
 from rich.console import Console
 
 from raft_ray.cli.app import DURING, Address, RunFolder, command
-from raft_ray.compat.old_fields import with_old_fields
 
 
 @command("status", DURING)
@@ -30,7 +29,7 @@ def status(
 
     found = ask(run.absolute(), "status", address=address)
     if as_json:
-        print(json.dumps(with_old_fields(found)))
+        print(json.dumps(found))
         return
     from raft_ray.runs.status import status_view
 

@@ -14,7 +14,6 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.compare.findings import findings
-from raft_ray.compat.old_fields import OLD_CSV_COLUMNS
 from raft_ray.evaluate.comparison import BASE, ungraded_measures
 from raft_ray.evaluate.measures import is_domain_score
 from raft_ray.files import write_whole
@@ -167,14 +166,13 @@ def _csv(comparison: dict[str, Any]) -> str:
     kept = ["retention", "retention_low", "retention_high"]
     tests = {"on_base": BASE, "against": comparison["reference"]}
     tested = [f"{what}_to_{rival}" for rival in tests.values() for what in ("difference", "p")]
-    writer.writerow(["method", "point", "seeds", "measure", "mean", "low", "high", *kept, *tested, *OLD_CSV_COLUMNS])
+    writer.writerow(["method", "point", "seeds", "measure", "mean", "low", "high", *kept, *tested])
     for name, point, result, _ in _all_points(comparison):
         ungraded = {one.key: result.get(one.key) for one in ungraded_measures()}
         for measure, value in {**result["scores"], **ungraded}.items():
             if value is not None:
                 numbers = [value["mean"], value["low"], value["high"], *map(value.get, kept)]
                 numbers += [at(value, f"{test}.{what}") for test in tests for what in ("difference.mean", "p")]
-                numbers += [at(value, key) for key in OLD_CSV_COLUMNS.values()]
                 writer.writerow([_cell(name), _cell(point), result["seeds"], _cell(measure), *numbers])
     return text.getvalue()
 

@@ -1,21 +1,12 @@
-"""Keeps the configs, run folders and programs of earlier releases working. `docs/upgrading.md` is the user's view.
+"""Describes what earlier releases stored, so that their run folders can be read. `actors.migration` converts them.
 
 ```
-old_keys.py       renamed config keys and values
-old_sections.py   the same on the classes of `raft_ray.config`
+formats.py        the format number of a run folder
+old_keys.py       the keys of a stored config that were renamed
 added_keys.py     what earlier releases did in place of newer keys
 old_models.py     the built-in model of the first release
-formats.py        the format number of a run folder
-old_fields.py     fields of result files and of `status --json`
-old_names.py      moved Python names
+old_fields.py     renamed files
 ```
 
-Every package may import this one. Conversions that need the other packages belong in `raft_ray.upgrade`.
+Every package may import this one.
 """
-
-from typing import TYPE_CHECKING
-
-from raft_ray.compat.old_names import moved_from
-
-if not TYPE_CHECKING:  # A type checker would accept any name.
-    __getattr__ = moved_from(__name__)

@@ -1,4 +1,4 @@
-"""Prints warnings about old names and settings. A config is read many times in a run, but each line appears once."""
+"""Prints warnings about settings and files. A config is read many times in a run, but each line appears once."""
 
 from __future__ import annotations
 

@@ -1,11 +1,10 @@
-"""Supports the first release's built-in model and its default for thinking in chat templates."""
+"""Finds the built-in model that a run of the first release was trained from, and that run's thinking mode."""
 
 from __future__ import annotations
 
 from pathlib import Path
 from typing import Any
 
-from raft_ray.compat.notices import warn_once
 from raft_ray.errors import ModelError
 from raft_ray.files import cached_models
 
@@ -25,20 +24,6 @@ def embedded_folder() -> Path:
             "back, or start a new run with --run-dir"
         )
     return folder
-
-
-def available_model(name: str) -> str:
-    """Returns the model name to load, which is `name` unless it refers to a built-in model that no longer exists.
-
-    If the first release's built-in SmolLM2 is no longer cached, it warns and returns that model's Hub name instead.
-    """
-    try:
-        if name == EMBEDDED:
-            embedded_folder()
-    except ModelError:
-        warn_once(f"{EMBEDDED} is not in the cache, so {PUBLISHED} is used; its weights differ from that 4-bit copy's")
-        return PUBLISHED
-    return name
 
 
 def thinks_by_default(tokenizer: Any) -> bool:

@@ -12,7 +12,6 @@ from __future__ import annotations
 from dataclasses import dataclass, field, replace
 from typing import ClassVar
 
-from raft_ray.compat.old_sections import add_old_spellings
 from raft_ray.config.common import (
     DEFAULT_MODEL,
     DEFAULT_NLI_MODEL,
@@ -256,6 +255,3 @@ class Config:
         """The largest number of tokens that the student may generate for a training or a rehearsal prompt."""
         rehearsal = self.distill.rehearsal
         return max(self.rollout.max_new_tokens, rehearsal.max_new_tokens if rehearsal.rows else 0)
-
-
-add_old_spellings(Config())

@@ -13,7 +13,7 @@ from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import replace
 from datetime import date
-from functools import cache, reduce
+from functools import cache
 from operator import attrgetter, eq
 from pathlib import Path
 from typing import Any, get_args
@@ -27,8 +27,7 @@ from pydantic import TypeAdapter, ValidationError
 import raft_ray
 from raft_ray.compat.added_keys import ADDED_AFTER_FORMAT_1, ADDED_KEYS
 from raft_ray.compat.formats import config_format, named_format
-from raft_ray.compat.old_keys import modernised, translate
-from raft_ray.compat.old_models import EMBEDDED, available_model
+from raft_ray.compat.old_keys import translate
 from raft_ray.config import Balance, Config, DistillConfig, Dtype, Loss, Method, ModelConfig, Target
 from raft_ray.config.keys import (
     hints,
@@ -49,7 +48,6 @@ from raft_ray.config.references import (
     keep_references,
     leaves,
     shown,
-    texts,
 )
 from raft_ray.errors import ConfigError, first_line
 from raft_ray.files import home, write_whole
@@ -111,23 +109,11 @@ def load(preset_or_path: str | Config, overrides: list[str] | None = None) -> Co
         made.run.dir = str(home(made.run.dir))
     if made.model.revision:
         made.model.path, made.model.revision = at_revision(made.model.path, made.model.revision), None
-    _replace_embedded(made)
     # All that is encoded for a run names the same day.
     made.model.date = made.model.date or date.today().isoformat()
     if made.model.dtype is Dtype.auto:
         made.model.dtype = device_dtype(made)
     return made
-
-
-def _replace_embedded(config: Config) -> None:
-    """Replaces the name of the first release's packaged model with its publisher's, if that copy is gone.
-
-    `config` is changed in place. A resumed run that began with the packaged copy keeps its name.
-    """
-    stored = Path(config.run.dir, "config.yaml")
-    for path, owner, text in texts(config):
-        if text == EMBEDDED and not (config.run.resume and stored.is_file() and (path, text) in leaves(read(stored))):
-            owner[path[-1]] = available_model(text)
 
 
 def device_dtype(config: Config) -> Dtype:
@@ -137,20 +123,13 @@ def device_dtype(config: Config) -> Dtype:
     return Dtype.float32 if gpus_lack_bfloat16() else Dtype.bfloat16
 
 
-def as_written(preset_or_path: str | Config, overrides: list[str] | None = None, *, warns: bool = True) -> Config:
+def as_written(preset_or_path: str | Config, overrides: list[str] | None = None) -> Config:
     """Loads a config like `load`, but resolves nothing that depends on the date, the machine or the user.
 
     Use it to write a file that is read later or elsewhere.
-
-    Args:
-        warns: print a warning for deprecated key spellings.
     """
     files = [("", shown(preset_or_path))] if isinstance(preset_or_path, Config) else _files(_find(preset_or_path))
-    parsed = [_parse(each) for each in overrides or []]
-    # Overrides count as one source, in which the two spellings of a key must agree.
-    for where, values in [*files, ("", reduce(_merged, parsed, {}))] if warns else ():
-        modernised(values, where)
-    layers = [(where, translate(values, where)[0]) for where, values in [*files, *(("", each) for each in parsed)]]
+    layers = [*files, *(("", _parse(each)) for each in overrides or [])]
     layers = [(where, _without_measured_rate(values)) for where, values in layers]
     defaults = Config(model=ModelConfig(dtype=Dtype.auto))
     made = make(defaults, layers)
@@ -249,7 +228,6 @@ def for_method(config: Config, method: str, overrides: dict[str, Any] | None = N
     baseline = replace(config, run=replace(config.run, baselines=[], overrides={}), distill=distill)
     own = (f"run.overrides.{method}: ", shown(config.run.overrides.get(method) or {}))
     where, values = own if overrides is None else ("", shown(overrides))
-    values = modernised(values, where)
     if dict(leaves(values)).get(("distill", "rehearsal", "rows")) == 0:
         baseline.distill = _without_rehearsal(distill)
     made = make(baseline, [(where, values)])
@@ -408,7 +386,7 @@ def _files(path: Path, inner: tuple[Path, ...] = ()) -> list[_Layer]:
     if base is None and is_stored(path, content):
         # A run stores every key, so a key that is missing is newer than the run.
         earlier = ADDED_KEYS | (ADDED_AFTER_FORMAT_1 if config_format(content) == 1 else {})
-        return [(f"{path}: ", _nested(earlier)), (f"{path}: ", content)]
+        return [(f"{path}: ", _nested(earlier)), (f"{path}: ", translate(content))]
     if base is None:
         return [(f"{path}: ", content)]
     if not isinstance(base, str):
@@ -474,7 +452,7 @@ def _fill_sections(node: yaml.Node, path: tuple[str, ...] = ()) -> None:
 def names(overrides: list[str], key: str) -> bool:
     """Whether one of `overrides` sets `key`, by itself or within its section (`eval={batch: 2}`). Raises `ConfigError`
     for one that cannot be read."""
-    found: list[Any] = [translate(_parse(each))[0] for each in overrides]
+    found: list[Any] = [_parse(each) for each in overrides]
     for name in key.split("."):
         found = [section[name] for section in found if isinstance(section, dict) and name in section]
     return bool(found)

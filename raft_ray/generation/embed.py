@@ -15,7 +15,6 @@ from functools import cache
 import numpy as np
 import numpy.typing as npt
 
-from raft_ray.compat.old_names import old_keywords
 from raft_ray.errors import ConfigError, first_line
 from raft_ray.files import home
 from raft_ray.hub import ask_hub, split_revision
@@ -117,7 +116,6 @@ class _SentenceTransformer:
         return [(text[own[0][0] : own[-1][1]], len(own)) for own in places] if len(places) > 1 else [(text, 1)]
 
 
-@old_keywords(gold_embeddings="gold", rewrite_embeddings="rewrite")
 def semantic_filter(
     gold: npt.ArrayLike, rewrite: npt.ArrayLike, tau: float
 ) -> tuple[npt.NDArray[np.float64], npt.NDArray[np.bool_]]:

@@ -16,7 +16,6 @@ import numpy as np
 import numpy.typing as npt
 from pydantic import BaseModel, ConfigDict, Field, ValidationError
 
-from raft_ray.compat.old_names import also_names_first
 from raft_ray.config import RefineConfig, SimilarityOn
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.generation.embed import Embed, semantic_filter
@@ -189,7 +188,6 @@ JUDGES = ("embedding", "key_facts", "exact")
 """The names of the built-in judges that need no language model."""
 
 
-@also_names_first
 def make_judges(
     refine: RefineConfig, embed: Embed, template: str, generate: Callable[[str], Generate]
 ) -> dict[str, Judge]:

@@ -123,7 +123,7 @@ def read_run(folder: Path) -> Run:
         raise RaftError(f"{folder}: no such run folder")
     parts, left = part_files(folder / "refined"), folder / "refined" / SUMMARY
     named, measured = folder / "config.yaml", folder / "eval.json"
-    config = translate(settings.read(named))[0] if named.exists() else None
+    config = translate(settings.read(named)) if named.exists() else None
     evaluation = read_evaluation(measured) if measured.exists() else {}
     main = shown_name(str(evaluation.get("main") or at(config, "distill.method") or "run"), config)
     folders = {**{path.name: path for path in sorted(folder.glob("methods/*/"))}, main: folder}

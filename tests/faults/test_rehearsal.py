@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 from listener import Listener, first_of, once
 from own_config import with_unused_changed
-from rehearsal_fixture import OWN, given, watching
+from rehearsal_fixture import OWN, given, rehearsal_prompts, watching
 from run_files import cut_back, lines, outcome, run
 
 from raft_ray import models
@@ -27,12 +27,10 @@ MakeConfig = Callable[..., Config]
 
 def written_anew(config: Config) -> bytes:
     """The `rehearsal.jsonl` that a new run begins with, without its training."""
-    from actors.upgrade import rehearsal_prompts
-
     folder, run_dir = models.resolve(models.TINY), Path(config.run.dir)
     run_dir.mkdir()
     chat, context = models.load_chat(folder, config.model), models.model_context(folder, config.model)
-    rehearsal_prompts(config, chat, context, run_dir, run_dir, lambda phase: lambda done, total: None)
+    rehearsal_prompts(config, chat, context, run_dir)
     return (run_dir / "rehearsal.jsonl").read_bytes()
 
 

@@ -56,7 +56,7 @@ def test_a_finished_comparison_keeps_its_models_scores_and_columns(release, tmp_
     compare(ready("compare", str(folder), [], True, None))
     columns, means, models = state()
 
-    assert old_columns <= columns
+    assert old_columns - {"difference", "p"} <= columns  # These two repeated the columns of the test against SFT.
     assert old_means.items() <= means.items()
     assert models == old_models
     assert not list(folder.glob("logs/evaluate*"))

@@ -67,7 +67,7 @@ def test_an_engine_computes_what_the_learner_does_from_the_factors_alone(
     model = load_student(config, str(half_model))
     for damped in damped_inputs(model).values():
         damped.basis.normal_(generator=torch.Generator().manual_seed(0))
-    publisher = Publisher(config, model, 0, hold=dict, sends_factors=config.sends_factors)
+    publisher = Publisher(config, model, 0, hold=dict)
     options = actor_options(num_cpus=1, num_gpus=0, threads=1)
     served = ray.remote(Served).options(**options).remote(config, str(half_model))
     before = torch.zeros(len(ANSWER))

@@ -5,7 +5,7 @@ from pathlib import Path
 
 FOLDER = Path(__file__).parent
 FIRST = "a090f6c"
-RELEASES = sorted(path.parent.name for path in FOLDER.glob("*/surface.json"))
+RELEASES = sorted(path.parent.name for path in FOLDER.glob("*/runs.tar.xz"))
 
 
 def unpack(release, name, folder):

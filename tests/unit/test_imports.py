@@ -24,7 +24,6 @@ BELOW: dict[str, str] = {
     "cli": "documents synthesis api auto compare checks report evaluate refine generation planning distill runs "
     "models data config base",
     "api": "documents synthesis auto checks report evaluate refine runs models data matching config base",
-    "upgrade": "checks report synthesis refine planning distill models data matching config base",
     "auto": "synthesis generation planning distill models data matching config base",
     "compare": "checks report evaluate runs models data config base",
     "checks": "synthesis evaluate refine generation runs planning distill models data matching config base",
@@ -51,7 +50,6 @@ CLUSTER: dict[str, str] = {
     "compare": "run run_context settle stage2 distill evaluate runtime",
     "run": "run_context settle stage2 refine synthesis distill evaluate runtime",
     "run_context": "distill engine runtime",
-    "upgrade": "settle training_rows synthesis refine runtime",
     "settle": "study migration runtime",
     "study": "synthesis runtime",
     "migration": "refine generation distill",
@@ -147,12 +145,11 @@ def test_the_rooms_of_data_import_downwards() -> None:
     assert not [pair for pair in pairs if {*map(room, pair)} == {"data"} and level(pair[1]) > level(pair[0])]
 
 
-def test_only_the_entry_points_import_the_migrations_and_nothing_imports_old_functions() -> None:
+def test_only_the_entry_points_import_the_migrations() -> None:
     def importers(target: str) -> set[str]:
         return {room(name) for name, others in IMPORTS.items() if any(room(other) == target for other, _ in others)}
 
     assert importers("migration") == {"api", "settle", "migration"}
-    assert importers("upgrade") <= {"upgrade"}
 
 
 def test_the_method_knows_nothing_of_the_cluster_but_for_the_commands_inside_their_functions() -> None:

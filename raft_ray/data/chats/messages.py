@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from typing import Any
 
 from raft_ray.compat.notices import warn_once
-from raft_ray.compat.old_fields import DROPPED_MESSAGE_FIELDS
 from raft_ray.json_files import Unusable
 from raft_ray.matching.normalise import visible
 
@@ -27,6 +26,9 @@ METADATA = frozenset(
     {"annotations", "created", "created_at", "date", "id", "lang", "language", "message_id", "model", "timestamp"}
 )
 """Message fields that are ignored if they hold a string or a number, since they do not affect training."""
+
+DROPPED_MESSAGE_FIELDS = ("name", "reasoning_content", "reasoning")
+"""Message fields that are left out with a warning, since the chat is whole without them."""
 
 WEIGHT_FIELDS = ("weight", "train", "training", "loss")
 """The names that data formats use for the flag that marks a message as trained on."""

@@ -1,73 +1,52 @@
-"""Old spellings of keys, the embedded model, and doubtful settings that the first release ran."""
+"""The old keys and the embedded model of stored configs, and doubtful settings."""
 
 from pathlib import Path
 
 import pytest
+import yaml
 
 from raft_ray import models
 from raft_ray.checks.tolerated import doubtful_settings
 from raft_ray.cli.app import ready
 from raft_ray.compat.old_keys import RENAMED_KEYS
 from raft_ray.compat.old_models import EMBEDDED
-from raft_ray.config import DEFAULT_MODEL, Config, ModelConfig, settings
+from raft_ray.config import Config, settings
+from raft_ray.config.keys import hints
 from raft_ray.errors import ConfigError, ModelError
 
 pytestmark = pytest.mark.usefixtures("workspace")
 
 
 @pytest.mark.parametrize(("old", "new"), RENAMED_KEYS.items())
-def test_an_old_key_sets_the_new_one_with_one_line_and_is_on_the_upgrade_page(old, new, capsys):
-    value = "text" if old.endswith("_field") else 7
-    for _ in range(2):
-        assert settings.flatten(settings.load("smoke", [f"{old}={value}"]))[new] == value
-
-    assert capsys.readouterr().err == f"warning: deprecated spelling: {old} is now {new}\n"
-    assert f"| `{old}` | `{new}` |" in (Path(__file__).parents[3] / "docs" / "upgrading.md").read_text()
+def test_an_old_key_is_refused_as_an_override_and_is_in_the_changelog(old, new):
+    with pytest.raises(ConfigError, match=f"unknown key {old}"):
+        settings.load("smoke", [f"{old}=7"])
+    assert f"| `{old}` | `{new}` |" in (Path(__file__).parents[3] / "CHANGELOG.md").read_text()
 
 
-def test_old_spellings_work_in_files_references_overrides_of_methods_and_grids():
-    Path("old.yaml").write_text(
+def test_a_stored_config_is_read_with_its_old_keys_references_overrides_and_grid():
+    stored = {section: {} for section in hints(Config)} | yaml.safe_load(
         "learner: {batch: 6, workers: 2, graphs: hold}\nrollout: {chunk_rows: '${learner.workers}'}\n"
         "run: {overrides: {sft: {learner: {batch: 2}}}}\n"
         "compare: {overrides: {sft: {learner: {tokens: 9}}}, grid: {learner.batch: [1], learner.graphs: [recompute]}}\n"
     )
-    config = settings.load("old.yaml")
+    Path("config.yaml").write_text(yaml.safe_dump(stored))
+    config = settings.load(".")
 
     assert (config.rollout.batch_rows, config.learner.graphs) == (2, "keep_graph")
     assert settings.for_method(config, "sft").learner.global_batch_size == 2
     assert config.compare.overrides == {"sft": {"learner": {"max_tokens_per_microbatch": 9}}}
     assert config.compare.grid == {"learner.global_batch_size": [1], "learner.graphs": ["two_pass"]}
-    assert settings.load("old.yaml", ["learner.global_batch_size=3"]).learner.global_batch_size == 3
 
 
-@pytest.mark.parametrize(
-    "keys",
-    [
-        "learner.batch=2|learner.global_batch_size=N",
-        "run.overrides.sft.learner={batch: 2, global_batch_size: N}",
-        "compare.grid={learner.batch: [2], learner.global_batch_size: [N]}",
-    ],
-)
-def test_both_spellings_must_agree(keys):
-    settings.load("smoke", keys.replace("N", "2").split("|"))
-    with pytest.raises(ConfigError, match=r"learner\.batch is the old name of learner\.global_batch_size"):
-        settings.load("smoke", keys.replace("N", "4").split("|"))
-
-
-def test_the_embedded_model_is_its_copy_or_the_publishers_but_never_changes_within_a_run(
-    workspace, monkeypatch, capsys
-):
+def test_the_embedded_model_of_a_stored_run_is_its_copy_in_the_cache(workspace, monkeypatch):
     monkeypatch.setenv("RAFT_RAY_CACHE", str(workspace))
-    assert settings.load("raft", [f"model.path={EMBEDDED}"]).model.path == DEFAULT_MODEL
-    assert "its weights differ" in capsys.readouterr().err
-
-    settings.save(Config(model=ModelConfig(path=EMBEDDED)), "config.yaml")
     with pytest.raises(ModelError, match="put that folder back"):
-        models.base_folder(settings.load(".", ["run.dir=.", "run.resume=true"]).model.path)
+        models.base_folder(EMBEDDED)
 
     copy = workspace / "models" / "SmolLM2-135M-Instruct"
     copy.mkdir(parents=True)
-    assert models.base_folder(settings.load("raft", [f"model.path={EMBEDDED}"]).model.path) == str(copy)
+    assert models.base_folder(EMBEDDED) == str(copy)
 
 
 @pytest.mark.parametrize(

@@ -2,8 +2,6 @@
 
 import json
 import pickle
-import runpy
-import sys
 
 import pytest
 import torch
@@ -39,17 +37,6 @@ def test_commands_that_read_open_a_run_and_change_nothing(release, name, workspa
     assert invoke("report", run).exit_code == 0
     assert ("Instructions followed" in (run / "report.html").read_text()) == (name == "finished")
     assert {name: data for name, data in contents(run).items() if not name.endswith(".html")} == before
-
-
-@pytest.mark.filterwarnings("ignore::DeprecationWarning")
-def test_the_first_releases_readers_and_report_module_work(workspace, monkeypatch, capsys):
-    from raft_ray.refine import read_refined, read_summary
-
-    run = unpack(FIRST, "interrupted", workspace)
-    assert len(read_refined(run / "refined")) == read_summary(run / "refined")["rows"] == 8
-    monkeypatch.setattr(sys, "argv", ["report", str(run)])
-    runpy.run_module("raft_ray.report", run_name="__main__")
-    assert capsys.readouterr().out == f"{run / 'report.html'}\n"
 
 
 @pytest.mark.parametrize(

@@ -13,11 +13,11 @@ from raft_ray.evaluate.answer_loss import mean_answer_loss
 from raft_ray.evaluate.table_questions import original_rows, question_source, with_wordings
 from raft_ray.evaluate.validation import best, make_validation_set, stops
 from raft_ray.generation.requests import Completion
+from raft_ray.json_files import write_lines
 from raft_ray.models.head import Head, response_hidden
 from raft_ray.models.likelihood import mean_log_likelihoods
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.rewording_for_tests import read_test_wordings, write_test_wordings
-from raft_ray.upgrade.old_functions import write_rewordings
 
 pytestmark = pytest.mark.usefixtures("workspace")
 
@@ -66,7 +66,7 @@ def test_a_sampled_wording_is_asked_only_if_no_training_used_it():
     row = original_rows(prepared.test)[0]
     trained = row.prompt.replace("stored", "kept")
     new = row.prompt.replace("stored", "being stored")
-    write_rewordings(Path(), {row.index: [trained]})
+    write_lines(Path("rewordings.jsonl"), [{"row": row.index, "questions": [trained]}])
 
     def generate(requests, **sampling):
         return [Completion(text) for text in (row.prompt.lower(), trained, trained.lower(), new)]

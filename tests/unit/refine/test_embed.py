@@ -17,9 +17,8 @@ from hypothesis import strategies as st
 from hypothesis.extra.numpy import arrays
 
 from raft_ray.errors import ConfigError
-from raft_ray.generation.embed import Embed, make_embedder
+from raft_ray.generation.embed import Embed, make_embedder, semantic_filter
 from raft_ray.models.templates import fill, load_prompt
-from raft_ray.refine import semantic_filter
 
 SENTENCE = "Gold is a chemical element, and in its pure form it is a soft and malleable metal. "
 LAST = "Penguins on skates sing in the opera."

@@ -10,10 +10,8 @@ from typing import Any
 import numpy as np
 import numpy.typing as npt
 import pytest
-from rich.console import Console
+from rehearsal_fixture import rehearsal_prompts
 
-from actors.runtime.progress import Bars
-from actors.upgrade import rehearsal_prompts
 from raft_ray.checks.preflight import preflight
 from raft_ray.config import Config, settings
 from raft_ray.data.general import general_prompts
@@ -21,6 +19,7 @@ from raft_ray.errors import DataError, RaftError, ResumeError
 from raft_ray.evaluate.ifeval import load_prompts
 from raft_ray.generation.embed import make_embedder
 from raft_ray.generation.requests import Completion
+from raft_ray.json_files import write_lines
 from raft_ray.models import TINY, load_chat, resolve
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import rows_digest
@@ -38,7 +37,6 @@ from raft_ray.synthesis.rehearsal import (
     with_forms,
 )
 from raft_ray.synthesis.rehearsal_writer import _answered
-from raft_ray.upgrade.old_functions import write_prompts
 
 
 def apart(texts: list[str]) -> npt.NDArray[np.float32]:
@@ -165,7 +163,7 @@ def test_the_file_is_read_back_as_it_was_written_and_a_changed_one_is_refused(tm
         [{"role": "system", "content": "Be kind."}, {"role": "user", "content": f"Wie geht’s, {n}?"}] for n in range(3)
     ]
     lines = with_forms(prompts, 0.5, seed=0)
-    write_prompts(tmp_path, lines)
+    write_lines(tmp_path / FILE, lines)
     assert read_prompts(tmp_path, 3) == [line["messages"] for line in lines]
     text = (tmp_path / FILE).read_text()
     (tmp_path / FILE).write_text(text.rpartition('{"messages"')[0])
@@ -197,8 +195,8 @@ def test_replayed_answers_are_targets_or_what_the_teacher_scores_and_a_cut_one_d
 ) -> None:
     prompts = [[{"role": "user", "content": text}] for text in ("What is rain?", "Name a bird.", "Why?")]
     written = [("Water that falls.", False), ("A robin and a", True), ("", True)]
-    write_prompts(
-        tmp_path,
+    write_lines(
+        tmp_path / FILE,
         [
             {"messages": messages, "form": None, "answer": text, "truncated": cut}
             for messages, (text, cut) in zip(prompts, written, strict=True)
@@ -221,7 +219,7 @@ def test_replayed_answers_are_targets_or_what_the_teacher_scores_and_a_cut_one_d
     assert rows_digest(scored) != rows_digest(encode_prompts(prompts, chat, **room, first=7))
     assert encode_prompts(prompts, chat, context=512, max_new_tokens=2, first=7, answers=answers)[7].answer == whole[:2]
 
-    write_prompts(tmp_path, with_forms(prompts, 0, 0))
+    write_lines(tmp_path / FILE, with_forms(prompts, 0, 0))
     with pytest.raises(RaftError, match=r"rehearsal\.jsonl line 1: has no answer to replay"):
         read_answers(tmp_path)
 
@@ -294,7 +292,7 @@ def test_a_training_keeps_its_prompts_and_says_so_once_their_source_has_others(t
     made = config(f"distill.rehearsal.prompts={source(tmp_path)}", "distill.rehearsal.count=5")
 
     def prompts() -> tuple[list[Any], str]:
-        return rehearsal_prompts(made, chat, 512, tmp_path, tmp_path, Bars(Console()).track)
+        return rehearsal_prompts(made, chat, 512, tmp_path)
 
     first, told = prompts()
     assert told.startswith("5 prompts of ")
