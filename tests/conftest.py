@@ -95,17 +95,20 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def _default_models() -> list[Path]:
-    """The folders of the default model and NLI models in the user's hub cache, which the first session fills."""
+    """The folders of the default model, the NLI models and the sentence encoders in the user's hub cache, which the first session fills."""
     code = "from raft_ray import config, models; model = config.ModelConfig(); "
     code += "print(models.weights_folder(model.path, model)); "
     code += "from raft_ray.models.entailment import MULTILINGUAL_MODEL, nli_folder; "
     code += "print(nli_folder(MULTILINGUAL_MODEL)); "
+    code += "from raft_ray.generation import sentence_encoder as encoder; "
+    code += "print(encoder.encoder_folder(encoder.ENGLISH_ENCODER)); "
+    code += "print(encoder.encoder_folder(encoder.MULTILINGUAL_ENCODER)); "
     code += f"print(nli_folder({DEFAULT_NLI_MODEL!r})); print(nli_folder({GUARD_MODEL!r}))"
     done = subprocess.run([sys.executable, "-c", code], env=USERS_ENVIRONMENT, capture_output=True, text=True)
     if done.returncode:
-        needed = f"{DEFAULT_MODEL}, {DEFAULT_NLI_MODEL}, {GUARD_MODEL} and the multilingual NLI model"
+        needed = f"{DEFAULT_MODEL}, {DEFAULT_NLI_MODEL}, {GUARD_MODEL}, the multilingual NLI model and MiniLM"
         raise pytest.UsageError(f"tests need {needed}: {done.stderr.splitlines()[-1]}")
-    return [Path(line).parents[1] for line in done.stdout.splitlines()[-4:]]
+    return [Path(line).parents[1] for line in done.stdout.splitlines()[-6:]]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

@@ -2,7 +2,11 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+from itertools import islice
+
 from raft_ray.data.row_table import RowTable
+from raft_ray.data.rows import Row
 
 LANGUAGE_ROWS = 64
 ROW_CHARACTERS = 150
@@ -10,5 +14,10 @@ ROW_CHARACTERS = 150
 
 def language_sample(table: RowTable) -> str:
     """Returns the beginnings of the questions and answers of a sample of the rows."""
-    texts = (text for row in table.sample(LANGUAGE_ROWS) for text in (row.prompt, row.answer))
+    return sample_text(table.sample(LANGUAGE_ROWS))
+
+
+def sample_text(rows: Sequence[Row]) -> str:
+    """Returns the beginnings of the questions and answers of the first rows."""
+    texts = (text for row in islice(rows, LANGUAGE_ROWS) for text in (row.prompt, row.answer))
     return "\n".join(text[:ROW_CHARACTERS] for text in texts)

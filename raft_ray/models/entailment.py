@@ -22,6 +22,7 @@ from raft_ray.matching.faq_parts import changes_address, reorders_steps
 from raft_ray.matching.languages import LANGUAGE_NAMES, may_be_english, may_be_in
 from raft_ray.matching.normalise import token_keys
 from raft_ray.matching.sentences import split_yes_or_no, statements
+from raft_ray.models.library_notices import without_progress_bars
 
 PREMISE_SENTENCES = 3
 """The largest number of sentences in a premise."""
@@ -198,20 +199,15 @@ def unload_nli_models() -> None:
 def _load_classifier(folder: str) -> tuple[Any, Any]:
     import torch
     from transformers import AutoModelForSequenceClassification, AutoTokenizer
-    from transformers.utils import logging
 
-    had_bars = logging.is_progress_bar_enabled()
-    logging.disable_progress_bar()  # It would be drawn across the run's own bars.
     try:
-        tokenizer = AutoTokenizer.from_pretrained(folder, trust_remote_code=False)
-        model = AutoModelForSequenceClassification.from_pretrained(
-            folder, dtype=torch.float32, use_safetensors=True, trust_remote_code=False
-        )
+        with without_progress_bars():
+            tokenizer = AutoTokenizer.from_pretrained(folder, trust_remote_code=False)
+            model = AutoModelForSequenceClassification.from_pretrained(
+                folder, dtype=torch.float32, use_safetensors=True, trust_remote_code=False
+            )
     except Exception as error:  # A damaged file can raise anything.
         raise ModelError(f"{folder}: the NLI model is damaged ({first_line(error)}); download it again") from error
-    finally:
-        if had_bars:
-            logging.enable_progress_bar()
     return tokenizer, model.eval()
 
 

@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import logging
+from collections.abc import Iterator
+from contextlib import contextmanager
 from functools import cache
 
 _NOTICES = {
@@ -22,3 +24,17 @@ def hide_notices() -> None:
 
 def _is_worth_showing(record: logging.LogRecord) -> bool:
     return not str(record.msg).startswith(_NOTICES[record.name])
+
+
+@contextmanager
+def without_progress_bars() -> Iterator[None]:
+    """Hides transformers' bars while a small model loads, since they would be drawn across the run's own."""
+    from transformers.utils import logging as library
+
+    had_bars = library.is_progress_bar_enabled()
+    library.disable_progress_bar()
+    try:
+        yield
+    finally:
+        if had_bars:
+            library.enable_progress_bar()

@@ -1,0 +1,40 @@
+"""Finds the row of a table that a message asks for, by the cosine of sentence embeddings.
+
+Shapes: N rows, M messages, D dimensions.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+from dataclasses import dataclass
+
+import numpy as np
+
+from raft_ray.config import Config
+from raft_ray.data import Row
+from raft_ray.data.table_language import sample_text
+from raft_ray.generation.embed import Embed, unit_vectors
+from raft_ray.generation.sentence_encoder import message_embedder
+from raft_ray.matching.languages import may_be_english
+
+
+@dataclass(frozen=True)
+class RowSearch:
+    """Search for the nearest row, which needs no trained model. A row is embedded with its question and answer."""
+
+    embed: Embed
+    entries_ND: np.ndarray
+
+    @classmethod
+    def of(cls, config: Config, rows: Sequence[Row]) -> RowSearch:
+        """Embeds at least one row with the model that suits the rows' language."""
+        embed = message_embedder(config.refine.embedder, english=may_be_english(sample_text(rows)))
+        return cls(embed, unit_vectors(embed, [f"{row.prompt} {row.answer}" for row in rows]))
+
+    def vectors(self, texts: list[str]) -> np.ndarray:
+        """Returns the embeddings of `texts` at length 1, [M, D]."""
+        return unit_vectors(self.embed, texts) if texts else self.entries_ND[:0]
+
+    def nearest(self, texts: list[str]) -> list[int]:
+        """Returns the place of the nearest row for each text."""
+        return [int((self.entries_ND @ vector_D).argmax()) for vector_D in self.vectors(texts)]
