@@ -95,7 +95,7 @@ def pytest_configure(config: pytest.Config) -> None:
 
 
 def _default_models() -> list[Path]:
-    """The folders of the default model, the NLI models and the sentence encoders in the user's hub cache, which the first session fills."""
+    """The folders of the default models in the user's hub cache, which the first session fills."""
     code = "from raft_ray import config, models; model = config.ModelConfig(); "
     code += "print(models.weights_folder(model.path, model)); "
     code += "from raft_ray.models.entailment import MULTILINGUAL_MODEL, nli_folder; "
