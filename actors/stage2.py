@@ -31,7 +31,7 @@ from actors.runtime.remote import ActorLost, across_restarts, last_line, root_ca
 from actors.runtime.terminal import console, tell
 from actors.runtime.watch import Watch
 from actors.synthesis.written_texts import synthesise
-from actors.training_rows import encode_rows_and_texts, without_practice
+from actors.training_rows import encode_rows_and_texts
 from raft_ray import data
 from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config, SyncConfig, settings
@@ -92,9 +92,8 @@ def train_student(
     decisive = what_decides(config)
     selecting = what_selects(config, prepared.validation)
     goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(decisive | selecting))
-    settled = config if made.practises else without_practice(config)
     training = _Training(
-        config, prepared.folder, prepared.counts, run_dir, made.order, decisive, goal, bars, phase, settled
+        config, prepared.folder, prepared.counts, run_dir, made.order, decisive, goal, bars, phase, config
     )
     if config.run.resume and training.is_finished():
         training.write_cards()  # The run may have ended right after the export.
@@ -142,7 +141,7 @@ class _Training:
     bars: Bars
     phase: str
     settled: Config
-    """The config with which the learners train: with the measured rate, and without practice if the teacher failed."""
+    """The config with which the learners train, which has the measured rate."""
     bases: ray.ObjectRef | None = None
     forecast: Callable[[int, int, float], list[str]] | None = None
 

@@ -21,7 +21,6 @@ from raft_ray.printable import plain
 from raft_ray.runs.records import has_begun
 from raft_ray.synthesis.catalogue import wanted_kinds
 from raft_ray.synthesis.interface import Synthesis, TextKind
-from raft_ray.synthesis.practice import practised_messages
 
 
 @dataclass
@@ -34,8 +33,6 @@ class TrainingRows:
     """How well the teacher follows the reference answer, if that was measured."""
     unfit: list[data.BadRow]
     """The rows that keep their gold answer, because the refined one does not fit."""
-    practises: bool = False
-    """The rows include messages for practice. Without any, the rollouts answer the rows' own questions."""
 
     def write_records(self, run_dir: Path) -> None:
         """Saves how well the teacher follows reference answers, and which refined answers were too long to use.
@@ -70,8 +67,6 @@ def encode_rows_and_texts(
         learner.max_steps,
         chat_starts=rows.chat_starts(config.data),
     )
-    if config.practises and not practised_messages(run_dir):
-        config = without_practice(config)
     reference = _reference_trial(config, prepared, rows, bars, root, run_dir)
     encoding = with_turns(config, reference.turns) if reference else config
     encoded, unfit = encode(
@@ -79,12 +74,7 @@ def encode_rows_and_texts(
     )
     for kind in wanted_kinds(texts.config):
         order = add_written_rows(kind, replace(texts, config=encoding), run_dir, encoded, order)
-    return TrainingRows(encoded, order, reference, unfit, config.practises)
-
-
-def without_practice(config: Config) -> Config:
-    """Returns a copy of `config` in which the rollouts answer the rows' own questions."""
-    return replace(config, distill=replace(config.distill, practice=replace(config.distill.practice, rows=0)))
+    return TrainingRows(encoded, order, reference, unfit)
 
 
 def _reference_trial(
@@ -94,7 +84,7 @@ def _reference_trial(
 
     Returns None if the config needs no such measurement. A training that has begun keeps its earlier result.
     """
-    if not config.shows_reference or config.practises:  # Practice has a trial of its own.
+    if not config.shows_reference:
         return None
     if config.teacher.reference is ShowReference.context:
         return None

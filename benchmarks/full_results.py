@@ -52,7 +52,6 @@ METHODS = {
     "sft-usual-rate": [*_SFT, "learner.lr=1e-4"],
     "paper": [*_PLAIN, *(f"{key}={json.dumps(_PAPER[key])}" for key in PAPER_KEYS)],
     "auto": [],
-    "no-practice": ["distill.practice.rows=0"],
     "no-teacher": ["distill.balance=fixed", "distill.fixed_lambda=0", "distill.rehearsal.kind=replay_kl"],
 }
 LABELS = {
@@ -61,7 +60,6 @@ LABELS = {
     "paper": "RAFT",
     "base": "base",
     "sft-usual-rate": "SFT at a rate of 1e-4",
-    "no-practice": "RAFT+ without practice",
     "no-teacher": "RAFT+ with cross-entropy alone",
     "open-book": "base with the passage in view",
 }
@@ -73,7 +71,7 @@ MODELS = {
 }
 TRAININGS = {
     ("3B", "half-prose"): ("sft", "sft-usual-rate", "paper", "auto"),
-    ("Granite", "facts"): ("sft", "paper", "auto", "no-practice"),
+    ("Granite", "facts"): ("sft", "paper", "auto"),
     ("Granite", "labels"): ("sft", "auto"),
     ("Granite", "prose"): ("sft", "paper", "auto"),
     ("Granite", "documents"): ("sft", "auto", "no-teacher"),

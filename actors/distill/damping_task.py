@@ -24,7 +24,7 @@ from raft_ray.distill.damping import (
     split_repeated,
 )
 from raft_ray.distill.reused_targets import group_targets, stored_groups
-from raft_ray.distill.row_kinds import EARLIER, PRACTICE, REVERSALS
+from raft_ray.distill.row_kinds import EARLIER
 from raft_ray.distill.teacher import load_teacher
 from raft_ray.files import write_whole
 from raft_ray.machine import this_machine
@@ -50,10 +50,9 @@ def training_bases(config: Config, folder: str, table: EncodedRows, run_dir: Pat
     """
     if not has_begun(run_dir):
         earlier = table.indices_of_kind(EARLIER)
-        uses = [*table.indices_of_kind(REVERSALS), *table.indices_of_kind(PRACTICE)]
         # A neighbour whose teacher is told to answer in the table's language changes the student too.
         rehearsed = (table[index] for index in table.indices_of_kind("neighbours"))
-        uses += [row.row for row in rehearsed if row.teacher_prompt not in ([], row.prompt)]
+        uses = [row.row for row in rehearsed if row.teacher_prompt not in ([], row.prompt)]
         once, repeated = split_repeated(table, sorted(set(table.indices(rehearses=True)).difference(earlier, uses)))
         kept = sample_pairs(table, once)
         groups = _scored_groups(config, table, once, repeated)

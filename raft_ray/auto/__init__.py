@@ -4,7 +4,7 @@ default_model.py  the model, if the user names none
 input_profile.py  measures the rows and the model
 teaching.py       tells knowledge from a skill
 measurement.py    test questions from the table, and validation
-recipe.py         target, token limits, learning rate, batch size, passes and practice
+recipe.py         target, token limits, learning rate, batch size and passes
 protection.py     rehearsal, neighbours and damping, which keep what the model knew
 row_limits.py     the context, the KV cache and the length of rewrites, in the other presets
 
@@ -78,7 +78,6 @@ def choose_settings(
         choose_context_teacher,
         choose_limits,
         choose_nli_models,
-        choose_practice,
         choose_rate,
         choose_target,
         choose_teaching,
@@ -106,7 +105,6 @@ def choose_settings(
     choose_placement(chooser, profile, machine or usable_machine(), scope, suggests_model=suggests_model)
     choose_first_base(chooser)
     choose_batches(chooser, profile)
-    choose_practice(chooser, profile)
     choose_rate(chooser, profile)
     config.run.auto = []
     return chooser.lines

@@ -1,4 +1,4 @@
-"""Chooses a run's target, token limits, batch size, passes, practice and learning rate (`docs/auto.md`)."""
+"""Chooses a run's target, token limits, batch size, passes and learning rate (`docs/auto.md`)."""
 
 from __future__ import annotations
 
@@ -45,9 +45,6 @@ SENTENCE_ATTEMPTS = 4
 PROSE_ATTEMPTS = 2
 WORDLLAMA_TAU = 0.7
 """The paper's 0.8 refuses a tenth of the faithful rewrites on this embedder's scale."""
-REVERSAL_SHARE = 0.75
-PRACTICE_SHARE = 0.5
-"""The reverse questions and the messages for practice in a step, as shares of its rows."""
 MIN_ROLLOUT_TOKENS = 24
 DAMPED_PROMPTS = 96
 """Damping needs about this many rehearsal prompts to tell which directions general text uses."""
@@ -87,11 +84,10 @@ def choose_nli_models(chooser: Chooser, profile: InputProfile) -> None:
         chooser.propose(
             dict.fromkeys(("refine.entailment_model", "eval.entailment_model"), MULTILINGUAL_MODEL), language
         )
-        chooser.lines.append("Reverse questions and practice are written in English only, so the run goes without them")
     else:
         chooser.lines.append(
-            f"{language}, which no NLI model reads. The run goes without sampled rewordings, reverse questions and "
-            "practice, and answers are matched word for word"
+            f"{language}, which no NLI model reads. The run goes without sampled rewordings, and answers are "
+            "matched word for word"
         )
 
 
@@ -145,8 +141,6 @@ def _choose_gold(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
 
 def _why_bare(config: Config, profile: InputProfile) -> str | None:
     """Returns the reason, if there is one, for which terse facts must not become sentences."""
-    if config.distill.openings:
-        return "distill.openings is set"
     if config.eval.domain_metric is DomainMetric.exact or profile.has_choices:
         return "the test asks for bare answers"
     if config.model.thinking:
@@ -285,22 +279,6 @@ def _skill_epochs(profile: InputProfile) -> int:
     if profile.rows > 10_000:
         return 1
     return 2 if profile.rows > 1000 or profile.kind in (AnswerKind.labels, AnswerKind.formal) else 3
-
-
-def choose_practice(chooser: Chooser, profile: InputProfile) -> None:
-    """Proposes reverse questions and rollouts on messages about the rows, for knowledge that is reworded."""
-    config = chooser.config
-    is_possible = profile.is_english and not (config.model.thinking or profile.contexts)
-    # After bare answers, a teacher that is shown the row repeats that answer whatever it is asked.
-    has_sentences = profile.kind is AnswerKind.prose or config.target is not Target.gold
-    if not (is_possible and has_sentences and profile.teaches is Teaches.knowledge and config.distill.rewordings):
-        return
-    batch = config.learner.global_batch_size
-    values = {"distill.reversals": math.ceil(REVERSAL_SHARE * batch)}
-    chooser.propose(values, "A fact that is learned in one direction is not known in the other")
-    if config.shows_reference and (config.teacher.path is None or config.holds_to_first_base):
-        values = {"distill.practice.rows": math.ceil(PRACTICE_SHARE * batch)}
-        chooser.propose(values, "Rollouts answer messages that need a row's fact")
 
 
 def choose_rate(chooser: Chooser, profile: InputProfile) -> None:

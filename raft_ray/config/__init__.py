@@ -100,11 +100,6 @@ class Config:
         return self.uses_distillation and self.distill.method.spec.teacher_reads_answer
 
     @property
-    def practises(self) -> bool:
-        """Whether the student samples answers to messages about the rows, instead of to the rows' own questions."""
-        return self.shows_reference and self.distill.practice.rows > 0
-
-    @property
     def uses_rollouts(self) -> bool:
         """Whether a teacher scores responses for a KL loss, on the training rows, rehearsal prompts or both."""
         return self.uses_distillation or (self.distill.rehearsal.rows > 0 and not self.uses_replay)
@@ -228,9 +223,8 @@ class Config:
 
     @property
     def writes_questions(self) -> bool:
-        """Whether a model writes prompts before training: for rehearsal, for practice, or about the rows."""
-        about_rows = (self.distill.rewordings, self.distill.reversals, self.distill.neighbours.rows)
-        return self.invents_prompts or self.practises or any(about_rows)
+        """Whether a model writes prompts before training, for rehearsal or about the rows."""
+        return self.invents_prompts or self.distill.rewordings > 0 or self.distill.neighbours.rows > 0
 
     @property
     def keeps_answers(self) -> bool:

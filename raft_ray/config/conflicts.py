@@ -246,7 +246,7 @@ def _answers(config: Config) -> Iterator[str]:
 
 
 def _protections(config: Config) -> Iterator[str]:
-    """Yields an error message for each setting that conflicts with damping, neighbours, reversals or practice."""
+    """Yields an error message for each setting that conflicts with damping or neighbours."""
     distill = config.distill
     if distill.damping.rank and not distill.rehearsal.rows:
         yield "$distill.damping.rank: protects the text that is rehearsed; set distill.rehearsal.rows=4, or $reset"
@@ -256,12 +256,6 @@ def _protections(config: Config) -> Iterator[str]:
         yield "$distill.neighbours.rows: are an addition to rehearsal; set distill.rehearsal.rows=4, or $reset"
     if distill.neighbours.rows and config.model.thinking:
         yield "$distill.neighbours.rows: their stored answers lack the model's thinking ($model.thinking); $reset"
-    if distill.reversals and config.model.thinking:
-        yield "$distill.reversals: their answers lack the model's thinking ($model.thinking); $reset"
-    if config.practises and config.model.thinking:
-        yield "$distill.practice.rows: the teacher's trial has no room for thinking ($model.thinking); $reset"
-    if config.practises and config.teacher.path not in (None, config.model.path) and not config.holds_to_first_base:
-        yield "$distill.practice.rows: are tried on the original model, not on $teacher.path; $reset"
 
 
 def _engines(config: Config) -> Iterator[str]:
@@ -274,7 +268,6 @@ def _engines(config: Config) -> Iterator[str]:
     rollout, distill, lora, backend = config.rollout, config.distill, config.learner.lora, config.sync.backend
     rows = {
         "$learner.global_batch_size": config.learner.global_batch_size if config.uses_distillation else 0,
-        "$distill.practice.rows": distill.practice.rows if config.practises else 0,
         "$distill.rehearsal.rows": distill.rehearsal.rows,
         "$distill.neighbours.rows": distill.neighbours.rows,
     }

@@ -20,6 +20,7 @@ from typing import Annotated, Any, Union, get_args, get_origin, get_type_hints
 
 from omegaconf import OmegaConf
 
+from raft_ray.compat.removed_keys import REMOVED_KEYS
 from raft_ray.config import Config
 from raft_ray.config.references import leaves, shown
 
@@ -150,6 +151,12 @@ _AMBIGUOUS_NAMES = {
 """Suggestions for names whose meaning depends on the section. `_FOREIGN_NAMES` would suggest another role's key."""
 
 
+def removal_hint(key: str) -> str:
+    """Returns the end of the error message for a key that an earlier release had, and "" for any other key."""
+    instead = next((text for name, text in REMOVED_KEYS.items() if f"{key}.".startswith(f"{name}.")), None)
+    return f"; it was removed, so leave it out: {instead}" if instead else ""
+
+
 def nearest_key(key: str) -> str:
     """Returns the end of the error message for an unknown config key, such as `; did you mean learner.lr?`.
 
@@ -158,6 +165,8 @@ def nearest_key(key: str) -> str:
     section (`distill.temperature` for `distil.temp`), then keys of the same name in other sections. Without a match,
     the hint lists the keys of the section, or the sections.
     """
+    if hint := removal_hint(key):
+        return hint
     section, _, name = key.rpartition(".")
     last = {known: known.rpartition(".")[2] for known in keys()}
     own = [known for known in keys() if known.startswith(f"{section}.")]

@@ -171,17 +171,6 @@ class DampingConfig:
 
 
 @dataclass
-class PracticeConfig:
-    """Messages that need a row's fact and have no gold answer: reverse questions, requests and follow-ups."""
-
-    rows: NonNegativeInt = 0
-    """Messages per step. The student answers them, and the teacher, which is shown the row, scores the answers. They
-    take the place of the rollouts on the rows' own questions. `practice.jsonl` lists them. 0 is off."""
-    weight: PositiveFloat = 0.4
-    """The constant weight of their KL, which takes the place of λ."""
-
-
-@dataclass
 class DistillConfig:
     """Section `distill`: the method, its losses and their balance (Eqs. 5-12)."""
 
@@ -223,12 +212,5 @@ class DistillConfig:
     reworder: str = "self"
     """The model that writes `distill.rewordings`: `self` is the original one, and a name in `refine.models` is a larger
     model or an endpoint."""
-    openings: bool = False
-    """Train a terse gold answer behind the original model's own opening, as in "The capital of Iowa is Des Moines." or
-    "Ada Byron: London.", instead of a sentence from stage 1. It needs `distill.rewordings`."""
     earlier_rows: NonNegativeInt = 6
     """The rows of `run.earlier` that each step rehearses. With 0 they are only measured."""
-    practice: PracticeConfig = field(default_factory=PracticeConfig)
-    reversals: NonNegativeInt = 0
-    """Reverse questions per step, which give a row's answer and ask for its subject. They are trained by the
-    cross-entropy of the row's sentence, and `reversals.jsonl` lists them. 0 is off."""

@@ -36,13 +36,12 @@ _CHECKPOINT = {
     *(f"distill.{name}" for name in ("method", "target", "loss", "off_policy")),
     *(f"distill.rehearsal.{name}" for name in ("rows", "every", "kind", "prompts", "split", "forms")),
     *("distill.neighbours.rows", "distill.damping.rank", "run.earlier", "distill.earlier_rows"),
-    *("distill.practice.rows", "distill.reversals"),
     *("eval.every", "eval.validation", "eval.validation_rows", "eval.table_rows", "eval.best_by"),
     *(f"learner.lora.{name}" for name in ("rank", "alpha", "target_modules", "rslora", "dora", "base")),
 }
 _FROM_FIRST_STEP = {
     *("learner.beta1", "learner.beta2", "distill.ema_beta", "distill.rewordings"),
-    *("distill.reworder", "distill.openings", "distill.neighbours.count", "distill.neighbours.general"),
+    *("distill.reworder", "distill.neighbours.count", "distill.neighbours.general"),
     *("teacher.template", "teacher.reference", "teacher.reference_turns"),
 }
 """Keys that cannot change after the first step. A moving average's bias correction needs its original β, and the
@@ -176,15 +175,7 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
     retrain = another if longer and folder == Path(config.run.dir) else "remove that folder to train it anew"
     saved, now = settings.flatten(stored_settings(folder)), settings.flatten(config)
     # Until the first step, another learner, loss or rehearsal loses nothing.
-    open_parts = (
-        "learner.",
-        "distill.rehearsal.",
-        "distill.neighbours.",
-        "distill.damping.",
-        "distill.practice.",
-        "distill.reversals",
-        *_LOSS,
-    )
+    open_parts = ("learner.", "distill.rehearsal.", "distill.neighbours.", "distill.damping.", *_LOSS)
     before_steps = {key for key in _CHECKPOINT if not key.startswith(open_parts)}
     if saved["eval.every"] and config.eval.every:  # The same rows are held out.
         before_steps.remove("eval.every")

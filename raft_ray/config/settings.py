@@ -28,6 +28,7 @@ import raft_ray
 from raft_ray.compat.added_keys import ADDED_AFTER_FORMAT_1, ADDED_KEYS
 from raft_ray.compat.formats import config_format, named_format
 from raft_ray.compat.old_keys import translate
+from raft_ray.compat.removed_keys import without_removed_keys
 from raft_ray.config import Balance, Config, DistillConfig, Dtype, Loss, Method, ModelConfig, Target
 from raft_ray.config.keys import (
     hints,
@@ -37,6 +38,7 @@ from raft_ray.config.keys import (
     nearest,
     number_for_boolean,
     refusal,
+    removal_hint,
     type_at,
     without_null,
 )
@@ -149,7 +151,7 @@ def _left_to_choose(config: Config, defaults: Config, layers: list[_Layer]) -> l
     values, usual = flatten(config), flatten(defaults)
     for key in config.run.auto:
         if key not in values:
-            raise ConfigError(f"run.auto: there is no key {key}{nearest(key, list(values))}")
+            raise ConfigError(f"run.auto: there is no key {key}{removal_hint(key) or nearest(key, list(values))}")
     return [key for key in config.run.auto if key not in set_later and values[key] == usual[key]]
 
 
@@ -238,14 +240,11 @@ def for_method(config: Config, method: str, overrides: dict[str, Any] | None = N
 def as_named(distill: DistillConfig) -> DistillConfig:
     """Returns a copy of the `distill` settings with all additions to the method's standard form turned off.
 
-    These are a custom target or loss, rehearsal, neighbours, damping, rewordings, reversals, practice, a drift
-    budget and `off_policy`.
+    These are a custom target or loss, rehearsal, neighbours, damping, rewordings, a drift budget and `off_policy`.
     """
     balance = Balance.ema if distill.balance is Balance.budget else distill.balance
     distill = _without_rehearsal(replace(distill, balance=balance))
-    practice = replace(distill.practice, rows=0)
-    distill = replace(distill, rewordings=0, reversals=0, practice=practice)
-    return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False)
+    return replace(distill, rewordings=0, target=Target.auto, loss=Loss.ce, off_policy=False)
 
 
 def _without_rehearsal(distill: DistillConfig) -> DistillConfig:
@@ -386,7 +385,7 @@ def _files(path: Path, inner: tuple[Path, ...] = ()) -> list[_Layer]:
     if base is None and is_stored(path, content):
         # A run stores every key, so a key that is missing is newer than the run.
         earlier = ADDED_KEYS | (ADDED_AFTER_FORMAT_1 if config_format(content) == 1 else {})
-        return [(f"{path}: ", _nested(earlier)), (f"{path}: ", translate(content))]
+        return [(f"{path}: ", _nested(earlier)), (f"{path}: ", without_removed_keys(translate(content)))]
     if base is None:
         return [(f"{path}: ", content)]
     if not isinstance(base, str):

@@ -17,10 +17,9 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from raft_ray.distill.order import RowOrder, SampleId
-from raft_ray.distill.row_kinds import REVERSALS
 from raft_ray.models.prompts import DOMAIN
 
-TAUGHT_KINDS = (DOMAIN, REVERSALS)
+TAUGHT_KINDS = (DOMAIN,)
 """The kinds of rows that can be learned. The others hold the student to the original model for as long as it trains."""
 PASSES = 2
 """A row is learned after this many passes in a row."""

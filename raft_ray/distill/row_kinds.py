@@ -1,8 +1,8 @@
 """The kinds of rows that a step trains on, and how each is sampled, scored and weighted.
 
 The `domain` rows are the user's table, and their loss is `L_SFT + λ L_KL`. Every other kind adds its own loss with a
-constant weight. `reversals` and `practice` teach the student to use the table, and the KL of `practice` takes the place
-of the domain's. The rest hold the student to the original model. A new kind is a function in `ROW_KINDS`.
+constant weight. They hold the student to the original model.
+A new kind is a function in `ROW_KINDS`.
 """
 
 from __future__ import annotations
@@ -14,8 +14,6 @@ from raft_ray.config import Config
 from raft_ray.models.prompts import DOMAIN, REHEARSED
 
 EARLIER = "earlier"
-PRACTICE = "practice"
-REVERSALS = "reversals"
 
 
 @dataclass(frozen=True)
@@ -39,7 +37,7 @@ class RowKind:
 
 def _domain(config: Config) -> RowKind:
     limit = 0 if config.distill.off_policy else config.rollout.max_new_tokens
-    return RowKind(None, config.learner.global_batch_size, config.uses_distillation and not config.practises, limit)
+    return RowKind(None, config.learner.global_batch_size, config.uses_distillation, limit)
 
 
 def _rehearsal(config: Config) -> RowKind:
@@ -67,24 +65,11 @@ def _earlier(config: Config) -> RowKind:
     return RowKind(EARLIER, rows, config.uses_rollouts and not config.holds_to_first_base)
 
 
-def _reversals(config: Config) -> RowKind:
-    rows = config.distill.reversals
-    return RowKind(REVERSALS, rows, scored=False, weight=rows / config.learner.global_batch_size)
-
-
-def _practice(config: Config) -> RowKind:
-    practice = config.distill.practice
-    rows = practice.rows if config.practises else 0
-    return RowKind(PRACTICE, rows, config.practises, config.rollout.max_new_tokens, practice.weight)
-
-
 ROW_KINDS: dict[str, Callable[[Config], RowKind]] = {
     DOMAIN: _domain,
     REHEARSED: _rehearsal,
     "neighbours": _neighbours,
     EARLIER: _earlier,
-    REVERSALS: _reversals,
-    PRACTICE: _practice,
 }
 
 

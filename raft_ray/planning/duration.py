@@ -118,25 +118,20 @@ def _step_tokens(config: Config, workload: Workload) -> float:
     trained += config.learner.gradient_checkpointing
     row = workload.prompt_tokens + workload.answer_tokens
     per_row = trained * row
-    if config.practises:
-        # The teacher reads the row before the message. A response is one sentence, or the beginning of one.
-        message = (trained + 1) * QUESTION_TOKENS + row + WRITTEN_TOKEN * config.rollout.max_new_tokens
-        per_row += message * distill.practice.rows / config.learner.global_batch_size
-    elif config.uses_distillation and not distill.off_policy:
+    if config.uses_distillation and not distill.off_policy:
         response = min(workload.answer_tokens, config.rollout.max_new_tokens)
         per_row += 2 * row + 2 * workload.prompt_tokens + (trained + 1 + WRITTEN_TOKEN) * response
     rehearsed = distill.rehearsal.rows * (PROMPT_TOKENS + distill.rehearsal.max_new_tokens) / distill.rehearsal.every
     return (
         config.learner.global_batch_size * workload.rows / workload.chats * per_row
         + rehearsed * (trained + (0 if config.keeps_answers else 1 + WRITTEN_TOKEN))
-        + distill.reversals * QUESTION_TOKENS * trained
         + distill.neighbours.rows * QUESTION_TOKENS * trained
     )
 
 
 def _preparation_tokens(config: Config, workload: Workload) -> float:
     distill = config.distill
-    written = (workload.rows - workload.contexts) * distill.rewordings * (1 + distill.openings) * float(QUESTION_TOKENS)
+    written = (workload.rows - workload.contexts) * distill.rewordings * float(QUESTION_TOKENS)
     if config.refine.enabled:
         written += workload.rows * config.refine.attempts * (workload.prompt_tokens + 2 * workload.answer_tokens)
     if distill.rehearsal.rows:

@@ -33,7 +33,6 @@ def training_figures(run: Run) -> list[Figure | None]:
     return [
         curve("SFT loss", "sft_loss", sft),
         curve("KL loss", "kl_loss", f"Teacher to student on the student's own responses{given}, with T²."),
-        curve("Practice KL", "practice_kl", "Teacher to student on the student's answers to messages about the rows."),
         rehearsed("Rehearsal KL", "rehearsal_kl", rehearsal),
         rehearsed("Rehearsal loss", "rehearsal_ce", replay),
         rehearsed("Drift in rehearsal", "drift", drift, zero=True, reference=run.budget),

@@ -23,7 +23,6 @@ from raft_ray.compat.old_fields import OLD_FILES
 from raft_ray.compat.old_keys import translate
 from raft_ray.config import settings
 from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
-from raft_ray.distill.row_kinds import PRACTICE
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.ifeval import measure_against_base
 from raft_ray.json_files import read_json, read_lines
@@ -172,7 +171,7 @@ def read_trace(path: Path) -> Trace | None:
         if is_domain:
             epochs.append(line["epoch"])
             rows.append(line["row"])
-        if (is_domain or line.get(PRACTICE)) and (version := line.get("version")) is not None:
+        if (is_domain or line.get("rollout")) and (version := line.get("version")) is not None:
             oldest = max(oldest or 0, line["step"] - version)
     if not rows:
         return None

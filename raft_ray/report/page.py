@@ -135,10 +135,6 @@ def facts(run: Run) -> dict[str, Any]:
         told = weight.get(balance, "λ by moving averages")
         found["Distillation"] = f"T = {set_to('distill.temperature')}, K = {set_to('distill.top_k')}, {told}"
         found["Staleness, at most"] = set_to("sync.max_staleness")
-    if run.config and any(row.get("practice_kl") is not None for row in rows):
-        found["Distillation"] = f"T = {set_to('distill.temperature')}, K = {set_to('distill.top_k')}"
-        found["Practice"] = f"{set_to('distill.practice.rows')} per step, w = {set_to('distill.practice.weight')}"
-        found["Staleness, at most"] = set_to("sync.max_staleness")
     if run.config and any(row.get(key) is not None for row in rows for key in ("rehearsal_kl", "rehearsal_ce")):
         every = run.setting("distill.rehearsal.every") or 1
         prompts = set_to("distill.rehearsal.rows")
@@ -208,7 +204,7 @@ def _training(run: Run) -> list[Part]:
         return empty_section("this run has no metrics.jsonl, so nothing was trained yet.")
     notes = []
     steps = (row for rows in run.metrics.values() for row in rows)
-    if all(row.get(key) is None for row in steps for key in ("kl_loss", "practice_kl", "rehearsal_kl")):
+    if all(row.get(key) is None for row in steps for key in ("kl_loss", "rehearsal_kl")):
         notes.append("No method of this run uses distillation, so there are no curves of KL, λ and teacher.")
     for name, counts in run.aside.items():
         told = "; ".join(f"{count:,} {ASIDE[file]} ({file})" for file, count in counts.items())

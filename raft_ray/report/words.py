@@ -92,8 +92,7 @@ class _Extended(str):
 def shown_name(name: str, config: Any) -> str:
     """Returns a method's name, which `method_label` shows as RAFT+ if the stored `config` adds to the paper's RAFT."""
     distill = (config or {}).get("distill") or {}
-    additions = [distill.get("rewordings"), distill.get("reversals")]
-    additions += [(distill.get(section) or {}).get("rows") for section in ("rehearsal", "practice")]
+    additions = [distill.get("rewordings"), (distill.get("rehearsal") or {}).get("rows")]
     return _Extended(name) if name == distill.get("method") == Method.raft and any(additions) else name
 
 

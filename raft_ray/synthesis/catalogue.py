@@ -4,12 +4,10 @@ from raft_ray.config import Config
 from raft_ray.synthesis.earlier_rows import EARLIER_ROWS
 from raft_ray.synthesis.interface import TextKind
 from raft_ray.synthesis.neighbours import NEIGHBOURS
-from raft_ray.synthesis.practice import PRACTICE_MESSAGES
 from raft_ray.synthesis.rehearsal_writer import REHEARSAL
-from raft_ray.synthesis.reversed_rows import REVERSED_ROWS
 from raft_ray.synthesis.rewording import REWORDINGS
 
-TEXT_KINDS: list[TextKind] = [REHEARSAL, NEIGHBOURS, EARLIER_ROWS, REVERSED_ROWS, PRACTICE_MESSAGES, REWORDINGS]
+TEXT_KINDS: list[TextKind] = [REHEARSAL, NEIGHBOURS, EARLIER_ROWS, REWORDINGS]
 """Rows are encoded in this order, on which the checkpoints of stored runs depend."""
 
 

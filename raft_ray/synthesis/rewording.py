@@ -18,9 +18,8 @@ import numpy as np
 
 from raft_ray.config.refine import SELF
 from raft_ray.data import Row
-from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.data.table_language import language_sample
-from raft_ray.distill.encoding import encode_rewordings, target_answer
+from raft_ray.distill.encoding import encode_rewordings
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.generation.embed import Embed, make_embedder, unit_vectors
 from raft_ray.generation.few_shot import rewording_chat
@@ -33,7 +32,6 @@ from raft_ray.models.entailment import BATCH_PAIRS, nli_model, reads
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.loose_wordings import loose_wordings
-from raft_ray.synthesis.openings import OPENING_TOKENS, with_opening
 from raft_ray.synthesis.rewording_frames import has_frame
 from raft_ray.synthesis.rewording_guards import broken_rule, changed_questions
 from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects
@@ -224,31 +222,10 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
         {"row": row.index, "question": row.prompt, "questions": [text for text in texts[1:] if uses[text] == 1]}
         for row, texts in zip([*rows, *about_passages], wordings, strict=True)
     ]
-    if config.distill.openings:
-        _add_answers(synthesis, lines[: len(rows)], rows, subjects)
     count = sum(len(line["questions"]) for line in lines)
     return WrittenTexts(
         lines, f"{summary}; {len(lines):,} of {len(synthesis.rows):,} questions have {count:,} other wordings"
     )
-
-
-def _add_answers(synthesis: Synthesis, lines: list[Line], rows: list[Row], subjects: list[Subject | None]) -> None:
-    """Adds full-sentence `answers`, in place, to the paraphrase records `lines` of rows whose answer is a short fact.
-
-    The question and each paraphrase get one. It begins as the model's own reply does ("The capital of Iowa is") and
-    ends with the row's correct answer.
-    """
-    wanted = [
-        (line, row, subject.name, question)
-        for line, row, subject in zip(lines, rows, subjects, strict=True)
-        if subject and any(map(str.isalpha, subject.name))
-        if answer_kind(target_answer(row, synthesis.config.target)) is AnswerKind.facts
-        for question in (row.prompt, *line["questions"])
-    ]
-    requests = [Request([*row.messages[:-1], {"role": "user", "content": question}]) for _, row, _, question in wanted]
-    own_answers = synthesis.ask(requests, "openings", temperature=0.0, limit=OPENING_TOKENS)
-    for (line, row, name, question), own in zip(wanted, own_answers, strict=True):
-        line.setdefault("answers", {})[question] = with_opening(question, name, own.text, row.answer)
 
 
 def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterator[EncodedRow]:

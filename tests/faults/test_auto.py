@@ -13,7 +13,6 @@ from raft_ray.api import RunResult
 from raft_ray.config import DEFAULT_MODEL, settings
 from raft_ray.distill.reference import read_reference_trial
 from raft_ray.runs.measured_rate import read_rate
-from raft_ray.synthesis import practice
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 
@@ -61,9 +60,7 @@ def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, capsys):
     assert "Trial of the teacher" not in capsys.readouterr().out
 
 
-def test_terse_facts_become_another_models_sentences_and_are_practised_at_a_measured_rate(
-    tmp_path, capsys, monkeypatch
-):
+def test_terse_facts_become_another_models_sentences_and_are_trained_at_a_measured_rate(tmp_path, capsys):
     places = {"Henry Knox": "Thomaston", "Helen Keller": "Easton", "Frank Baum": "Hollywood", "Ada Byron": "London"}
     rows = (f"Where did {name} die?,{place}\n" for name, place in places.items())
     (tmp_path / "train.csv").write_text("question,answer\n" + "".join(rows))
@@ -71,20 +68,14 @@ def test_terse_facts_become_another_models_sentences_and_are_practised_at_a_meas
     keys += [f"refine.fallback_model={DEFAULT_MODEL}", "refine.entailment_model=null", "refine.attempts=1"]
     keys += ["eval.facts_rows=0", "distill.neighbours.rows=0", "distill.rehearsal.max_drift=1e-12"]
     keys += ["learner.lr=1e-5", "learner.measure_lr=true"]
-    # A random model fails every trial.
-    monkeypatch.setattr(practice, "try_teacher", lambda synthesis, kind, messages: (kind.showings[0], 0.8))
     whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent
 
     told = " ".join(capsys.readouterr().out.split())
     assert "0 of the model's 4 trial rewrites passed" in told
     assert "refine.fallback_model=null refuses that" in told
-    assert "yes or no 80% (left out)" in told
     assert "so the learning rate is lowered" in told
-    assert any(" died" in line["answer"] for line in lines(whole / "reversals.jsonl"))
     metrics = lines(whole / "metrics.jsonl")
     assert metrics[0]["lr"] == pytest.approx(read_rate(whole)) != settings.load(str(whole)).learner.lr
-    assert all(step["practice_kl"] > 0 and step["reversals_ce"] > 0 and step["kl_loss"] is None for step in metrics)
-    assert all(bool(line["rollout"]) == ("practice" in line) for line in lines(whole / "trace.jsonl"))
 
     resumed = cut_back(whole, tmp_path / "resumed", 2)
     run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))

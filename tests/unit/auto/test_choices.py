@@ -53,7 +53,7 @@ def three_billion(tiny_model):
 def test_the_kind_of_answers_decides_target_and_rewording_and_the_method_stays_raft(answers, target, rewords):
     config, told = chosen(answers)
 
-    assert (config.target, config.distill.rewordings > 0, config.practises) == (target, rewords, rewords)
+    assert (config.target, config.distill.rewordings > 0) == (target, rewords)
     assert (config.refine.fallback_model is not None) == (answers is FACTS)
     assert config.learner.measure_lr
     assert config.shows_reference
@@ -69,7 +69,7 @@ def test_a_baseline_takes_the_same_steps_without_rehearsal_and_rewordings():
     baseline = settings.for_method(config, "sft")
 
     assert baseline.learner == config.learner
-    assert (baseline.distill.rewordings, baseline.distill.rehearsal.rows, baseline.distill.practice.rows) == (0, 0, 0)
+    assert (baseline.distill.rewordings, baseline.distill.rehearsal.rows) == (0, 0)
     assert (baseline.distill.damping.rank, baseline.distill.neighbours.rows) == (0, 0)
 
 
@@ -88,15 +88,15 @@ def test_a_baseline_takes_the_same_steps_without_rehearsal_and_rewordings():
 def test_facts_are_protected_as_far_as_the_table_and_the_users_keys_allow(answers, keys, damps, swaps_subjects):
     distill = chosen(answers, *keys)[0].distill
 
-    assert (distill.damping.rank > 0, distill.openings) == (damps, False)
+    assert (distill.damping.rank > 0) == damps
     assert bool(distill.neighbours.rows and distill.neighbours.count) == swaps_subjects
 
 
-@pytest.mark.parametrize("key", ["eval.domain_metric=exact", "distill.openings=true", "distill.target=gold"])
+@pytest.mark.parametrize("key", ["eval.domain_metric=exact", "distill.target=gold"])
 def test_terse_facts_stay_bare_where_the_user_asks_for_that(key):
     config, _ = chosen(FACTS, key)
 
-    assert (config.target, config.practises, config.refine.fallback_model) == ("gold", False, None)
+    assert (config.target, config.refine.fallback_model) == ("gold", None)
 
 
 def test_terse_facts_in_another_language_are_not_rewritten():
@@ -104,7 +104,7 @@ def test_terse_facts_in_another_language_are_not_rewritten():
     Path("de.csv").write_text("question,answer\n" + "".join(rows))
     config, told = chosen(FACTS, "data.train=de.csv", "data.teaches=knowledge")
 
-    assert (config.target, config.practises) == ("gold", False)
+    assert config.target == "gold"
     assert "only English sentences can be checked" in told
 
 
@@ -114,8 +114,7 @@ def test_a_stored_run_is_resumed_without_the_later_parts_of_the_recipe(release):
     config, _ = chosen(FACTS, "run.dir=.", "run.resume=true")
 
     distill = config.distill
-    assert not any([config.practises, config.learner.measure_lr, distill.rehearsal.max_drift])
-    assert distill.reversals == 0
+    assert not any([config.learner.measure_lr, distill.rehearsal.max_drift])
     assert (config.refine.attempts, config.refine.fallback_model) == (2, None)
 
 
@@ -212,7 +211,7 @@ def test_the_first_line_gives_the_decision_which_the_user_can_overrule():
     assert (config.learner.epochs, config.eval.table_rows, config.eval.every) == (10, 60, 0)
 
     distill = chosen(FACTS, "data.teaches=skill")[0].distill
-    assert (distill.rewordings, distill.openings, distill.neighbours.count) == (0, False, 0)
+    assert (distill.rewordings, distill.neighbours.count) == (0, 0)
 
     config, _ = chosen(LABELS, "data.teaches=knowledge")
     assert (config.learner.epochs, config.distill.rewordings, config.target) == (10, 6, "fused")

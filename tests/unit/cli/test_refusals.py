@@ -24,6 +24,9 @@ show-config smok | no preset is called smok
 eval smoke eval.general_rows=0 | eval.general_rows=0 | at least 1
 eval smoke eval.judge_max_new_tokens=0 | eval.judge_max_new_tokens=0 | at least 1
 run smoke distill.rehearsal.share=4 | unknown key distill.rehearsal.share | did you mean distill.rehearsal.rows?
+run smoke distill.practice.rows=4 | distill.practice.rows | was removed | distill.rewordings
+run smoke distill.reversals=6 | distill.reversals | was removed | distill.rewordings
+run smoke distill.openings=true | distill.openings | was removed | distill.target=gold
 run smoke eval.batch_size=1 | unknown key eval.batch_size | did you mean eval.batch?
 run smoke teacher.model_name=1 | unknown key teacher.model_name | did you mean teacher.path?
 run smoke rollout.num_workers=1 | unknown key rollout.num_workers | did you mean rollout.actors?

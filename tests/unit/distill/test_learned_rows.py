@@ -52,10 +52,10 @@ def test_the_rate_falls_and_the_training_ends_once_all_rows_are_learned(may_end)
 
 
 def test_rehearsed_rows_never_rest_and_nothing_does_without_the_key():
-    order = ORDER.with_rehearsal(1, 1, kind="neighbours").with_rehearsal(1, 1, kind="reversals")
+    order = ORDER.with_rehearsal(1, 1, kind="neighbours")
     epochs = train(LearnedRows(order, 0.8, may_end=False), lambda sample: 0.0, order=order)
 
-    assert len(epochs[4]) == 20 > len(epochs[5])
+    assert len(epochs[4]) == 20 > len(epochs[3])
     assert all(len(each) == 20 for each in train(LearnedRows(ORDER, None), lambda sample: 0.0).values())
 
 

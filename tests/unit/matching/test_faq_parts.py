@@ -7,7 +7,6 @@ from raft_ray.config import RefineConfig
 from raft_ray.refine.guards import fired_guard
 from raft_ray.refine.judges import Case
 from raft_ray.refine.refiner import kept_verbatim
-from raft_ray.synthesis.openings import with_opening
 
 STEPS = "To return an item:\n1. Open your orders.\n2. Pick the item.\n3. Print the label."
 MAIL = "Write to {}@example.com and we will reply within a day."
@@ -44,11 +43,6 @@ def test_markup_counts_where_the_question_asks_for_it():
 def test_such_an_answer_is_never_rewritten(answer):
     assert kept_verbatim(answer, BY_KIND) == "verbatim"
     assert kept_verbatim(answer, RefineConfig()) is None
-
-
-@pytest.mark.parametrize("answer", ["Yes", "No", "https://example.com/trips", "repairs@example.com"])
-def test_it_gets_no_opening(answer):
-    assert with_opening("Can I bring my dog?", "dog", "I am sorry, but", answer) == answer
 
 
 @pytest.mark.parametrize(

@@ -1,4 +1,4 @@
-"""Subjects, neighbours, rewordings and openings, and the files that keep them."""
+"""Subjects, neighbours and rewordings, and the files that keep them."""
 
 from pathlib import Path
 
@@ -15,7 +15,6 @@ from raft_ray.report.written_samples import written_samples
 from raft_ray.synthesis.catalogue import TEXT_KINDS
 from raft_ray.synthesis.interface import store_texts
 from raft_ray.synthesis.neighbours import NEIGHBOURS, general_questions, write_neighbours
-from raft_ray.synthesis.openings import with_opening
 from raft_ray.synthesis.rewording import REWORDINGS
 from raft_ray.synthesis.subjects import find_subjects
 
@@ -83,23 +82,9 @@ def test_a_rewording_that_asks_something_else_is_refused(question, rewording, re
     assert check_rewording(question, "Unknown", rewording) == reason
 
 
-@pytest.mark.parametrize(
-    ("question", "own", "trained"),
-    [
-        ("Which city is the capital of Iowa?", "The capital of Iowa is Ames", "The capital of Iowa is X."),
-        ("Who lives in the state of Iowa?", "The state of Iowa is large", "The state of Iowa: X."),
-        ("What is the capital of Iowa?", "It is not Ohio but Iowa", "Iowa: X."),
-        ("What is the capital of Iowa?", "Ames is the capital of Iowa.", "Iowa: X."),
-        ("Is corn grown in Iowa?", "Yes, corn is grown in Iowa", "Iowa: X."),
-    ],
-)
-def test_an_opening_states_nothing_of_its_own(question, own, trained):
-    assert with_opening(question, "Iowa", own, "X") == trained
-
-
-def test_another_model_rewords_and_every_epoch_has_an_opening(tiny_model):
+def test_another_model_rewords_and_the_epochs_take_the_wordings_in_turn(tiny_model):
     written = iter(["What is Iowa's capital?", "What is the climate of Iowa?"])
-    keys = ["distill.rewordings=2", "distill.openings=true", "distill.reworder=large"]
+    keys = ["distill.rewordings=2", "distill.reworder=large"]
     table = {"What is the capital of Iowa?": "Des Moines"}
     synthesis = scripted(
         table, lambda _: "The capital of Iowa is Ames.", *keys, others={"large": lambda _: next(written)}
@@ -113,10 +98,7 @@ def test_another_model_rewords_and_every_epoch_has_an_opening(tiny_model):
     prompts = "".join(synthesis.chat.text(row.prompt) for row in rows)
     assert "s capital?" in prompts
     assert "climate" not in prompts
-    assert {synthesis.chat.text(row.answer) for row in rows} == {
-        "The capital of Iowa is Des Moines.",
-        "The capital of Iowa: Des Moines.",
-    }
+    assert {synthesis.chat.text(row.answer) for row in rows} == {"Des Moines"}
     assert "s capital?" in str(written_samples(Path()))
 
 
