@@ -23,7 +23,8 @@ from typing import Any
 from actors.distill.storage import locate
 from actors.distill.trackers import track_evaluations
 from actors.evaluate.evaluation import measure, recorded
-from actors.evaluate.results import check_inputs, measured_before, write_evaluation
+from actors.evaluate.new_wordings import with_new_wordings, with_stored_wordings
+from actors.evaluate.results import check_inputs, has_frames, measured_before, write_evaluation
 from actors.run import refined_rows
 from actors.run_context import running
 from actors.runtime.cluster import actor_options, use_threads
@@ -61,7 +62,7 @@ from raft_ray.data.row_table import Tables
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.comparison import BASE, summarise_methods
 from raft_ray.evaluate.points import ONLY, Block, Grid, choose_points, reported, split_questions
-from raft_ray.evaluate.subset import subset
+from raft_ray.evaluate.questions import load_questions
 from raft_ray.files import writing
 from raft_ray.models import source, weights_folder
 from raft_ray.printable import plain
@@ -98,14 +99,16 @@ def compare(config: Config, *, tables: Tables | None = None) -> Path:
     prepared = checked_plan(first, Scope.ALL if configs else Scope.EVALUATE, configs, tables)
     check_given(config, prepared.folder)
     prepared.notes.extend(rounded_models(config, *(each.given for each in trainings if each.given)))
+    prepared = with_stored_wordings(prepared, run_dir)
     check_inputs(config, prepared.test)
     names = plain(", ".join(dict.fromkeys(training.row for training in trainings)))
     trained_on = f" on {len(prepared.train)} rows of {plain(config.data.train)}" if configs else ""
     tested_on = f", tested on {plain(config.data.test or 'questions from the table')}" if prepared.test else ""
     what = f"comparison of [bold]{names}[/]{trained_on}{tested_on}"
-    asked = len(subset(prepared.test or [], config.eval.domain_rows, config.run.seed))
     several = len({(each.row, each.point) for each in trainings}) > len({each.row for each in trainings})
-    validation, others = split_questions(asked, config.compare.validation, config.run.seed) if several else ([], [])
+    split = partial(split_questions, share=config.compare.validation, seed=config.run.seed)
+    if several:  # A share that cannot work is refused before the trainings.
+        split(len(load_questions(config, prepared.test).domain))
     with running(config, prepared, what, [*own.values()]) as (bars, run_dir):
         known = _measured_before(trainings, prepared.folder, run_dir)
         if rest := left_out(config):
@@ -119,6 +122,8 @@ def compare(config: Config, *, tables: Tables | None = None) -> Path:
         work = _Work(config, prepared, bars, run_dir, rows, known)
         trainings, later = by_seeds(trainings, config.compare)
         grid = work.done(trainings)
+        asked = at(work.known[BASE], "domain.n") or 0
+        validation, others = split(asked) if several else ([], [])
         chosen = choose_points(grid, validation)
         if further := at_points(later, chosen):
             trainings += further
@@ -252,6 +257,9 @@ class _Work:
             self._write()
         if len(self.folders) == 1:  # The base alone is no comparison, and may take an hour.
             return
+        if missing:
+            trainings = [Path(folder).parent for name, folder in self.folders.items() if name != BASE]
+            self.prepared = with_new_wordings(self.config, self.prepared, trainings, self.bars, self.run_dir)
         for start in range(0, len(missing), MODELS_PER_EVALUATION):
             some = {name: self.folders[name] for name in (BASE, *missing[start : start + MODELS_PER_EVALUATION])}
             test, train, earlier = self.prepared.test, self.prepared.train, self.prepared.earlier
@@ -270,6 +278,8 @@ def _measured_before(trainings: list[Training], base: str, run_dir: Path) -> dic
     """
     there = {each.name: each.given or str(each.model) for each in trainings if each.given or each.model.exists()}
     blocks = measured_before(run_dir, {BASE: base, **there})
+    if has_frames(blocks) and len(there) < len(trainings):
+        return {}  # The models that are still to be trained will be asked other questions.
     for training in trainings:
         if training.name not in there:
             blocks.pop(training.name, None)

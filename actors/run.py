@@ -19,7 +19,7 @@ from typing import Any
 from actors.distill.trackers import track_evaluations
 from actors.distill.trial import try_model
 from actors.evaluate.evaluation import measure, recorded
-from actors.evaluate.new_wordings import with_new_wordings, with_stored_wordings
+from actors.evaluate.new_wordings import has_wordings, with_new_wordings, with_stored_wordings
 from actors.evaluate.results import check_inputs, check_same_models, described, measured_before, write_evaluation
 from actors.refine.fallback import fetch_fallback
 from actors.refine.gap_actor import measure_gap
@@ -34,7 +34,7 @@ from actors.synthesis.written_texts import synthesise
 from raft_ray import data
 from raft_ray.checks.notes import rounded_models
 from raft_ray.checks.preflight import Prepared, resumes_refined
-from raft_ray.config import Config, OnBadRow, settings
+from raft_ray.config import Config, OnBadRow, Teaches, settings
 from raft_ray.config.references import shown
 from raft_ray.config.scope import Scope
 from raft_ray.data.row_table import Tables
@@ -169,16 +169,17 @@ def _evaluated(
 
 
 def _rows_for_facts(config: Config) -> data.RowTable | None:
-    """Reads the training set, from which a standalone evaluation derives near facts.
+    """Reads the training set, from which a standalone evaluation derives near facts, and in which it searches.
 
-    Returns None if facts are not measured, or if `data.train` is unset or unreadable.
+    Returns None if neither is measured, or if `data.train` is unset or unreadable.
     """
-    if config.eval.facts_rows == 0 or not config.data.sources or settings.MISSING in config.data.sources:
+    is_needed = config.eval.facts_rows != 0 or config.data.teaches is Teaches.knowledge
+    if not is_needed or not config.data.sources or settings.MISSING in config.data.sources:
         return None
     try:
         return data.read_table(config.data.train, replace(config.data, on_bad_row=OnBadRow.skip), split="train")
     except RaftError as error:
-        tell([f"near facts are not measured, since the training rows cannot be read: {error}"])
+        tell([f"near facts and search are not measured, since the training rows cannot be read: {error}"])
         return None
 
 
@@ -238,7 +239,9 @@ def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str,
     Args:
         base: the model against which drift, weight distance and retention are measured, if any.
     """
-    prepared = with_stored_wordings(settle(config, Scope.EVALUATE), Path(model).parent)
+    prepared, training = settle(config, Scope.EVALUATE), Path(model).parent
+    is_worded = has_wordings(training)
+    prepared = with_stored_wordings(prepared, training if is_worded else Path(prepared.config.run.dir))
     config = prepared.config
     named = {"base": base, "model": model}
     folders = {name: settled(path) for name, path in named.items() if path is not None}
@@ -252,6 +255,8 @@ def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str,
         for name in folders:  # Lets `check_same_models` see models whose evaluation has not begun.
             keep(run_dir, name, {})
         fetch_weights(((folder, config.model) for folder in folders.values()), bars)
+        if not is_worded:
+            prepared = with_new_wordings(config, prepared, [training], bars, run_dir)
         result = _evaluated(config, prepared, folders, {}, bars, run_dir)
     _show(result)
     return result

@@ -17,18 +17,18 @@ from actors.runtime.cluster import log_to_file
 from actors.runtime.remote_counts import RemoteCount
 from raft_ray import models as sources
 from raft_ray.announce import announce
-from raft_ray.config import Config, DomainMetric
+from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answers import Answer, Calls, SampledTokens, answer_lengths, truncated_shares
+from raft_ray.evaluate.domain_grader import DomainGrader, Marks
 from raft_ray.evaluate.facts_kept import FACTS_CONTEXT
 from raft_ray.evaluate.grading import Grader, written_metric
 from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
-from raft_ray.evaluate.learning_scores import GradedResponse, recall_part, text_part
-from raft_ray.evaluate.questions import KINDS, RECALL, AnswerId, Questions, sampled
+from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, recall_part, text_part, unanswerable_part
+from raft_ray.evaluate.questions import KINDS, RECALL, ROW_KINDS, UNANSWERABLE, AnswerId, Questions, sampled
 from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.evaluate.table_questions import question_source
-from raft_ray.evaluate.text_scores import choose_text_score, score_responses
 from raft_ray.evaluate.versions import VLLM
 from raft_ray.generation.requests import Completion, Request, Sampling
 from raft_ray.hashing import text_hash
@@ -73,16 +73,9 @@ class EvalActor:
         if self.asked.ifeval:
             ifeval.verifiers()  # A package may be missing on this node.
         folder, model = self.folder, self.config.model
-        self.token_limits = self.asked.token_limits(self.config.eval)
-        self.domain_options = options_of(self.asked.domain)
+        self.token_limits = self.asked.token_limits(self.config.eval, thinking=model.thinking)
         self.recall_options = options_of(self.asked.recall)
-        self.written_metric = written_metric(self.config.eval, self.asked.domain)
-        can_entail = self.config.eval.entailment_model is not None
-        self.text_score = None
-        if self.config.eval.domain_metric is DomainMetric.auto:  # A measure that the user names stands alone.
-            self.text_score = choose_text_score(self.asked.recall or self.asked.domain, can_entail=can_entail)
-        metrics = (DomainMetric.contains, DomainMetric.exact, self.written_metric)
-        self.graders = {metric.value: Grader(metric, self.config.eval.entailment_model) for metric in metrics}
+        self.grader = DomainGrader(self.config, self.asked)
         self._read(sources.load_chat(folder, model))
         # No longer than needed: the KV cache must hold one whole context. A first answer, decoded and read again, may
         # have more tokens than it was written in: twice as much room.
@@ -113,7 +106,7 @@ class EvalActor:
         Domain questions have batches of their own, so that the base model's cached answers to the general benchmarks
         can be reused with another data set.
         """
-        return key.turn, sampled(key, self.config.eval), key.kind in ("domain", RECALL)
+        return key.turn, sampled(key, self.config.eval), key.kind in ROW_KINDS
 
     def load(self, folder: str, known: Calls, is_base: bool = False) -> None:
         """Switches the vLLM engine to the model in `folder`.
@@ -130,8 +123,8 @@ class EvalActor:
                 self._read(chat)
         self.identity, self.known = sources.model_identity(folder), known
         self.answers = dict.fromkeys(self.token_limits, Answer())
-        self.grades = {name: [False] * len(self.asked.domain) for name in self.graders}
-        self.text_values = [0.0] * len(self.asked.domain)
+        self.marks = [Marks({metric.value: False for metric in self.grader.metrics})] * len(self.asked.domain)
+        self.admitted = [False] * len(self.asked.unanswerable)
         self.recalled = [False] * len(self.asked.recall)
 
     def answer(self, batch: int, done: RemoteCount | None = None) -> Calls:
@@ -163,10 +156,7 @@ class EvalActor:
         written = self.known.pop(call, None) or new[call]
         for key, (ids, cut) in zip(prompts, written, strict=True):
             self.answers[key] = Answer(self.chat.text(ids), ids, cut)
-            if key.kind == "domain":
-                self._grade(key.question, self.answers[key].text)
-            elif key.kind == RECALL:
-                self._grade_recall(key.question, self.answers[key].text)
+            self._grade(key)
         return new
 
     def _generate(self, asked: dict[str, Any], done: RemoteCount | None) -> list[SampledTokens]:
@@ -206,27 +196,21 @@ class EvalActor:
         """Grades the loaded model on a batch of the test questions, each with its context in view."""
         batch = slice(first, first + self.config.eval.batch)
         sampling = Sampling(temperature=0.0, max_new_tokens=self.config.eval.domain_max_new_tokens, seed=0)
-        texts = [completion.text for completion in self.complete(self._open_book_requests(batch), sampling)]
-        answers = [row.answers for row in self.asked.domain[batch]]
-        return list(map(self.graders[self.written_metric], texts, answers, self.domain_options[batch]))
+        completions = self.complete(self._open_book_requests(batch), sampling)
+        return self.grader.grade_all([Answer(completion.text) for completion in completions], first)
 
     def _open_book_requests(self, batch: slice = slice(None)) -> list[Request]:
         return [Request(with_context(row.messages, row.teacher_context or "")) for row in self.asked.domain[batch]]
 
-    def _grade(self, question: int, response: str) -> None:
+    def _grade(self, key: AnswerId) -> None:
         """Grades a response as soon as it is written, so that a slow measure counts toward its batch's time limit."""
-        answers, options = self.asked.domain[question].answers, self.domain_options[question]
-        for name, grader in self.graders.items():
-            self.grades[name][question] = grader(response, answers, options)
-        if self.text_score:
-            model = self.config.eval.entailment_model
-            [self.text_values[question]] = score_responses(
-                self.text_score, [response], [answers], entailment_model=model
-            )
-
-    def _grade_recall(self, question: int, response: str) -> None:
-        grader = self.graders[self.written_metric]
-        self.recalled[question] = grader(response, self.asked.recall[question].answers, self.recall_options[question])
+        response, index = self.answers[key], key.question
+        if key.kind == "domain":
+            self.marks[index] = self.grader.mark(index, response)
+        elif key.kind == RECALL:
+            self.recalled[index] = self.grader.is_right(response, self.asked.recall[index], self.recall_options[index])
+        elif key.kind == UNANSWERABLE:
+            self.admitted[index] = self.grader.declines(response)
 
     def _read(self, chat: Chat) -> None:
         """Tokenises and stores the evaluation's prompts with `chat`. Each model may have its own chat template."""
@@ -246,7 +230,7 @@ class EvalActor:
     def measure(self) -> dict[str, Any]:
         """Returns the model's scores for `eval.json` that follow from its answers. Judges add theirs later.
 
-        `domain` holds a grade for each question, by measure.
+        `domain` holds a grade for each question, by measure, and `declines` says which responses decline.
         """
         asked = self.asked
         written = {kind: [one for key, one in self.answers.items() if key.kind == kind] for kind in KINDS}
@@ -256,22 +240,10 @@ class EvalActor:
             "truncated": truncated_shares(written),
         }
         if asked.domain:
-            texts = self._texts("domain")
-            result["domain"] = self.grades
-            result["answers"] = self._shown(
-                {"prompt": row.prompt, "gold": row.answer, "answer": text}
-                for text, row in zip(texts, asked.domain, strict=True)
-            )
-            result["questions"] = question_source(self.config, asked.domain)
-        if self.text_score:
-            result["text"] = text_part(self.text_score, self.text_values)
-            for answer, value in zip(result["answers"], self._shown(self.text_values), strict=True):
-                answer["text"] = {self.text_score.value: value}
-        if asked.recall:
-            result["recall"] = recall_part(
-                list(map(GradedResponse, asked.recall, self._texts(RECALL), self.recalled)),
-                list(map(GradedResponse, asked.domain, self._texts("domain"), self.grades[self.written_metric])),
-            )
+            result |= self._domain_parts()
+        if asked.unanswerable:
+            responses = [self.answers[key] for key in self._of(UNANSWERABLE)]
+            result["unanswerable"] = unanswerable_part(asked.unanswerable, responses, self.admitted)
         if asked.ifeval:
             samples = range(self.config.eval.ifeval_samples)
             result["ifeval"] = ifeval.accuracies(asked.ifeval, *(self._texts("ifeval", sample) for sample in samples))
@@ -282,6 +254,31 @@ class EvalActor:
                 {"prompt": prompt, "answer": one.text} for prompt, one in zip(asked.general, given, strict=True)
             )
         return result
+
+    def _domain_parts(self) -> dict[str, Any]:
+        """Returns the parts of `measure` that follow from the responses to the answerable test questions."""
+        asked, grader, texts = self.asked, self.grader, self._texts("domain")
+        grades = {metric.value: [marks.correct[metric] for marks in self.marks] for metric in grader.metrics}
+        samples: list[dict[str, Any]] = [
+            {"prompt": row.prompt, "gold": row.answer, "answer": text}
+            for text, row in zip(texts, asked.domain, strict=True)
+        ]
+        parts: dict[str, Any] = {"domain": grades, "questions": question_source(self.config, asked.domain)}
+        if grader.finds_declines:
+            parts["declines"] = [marks.declined for marks in self.marks]
+        if grader.search_grades:
+            parts["search"] = accuracy_part(grader.search_grades)
+        if grader.text_score:
+            parts["text"] = text_part(grader.text_score, [marks.text_value for marks in self.marks])
+            for sample, marks in zip(samples, self.marks, strict=True):
+                sample["text"] = {grader.text_score.value: marks.text_value}
+        graded = list(map(GradedResponse, asked.domain, texts, grades[grader.metric]))
+        if asked.recall:
+            written = list(map(GradedResponse, asked.recall, self._texts(RECALL), self.recalled))
+            parts["recall"] = recall_part(written, graded)
+        elif asked.are_trained:
+            parts["recall"] = recall_part(graded, [])
+        return parts | {"answers": self._shown(samples)}
 
     def general_pairs(self) -> list[tuple[list[int], list[int]]]:
         """Returns the loaded model's (prompt ids, generated ids) for each general-purpose prompt that it answered."""

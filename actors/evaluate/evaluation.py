@@ -41,7 +41,7 @@ from actors.runtime.cluster import actor_options, enter_folder, sized_by, use_th
 from actors.runtime.progress import Bars
 from actors.runtime.remote import Died, Limits, last_line, root_cause, run_task, timeout_of, understood
 from raft_ray import models as sources
-from raft_ray.config import Config, ModelConfig
+from raft_ray.config import Config, ModelConfig, Teaches
 from raft_ray.data import Row, RowTable
 from raft_ray.data.taught_rows import Taught, as_rows
 from raft_ray.errors import ModelError, RaftError
@@ -49,7 +49,7 @@ from raft_ray.evaluate import domain
 from raft_ray.evaluate.answers import keep, read_kept
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_answers, load_judge_prompts, open_part
-from raft_ray.evaluate.learning_scores import GradedResponse, earlier_part
+from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, earlier_part, outcomes_part
 from raft_ray.evaluate.questions import Questions, load_questions
 from raft_ray.evaluate.subset import subset
 from raft_ray.files import home, write_whole
@@ -67,6 +67,8 @@ StageProgress = Callable[[str, int, int], None]
 
 EARLIER_QUESTIONS = 100
 """The most questions of `run.earlier` that are asked."""
+MAX_TABLE_ROWS = 10_000
+"""A larger table is not searched for the nearest row, since embedding it would take too long."""
 
 _log = logging.getLogger(__name__)
 
@@ -168,7 +170,7 @@ def evaluate_models(
         progress: called with a stage's name, its completed count and its total.
         base_answers: the file for the token ids of the base's answers to general prompts, written if missing. If it
             exists, the base was already evaluated on these questions and is left out of the result.
-        train: the training rows, from which the near facts are written.
+        train: the training rows, from which the near facts are written, and which search looks through.
         earlier: the rows of `run.earlier` that still hold, if a training's plan has found them already.
 
     Raises:
@@ -177,6 +179,11 @@ def evaluate_models(
     """
     earlier = earlier or read_earlier_run(config, train or RowTable()).kept
     asked = replace(load_questions(config, test_rows), earlier=as_rows(subset(earlier.questions, EARLIER_QUESTIONS, 0)))
+    if config.data.teaches is Teaches.knowledge and train and len(train) + len(earlier.rows) <= MAX_TABLE_ROWS:
+        asked = replace(asked, table=[*train, *as_rows(earlier.rows)])
+    if asked.unanswerable and not (config.eval.entailment_model or config.distill.refusal):
+        _log.warning("unanswerable questions are not asked, since only eval.entailment_model can tell a refusal")
+        asked = replace(asked, unanswerable=[])
     models = {name: models[name] for name in sorted(models, key=lambda name: name != "base")}
     known = read_json(base_answers, kind=list) if base_answers and base_answers.exists() else None
     measured: dict[str, dict[str, Any]] = {
@@ -289,7 +296,7 @@ class Evaluation:
             self.report("base with the passage", len(correct), total)
             correct += actor.call("answer_open_book", len(correct))
         self.report("base with the passage", total, total)
-        return {"accuracy": sum(correct) / total, "n": total, "correct": correct}
+        return accuracy_part(correct)
 
     def _answers_before(self, actor: Process) -> list[GradedResponse]:
         """Returns the earlier run's own answers to its questions, or an empty list if this run continues none."""
@@ -410,7 +417,7 @@ def _distance(base: str, tuned: str, config: ModelConfig, threads: int | None) -
 def _summarise(block: dict[str, Any], config: Config) -> None:
     """Replaces the per-question domain grades in a model's scores (`block`) with accuracies, in place.
 
-    It also marks each example answer for the report as correct or not.
+    It also marks each example answer for the report as correct, declined or neither.
     """
     if (grades := block["domain"]) is None:
         return
@@ -421,6 +428,11 @@ def _summarise(block: dict[str, Any], config: Config) -> None:
     marks = subset(grades[measure], config.eval.samples, config.run.seed)
     for answer, correct in zip(block["answers"], marks, strict=True):
         answer["correct"] = correct
+    if declines := block.pop("declines", None):
+        block["outcomes"] = outcomes_part(block["domain"]["correct"], declines)
+        shown = subset(declines, config.eval.samples, config.run.seed)
+        for answer, is_declined in zip(block["answers"], shown, strict=True):
+            answer["declined"] = is_declined and not answer["correct"]
 
 
 @contextmanager

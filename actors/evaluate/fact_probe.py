@@ -34,8 +34,8 @@ def earlier_near_facts(config: Config) -> list[KnownFact]:
     if config.run.earlier is None or not (file := home(config.run.earlier) / FILE).exists():
         return []
     try:
-        return _STORED.validate_json(file.read_bytes())["near"].known
-    except (OSError, ValueError, KeyError):
+        return _STORED.validate_json(file.read_bytes()).get("near", FactSet(0, [])).known
+    except (OSError, ValueError):
         _log.warning("%s: cannot be read, so near facts are measured for the new rows only", file)
         return []
 

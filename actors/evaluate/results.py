@@ -36,7 +36,15 @@ def measured_before(run_dir: Path, folders: dict[str, str]) -> Blocks:
         if "failed" not in block
         and (name not in folders or block.get("identity") == sources.model_identity(folders[name]))
     }
+    if has_frames(blocks) and not folders.keys() <= same.keys():
+        return {}  # A further model would be asked other questions.
     return same if "base" in same or "base" not in blocks else {}
+
+
+def has_frames(blocks: Blocks) -> bool:
+    """Returns whether stored scores are of questions in fixed frames, which releases up to 0.3.0 asked."""
+    parts = (block.get("questions") or {} for block in blocks.values())
+    return any(part["by_model"] < part["n"] for part in parts if "by_model" in part)
 
 
 def described(folder: str) -> dict[str, Any]:
@@ -67,7 +75,7 @@ def inputs(config: Config, test_rows: list[Row] | None) -> dict[str, str]:
     """
     asked = load_questions(config, test_rows)
     found: dict[str, Any] = {
-        "data.test": [(row.messages, row.answers, row.choices) for row in asked.domain],
+        "data.test": [(row.messages, row.answers, row.choices) for row in (*asked.domain, *asked.unanswerable)],
         "eval.general": asked.general,
         "eval.mmlu": asked.mmlu,
         "eval.open": asked.open,
@@ -102,7 +110,10 @@ def check_inputs(config: Config, test_rows: list[Row] | None) -> None:
     path = Path(config.run.dir) / "eval.json"
     if not (config.run.resume and path.exists()):
         return
-    known, ours = read_evaluation(path).get("inputs", {}), inputs(config, test_rows)
+    stored, ours = read_evaluation(path), inputs(config, test_rows)
+    known = stored.get("inputs", {})
+    if has_frames(stored["methods"]):
+        known.pop("data.test", None)
     if changed := [key for key, value in known.items() if ours.get(key) != value]:
         raise ConfigError(
             f"{', '.join(changed)}: the content has changed since {path} was measured; put the old content back, or "

@@ -38,7 +38,7 @@ class ModelScores:
     accuracy_as_written: float | None = None
     """The accuracy on training rows as they are written, if the test questions are new wordings of these rows."""
     question_source: str | None = None
-    """The origin of the test questions: `test` (`data.test`), `held_out` rows, or `reworded` training rows."""
+    """The origin of the test questions: `test` (`data.test`), `held_out` rows, or `reworded` or `trained` rows."""
     unlearned: tuple[str, ...] = field(default=(), repr=False)
     """The questions of the training rows that it was asked as they are written, and answered wrongly."""
     earlier_accuracy: float | None = None
@@ -47,6 +47,14 @@ class ModelScores:
     """The accuracy on reverse questions, which only an evaluation by release 0.3.0 has."""
     system_facts_kept: float | None = None
     """As `far_facts_kept`, under the system prompt of the training rows."""
+    declined: float | None = None
+    """The share of the answerable test questions that it declines. `accuracy`, `declined` and `wrong` add up to 1."""
+    wrong: float | None = None
+    """The share of the answerable test questions that it answers wrongly."""
+    invented: float | None = None
+    """The share of the unanswerable test questions to which it invents an answer. It admits the others."""
+    search_accuracy: float | None = None
+    """The share of the answerable test questions for which the nearest training row's answer is right."""
 
 
 @dataclass(frozen=True)
@@ -97,7 +105,7 @@ def _model_scores(block: dict[str, Any]) -> ModelScores:
     from raft_ray.report.inputs import at
     from raft_ray.report.learned import wrong_as_written
 
-    values = values_by_name(block)
+    values = values_by_name(block) | {"search_accuracy": at(block, "search.accuracy")}
     named = {one.name: values[one.name] for one in fields(ModelScores) if one.name in values}
     for metric, part in (block.get("text") or {}).items():
         named |= {"text_metric": metric, "text_score": part["score"]}

@@ -214,3 +214,5 @@ class DistillConfig:
     model or an endpoint."""
     earlier_rows: NonNegativeInt = 6
     """The rows of `run.earlier` that each step rehearses. With 0 they are only measured."""
+    refusal: str | None = None
+    """The reply to a question within the table's domain that no row answers. Null trains none."""

@@ -3,7 +3,8 @@
 Far facts are the shipped general-knowledge questions that the base answers rightly. Near facts are held-out neighbours
 (`raft_ray.synthesis.neighbours`), whose fact is whatever the base says. Either counts only where the base is sure, and
 where no training row may answer the question. A run that continues another asks that run's near facts again. If the
-table has a system prompt, the far facts are also asked under it.
+table has a system prompt, the far facts are also asked under it. A model that is trained to decline the questions
+that its table does not answer (`distill.refusal`) has no near facts to keep.
 """
 
 from __future__ import annotations
@@ -68,21 +69,27 @@ def find_known_facts(base: Synthesis, earlier_near: Sequence[KnownFact] = ()) ->
 
     `far` holds general knowledge, and `near` holds answers to held-out questions that resemble the training data.
     `system` holds general knowledge under the table's system prompt, and is absent if the table has none.
+    `near` is absent if the run trains a refusal.
 
     Args:
         earlier_near: the near facts of `run.earlier`, which count again unless a new row may answer them.
     """
-    far = _far_facts(base)
+    found = {"far": _far_facts(base)}
+    if not base.config.distill.refusal:
+        found["near"] = _all_near_facts(base, earlier_near)
+    if system := base.system_turns():
+        found["system"] = _far_facts(base, system)
+    return found
+
+
+def _all_near_facts(base: Synthesis, earlier_near: Sequence[KnownFact]) -> FactSet:
     most = base.config.eval.facts_rows
     # The earlier run takes up to half of a limit, so that the new rows are measured too.
     inherited = _inherited_facts(base, earlier_near, None if most is None else most // 2)
     remaining = None if most is None else most - inherited.asked
     own = _near_facts(base, NEAR_PER_ADDED_ROW if inherited.known else NEAR_PER_ROW, remaining)
     distinct = {fact.question.lower(): fact for fact in (*inherited.known, *own.known)}
-    found = {"far": far, "near": FactSet(inherited.asked + own.asked, list(distinct.values()))}
-    if system := base.system_turns():
-        found["system"] = _far_facts(base, system)
-    return found
+    return FactSet(inherited.asked + own.asked, list(distinct.values()))
 
 
 def _far_facts(base: Synthesis, system: Sequence[dict[str, str]] = ()) -> FactSet:

@@ -1,4 +1,4 @@
-"""Builds the parts `text`, `recall` and `earlier` of a model's scores in `eval.json`, beside its domain accuracy."""
+"""Builds the parts of a model's scores in `eval.json` that stand beside its domain accuracy."""
 
 from __future__ import annotations
 
@@ -7,8 +7,13 @@ from statistics import fmean
 from typing import Any, NamedTuple
 
 from raft_ray.data import Row
+from raft_ray.evaluate.answers import Answer
+from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.text_scores import TextScore
 from raft_ray.stats import estimate
+
+KEPT_UNANSWERABLE = 30
+"""The most unanswerable questions whose responses `eval.json` keeps for the report."""
 
 
 class GradedResponse(NamedTuple):
@@ -17,6 +22,11 @@ class GradedResponse(NamedTuple):
     row: Row
     text: str
     correct: bool
+
+
+def accuracy_part(correct: Sequence[bool]) -> dict[str, Any]:
+    """Returns the share of right responses, with their number and the grade of each."""
+    return {"accuracy": fmean(correct), "n": len(correct), "correct": list(correct)}
 
 
 def text_part(score: TextScore, values: Sequence[float]) -> dict[str, Any]:
@@ -28,10 +38,11 @@ def text_part(score: TextScore, values: Sequence[float]) -> dict[str, Any]:
 
 
 def recall_part(written: Sequence[GradedResponse], reworded: Sequence[GradedResponse]) -> dict[str, Any]:
-    """Returns the accuracy on training rows as they are written, and the rows that were missed in either wording."""
+    """Returns the accuracy on training rows as they are written, and the rows that were missed in any wording."""
     missed = []
-    for own, other in zip(written, reworded, strict=True):
-        if wrong := next((response for response in (own, other) if not response.correct), None):
+    wrongly_reworded = {response.row.index: response for response in reversed(reworded) if not response.correct}
+    for own in written:
+        if wrong := wrongly_reworded.get(own.row.index) if own.correct else own:
             missed.append(
                 {
                     "where": own.row.where,
@@ -41,17 +52,37 @@ def recall_part(written: Sequence[GradedResponse], reworded: Sequence[GradedResp
                     "recalled": own.correct,
                 }
             )
-    correct = [response.correct for response in written]
-    return {"accuracy": fmean(correct), "n": len(correct), "correct": correct, "missed": missed}
+    return accuracy_part([response.correct for response in written]) | {"missed": missed}
+
+
+def outcomes_part(correct: Sequence[bool], declines: Sequence[bool]) -> dict[str, Any]:
+    """Returns the shares of the answerable questions that were declined and answered wrongly.
+
+    A response that is right is not counted as declined, so the two shares and the accuracy add up to 1.
+    """
+    count = len(correct)
+    declined = sum(is_declined and not is_right for is_right, is_declined in zip(correct, declines, strict=True))
+    return {"declined": declined / count, "wrong": (count - sum(correct) - declined) / count, "n": count}
+
+
+def unanswerable_part(rows: Sequence[Row], responses: Sequence[Answer], admitted: Sequence[bool]) -> dict[str, Any]:
+    """Returns the share of the unanswerable questions that got an invented answer, and some of the responses."""
+    answers = [
+        {"prompt": row.prompt, "answer": response.text + "…" * response.truncated, "declined": is_admitted}
+        for row, response, is_admitted in zip(rows, responses, admitted, strict=True)
+    ]
+    return {
+        "invented": (len(rows) - sum(admitted)) / len(rows),
+        "n": len(rows),
+        "admitted": list(admitted),
+        "answers": subset(answers, KEPT_UNANSWERABLE, 0),
+    }
 
 
 def earlier_part(now: Sequence[GradedResponse], before: Sequence[GradedResponse]) -> dict[str, Any]:
     """Returns the accuracy on an earlier run's questions, and the answers that only that run's model got right."""
-    correct = [response.correct for response in now]
     return {
-        "accuracy": fmean(correct),
-        "n": len(correct),
-        "correct": correct,
+        **accuracy_part([response.correct for response in now]),
         "correct_before": [response.correct for response in before],
         "lost": [
             {"prompt": own.row.prompt, "gold": own.row.answer, "before": other.text, "answer": own.text}

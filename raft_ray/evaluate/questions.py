@@ -14,7 +14,6 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 from dataclasses import dataclass, field
-from functools import cached_property
 from typing import Any, NamedTuple
 
 from raft_ray.config import Config, EvalConfig
@@ -26,7 +25,7 @@ from raft_ray.errors import DataError
 from raft_ray.evaluate.ifeval import IfevalPrompt, load_prompts
 from raft_ray.evaluate.mmlu import Mmlu, load_mmlu
 from raft_ray.evaluate.subset import subset
-from raft_ray.evaluate.table_questions import original_rows
+from raft_ray.evaluate.table_questions import is_reworded, original_rows
 from raft_ray.files import home
 from raft_ray.json_files import Unusable
 
@@ -35,6 +34,12 @@ KINDS = ("ifeval", "general", "domain", "open")
 `eval.KIND_max_new_tokens`."""
 RECALL = "recall"
 """The kind of the training rows that are asked as written. They have the token limit of the domain's questions."""
+UNANSWERABLE = "unanswerable"
+"""The kind of the test questions that a model should decline."""
+UNANSWERABLE_TOKENS = 64
+"""Their token limit without thinking, since a response's first sentence shows whether it declines."""
+ROW_KINDS = ("domain", RECALL, UNANSWERABLE)
+"""The kinds of questions that are rows of the user's data."""
 MOST_TURNS = 2
 
 
@@ -71,12 +76,18 @@ class Questions:
     """The questions that every model is evaluated on: domain, IFEval, general, MMLU and open-ended."""
 
     domain: list[Row]
+    """The answerable test questions."""
     ifeval: list[IfevalPrompt]
     general: list[str]
     mmlu: Mmlu | None = None
     open: list[OpenQuestion] = field(default_factory=list)
     earlier: list[Row] = field(default_factory=list)
     """The test questions of the runs that this one continues (`run.earlier`)."""
+    recall: list[Row] = field(default_factory=list)
+    """The training rows as they are written, if the domain's questions are new wordings of them."""
+    unanswerable: list[Row] = field(default_factory=list)
+    table: list[Row] = field(default_factory=list)
+    """The rows of knowledge that were taught, which a model may recite and in which search looks for answers."""
 
     @property
     def has_contexts(self) -> bool:
@@ -88,12 +99,12 @@ class Questions:
         """Whether there are domain test questions and all of them are multiple-choice."""
         return bool(self.domain) and all(row.choices is not None for row in self.domain)
 
-    @cached_property
-    def recall(self) -> list[Row]:
-        """The training rows as they are written, if the domain's questions are new wordings of them."""
-        return original_rows(self.domain)
+    @property
+    def are_trained(self) -> bool:
+        """Whether the domain's questions are training rows as they are written, because none has another wording."""
+        return not self.recall and bool(original_rows(self.domain))
 
-    def token_limits(self, limits: EvalConfig) -> dict[AnswerId, int]:
+    def token_limits(self, limits: EvalConfig, *, thinking: bool = False) -> dict[AnswerId, int]:
         """Returns the token limit of every answer to generate, in generation order.
 
         First turns precede second turns, which need their answers. Sampled answers are grouped, since an engine call
@@ -107,6 +118,8 @@ class Questions:
             for sample in range(limits.ifeval_samples if kind == "ifeval" else 1)
         }
         found |= {AnswerId(RECALL, index, 0, 0): limits.domain_max_new_tokens for index in range(len(self.recall))}
+        brief = limits.domain_max_new_tokens if thinking else min(limits.domain_max_new_tokens, UNANSWERABLE_TOKENS)
+        found |= {AnswerId(UNANSWERABLE, index, 0, 0): brief for index in range(len(self.unanswerable))}
         return dict(sorted(found.items(), key=lambda item: (item[0].turn, sampled(item[0], limits), -item[1])))
 
     def chat(self, place: AnswerId, before: list[str]) -> Messages:
@@ -115,7 +128,7 @@ class Questions:
         `before` holds the model's answers to the earlier turns of a multi-turn question.
         """
         question = getattr(self, place.kind)[place.question]
-        if place.kind in ("domain", RECALL):
+        if place.kind in ROW_KINDS:
             return question.messages
         if place.kind == "open":
             return chat_of(question, before)
@@ -133,12 +146,17 @@ def load_questions(config: Config, test_rows: list[Row] | None) -> Questions:
     Raises `ConfigError` or `DataError` before anything starts.
     """
     asked, seed = config.eval, config.run.seed
+    answerable = [row for row in test_rows or [] if not row.is_unanswerable]
+    unanswerable = [row for row in test_rows or [] if row.is_unanswerable]
+    reworded = list(filter(is_reworded, answerable))
     return Questions(
-        subset(test_rows or [], asked.domain_rows, seed),
+        subset(reworded or answerable, asked.domain_rows, seed),
         load_prompts(asked.ifeval_rows, seed),
         subset(general_prompts(asked.general), asked.general_rows, seed),
         load_mmlu(asked.mmlu, asked.mmlu_rows, seed, asked.mmlu_shots) if asked.mmlu is not None else None,
         subset(load_open_questions(asked.open), asked.open_rows, seed) if asked.open is not None else [],
+        recall=subset(original_rows(answerable), asked.domain_rows, seed) if reworded else [],
+        unanswerable=subset(unanswerable, asked.domain_rows, seed),
     )
 
 

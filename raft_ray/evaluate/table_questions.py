@@ -1,33 +1,43 @@
 """Takes the test questions of a run without `data.test` from its training table (`eval.table_rows`).
 
-Rows of a skill are held out of the training. Rows of knowledge are all trained, and some are asked again in a new
-wording. Rows are drawn by the hash of their text, so every seed, method and later evaluation gets the same questions.
+Rows of a skill are held out of the training. Rows of knowledge are all trained, and some are asked again in new
+wordings. Rows are drawn by the hash of their text, so every seed, method and later evaluation gets the same questions.
 A change to the draw would give stored runs other training rows.
 """
 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
+from pathlib import Path
+from typing import NamedTuple
 
 from raft_ray.config import Config, DataConfig, Teaches
 from raft_ray.data import Row, RowTable
 from raft_ray.data.chats.tools import last_question
+from raft_ray.data.taught_rows import shared_system_prompt
+from raft_ray.errors import RaftError
 from raft_ray.hashing import text_hash
-from raft_ray.matching.languages import is_english
-from raft_ray.synthesis.rewording_frames import framed_question
+from raft_ray.json_files import read_lines
+from raft_ray.synthesis.rewording_for_tests import FILE
 
 
 @dataclass(frozen=True, kw_only=True)
-class RewordedRow(Row):
-    """A training row whose question has a wording that the training does not use."""
+class TrainedRow(Row):
+    """A test question that asks for a training row, as it is written or in another wording."""
 
     original: Row
     """The row as it is written in the table."""
-    by_model: bool = False
-    """Whether a model wrote the wording. Otherwise it is the question inside a fixed frame."""
+
+
+class HeldOutMessage(NamedTuple):
+    """A line of `test_wordings.jsonl`: a message that a model wrote for the test."""
+
+    question: str | None
+    """The question of the row that answers the message, or None if no row does."""
+    text: str
 
 
 def split_table(config: Config, table: RowTable) -> tuple[RowTable, list[Row]]:
@@ -39,8 +49,7 @@ def split_table(config: Config, table: RowTable) -> tuple[RowTable, list[Row]]:
         return hold_out(table, config.data, count)
     rows = [table[copies[0][-1]] for copies in _shuffled_chats(table, config.data)[:count]]
     rows.sort(key=lambda row: row.index)
-    english = is_english("\n".join(row.prompt for row in rows))
-    return table, [_reworded(row, framed_question(row.prompt, row.index, english=english)) for row in rows]
+    return table, [_asked_as(row, row.prompt) for row in rows]
 
 
 def hold_out(table: RowTable, config: DataConfig, count: int) -> tuple[RowTable, list[Row]]:
@@ -59,25 +68,51 @@ def hold_out(table: RowTable, config: DataConfig, count: int) -> tuple[RowTable,
     return table.without(removed), [table[index] for index in sorted(held)]
 
 
-def with_wordings(questions: Sequence[Row], wordings: Mapping[str, str]) -> list[Row]:
-    """Gives each reworded row the wording that a model wrote for its original question, if there is one."""
-    return [
-        _reworded(row.original, wordings[row.original.prompt], by_model=True)
-        if isinstance(row, RewordedRow) and row.original.prompt in wordings
-        else row
-        for row in questions
+def read_test_wordings(run_dir: Path) -> list[HeldOutMessage]:
+    """Returns a run's test wordings, if it has any. Raises `RaftError` for a damaged file."""
+    wordings = []
+    for where, line in read_lines(run_dir / FILE):
+        if not (isinstance(line.get("wording"), str) and isinstance(line.get("question", 0), str | None)):
+            raise RaftError(f"{where}: has no `question` with a `wording`; remove the file to have it written anew")
+        wordings.append(HeldOutMessage(line["question"], line["wording"]))
+    return wordings
+
+
+def with_wordings(questions: Sequence[Row], wordings: Sequence[HeldOutMessage]) -> list[Row]:
+    """Returns a test question for each wording of the training rows behind `questions`.
+
+    A row without a wording stays as it is written. The unanswerable questions come last, under the system prompt of
+    most rows. Questions that are no training rows are returned unchanged.
+    """
+    if not (rows := original_rows(questions)):
+        return list(questions)
+    texts = defaultdict(list)
+    for question, text in wordings:
+        texts[question].append(text)
+    asked: list[Row] = [_asked_as(row, text) for row in rows for text in texts.get(row.prompt, [row.prompt])]
+    system = shared_system_prompt(rows)
+    opening = [{"role": "system", "content": system}] if system else []
+    return asked + [
+        Row(index, index + 1, [*opening, {"role": "user", "content": text}], "", [])
+        for index, text in enumerate(texts[None])
     ]
 
 
 def original_rows(questions: Sequence[Row]) -> list[Row]:
-    """Returns the training rows behind reworded test questions. The list is empty for other test questions."""
-    return [row.original for row in questions if isinstance(row, RewordedRow)]
+    """Returns each training row that `questions` ask for once. The list is empty for other test questions."""
+    return list({row.index: row.original for row in questions if isinstance(row, TrainedRow)}.values())
+
+
+def is_reworded(question: Row) -> bool:
+    """Returns whether a test question asks for a training row in other words than the row's own."""
+    return isinstance(question, TrainedRow) and question.prompt != question.original.prompt
 
 
 def question_source(config: Config, questions: Sequence[Row]) -> dict[str, str | int]:
-    """Returns the record in `eval.json` that says where the test questions came from."""
-    if reworded := [row for row in questions if isinstance(row, RewordedRow)]:
-        return {"source": "reworded", "n": len(reworded), "by_model": sum(row.by_model for row in reworded)}
+    """Returns the record in `eval.json` that says where the answerable test questions came from."""
+    if rows := original_rows(questions):
+        source = "reworded" if any(map(is_reworded, questions)) else "trained"
+        return {"source": source, "n": len(questions), "rows": len(rows)}
     return {"source": "held_out" if config.asks_table else "test", "n": len(questions)}
 
 
@@ -90,7 +125,7 @@ def _shuffled_chats(table: RowTable, config: DataConfig) -> list[list[range]]:
     return [copies[key] for key in sorted(copies)]
 
 
-def _reworded(row: Row, question: str, *, by_model: bool = False) -> RewordedRow:
+def _asked_as(row: Row, question: str) -> TrainedRow:
     messages = list(row.messages)
     messages[last_question(messages)] = {"role": "user", "content": question}
-    return RewordedRow(**vars(replace(row, messages=messages)), original=row, by_model=by_model)
+    return TrainedRow(**vars(replace(row, messages=messages)), original=row)

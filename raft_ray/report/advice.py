@@ -8,8 +8,9 @@ from raft_ray.evaluate.comparison import BASE, REFERENCE
 from raft_ray.evaluate.measures import TEXT_MEASURES, Shown, measures_in
 from raft_ray.report.earlier_answers import earlier_advice
 from raft_ray.report.inputs import Run, at
+from raft_ray.report.unanswered import answering_advice
 from raft_ray.report.verdict import FAR_BEHIND, clearly_misses_aim
-from raft_ray.report.words import format_number, format_percent
+from raft_ray.report.words import format_number, format_percent, format_result
 
 LITTLE_GAIN = 0.5
 """A run learned little if it removed less than this share of the base's errors."""
@@ -26,7 +27,8 @@ LOW_MASS = 0.8
 def advise(run: Run) -> list[str]:
     """Returns one sentence per likely cause of a poor training result, for the report's "What to try".
 
-    The list is empty unless the run's main method forgot known facts or earlier rows or learned little.
+    The list is empty unless the run's main method forgot known facts or earlier rows, learned little, is no better
+    than search, or declines too seldom or too often.
     """
     lost = _lost_facts(run)
     causes = [lost, earlier_advice(run.evaluation.get(run.main))]
@@ -34,13 +36,15 @@ def advise(run: Run) -> list[str]:
         causes += [run.reference.warning() if run.reference else None, _cut_answers(run), _low_mass(run)]
         if not lost:  # Training longer or at a higher rate would lose more facts.
             causes.append(_fit(run))
+    if run.main != BASE:
+        causes += answering_advice(run.evaluation.get(run.main), run.setting("distill.refusal"))
     return [cause for cause in causes if cause]
 
 
 def _lost_facts(run: Run) -> str | None:
     block = run.evaluation.get(run.main)
     shortfalls = [
-        f"{measure.label} {format_percent(measure.value(block))}, aim {format_percent(measure.aim)}"
+        f"{measure.label} {format_result(measure, block, brief=True)}, aim {format_percent(measure.aim)}"
         for measure in measures_in(Shown.VERDICT)
         if clearly_misses_aim(measure, block)
     ]

@@ -19,6 +19,7 @@ from raft_ray.matching.normalise import count_words
 from raft_ray.printable import printable
 from raft_ray.report.inputs import Blocks, Record, at
 from raft_ray.report.parts import Column, Example, Part, Table, TableRow
+from raft_ray.report.unanswered import SEARCH, with_search
 from raft_ray.report.verdict import clearly_misses_aim
 from raft_ray.report.words import (
     ABSENT,
@@ -26,7 +27,9 @@ from raft_ray.report.words import (
     format_measure,
     format_number,
     format_percent,
+    format_result,
     in_order,
+    is_counted,
     labelled,
     method_label,
 )
@@ -63,6 +66,7 @@ def results(methods: Blocks, main: str, notes: Mapping[str, str] | None = None, 
     """
     measures = [measure for measure in _table_measures(Shown.REPORT, methods) if measure.field not in without]
     lines = []
+    methods = with_search(methods)
     for name in methods:
         cells = [_cell(measure, name, methods) for measure in measures]
         lines.append(TableRow(*labelled(name), cells, (notes or {}).get(name, ""), main=name == main))
@@ -75,7 +79,7 @@ def summary_table(evaluation: Mapping[str, Any]) -> Grid:
 
     The main method is bold, and a value that clearly misses its aim is red.
     """
-    methods = evaluation["methods"]
+    methods = with_search(evaluation["methods"])
     grid = Grid("")
     for name in methods:
         style = "bold" if name == evaluation["main"] else ""
@@ -111,12 +115,14 @@ def _cell(measure: Measure, name: str, methods: Blocks) -> list[str]:
     """
     block = methods[name]
     value = measure.value(block)
-    lines = [format_measure(measure, value)]
+    if name == SEARCH and value is None:
+        return [""]
+    lines = [format_result(measure, block)]
     # The base keeps all of its own facts by definition, so that value has no interval.
     if value is None or (name == "base" and measure.aim is not None):
         return lines
     part = measure.part(block)
-    if measure.interval:
+    if measure.interval and not is_counted(measure, block):
         lines.append(" to ".join(format_measure(measure, end, brief=True) for end in measure.interval(value, part)))
     if clearly_misses_aim(measure, block):
         lines.append("clear loss")
@@ -267,6 +273,8 @@ def _column(name: str, sample: Record | None) -> Column:
         texts.append((turn.get("answer"), said))
     if "turns" in sample:
         return Column(*labelled(name), texts, format_percent(sample["score"]))
+    if sample.get("declined"):
+        return Column(*labelled(name), texts, "declined")
     for measure in TEXT_MEASURES:
         if (value := at(sample, f"text.{measure.name}")) is not None:
             return Column(*labelled(name), texts, f"{measure.label} {format_percent(value)}")

@@ -273,8 +273,12 @@ _CHANGED_FACT = _shape(
 )
 _FACTS = _shape("kept", "n", "asked", correct=_List[StrictBool], changed=_List[_CHANGED_FACT])
 _MISSED_ROW = _shape(where=StrictStr, prompt=StrictStr, gold=StrictStr, answer=StrictStr, recalled=StrictBool)
+_REPLY = _shape(prompt=StrictStr, answer=StrictStr, declined=StrictBool)
 _PARTS = {
-    "questions": _shape("n", source=StrictStr, by_model=(StrictInt, 0)),
+    "questions": _shape("n", source=StrictStr, rows=(StrictInt, 0), by_model=(StrictInt, 0)),
+    "outcomes": _shape("declined", "wrong", "n"),
+    "unanswerable": _shape("invented", "n", admitted=_List[StrictBool], answers=Annotated[_List[_REPLY], MinLen(1)]),
+    "search": _shape("accuracy", "n", correct=_List[StrictBool]),
     "text": _Dict[str, _shape("score", "low", "high", "n", scores=_List[StrictFloat])],
     "recall": _shape("accuracy", "n", missed=_List[_MISSED_ROW]),
     "loss": _shape("nats", "n"),

@@ -13,14 +13,18 @@ def describe_questions(block: Record | None) -> str | None:
     questions = at(block, "questions") or {}
     if questions.get("source") == "held_out":
         return f"The test questions are {questions['n']:,} of the table's rows, which were held out of the training."
+    if questions.get("source") == "trained":
+        return (
+            "The test questions are the trained ones, since no other wording was written. They show what was "
+            "memorised; name people's own questions in data.test to measure more."
+        )
     if questions.get("source") != "reworded":
         return None
-    text = f"The test questions ask {questions['n']:,} of the trained rows in wordings that the training did not use."
-    by_model = questions.get("by_model", 0)
-    if by_model == questions["n"]:
-        return f"{text} A model reworded them."
-    framed = f"A model reworded {by_model:,} of them. The others" if by_model else "They"
-    return f"{text} {framed} keep the row's own words inside a new frame, which is easier than a user's own wording."
+    rows = questions.get("rows", questions["n"])
+    text = f"The test questions ask {rows:,} of the trained rows in wordings that the training did not use."
+    if framed := questions["n"] - questions.get("by_model", questions["n"]):  # Of releases up to 0.3.0.
+        return f"{text} {framed:,} of them keep the row's own words inside a frame, which makes them easier."
+    return f"{text} A model wrote them."
 
 
 def learning_notes(block: Record) -> list[str]:

@@ -21,7 +21,7 @@ from raft_ray.hub import COMMIT
 from raft_ray.report.changed_facts import EXPLANATIONS
 from raft_ray.report.inputs import at
 from raft_ray.report.learned import describe_questions
-from raft_ray.report.words import ABSENT, format_measure, method_label, shown_name
+from raft_ray.report.words import ABSENT, format_result, method_label, shown_name
 from raft_ray.runs.measured_rate import read_rate
 from raft_ray.runs.trained import read_trained
 
@@ -89,7 +89,7 @@ def _scores(base: dict[str, Any], tuned: dict[str, Any]) -> Iterator[str]:
         values = [measure.value(base), measure.value(tuned)]
         if None not in values:
             prompts = measure.part(tuned).get(measure.count, ABSENT)
-            cells = " | ".join(format_measure(measure, value) for value in values)
+            cells = " | ".join(format_result(measure, block) for block in (base, tuned))
             yield f"| {measure.title} | {prompts} | {cells} |"
     for note in filter(None, [describe_questions(tuned), *explanations([tuned])]):
         yield f"\n{note}"

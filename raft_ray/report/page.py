@@ -30,12 +30,17 @@ from raft_ray.report.learned import unlearned_rows
 from raft_ray.report.parts import Bar, Figure, Part, Section, drawn, empty_section
 from raft_ray.report.refine_page import refinement
 from raft_ray.report.timing import time_parts, timeline
+from raft_ray.report.unanswered import SEARCH, unanswerable_questions, with_search
 from raft_ray.report.verdict import verdict
-from raft_ray.report.words import format_measure, format_percent, labelled, last_part, method_label
+from raft_ray.report.words import format_percent, format_result, labelled, last_part, method_label
 from raft_ray.report.written_samples import written_samples
 
 GENERAL_EXAMPLES = 3
-QUESTION_SOURCES = {"held_out": "held-out rows", "reworded": "training rows in new wordings"}
+QUESTION_SOURCES = {
+    "held_out": "held-out rows",
+    "reworded": "training rows in new wordings",
+    "trained": "training rows as written",
+}
 NOT_EVALUATED = "this run has no eval.json. `raft-ray eval RUN` measures its model and writes RUN-eval/eval.json."
 
 
@@ -75,6 +80,7 @@ def sections(run: Run) -> list[Section]:
         ("Results", _results(run) if evaluation else absent("")),
         ("Documents", documents_section(run)),
         ("Rows that were not learned", unlearned_rows(run.main, evaluation)),
+        ("Unanswerable questions", unanswerable_questions(run.main, evaluation)),
         ("Earlier rows", lost_answers(run.main, evaluation)),
         ("Facts that changed", changed_facts(run.main, evaluation)),
         ("What was gained, what it cost", drawn(*tradeoff_figures(points)) or unmeasured),
@@ -148,7 +154,7 @@ def _verdict(run: Run) -> list[Part]:
     """Returns the report's opening section: its conclusion, advice, and bar charts of the main scores."""
     if not (methods := run.evaluation):
         return [("absent", f"No verdict: {NOT_EVALUATED}")]
-    figures = [_bars(measure, methods) for measure in measures_in(Shown.VERDICT, methods.values())]
+    figures = [_bars(measure, with_search(methods)) for measure in measures_in(Shown.VERDICT, methods.values())]
     parts: list[Part] = [("verdict", verdict(run.main, methods, run.budget))]
     if causes := advise(run):
         parts += [("heading", "What to try"), *(("advice", cause) for cause in causes)]
@@ -167,7 +173,7 @@ def _bars(measure: Measure, methods: Blocks) -> Figure | None:
     largest = max(values.values()) or 1.0
     bars = []
     for name, value in values.items():
-        text = format_percent(value / base) if base else format_measure(measure, value, brief=True)
+        text = format_percent(value / base) if base else format_result(measure, methods[name], brief=True)
         bars.append(Bar(*labelled(name), text, max(0.0, value) / largest))
     return Figure(measure.title, note, bars=bars)
 
@@ -183,7 +189,7 @@ def _results(run: Run) -> list[Part]:
     note = "Below a score are its 95% interval and its share of the base's. IFEval's share has an interval too. "
     note += f"Measured on {'; '.join(counted)}. Weight distance is relative to the base (l2), rounding included."
     note = " ".join([*explanations(methods.values()), note])
-    table = results(methods, run.main, {name: _trained(run, name) for name in methods})
+    table = results(methods, run.main, {name: _trained(run, name) for name in methods} | {SEARCH: "the nearest row"})
     return [("table", table), ("quiet", note.replace(", 1 answers each", "")), *details(methods)]
 
 

@@ -19,7 +19,17 @@ from raft_ray.evaluate.measures import TEXT_MEASURES, Measure, Shown, find_measu
 from raft_ray.evaluate.points import ONLY
 from raft_ray.report.inputs import Record, at
 from raft_ray.report.learned import describe_questions
-from raft_ray.report.words import format_measure, format_number, format_p, format_percent, method_label
+from raft_ray.report.unanswered import against_search, declines_often, invents_mostly, share_at
+from raft_ray.report.words import (
+    FEW_CASES,
+    format_measure,
+    format_number,
+    format_p,
+    format_percent,
+    format_share,
+    is_counted,
+    method_label,
+)
 from raft_ray.stats import describe_retention
 
 SIGNIFICANT = 0.05
@@ -102,6 +112,8 @@ def describe_aim(score: Record) -> str:
             share = format_percent(score["mean"], 1)
         standing = f"below the aim of {target}"
         standing = f"clearly {standing}" if is_clear_loss(score) else f"{standing} but within chance"
+    if aim["n"] < FEW_CASES:
+        return f"{format_share(score['mean'], aim['n'])}, {standing}"
     return f"{share} of {aim['n']:,} [{format_percent(score['low'])} to {format_percent(score['high'])}], {standing}"
 
 
@@ -330,7 +342,18 @@ def verdict(main: str, methods: dict[str, Record], budget: float | None = None) 
         claims.append(Claim(source))
     if missing := _unmeasured(own, comparison["methods"][main]):
         claims.append(Claim(missing))
-    return Verdict(headline(comparison), claims, headline_tone(comparison))
+    opening = " ".join([headline(comparison), *(_answering_faults(own) if main != BASE else [])])
+    return Verdict(opening, claims, headline_tone(comparison))
+
+
+def _answering_faults(own: Record) -> list[str]:
+    """Returns the headline's sentences on a model that is clearly worse than search, or invents most answers."""
+    said = []
+    if (test := against_search(own)) and sign(test) < 0:
+        said.append("Search for the nearest row answers more questions correctly.")
+    if invents_mostly(own):
+        said.append("It invents an answer to most questions that no row answers.")
+    return said
 
 
 def _claims(
@@ -347,7 +370,7 @@ def _claims(
     trained = {name: block for name, block in others.items() if name != BASE}
     if score:
         if measure.key == _leading_score(comparison["methods"][main]):
-            return [_domain(measure, own, others, comparison["reference"], score)]
+            return [_domain(measure, own, others, comparison["reference"], score), *_search(own)]
         if measure.name == "ifeval":
             return [_ifeval(own["ifeval"], others)]
         if score["aim"]:
@@ -356,12 +379,46 @@ def _claims(
             return [_kept(measure.key, score)]
     if value is None:
         return []
+    if measure.name == "declined":
+        return [_outcomes(own)]
+    if measure.name == "invented":
+        return [_invented(own, others)]
     if measure.name == "drift":
         return _drift(value, comparison, trained, budget)
     if measure.name == "words":
         return [] if main == BASE else [_length(value, measure.value(others.get(BASE)), trained)]
-    form = partial(format_measure, measure, brief=True)
+    form = _notation(measure, own)
     return [Claim(f"{measure.title} {form(value)}{_listed(others, measure.path, form)}.")]
+
+
+def _notation(measure: Measure, block: Record) -> Callable[[float], str]:
+    """Returns the function that formats the models' values of `measure`, given one model's scores."""
+    if is_counted(measure, block):
+        return partial(format_share, cases=measure.part(block)["n"])
+    return partial(format_measure, measure, brief=True)
+
+
+def _search(own: Record) -> list[Claim]:
+    """Returns the sentence that compares a model with search for the nearest row, if that was measured."""
+    if not (test := against_search(own)):
+        return []
+    search, model = share_at(own, "search.accuracy"), share_at(own, "domain.accuracy")
+    text = f"Search for the nearest row gets {search} of these questions right, and the model {model} ({chance(test)})."
+    return [Claim(text, _tone(sign(test)))]
+
+
+def _outcomes(own: Record) -> Claim:
+    right, declined, wrong = (share_at(own, key) for key in ("domain.accuracy", "outcomes.declined", "outcomes.wrong"))
+    text = f"Of the answerable questions, it gets {right} right, declines {declined} and gets {wrong} wrong."
+    return Claim(text, "bad" if declines_often(own) else "even")
+
+
+def _invented(own: Record, others: dict[str, Record]) -> Claim:
+    part = own["unanswerable"]
+    form = partial(format_share, cases=part["n"])
+    text = f"Of {part['n']:,} unanswerable questions, it admits {form(1 - part['invented'])} and invents an answer to "
+    text += f"{form(part['invented'])}{_listed(others, 'unanswerable.invented', form)}."
+    return Claim(text, "bad" if invents_mostly(own) else "even")
 
 
 def _unmeasured(own: Record, result: Record) -> str:
@@ -370,9 +427,11 @@ def _unmeasured(own: Record, result: Record) -> str:
     `own` holds the model's scores in `eval.json`, and `result` its summary in `compare.json`.
     """
     labels: dict[str, str] = {}
+    # A run that trains a refusal has no near facts, and its scores lack their key.
+    skipped = {"near_facts_kept"} if "near" not in (own.get("facts") or ["near"]) else set()
     for measure in measures_in(Shown.REPORT):
         is_expected = not measure.optional or (measure.aim is not None and has_facts(result))
-        if is_expected and not measure.situational and not measure.part(own):
+        if is_expected and not measure.situational and measure.name not in skipped and not measure.part(own):
             # The first measure of a part stands for the whole part.
             labels.setdefault(measure.path.removesuffix(measure.field), measure.label)
     sentences = [f"Not measured: {', '.join(labels.values())}."] if labels else []
@@ -382,7 +441,8 @@ def _unmeasured(own: Record, result: Record) -> str:
 
 
 def _aim(measure: Measure, score: Record, trained: dict[str, Record]) -> Claim:
-    text = f"{measure.title} {describe_aim(score)}{_listed(trained, measure.path, format_percent)}."
+    form = partial(format_share, cases=score["aim"]["n"])
+    text = f"{measure.title} {describe_aim(score)}{_listed(trained, measure.path, form)}."
     if is_clear_loss(score):
         return Claim(text, "bad")
     return Claim(text, "good" if _meets_aim(score) and score["low"] > LITTLE_KEPT else "even")
@@ -414,10 +474,10 @@ def _domain(measure: Measure, own: Record, others: dict[str, Record], rival: str
     learned = score["against"]
     title = "Domain accuracy" if measure.name == "accuracy" else measure.title
     asked = f"{format_number(measure.part(own).get('n'), 6)} questions"
-    if own.get("recall"):
-        asked += " in new wordings"
-    listed = _listed(others, measure.path, format_percent)
-    text = f"{title} {format_percent(measure.value(own))} on {asked}{listed}."
+    wording = " in new wordings" if at(own, "questions.source") == "reworded" else ""
+    form = _notation(measure, own)
+    amount = f"{form(measure.value(own) or 0)} {'questions' if is_counted(measure, own) else f'on {asked}'}"
+    text = f"{title} {amount}{wording}{_listed(others, measure.path, form)}."
     worse, test = gained is not None and sign(gained) < 0, learned or gained
     tone = sign(test) if test else 0
     if gained and sign(gained) <= 0:

@@ -4,16 +4,18 @@ from __future__ import annotations
 
 import math
 import re
-from collections.abc import Iterable
+from collections.abc import Iterable, Mapping
 from functools import partial
 from itertools import cycle
 from typing import Any, TypeGuard
 
 from raft_ray.config import Method
-from raft_ray.evaluate.measures import Measure, Notation
+from raft_ray.evaluate.measures import Measure, Notation, wilson_interval
 from raft_ray.hub import COMMIT
 
 ABSENT = "–"
+FEW_CASES = 10
+"""A share of fewer cases is shown as a count."""
 
 Number = float | int | None
 
@@ -54,6 +56,30 @@ def format_measure(measure: Measure, value: Number, *, brief: bool = False) -> s
     if measure.notation is Notation.PERCENT:
         return format_percent(value, None if brief else 1)
     return format_number(value, 2 if brief else 3)
+
+
+def format_share(value: Number, cases: Number, digits: int | None = None) -> str:
+    """Formats a share of `cases` as a percentage, or as a count if there are few.
+
+    Example:
+        >>> format_share(0.5, 2), format_share(0.5, 20)
+        ('1 of 2', '50%')
+    """
+    if usable(value) and cases and cases < FEW_CASES:
+        return f"{round(value * cases, 1):g} of {cases:g}"
+    return format_percent(value, digits)
+
+
+def is_counted(measure: Measure, block: Mapping[str, Any] | None) -> bool:
+    """Returns whether a model's value of `measure` is a share of so few cases that it is shown as a count."""
+    return measure.interval is wilson_interval and 0 < measure.part(block).get("n", 0) < FEW_CASES
+
+
+def format_result(measure: Measure, block: Mapping[str, Any] | None, *, brief: bool = False) -> str:
+    """Formats a model's value of `measure`, given its scores in `eval.json`. A share of few cases becomes a count."""
+    if is_counted(measure, block):
+        return format_share(measure.value(block), measure.part(block)["n"])
+    return format_measure(measure, measure.value(block), brief=brief)
 
 
 def format_duration(seconds: Number) -> str:

@@ -201,7 +201,7 @@ def _taught_by(config: Config, rows: Sequence[Row], test: Sequence[Row], folder:
         wordings = [row.messages[-1]["content"], *line.get("questions", ())]
         trained = dict.fromkeys(wordings, target_answer(row, config.target)) | line.get("answers", {})
         taught.append(TaughtRow(row.messages, row.answers, trained))
-    return Taught(taught, [TaughtRow(row.messages, row.answers) for row in test or rows])
+    return Taught(taught, [TaughtRow(row.messages, row.answers) for row in test or rows if not row.is_unanswerable])
 
 
 def record_taught(config: Config, rows: RowTable, test: Sequence[Row] | None, earlier: Taught, run_dir: Path) -> None:

@@ -32,7 +32,6 @@ from raft_ray.models.entailment import BATCH_PAIRS, nli_model, reads
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
 from raft_ray.synthesis.loose_wordings import loose_wordings
-from raft_ray.synthesis.rewording_frames import has_frame
 from raft_ray.synthesis.rewording_guards import broken_rule, changed_questions
 from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects
 
@@ -206,7 +205,7 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
     summary = "none were sampled for questions about passages"
     if rows or not synthesis.rows.contexts:
         samples = range(config.distill.rewordings)
-        sampled, summary = sample_rewordings(synthesis, rows, samples, lambda text: not has_frame(text))
+        sampled, summary = sample_rewordings(synthesis, rows, samples, lambda _: True)
     is_english = may_be_english(language_sample(synthesis.rows))
     variants = partial(fixed_variants, in_english_table=is_english)
     wordings = [

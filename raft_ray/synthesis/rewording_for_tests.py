@@ -9,8 +9,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from raft_ray.data import Row
-from raft_ray.errors import RaftError
-from raft_ray.json_files import read_lines, write_lines
+from raft_ray.json_files import write_lines
 from raft_ray.matching.normalise import token_keys
 from raft_ray.synthesis import rewording
 from raft_ray.synthesis.interface import Synthesis
@@ -40,13 +39,3 @@ def write_test_wordings(synthesis: Synthesis, rows: list[Row], trainings: Iterab
     )
     lines = [{"question": row.prompt, "wording": sampled[row.index][0]} for row in rows if sampled.get(row.index)]
     write_lines(run_dir / FILE, lines)
-
-
-def read_test_wordings(run_dir: Path) -> dict[str, str]:
-    """Returns a run's test wordings by their original question, if any. Raises `RaftError` for a damaged file."""
-    wordings = {}
-    for where, line in read_lines(run_dir / FILE):
-        if not all(isinstance(line.get(key), str) for key in ("question", "wording")):
-            raise RaftError(f"{where}: has no `question` with a `wording`; remove the file to have it written anew")
-        wordings[line["question"]] = line["wording"]
-    return wordings

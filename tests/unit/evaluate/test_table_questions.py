@@ -9,15 +9,17 @@ from raft_ray import models
 from raft_ray.checks.preflight import preflight
 from raft_ray.config import EvalConfig, settings
 from raft_ray.config.scope import Scope
+from raft_ray.errors import RaftError
 from raft_ray.evaluate.answer_loss import mean_answer_loss
-from raft_ray.evaluate.table_questions import original_rows, question_source, with_wordings
+from raft_ray.evaluate.questions import load_questions
+from raft_ray.evaluate.table_questions import original_rows, question_source, read_test_wordings, with_wordings
 from raft_ray.evaluate.validation import best, make_validation_set, stops
 from raft_ray.generation.requests import Completion
 from raft_ray.json_files import write_lines
 from raft_ray.models.head import Head, response_hidden
 from raft_ray.models.likelihood import mean_log_likelihoods
 from raft_ray.synthesis.interface import Synthesis
-from raft_ray.synthesis.rewording_for_tests import read_test_wordings, write_test_wordings
+from raft_ray.synthesis.rewording_for_tests import write_test_wordings
 
 pytestmark = pytest.mark.usefixtures("workspace")
 
@@ -52,12 +54,38 @@ def test_neither_a_later_evaluation_nor_a_later_test_file_changes_the_split():
     assert list(preflight(configured(*SKILL, "data.test=domain:chemistry:2")).train) == list(prepared.train)
 
 
-def test_knowledge_trains_every_row_and_is_asked_in_other_wordings():
-    prepared = preflight(configured("data.teaches=knowledge"))
+def test_knowledge_without_wordings_is_asked_as_it_is_trained():
+    config = configured("data.teaches=knowledge")
+    prepared = preflight(config)
+    asked = load_questions(config, with_wordings(prepared.test, []))
 
-    assert (len(prepared.train), len(prompts(prepared.test))) == (40, 6)
-    assert not prompts(prepared.test) & prompts(prepared.train)
-    assert len(prompts(original_rows(prepared.test)) & prompts(prepared.train)) == 6
+    assert (len(prepared.train), len(prompts(asked.domain) & prompts(prepared.train))) == (40, 6)
+    assert (asked.are_trained, asked.recall) == (True, [])
+    assert question_source(config, asked.domain)["source"] == "trained"
+
+
+def test_each_wording_is_a_question_and_a_row_without_one_is_asked_only_as_written():
+    config = configured("data.teaches=knowledge", "data.system=Be brief.")
+    test = preflight(config).test
+    lines = [(test[0].prompt, "a?"), (None, "b?"), (test[0].prompt, "c?"), (test[2].prompt, "d?")]
+    write_lines(Path("test_wordings.jsonl"), [{"question": question, "wording": text} for question, text in lines])
+    wordings = read_test_wordings(Path())
+    worded = with_wordings(test, wordings)
+    asked = load_questions(config, worded)
+
+    assert [row.prompt for row in asked.domain] == ["a?", "c?", "d?"]
+    assert [row.answer for row in asked.domain] == [test[place].answer for place in (0, 0, 2)]
+    assert asked.recall == original_rows(test)
+    assert [[each["content"] for each in row.messages] for row in asked.unanswerable] == [["Be brief.", "b?"]]
+    assert question_source(config, asked.domain) == {"source": "reworded", "n": 3, "rows": 2}
+    assert with_wordings(worded, wordings) == worded
+
+
+def test_a_damaged_line_of_the_wordings_is_named():
+    write_lines(Path("test_wordings.jsonl"), [{"wording": "a?"}])
+
+    with pytest.raises(RaftError, match=r"test_wordings\.jsonl"):
+        read_test_wordings(Path())
 
 
 def test_a_sampled_wording_is_asked_only_if_no_training_used_it():
@@ -76,7 +104,6 @@ def test_a_sampled_wording_is_asked_only_if_no_training_used_it():
     asked = with_wordings(prepared.test, read_test_wordings(Path()))
 
     assert asked[0].prompt == new
-    assert question_source(config, asked) == {"source": "reworded", "n": 6, "by_model": 1}
 
 
 def test_a_validation_by_loss_generates_little_and_agrees_with_the_final_evaluation():

@@ -156,7 +156,7 @@ def test_rows_that_were_not_learned_are_listed_but_not_published(run):
 
     assert "Depot 1?" in written
     assert "Site 2?" in reworded
-    assert "A model reworded 2 of them" in sections["Verdict"]
-    assert "| Accuracy on the training rows as written | 3 | 66.7% | 66.7% |" in card
+    assert "1 of them keep the row's own words" in sections["Verdict"]
+    assert "| Accuracy on the training rows as written | 3 | 2 of 3 | 2 of 3 |" in card
     assert "Depot" not in card
     assert RunResult(run).scores["raft"].unlearned == ("Depot 1?",)

@@ -1,0 +1,99 @@
+"""Grades a model's responses to the test questions as right, declined or wrong, and grades search on the same ones."""
+
+from __future__ import annotations
+
+import logging
+from collections.abc import Sequence
+from functools import cached_property
+from typing import NamedTuple
+
+from raft_ray.config import Config, DomainMetric, Teaches
+from raft_ray.data import Row
+from raft_ray.errors import RaftError
+from raft_ray.evaluate.answers import Answer
+from raft_ray.evaluate.declines import admits_ignorance, repeats_refusal
+from raft_ray.evaluate.grading import Grader, written_metric
+from raft_ray.evaluate.questions import Questions
+from raft_ray.evaluate.recitals import Recitals
+from raft_ray.evaluate.text_scores import TextScore, choose_text_score, score_responses
+from raft_ray.matching.options import Options, options_of
+from raft_ray.synthesis.search import RowSearch
+
+_log = logging.getLogger(__name__)
+
+
+class Marks(NamedTuple):
+    """The grades of one response to a test question."""
+
+    correct: dict[str, bool]
+    """Whether it is right, by each measure that reads text."""
+    declined: bool = False
+    text_value: float = 0.0
+    """Its partial credit from 0 to 1, if the test has a text score."""
+
+
+class DomainGrader:
+    """Holds the measures that suit an evaluation's test questions, and applies them to responses."""
+
+    def __init__(self, config: Config, asked: Questions) -> None:
+        self.config, self.asked, self.model = config, asked, config.eval.entailment_model
+        self.metric = written_metric(config.eval, asked.domain)
+        self.metrics = list(dict.fromkeys((DomainMetric.contains, DomainMetric.exact, self.metric)))
+        self.text_score = None
+        if config.eval.domain_metric is DomainMetric.auto:  # A measure that the user names stands alone.
+            self.text_score = choose_text_score(asked.recall or asked.domain, can_entail=self.model is not None)
+        may_decline = bool(asked.unanswerable) or (config.data.teaches is Teaches.knowledge and not asked.choices)
+        self.finds_declines = may_decline and bool(self.model or config.distill.refusal)
+        self._recitals = Recitals(asked.table)
+        self._options = options_of(asked.domain)
+
+    def mark(self, question: int, response: Answer) -> Marks:
+        """Grades the response to the test question with this index."""
+        row, options = self.asked.domain[question], self._options[question]
+        correct = {metric.value: self.is_right(response, row, options, metric) for metric in self.metrics}
+        declined = self.finds_declines and not correct[self.metric] and self.declines(response)
+        return Marks(correct, declined, self._text_value(response, row))
+
+    def is_right(self, response: Answer, row: Row, options: Options, metric: DomainMetric | None = None) -> bool:
+        """Returns whether `response` answers `row`, by `metric` or else by the measure that suits the test."""
+        metric = metric or self.metric
+        if metric is not DomainMetric.exact and (known := self._by_table(response, row)) is not None:
+            return known
+        return Grader(metric, self.model)(response.text, row.answers, options)
+
+    def declines(self, response: Answer) -> bool:
+        """Returns whether `response` says that it lacks the information or cannot answer."""
+        if repeats_refusal(response.text, self.config.distill.refusal):
+            return True
+        is_recited = self._recitals.recited_rows(response.text, is_cut=response.truncated)
+        return not is_recited and admits_ignorance(response.text, self.model)
+
+    @cached_property
+    def search_grades(self) -> list[bool]:
+        """Whether the nearest training row's answer is right, for each test question. It is empty without a table."""
+        asked = self.asked
+        if not asked.table or asked.choices or asked.are_trained:
+            return []
+        try:
+            places = RowSearch.of(self.config, asked.table).nearest([row.prompt for row in asked.domain])
+        except RaftError as error:
+            _log.warning("search for the nearest row is not measured: %s", error)
+            return []
+        return self.grade_all([Answer(asked.table[place].answer) for place in places])
+
+    def grade_all(self, responses: Sequence[Answer], first: int = 0) -> list[bool]:
+        """Returns whether each response is right, for the test questions from the index `first` on."""
+        return list(map(self.is_right, responses, self.asked.domain[first:], self._options[first:]))
+
+    def _by_table(self, response: Answer, row: Row) -> bool | None:
+        """Grades a response that recites a row or the refusal, and returns None for any other."""
+        known = self._recitals.grade(response.text, row.answers, is_cut=response.truncated)
+        refusal = self.config.distill.refusal
+        return False if known is None and response.text.strip() == refusal else known
+
+    def _text_value(self, response: Answer, row: Row) -> float:
+        if self.text_score is None:
+            return 0.0
+        if self.text_score is TextScore.entailed and (known := self._by_table(response, row)) is not None:
+            return float(known)
+        return score_responses(self.text_score, [response.text], [row.answers], entailment_model=self.model)[0]
