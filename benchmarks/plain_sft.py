@@ -80,7 +80,7 @@ def main() -> None:
     config = settings.for_method(settings.load(str(arguments.run), arguments.overrides), "sft")
     if config.data.test is None:
         parser.error("the run has no test questions; add data.test=FILE")
-    test = list(read_table(config.data.test, config.data, split="test"))
+    test = [row for row in read_table(config.data.test, config.data, split="test") if not row.is_unanswerable]
     if arguments.own:
         own = models.load_model(str(arguments.run / "model"), config.model, torch.float32).eval()
         print(json.dumps({"model": str(arguments.run), "accuracy": accuracy(own, config, test)}), flush=True)

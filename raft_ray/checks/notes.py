@@ -80,7 +80,7 @@ def short_rewrites(config: Config, rows: RowTable, encode: Callable[[str], Sized
 
 def short_responses(config: Config, test: RowTable, encode: Callable[[str], Sized]) -> str | None:
     """Returns a warning if many test answers are longer than `eval.domain_max_new_tokens`."""
-    asked = [row for row in _sample(test) if not row.choices]
+    asked = [row for row in _sample(test) if not (row.choices or row.is_unanswerable)]
     tokens = [_response_tokens(row, encode) for row in asked]
     limit = config.eval.domain_max_new_tokens
     return _short_limit("eval.domain_max_new_tokens", limit, tokens, "responses are scored as they are cut")
@@ -162,8 +162,9 @@ def known_questions(asked: Mapping[str, set[str]], chats: Iterable[Messages], wh
 
 def long_answers(config: Config, test: list[Row]) -> str | None:
     """Returns a warning if at least half of the test answers are too long to be matched word for word."""
+    test = [row for row in test if not row.is_unanswerable]
     long = too_long_to_match(row for row in matched_literally(config.eval, test) if not row.choices)
-    if 2 * long < len(test) or config.eval.domain_metric is DomainMetric.judged:
+    if not long or 2 * long < len(test) or config.eval.domain_metric is DomainMetric.judged:
         return None
     return (
         f"data.test={config.data.test}: {long:,} of {len(test):,} answers have more than {MAX_VERBATIM_WORDS} words; "

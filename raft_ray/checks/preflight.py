@@ -427,6 +427,8 @@ def _test_rows(config: Config, chat: Chat, context: int, read: RowTable | None) 
     check = length_check(config.data, partial(_count, chat))
     test = passing(read, check) or read_table(config.data.test, config.data, split="test", check=check)
     for row in test:
+        if row.is_unanswerable:
+            continue
         for number, choice in enumerate(row.choices or [], start=1):
             if (tokens := len(chat.content(choice))) >= context:
                 raise DataError(

@@ -54,6 +54,12 @@ def test_choices_reach_the_evaluation(tmp_path: Path) -> None:
     assert test[0].choices == ["red", "green"]
 
 
+def test_an_unanswerable_question_needs_no_choices_and_causes_no_warning(tmp_path: Path) -> None:
+    prepared = preflight(_tested(tmp_path, [QUESTION, {"prompt": "When?", "answer": ""}], "eval.domain_metric=letter"))
+    assert [row.is_unanswerable for row in prepared.test] == [False, True]
+    assert prepared.notes == preflight(_tested(tmp_path, [QUESTION], "eval.domain_metric=letter")).notes
+
+
 @pytest.mark.parametrize("metric", ["choice", "letter"])
 def test_a_row_without_choices_is_named(tmp_path: Path, metric: str) -> None:
     rows = [QUESTION, PLAIN]
