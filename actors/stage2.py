@@ -107,7 +107,7 @@ def train_student(
     unload_nli_models()  # The damping that follows is the peak of a large model's memory.
     release_freed_memory()
     if config.distill.damping.rank:
-        training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, run_dir, bars))
+        training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, made.streams, run_dir, bars))
     rate = training_rate(config, prepared.folder, made.encoded, made.order.steps, training.bases, run_dir, bars)
     training.settled = replace(training.settled, learner=replace(config.learner, lr=rate))
     training.forecast = Forecast.of(config, prepared).corrected

@@ -15,12 +15,13 @@ from raft_ray.distill.encoding import encode
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.reference import FILE as REFERENCE_FILE
 from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
-from raft_ray.distill.row_kinds import row_kinds
+from raft_ray.distill.streams import Stream
 from raft_ray.models.prompts import EncodedRows
 from raft_ray.printable import plain
 from raft_ray.runs.records import has_begun
-from raft_ray.synthesis.catalogue import wanted_kinds
-from raft_ray.synthesis.interface import Synthesis, TextKind
+from raft_ray.synthesis.catalogue import encode_stream, training_streams, write_streams
+from raft_ray.synthesis.interface import Synthesis
+from raft_ray.synthesis.rewording import encoded_wordings
 
 
 @dataclass
@@ -29,17 +30,21 @@ class TrainingRows:
 
     encoded: EncodedRows
     order: RowOrder
+    streams: list[Stream]
+    """The streams that have examples, beginning with the user's table."""
     reference: ReferenceTrial | None
     """How well the teacher follows the reference answer, if that was measured."""
     unfit: list[data.BadRow]
     """The rows that keep their gold answer, because the refined one does not fit."""
 
     def write_records(self, run_dir: Path) -> None:
-        """Saves how well the teacher follows reference answers, and which refined answers were too long to use.
+        """Saves the streams, how well the teacher follows reference answers, and which refined answers were too long.
 
-        The files are `teacher.json` and `gold_rows.jsonl`. If there is nothing to record in one, its old copy is
-        removed.
+        The files are `streams.json`, `teacher.json` and `gold_rows.jsonl`. If there is nothing to record in one, its
+        old copy is removed.
         """
+        if not has_begun(run_dir):
+            write_streams(self.streams, run_dir)
         if self.reference:
             self.reference.write(run_dir)
         else:
@@ -59,6 +64,7 @@ def encode_rows_and_texts(
     `run_dir` is the training's folder, which is the run folder `root` or lies inside it.
     """
     config, rows, learner = texts.config, texts.rows, texts.config.learner
+    table, *others = training_streams(config, run_dir, has_begun=has_begun(run_dir))
     order = RowOrder(
         len(rows),
         learner.global_batch_size,
@@ -66,15 +72,24 @@ def encode_rows_and_texts(
         config.run.seed,
         learner.max_steps,
         chat_starts=rows.chat_starts(config.data),
+        stream=table,
     )
-    reference = _reference_trial(config, prepared, rows, bars, root, run_dir)
+    reference = _reference_trial(config, prepared, rows, bars, root, run_dir) if table.scored else None
     encoding = with_turns(config, reference.turns) if reference else config
     encoded, unfit = encode(
         encoding, prepared.folder, bars.over(f"{phase}, rows", rows, len(rows), MANY), prepared.tokens
     )
-    for kind in wanted_kinds(texts.config):
-        order = add_written_rows(kind, replace(texts, config=encoding), run_dir, encoded, order)
-    return TrainingRows(encoded, order, reference, unfit)
+    streams = [table]
+    for stream in others:
+        first = len(encoded)
+        encoded.extend(encode_stream(stream, texts, run_dir, first))
+        if count := len(encoded) - first:
+            streams.append(stream)
+            order = order.with_stream(stream, count)
+    if config.distill.rewordings:
+        for row in encoded_wordings(replace(texts, config=encoding), run_dir):
+            encoded.add_wording(row)
+    return TrainingRows(encoded, order, streams, reference, unfit)
 
 
 def _reference_trial(
@@ -104,23 +119,3 @@ def _reference_trial(
     console.print(f"The teacher follows the reference in {plain(trial.describe())}", highlight=False)
     tell(filter(None, [trial.warning()]))
     return trial
-
-
-def add_written_rows(
-    kind: TextKind, synthesis: Synthesis, folder: Path, encoded: EncodedRows, order: RowOrder
-) -> RowOrder:
-    """Tokenises the synthetic texts of one `kind` saved in `folder`, and adds them to the training set `encoded`.
-
-    Returns the batch order with the new examples scheduled. Reworded questions are attached to existing examples, and
-    leave `order` unchanged.
-    """
-    first = len(encoded)
-    rows = kind.encode(synthesis, folder, first)
-    for name, row_kind in row_kinds(synthesis.config).items():
-        if row_kind.source == kind.name:
-            encoded.extend(replace(row, kind=name) for row in rows)
-            count = len(encoded) - first
-            return order.with_rehearsal(count, min(count, row_kind.rows), row_kind.every, name)
-    for row in rows:
-        encoded.add_wording(row)
-    return order

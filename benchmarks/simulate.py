@@ -36,6 +36,7 @@ from actors.engine.weight_sync import WeightVersion
 from actors.runtime import cluster
 from raft_ray.config import Config, settings
 from raft_ray.distill.order import RowOrder
+from raft_ray.distill.streams import table_stream
 from raft_ray.distill.trajectory import RolloutBatch, Sample, SampleInfo, Trajectory
 from raft_ray.json_files import read_lines
 from raft_ray.models.prompts import EncodedRow, EncodedRows
@@ -138,7 +139,7 @@ def simulate(
     # They compute nothing, so any number of them fits.
     own += [f"sync.max_staleness={staleness}", "rollout.num_cpus=0"]
     config = settings.load("raft", [*own, *(f"{key}={value}" for key, value in keys.items())])
-    order = RowOrder(rows=batch * steps, batch=batch, epochs=1, seed=0)
+    order = RowOrder(rows=batch * steps, batch=batch, epochs=1, seed=0, stream=table_stream(config))
     table = EncodedRows(EncodedRow(row, [0] * 8, [0] * 8, [0] * 8) for row in range(order.rows))
     with tempfile.TemporaryDirectory() as folder:
         teacher = partial(waiting, WaitingTeacher, times)

@@ -105,7 +105,8 @@ class TrainingState:
             )
         place = order.done(self.step)
         if digest != self.digest or place | {"position": 0} != self.order | {"position": 0}:
-            also = " or, in rehearsal.jsonl, its prompts are other ones" if order.rehearsal else ""
+            files = " or ".join(f"{part.stream.name}.jsonl" for part in order.parts[1:])
+            also = f" or, in {files}, its prompts are other ones" if files else ""
             raise ResumeError(
                 f"data.train: its {order.rows} rows are not the {self.order['rows']} that the run's checkpoint of step "
                 f"{self.step} was trained on, in their order and with the same prompts for the teacher{also}; put rows "

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -24,7 +25,7 @@ from raft_ray.distill.damping import (
     split_repeated,
 )
 from raft_ray.distill.reused_targets import group_targets, stored_groups
-from raft_ray.distill.row_kinds import EARLIER
+from raft_ray.distill.streams import Stream
 from raft_ray.distill.teacher import load_teacher
 from raft_ray.files import write_whole
 from raft_ray.machine import this_machine
@@ -39,7 +40,9 @@ from raft_ray.runs.records import has_begun
 _PHASE = "Stage 2: damping"
 
 
-def training_bases(config: Config, folder: str, table: EncodedRows, run_dir: Path, bars: Bars) -> Bases:
+def training_bases(
+    config: Config, folder: str, table: EncodedRows, streams: Sequence[Stream], run_dir: Path, bars: Bars
+) -> Bases:
     """Returns each layer's fixed input directions, to which `distill.damping` restricts the weight updates.
 
     They let a layer learn the training set while disturbing other text little. They are computed before step 0 and
@@ -49,15 +52,12 @@ def training_bases(config: Config, folder: str, table: EncodedRows, run_dir: Pat
         RaftError: if the task fails, or the stored file is missing or damaged.
     """
     if not has_begun(run_dir):
-        earlier = table.indices_of_kind(EARLIER)
-        # A neighbour whose teacher is told to answer in the table's language changes the student too.
-        rehearsed = (table[index] for index in table.indices_of_kind("neighbours"))
-        uses = [row.row for row in rehearsed if row.teacher_prompt not in ([], row.prompt)]
-        once, repeated = split_repeated(table, sorted(set(table.indices(rehearses=True)).difference(earlier, uses)))
+        taught_rows, held_rows, stressed_rows = rows_by_role(table, streams)
+        once, repeated = split_repeated(table, held_rows)
         kept = sample_pairs(table, once)
         groups = _scored_groups(config, table, once, repeated)
-        stressed = sample_pairs(table, [*repeated, *earlier], TAUGHT_TOKENS)
-        taught = sample_pairs(table, [*table.indices(rehearses=False), *uses], READ_TOKENS)
+        stressed = sample_pairs(table, [*repeated, *stressed_rows], TAUGHT_TOKENS)
+        taught = sample_pairs(table, taught_rows, READ_TOKENS)
         options = role_options(config, "teacher" if config.uses_teachers else "learner")
         work = partial(_compute, config, folder, kept, groups, taught, stressed, options["num_gpus"] > 0, run_dir)
         who = f"the damping ({run_dir / 'logs' / 'damping.log'})"
@@ -67,6 +67,21 @@ def training_bases(config: Config, folder: str, table: EncodedRows, run_dir: Pat
         write_whole(run_dir / FILE, stored)
         bars.update(_PHASE, 100, 100)
     return read_bases(run_dir)
+
+
+def rows_by_role(table: EncodedRows, streams: Sequence[Stream]) -> tuple[list[int], list[int], list[int]]:
+    """Returns the indices of the rows that teach, of those that hold the student, and of those that are stressed."""
+    taught: list[int] = []
+    held: list[int] = []
+    stressed: list[int] = []
+    for stream in streams:
+        for index in table.indices(stream.name):
+            # A teacher that reads more than the student, such as the language to answer in, changes the student too.
+            if stream.teaches or table[index].teacher_prompt not in ([], table[index].prompt):
+                taught.append(index)
+            else:
+                (stressed if stream.stressed else held).append(index)
+    return taught, held, stressed
 
 
 def _scored_groups(config: Config, table: EncodedRows, once: list[int], repeated: list[int]) -> list[list[EncodedRow]]:

@@ -4,7 +4,7 @@
 for step in steps:
     batch = pipeline.next_batch(step, rank)     waits until the step is sampled and scored
     batch = score_with_base(batch)              with teacher.place=learner, which has it sampled alone
-    losses = train_step(...)                    SFT + λ · KL + w · rehearsal, one DeepSpeed update
+    losses = train_step(...)                    the weighted losses of all streams, one DeepSpeed update
     weights = publisher.publish(step + 1)       all ranks: the new weights, by sync.backend
     pipeline.publish(weights, metrics)          rank 0; frees slots, offers the weights to rollout actors
     checkpoint now and then                     and when an interrupted pipeline gives no batch
@@ -51,15 +51,15 @@ from raft_ray.distill.brake import STATE_KEYS, Brake
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.learned_rows import LearnedRows
 from raft_ray.distill.order import Phase, SampleId, balanced_shards
-from raft_ray.distill.row_kinds import row_kinds
 from raft_ray.distill.step import StepLosses, learning_rate, train_step
-from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_rehearsal, make_micro_batches
+from raft_ray.distill.streams import Response, Stream
+from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_streams, make_micro_batches
 from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.errors import RaftError, first_line
 from raft_ray.machine import this_machine
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.prefix_tree import tree_depth
-from raft_ray.models.prompts import DOMAIN, REHEARSED, EncodedRow, EncodedRows, row_in_epoch
+from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
 from raft_ray.planning.graph_room import GraphRoom, plan_graph_room
 
 T = TypeVar("T")
@@ -116,9 +116,7 @@ class Rank:
         self.rank, self.ranks = rank, ranks
         self.name = f"learner-{rank}"
         self.table: EncodedRows = ray.get(TableRefs(*task.table).rows, timeout=config.learner.timeout)
-        self.kinds = row_kinds(config)
-        self.weights = {part.kind: self.kinds[part.kind].weight for part in task.order.parts[1:]}
-        """The weight of each kind of rows that the training has beside the domain's."""
+        self.streams = [part.stream for part in task.order.parts]
         self.balancer = make_balancer(config.distill)
         self.brake = Brake(None if config.uses_replay else config.distill.rehearsal.max_drift)
         # Validation chooses the end of a training that has it.
@@ -139,7 +137,7 @@ class Rank:
             )
         self.student: Student = self.deepspeed_engine.module
         self.device = self.deepspeed_engine.device
-        self.share_prompt = config.uses_distillation and self._may_share()
+        self.share_prompt = task.order.stream.scored and self._may_share()
         self.trained = task.trained
         """The provenance that is saved with the model, updated by each evaluation."""
         pairs = self._call(task.pipeline.known_base.remote()) if config.eval.every else None
@@ -197,14 +195,8 @@ class Rank:
             resting = self.learned.resting(step)
             rows = self._unsampled(step, resting)
             rows += [(self._row(info.sample_id), sample) for info, sample in batch if info.sample_id not in resting]
-            batches = self._micro_batches(rows, DOMAIN, resting)
-            rehearsal = [each for kind in self.weights for each in self._micro_batches(rows, kind, resting)]
-            if rehearsal:
-                joined = join_rehearsal(batches, rehearsal, learner.max_tokens_per_microbatch)
-                if (
-                    not self.all_reduce_max(int(joined is None)) and joined is not None
-                ):  # All ranks join them, or none does.
-                    batches, rehearsal = [joined], []
+            batches = [each for stream in self.streams for each in self._micro_batches(rows, stream, resting)]
+            batches = self._joined(batches)
             lr = learning_rate(learner, step, steps) * self.balancer.lr_factor * self.brake.lr_factor
             lr *= self.learned.lr_factor(step)
             for group in self.deepspeed_engine.optimizer.param_groups:
@@ -215,10 +207,8 @@ class Rank:
                 self.deepspeed_engine,
                 [each.to(self.device) for each in batches],
                 balancer=self.balancer,
-                rehearsal=[each.to(self.device) for each in rehearsal],
-                weights=self.weights,
                 ranks=self.ranks,
-                keep_graph=self._keeps_graphs(batches),
+                keep_graph=self._keeps_graphs([each for each in batches if each.stream.balanced]),
                 reduce=partial(self._reduce_losses, step),
                 on_gradients=partial(clock.lap, "forward_backward"),
             )
@@ -228,7 +218,7 @@ class Rank:
                 self._call(partial(self.task.pipeline.notice.remote, notice))
 
             weights = self._weights(step + 1)
-            metrics = self._metrics(losses, [*batches, *rehearsal]) | {"lr": lr}
+            metrics = self._metrics(losses, batches) | {"lr": lr}
             if learner.learned_at:
                 metrics["resting"] = resting
             self._check_update(step, metrics["grad_norm"])
@@ -352,31 +342,36 @@ class Rank:
         Each comes as `(example, None)`, since it has no teacher-scored response. Ranks get similar token counts.
         """
         order = self.task.order
-        unscored = (each for each in order.batch_of(step) if not self.kinds[order.kind_of(each)].scored)
+        unscored = (each for each in order.batch_of(step) if not order.stream_of(each).scored)
         rows = [self._row(each) for each in unscored if each not in resting]
         shards = balanced_shards([len(row.prompt) + len(row.answer) for row in rows], self.ranks)
         return [(rows[i], None) for i in shards[self.rank]]
 
-    def _micro_batches(self, rows: list[tuple[EncodedRow, Any]], kind: str, resting: set[SampleId]) -> list[MicroBatch]:
-        """Packs the training examples of one `kind`, such as domain or rehearsal examples, into micro-batches.
+    def _micro_batches(
+        self, rows: list[tuple[EncodedRow, Any]], stream: Stream, resting: set[SampleId]
+    ) -> list[MicroBatch]:
+        """Packs those `rows` that belong to `stream` into micro-batches.
 
         Empty ones are added until all ranks have equally many, so that their collective operations match. The `resting`
         rows count as rows without a loss, so the others keep their weight.
         """
-        scored = self.kinds[kind].scored
-        left_out = sum(self.task.order.kind_of(each) == kind for each in resting)
-        mine = [(row, sample) for row, sample in rows if row.kind == kind]
+        left_out = sum(self.task.order.stream_of(each) == stream for each in resting)
+        mine = [(row, sample) for row, sample in rows if row.stream == stream.name]
         batches = make_micro_batches(
             [row for row, _ in mine],
-            [sample for _, sample in mine] if scored else None,
+            [sample for _, sample in mine] if stream.scored else None,
             total=int(self._all_reduce_sum([float(len(mine))])[0]) + left_out,
             tokens=self.config.learner.max_tokens_per_microbatch,
             share_prompt=self.share_prompt,
-            front_load=self.kinds[kind].front_load,
+            stream=stream,
             tree_depth=tree_depth(self.student.model),
         )
-        empty = replace(empty_micro_batch(scored=scored), kind=kind)
-        return batches + [empty] * (self.all_reduce_max(len(batches)) - len(batches))
+        return batches + [empty_micro_batch(stream)] * (self.all_reduce_max(len(batches)) - len(batches))
+
+    def _joined(self, batches: list[MicroBatch]) -> list[MicroBatch]:
+        """Returns the step's micro-batches as one prefix tree if they fit into one on all ranks, and else unchanged."""
+        joined = join_streams(batches, self.config.learner.max_tokens_per_microbatch)
+        return batches if self.all_reduce_max(int(joined is None)) or joined is None else [joined]
 
     def _keeps_graphs(self, batches: list[MicroBatch]) -> bool:
         """Returns whether to keep all micro-batches' autograd graphs until the step's KL weight λ is known.
@@ -384,7 +379,7 @@ class Rank:
         That takes more memory, but avoids repeating forward passes. All ranks decide alike.
         """
         learner = self.config.learner
-        waits = self.config.uses_distillation and isinstance(self.balancer, EmaBalancer) and self.balancer.needs_losses
+        waits = self.task.order.stream.scored and isinstance(self.balancer, EmaBalancer) and self.balancer.needs_losses
         # The plan does not count what kept graphs would offload to the host.
         if learner.graphs is not Graphs.auto or not waits or len(batches) == 1 or learner.offload:
             return learner.graphs is Graphs.keep_graph
@@ -414,9 +409,10 @@ class Rank:
             weights = self.publisher.offer(version)
         else:
             return WeightVersion(version)
-        sampled = (version + self.config.sync.max_staleness) % self.config.distill.rehearsal.every == 0
-        # Otherwise no vLLM engine loads this version.
-        if self.probes_left and (self.config.uses_distillation or sampled):
+        step = version + self.config.sync.max_staleness
+        skips = [step % stream.every > 0 for stream in self.streams if stream.response is Response.sampled]
+        # No vLLM engine loads the version of a step that skips all sampled streams.
+        if self.probes_left and not (skips and all(skips)):
             weights = self._with_probe(weights)
             self.probes_left -= 1
         return weights
@@ -440,13 +436,17 @@ class Rank:
     def _metrics(self, losses: StepLosses, batches: list[MicroBatch]) -> dict[str, Any]:
         counts = sum(batch.tokens for batch in batches), sum(batch.input_ids.numel() for batch in batches)
         tokens, input_tokens = self._all_reduce_sum([float(count) for count in counts])
-        rehearsal = {
-            f"{kind}_{'kl' if self.kinds[kind].scored else 'ce'}": losses.by_kind.get(kind) for kind in self.weights
-        }
-        if REHEARSED in self.weights and self.kinds[REHEARSED].scored:
-            rehearsal["drift"] = losses.drift
+        others: dict[str, float | None] = {}
+        for stream in self.streams[1:]:
+            own = losses.by_stream.get(stream.name)
+            if stream.cross_entropy:
+                others[f"{stream.name}_ce"] = own.cross_entropy if own else None
+            if stream.scored:
+                others[f"{stream.name}_kl"] = own.kl if own else None
+            if stream.measures_drift:
+                others["drift"] = losses.drift
         if isinstance(self.balancer, BudgetBalancer):
-            rehearsal["drift_mean"] = self.balancer.mean
+            others["drift_mean"] = self.balancer.mean
         return {
             "loss": losses.loss,
             "sft_loss": losses.sft,
@@ -458,7 +458,7 @@ class Rank:
             "input_tokens": int(input_tokens),
             "grad_norm": float(self.deepspeed_engine.get_global_grad_norm()),
             "temperature": self.config.distill.temperature if self.config.uses_rollouts else None,
-            **rehearsal,
+            **others,
         }
 
     def _check_update(self, step: int, grad_norm: float) -> None:

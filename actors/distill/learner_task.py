@@ -31,7 +31,7 @@ class LearnerTask:
     config: Config
     folder: str
     table: list[ray.ObjectRef]
-    """References of the encoded training rows, those of rehearsal included, and of the validation set, if any."""
+    """References of the encoded training rows, of all streams, and of the validation set, if any."""
     pipeline: Any
     order: RowOrder
     settings: dict[str, Any]

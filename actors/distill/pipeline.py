@@ -39,7 +39,6 @@ from raft_ray.announce import announce
 from raft_ray.config import Config, SyncBackend
 from raft_ray.distill.elastic import ElasticPolicy
 from raft_ray.distill.order import Phase, RowOrder, SampleId
-from raft_ray.distill.row_kinds import row_kinds
 from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.errors import RaftError
 from raft_ray.models.prompts import EncodedRows
@@ -71,7 +70,7 @@ class PipelineActor:
         announce("pipeline", "starting")
         self._config = config
         self._order = order
-        self._sampled = order.of_kinds([name for name, kind in row_kinds(config).items() if kind.scored])
+        self._sampled = order.scored()
         """The order of the rows that are sampled and scored; None for a method without rollouts."""
         self._trackers = Trackers(config, Path(run_dir))
         self._records = RunRecords(run_dir, order, self._trackers)
@@ -263,7 +262,7 @@ class PipelineActor:
         self._metrics.step_done(line)
         self._gauges.set(line)
         self._tell_failures()
-        if self._config.samples and infos:  # Between two steps that rehearse, all actors may look idle.
+        if self._config.samples and infos:  # Between two steps that sample, all actors may look idle.
             await self._resize()
 
     def known_base(self) -> list[Pair] | None:

@@ -7,6 +7,7 @@ pipeline decides when it takes up a new one: between two batches, or with `sync.
 from __future__ import annotations
 
 import threading
+from collections.abc import Sequence
 from dataclasses import replace
 from functools import cached_property
 from pathlib import Path
@@ -21,7 +22,7 @@ from actors.runtime.freed_memory import released_if_long
 from raft_ray import models
 from raft_ray.announce import announce
 from raft_ray.config import Config
-from raft_ray.distill.row_kinds import row_kinds
+from raft_ray.distill.streams import Stream, table_stream
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo, Trajectory, given_trajectories, with_tokens
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.answers import Answer
@@ -35,11 +36,16 @@ class RolloutActor(WeightReceiver):
     Args:
         folder: the original model. Its weights are replaced through `WeightReceiver` before the first use.
         table: the encoded training rows by index.
+        streams: the streams of these rows; by default the user's table alone.
     """
 
-    def __init__(self, config: Config, folder: str, table: EncodedRows, name: str, run_dir: str) -> None:
+    def __init__(
+        self, config: Config, folder: str, table: EncodedRows, name: str, run_dir: str, streams: Sequence[Stream] = ()
+    ) -> None:
         log_to_file(Path(run_dir), name)
         self._config, self._folder, self._table = config, folder, table
+        self._limits = {stream.name: stream.max_new_tokens for stream in streams or [table_stream(config)]}
+        """The token limit of each stream's responses, which is 0 if they are not sampled."""
         self._one = threading.Lock()
         """Serialises batches, so that one abandoned by restarted learners ends before the next begins."""
         context = models.model_context(folder, config.model)
@@ -108,15 +114,12 @@ class RolloutActor(WeightReceiver):
             self.held()  # refused before vLLM has requests
             rollout, in_flight = self._config.rollout, self._config.sync.in_flight
             rows = [row_in_epoch(self._table, sample_id.row, sample_id.epoch) for sample_id in batch.sample_ids]
-            kinds = row_kinds(self._config)
-            sampled = {
-                each: row for each, row in zip(batch.sample_ids, rows, strict=True) if kinds[row.kind].max_new_tokens
-            }
+            sampled = {each: row for each, row in zip(batch.sample_ids, rows, strict=True) if self._limits[row.stream]}
             if not (in_flight and sampled):
                 note_version([0] * len(batch.sample_ids))
             completions = self._engine.generate(
                 [row.prompt for row in sampled.values()],
-                max_new_tokens=[kinds[row.kind].max_new_tokens for row in sampled.values()],
+                max_new_tokens=[self._limits[row.stream] for row in sampled.values()],
                 temperature=rollout.temperature,
                 top_p=rollout.top_p,
                 seed=batch.seed(self._config.run.seed),

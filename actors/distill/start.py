@@ -67,13 +67,17 @@ def start_pipeline(config: Config, run_dir: Path, order: RowOrder, folder: str, 
         namespace=attach.NAMESPACE,
         max_restarts=config.learner.max_restarts,
     )
-    kinds: dict[str, tuple[type, str]] = {"rollout": (RolloutActor, folder), "teacher": (TeacherActor, teacher)}
+    streams = [part.stream for part in order.parts]
 
     def make(role: str, table: list[ray.ObjectRef], name: str) -> Any:
-        (kind, of), options = kinds[role], role_options(config, role)
-        if role == "rollout" and config.sync.in_flight:
+        options, rows = role_options(config, role), TableRefs(*table).rows
+        if role == "teacher":
+            teachers: Any = ray.remote(TeacherActor).options(**options)
+            return teachers.remote(config, teacher, rows, name, str(run_dir))
+        if config.sync.in_flight:
             options["max_concurrency"] = 2  # weights come in while a rollout batch is being written
-        return ray.remote(kind).options(**options).remote(config, of, TableRefs(*table).rows, name, str(run_dir))
+        rollouts: Any = ray.remote(RolloutActor).options(**options)
+        return rollouts.remote(config, folder, rows, name, str(run_dir), streams)
 
     # A driver that was killed leaves its actor for a moment; the name is free when Ray has ended it.
     taken = retry(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, replace
 from statistics import fmean
 
 from raft_ray.checks.preflight import Prepared
@@ -12,6 +12,7 @@ from raft_ray.config.scope import Scope
 from raft_ray.models import load_chat
 from raft_ray.planning.duration import Duration, Workload, estimate_duration, operations_per_second, own_tokens
 from raft_ray.runs.time_left import LONG_SECONDS, rough_time, shortening_keys
+from raft_ray.synthesis.catalogue import planned_streams
 
 SAMPLE_ROWS = 64
 
@@ -36,8 +37,14 @@ def _durations(trainings: Sequence[Config], prepared: Prepared, rate: float) -> 
         contexts=prepared.train.contexts,
         context_tokens=fmean([len(chat.content(row.teacher_context)) for row in sample if row.teacher_context] or [0]),
     )
-    earlier = [estimate_duration(each, prepared.scope & ~Scope.REFINE, workload, rate) for each in trainings[:-1]]
-    return [*earlier, estimate_duration(config, prepared.scope, workload, rate, models=2)]
+
+    def estimate(training: Config, scope: Scope, models: int) -> Duration:
+        return estimate_duration(
+            training, scope, replace(workload, streams=planned_streams(training)[1:]), rate, models
+        )
+
+    earlier = [estimate(each, prepared.scope & ~Scope.REFINE, models=1) for each in trainings[:-1]]
+    return [*earlier, estimate(config, prepared.scope, models=2)]
 
 
 def first_forecast(trainings: Sequence[Config], prepared: Prepared) -> list[str]:

@@ -31,8 +31,8 @@ from raft_ray.models import load_chat
 from raft_ray.models.chat import Chat
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, write_event
-from raft_ray.synthesis.catalogue import wanted_kinds
-from raft_ray.synthesis.interface import Synthesis, TextKind, store_texts
+from raft_ray.synthesis.catalogue import training_streams, wanted_sources
+from raft_ray.synthesis.interface import Synthesis, TextSource, store_texts
 from raft_ray.synthesis.rehearsal_writer import REHEARSAL, changed_source
 
 _SCOPE = "rehearsal"
@@ -48,12 +48,12 @@ def synthesise(config: Config, plan: Prepared, rows: RowTable, bars: Bars, root:
     writer = writer_config(config)
     with writing_models(writer, root) as model:
         synthesis = Synthesis(config, chat, plan.context, rows, model, earlier_rows=plan.earlier.rows)
-        for kind in wanted_kinds(config):
+        for source in wanted_sources(config, training_streams(config, run_dir, has_begun=has_begun(run_dir))):
             writing = replace(
                 synthesis, track=lambda name: bars.track(f"Synthesis: {name}"), cache_key=writer_key(writer, chat)
             )
-            if summary := provide_texts(kind, writing, root, run_dir):
-                print_lines([f"{kind.name.capitalize()}: {summary}"])
+            if summary := provide_texts(source, writing, root, run_dir):
+                print_lines([f"{source.name.capitalize()}: {summary}"])
     return synthesis
 
 
@@ -114,18 +114,18 @@ def writer_key(config: Config, chat: Chat) -> list[object]:
     return [identity(config, SELF), chat.prompt([{"role": "user", "content": "?"}]), VLLM, config.rollout.num_gpus > 0]
 
 
-def provide_texts(kind: TextKind, synthesis: Synthesis, root: Path, run_dir: Path) -> str:
-    """Generates one `kind` of synthetic training text, such as reworded questions, and saves it in `run_dir`.
+def provide_texts(source: TextSource, synthesis: Synthesis, root: Path, run_dir: Path) -> str:
+    """Has a source write its texts, such as reworded questions, and saves them in `run_dir`.
 
     A training that has begun keeps its saved texts. Returns a summary or notice to print, or "".
 
     Raises:
         RaftError: as `store_texts` does, and if the source of a comparison's rehearsal prompts has changed.
     """
-    if summary := store_texts(kind, synthesis, run_dir, has_begun=has_begun(run_dir)):
-        write_event(run_dir, kind.name, "driver", here(), summary)
+    if summary := store_texts(source, synthesis, run_dir, has_begun=has_begun(run_dir)):
+        write_event(run_dir, source.name, "driver", here(), summary)
         return summary
-    notice = changed_source(synthesis, run_dir) if kind is REHEARSAL else ""
+    notice = changed_source(synthesis, run_dir) if source is REHEARSAL else ""
     if notice and is_comparison(root):  # Its other trainings would take the new prompts.
         raise ResumeError(f"distill.rehearsal.prompts: {notice}; put them back, or start anew with --run-dir")
     return notice

@@ -7,7 +7,8 @@ has hardly any gradient, and the step is nearly the same without it.
     passes in a row    0    1    2    3    4
     epochs of rest     0    0    1    2    3
 
-A row is asked again after its rest, since later steps may have overwritten it.
+A row is asked again after its rest, since later steps may have overwritten it. Only the rows of streams that teach by
+their cross-entropy can be learned, and a training does not end before it has seen each of them once.
 """
 
 from __future__ import annotations
@@ -17,10 +18,7 @@ from collections.abc import Mapping
 from typing import Any, NamedTuple
 
 from raft_ray.distill.order import RowOrder, SampleId
-from raft_ray.models.prompts import DOMAIN
 
-TAUGHT_KINDS = (DOMAIN,)
-"""The kinds of rows that can be learned. The others hold the student to the original model for as long as it trains."""
 PASSES = 2
 """A row is learned after this many passes in a row."""
 COOLDOWN_SHARE = 0.08
@@ -54,6 +52,8 @@ class LearnedRows:
         self._streaks: dict[int, _Streak] = {}
         self._learned = 0
         """The number of learned rows of the table."""
+        self._taught = [part for part in order.parts if part.stream.teaches and part.stream.cross_entropy]
+        self._first_pass = max(part.steps_per_epoch for part in self._taught)
         self.learned_after: int | None = None
         """The number of steps after which all rows were learned, if that has happened."""
 
@@ -75,7 +75,7 @@ class LearnedRows:
         """Returns the samples of `step` whose rows can be learned."""
         if self._probability is None:
             return []
-        return [each for each in self._order.batch_of(step) if self._order.kind_of(each) in TAUGHT_KINDS]
+        return [each for each in self._order.batch_of(step) if any(part.owns(each) for part in self._taught)]
 
     def resting(self, step: int) -> set[SampleId]:
         """Returns the samples that `step` leaves out. One row of the table always stays, so that a step has a loss."""
@@ -95,7 +95,7 @@ class LearnedRows:
                 self._streaks[sample.row] = _Streak(passes, sample.epoch)
             if self._order.owns(sample):
                 self._learned += (passes >= PASSES) - (before >= PASSES)
-        if self.learned_after is None and self._learned == self._order.rows:
+        if self.learned_after is None and self._learned == self._order.rows and step + 1 >= self._first_pass:
             self.learned_after = step + 1
 
     def state_dict(self) -> dict[str, Any]:

@@ -217,12 +217,12 @@ class Ledger:
         another rank's rows.
 
         Raises:
-            RaftError: if every row of the step was quarantined, not counting rehearsal rows.
+            RaftError: if every row of the step was quarantined, not counting those of further streams.
         """
         if not self.generated_whole(step):
             return None
         record = self._records[step]
-        # If only rehearsal rows are sampled, as with SFT, the step has other rows that no engine sees.
+        # If only further streams are sampled, as with SFT, the step has other rows that no engine sees.
         if record.quarantined and not self.order.first:
             own = [each for each in record.sample_ids if self.order.owns(each)]
             if record.quarantined.issuperset(own):

@@ -9,13 +9,13 @@ step that trains on it has published its weights. With `in_flight + ready ≤ (S
 in order: when a row of step t is dispatched at published version v, every row of steps v … t-1 is still counted, so
 `(t - v) · batch` rows plus at least one fit into `(S + 1) · batch`, hence `t - v ≤ S`. An actor that takes up the
 newest published version before it starts a rollout batch therefore never makes a row that is too old. A row whose actor
-died keeps its slot while it waits to be made again, so the same holds for it (`raft_ray.distill.ledger`). Steps that do
-not rehearse (`distill.rehearsal.every`) have fewer rows than slots, so the ledger also holds `t - v ≤ S` itself.
+died keeps its slot while it waits to be made again, so the same holds for it (`raft_ray.distill.ledger`). Steps that
+skip a stream (`Stream.every`) have fewer rows than slots, so the ledger also holds `t - v ≤ S` itself.
 """
 
 from __future__ import annotations
 
-from collections.abc import Container, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 from functools import lru_cache
@@ -23,7 +23,7 @@ from heapq import heappop, heappush
 
 import numpy as np
 
-from raft_ray.models.prompts import DOMAIN, REHEARSED
+from raft_ray.distill.streams import TABLE, Stream
 
 
 @dataclass
@@ -110,8 +110,8 @@ class RowOrder:
 
     A batch may span two epochs; only the last batch of all may be short. Every row occurs once in an epoch.
 
-    Rehearsal rows have an order of their own of the same kind, which lasts as long as this one, and a step takes its
-    rows from both. They are numbered on from the rows of the training set.
+    Each further stream has such an order of its own, which lasts as long as this one, and a step takes its rows from
+    all of them. Their rows are numbered on from those of the training set.
 
     Args:
         rows: rows of the training set.
@@ -120,11 +120,10 @@ class RowOrder:
         seed: of the permutations.
         max_steps: stop after so many steps; none trains all epochs.
         first: index of the first row.
-        every: only the first of so many steps has rows.
-        rehearsal: the order of the next kind of rows, which may have a next one in turn.
+        following: the order of the next stream, which may have a next one in turn.
         chat_starts: the index of each chat's first row, if any chat has several. Chats then take the place of rows in
             the permutation and in `batch`, so that the turns of a chat are trained together and share their prefix.
-        kind: the name of its own rows in `raft_ray.distill.row_kinds`.
+        stream: the stream of its own rows.
     """
 
     rows: int
@@ -133,10 +132,9 @@ class RowOrder:
     seed: int
     max_steps: int | None = None
     first: int = 0
-    every: int = 1
-    rehearsal: RowOrder | None = None
+    following: RowOrder | None = None
     chat_starts: Sequence[int] = field(default=(), repr=False)
-    kind: str = DOMAIN
+    stream: Stream = TABLE
 
     @property
     def chats(self) -> int:
@@ -144,37 +142,38 @@ class RowOrder:
 
     @property
     def parts(self) -> list[RowOrder]:
-        """This `RowOrder` and those chained to it, one for each further kind of rows, such as rehearsal prompts."""
-        return [self, *(self.rehearsal.parts if self.rehearsal else ())]
+        """This `RowOrder` and those chained to it, one for each further stream."""
+        return [self, *(self.following.parts if self.following else ())]
 
-    def with_rehearsal(self, rows: int, batch: int, every: int = 1, kind: str = REHEARSED) -> RowOrder:
-        """Returns a copy of this training order that mixes in a further set of `rows` rows, named `kind`.
-
-        The first of every `every` steps takes `batch` of them.
-        """
-        if not batch:
+    def with_stream(self, stream: Stream, rows: int) -> RowOrder:
+        """Returns a copy of this order that also goes through the `rows` examples of `stream`, if it has any."""
+        if not (batch := min(rows, stream.rows)):
             return self
-        parts = [part for part in self.parts if part.kind != kind]
-        epochs = -(-self.steps * batch // rows)
-        order = RowOrder(rows, batch, epochs, self.seed, self.steps, parts[-1].first + parts[-1].rows, every, kind=kind)
+        parts, epochs = self.parts, -(-self.steps * batch // rows)
+        order = RowOrder(rows, batch, epochs, self.seed, self.steps, parts[-1].first + parts[-1].rows, stream=stream)
         for part in reversed(parts):
-            order = replace(part, rehearsal=order)
+            order = replace(part, following=order)
         return order
 
-    def of_kinds(self, kinds: Container[str]) -> RowOrder | None:
-        """Returns the order of the named kinds of rows alone, with their rows unchanged, or None without any."""
-        rest = self.rehearsal.of_kinds(kinds) if self.rehearsal else None
-        return replace(self, rehearsal=rest) if self.kind in kinds else rest
+    def scored(self) -> RowOrder | None:
+        """Returns the order of the streams that the teacher scores, with their rows unchanged, or None without any."""
+        rest = self.following.scored() if self.following else None
+        return replace(self, following=rest) if self.stream.scored else rest
 
-    def kind_of(self, sample_id: SampleId) -> str:
-        """Returns the name of the set of rows that a sample comes from, such as `domain` or `rehearsal`."""
-        return self.kind if self.rehearsal is None or self.owns(sample_id) else self.rehearsal.kind_of(sample_id)
+    def stream_of(self, sample_id: SampleId) -> Stream:
+        """Returns the stream that a sample comes from."""
+        return self.stream if self.following is None or self.owns(sample_id) else self.following.stream_of(sample_id)
+
+    @property
+    def steps_per_epoch(self) -> int:
+        """The number of steps after which each of this order's own rows has been trained once."""
+        return -(-self.chats // self.batch) * self.stream.every
 
     @property
     def rows_per_step(self) -> int:
-        """The most rows in a step, rehearsal rows included."""
+        """The most rows in a step, over all streams."""
         most_turns = int(np.diff([*self.chat_starts, self.rows]).max()) if self.chats < self.rows else 1
-        return self.batch * most_turns + (self.rehearsal.rows_per_step if self.rehearsal else 0)
+        return self.batch * most_turns + (self.following.rows_per_step if self.following else 0)
 
     def owns(self, sample_id: SampleId) -> bool:
         """Returns whether a sample's row index lies in this order's own range, and not in a set that is mixed in."""
@@ -182,28 +181,28 @@ class RowOrder:
 
     @property
     def steps(self) -> int:
-        all_steps = -(-self.chats * self.epochs // self.batch) * self.every
+        all_steps = -(-self.chats * self.epochs // self.batch) * self.stream.every
         return all_steps if self.max_steps is None else min(all_steps, self.max_steps)
 
     def done(self, step: int) -> dict[str, int]:
         """Returns the order's state for a checkpoint after `step` steps. All rows before `position` are trained."""
         done = {"rows": self.rows, "batch": self.batch, "seed": self.seed, "position": self._position(step)}
         for part in self.parts[1:]:
-            done |= {f"{part.kind}_rows": part.rows, f"{part.kind}_batch": part.batch}
+            done |= {f"{part.stream.name}_rows": part.rows, f"{part.stream.name}_batch": part.batch}
         return done
 
     def batch_of(self, step: int) -> list[SampleId]:
-        """The rows of a step, in order, those of rehearsal last. Raises `IndexError` outside the run."""
+        """The rows of a step, in order, stream by stream. Raises `IndexError` outside the run."""
         if not 0 <= step < self.steps:
             raise IndexError(f"step {step} of {self.steps}")
         own = [
             row for position in range(self._position(step), self._position(step + 1)) for row in self._rows_at(position)
         ]
-        return own + (self.rehearsal.batch_of(step) if self.rehearsal else [])
+        return own + (self.following.batch_of(step) if self.following else [])
 
     def _position(self, step: int) -> int:
         """Returns the index at which `step` begins in the shuffled data of all epochs, capped at that data's length."""
-        return min(-(-step // self.every) * self.batch, self.chats * self.epochs)
+        return min(-(-step // self.stream.every) * self.batch, self.chats * self.epochs)
 
     def _rows_at(self, position: int) -> list[SampleId]:
         epoch, offset = divmod(position, self.chats)
@@ -245,6 +244,6 @@ class Phase(StrEnum):
     """Learners load, score as their own teacher, train, pack the weights, measure drift and save."""
 
 
-@lru_cache(maxsize=4)
+@lru_cache(maxsize=16)
 def _permutation(rows: int, seed: int, epoch: int, first: int) -> np.ndarray:
     return np.random.default_rng([seed, epoch, first] if first else [seed, epoch]).permutation(rows)

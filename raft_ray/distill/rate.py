@@ -81,7 +81,7 @@ def general_pairs(chat: Chat) -> list[Pair]:
 
 def probe_batches(table: EncodedRows) -> list[list[Pair]]:
     """Returns `BATCHES` reproducible random batches of the table's rows, each of which fits one small forward pass."""
-    indices = table.indices(rehearses=False)
+    indices = table.indices()
     generator = random.Random(0)
     batches = []
     for _ in range(BATCHES):

@@ -1,4 +1,4 @@
-"""Spares the teacher the responses that it has scored before, in a training whose student also samples.
+"""Spares the teacher the responses that it has scored before.
 
 Stored responses (`replay_kl`, neighbours, `off_policy`) are scored once, in fixed groups, and kept in the user's cache.
 Which rows share a forward pass decides how its results are rounded, so fixed groups give a restarted teacher the same
@@ -92,8 +92,7 @@ def stored_groups(config: Config, table: Mapping[int, EncodedRow]) -> list[list[
     questions out, and still have most groups in common. There are none with several teachers, each of which would score
     every group.
     """
-    distill = config.distill
-    if config.teacher.actors != 1 or not (config.keeps_answers or distill.neighbours.rows or distill.off_policy):
+    if config.teacher.actors != 1:
         return []
     groups: list[list[EncodedRow]] = []
     by_prompt: dict[tuple[int, ...], list[EncodedRow]] = {}
@@ -104,7 +103,7 @@ def stored_groups(config: Config, table: Mapping[int, EncodedRow]) -> list[list[
         free_tokens -= len(row.response)
         # A repeated row joins its first copy, with which it shares the forward pass.
         if (prompt := tuple(row.prompt)) not in by_prompt:
-            if last is None or last.kind != row.kind or text_seed(str(last.prompt)) % GROUP_ROWS == 0:
+            if last is None or last.stream != row.stream or text_seed(str(last.prompt)) % GROUP_ROWS == 0:
                 groups.append([])
             by_prompt[prompt], last = groups[-1], row
         by_prompt[prompt].append(row)

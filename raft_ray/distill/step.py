@@ -1,14 +1,16 @@
 """One optimizer step of RAFT: where the losses, λ, micro-batches and ranks meet.
 
-Each micro-batch is forwarded once where λ is known before its losses: a constant, that of a drift budget, which follows
-from the steps before, and none without distillation. λ of `EmaBalancer` needs the whole step's losses before the first
-gradient that it weighs. So the micro-batches are first forwarded for their losses; after one all-reduce of two numbers
-every rank has the same λ; then the gradients are taken, λ a constant. `two_pass` forwards without a graph first and
-again with one (about a third more work), from the same random state, so that dropout hides the same; `keep_graph` keeps
-all graphs, as is always done with a single micro-batch. With `distill.ema_lag`, λ is known from the step before.
+Each micro-batch is forwarded once if its weights are known before the step. That is so in all streams but the user's
+table, and there with a fixed λ, with a drift budget, and without distillation.
 
-Each other kind of rows adds a part, of known weight: `L = L_SFT + λ L_KL + w L_rehearsal`, or under a drift budget
-`L = L_SFT + λ (L_KL + w L_rehearsal)`. Either way the gradient is exactly that of the whole batch.
+λ of `EmaBalancer` needs the whole step's losses before the first gradient that it weighs. So the table's micro-batches
+are first forwarded for their losses, and after one all-reduce every rank has the same λ. Then the gradients are taken,
+with λ as a constant. `two_pass` forwards without a graph first and again with one (about a third more work), from the
+same random state, so that dropout hides the same. `keep_graph` keeps all graphs, as is always done with a single
+micro-batch. With `distill.ema_lag`, λ is known from the step before.
+
+The loss is the weighted sum over the streams (`raft_ray.distill.streams`). A drift budget also multiplies the weights
+of the holding streams by its λ. Either way the gradient is exactly that of the whole batch.
 
 The engine is DeepSpeed's, or anything that has its call, `backward` and `step`.
 """
@@ -17,7 +19,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
-from dataclasses import dataclass, field, replace
+from dataclasses import dataclass, field
 from itertools import islice
 from typing import Any, Generic, NamedTuple, TypeVar
 
@@ -26,15 +28,15 @@ from torch import Tensor
 
 from raft_ray.config import LearnerConfig, Schedule
 from raft_ray.distill.balancers import Balancer, BudgetBalancer, EmaBalancer
+from raft_ray.distill.streams import Stream
 from raft_ray.distill.student import MEASURES, MicroBatch
 from raft_ray.errors import RaftError
-from raft_ray.models.prompts import DOMAIN, REHEARSED
 
 Scalar = TypeVar("Scalar", float, Tensor)
 
 
 class Measures(NamedTuple, Generic[Scalar]):
-    """The student's losses and diagnostics on one set of rows, such as the user's data or the rehearsal prompts.
+    """The student's losses and diagnostics on one stream.
 
     `drift` is the KL at temperature 1, and `mass` is the student's probability of the teacher's top-K tokens.
     """
@@ -44,18 +46,10 @@ class Measures(NamedTuple, Generic[Scalar]):
     drift: Scalar
     mass: Scalar
 
-    @property
-    def rehearsal_loss(self) -> Scalar:
-        """The sum of cross-entropy and KL, which is the loss on the rows that are rehearsed against forgetting.
-
-        One of the terms is 0, since such rows are either sampled for the KL or replayed for the cross-entropy.
-        """
-        return self.cross_entropy + self.kl
-
 
 @dataclass(frozen=True)
 class StepLosses:
-    """A step's global losses, the same on every rank."""
+    """A step's global losses, the same on every rank. `sft`, `kl` and `topk_mass` are those of the user's table."""
 
     loss: float
     sft: float
@@ -64,12 +58,10 @@ class StepLosses:
     """λ."""
     topk_mass: float | None = None
     """The mean probability of the teacher's top K under the student."""
-    rehearsal: float | None = None
-    """The KL of the rehearsal rows, or their cross-entropy, not weighted; none in a step without any."""
     drift: float | None = None
-    """The rehearsal rows' KL at T = 1, in nats per token; 0 of replayed ones."""
-    by_kind: Mapping[str, float] = field(default_factory=dict)
-    """The unweighted loss of each kind of rows beside the domain's that the step had."""
+    """The KL at T = 1 of the stream that measures the drift, in nats per token; None in a step without that stream."""
+    by_stream: Mapping[str, Measures[float]] = field(default_factory=dict)
+    """The unweighted losses of each stream that the step had, by its name."""
 
     @property
     def ce_kl_ratio(self) -> float | None:
@@ -84,9 +76,6 @@ def train_step(
     batches: Sequence[MicroBatch],
     *,
     balancer: Balancer,
-    rehearsal: Sequence[MicroBatch] = (),
-    rehearsal_weight: float = 0.0,
-    weights: Mapping[str, float] | None = None,
     ranks: int,
     keep_graph: bool,
     reduce: Callable[[list[float]], list[float]],
@@ -96,13 +85,10 @@ def train_step(
 
     Args:
         engine: `engine(batch)` gives `[4]`, the batch's weighted (SFT, KL, drift, mass), of which only the first two
-            have gradients; it averages these over `ranks`. Four more follow for each kind that has joined the batch.
-        batches: this rank's micro-batches of rows with answers.
-        balancer: gives λ, from the losses of these rows alone; a drift budget gives it from the drift of the steps
-            before, to methods without distillation too, and takes in this step's.
-        rehearsal: this rank's micro-batches of all other kinds of rows.
-        rehearsal_weight: w of the kind `rehearsal`, unless `weights` has it.
-        weights: w of each kind of rows beside the domain's, in the same order on every rank.
+            have gradients; it averages these over `ranks`. Four more follow for each stream that has joined the batch.
+        batches: this rank's micro-batches, beginning with the table's. Their streams are the same on every rank.
+        balancer: gives λ from the table's losses; a drift budget gives it from the drift of the steps before, to
+            methods without distillation too, and takes in this step's.
         keep_graph: keep the graphs of all micro-batches instead of forwarding twice.
         reduce: sums a list of numbers over ranks.
         on_gradients: called between the last backward pass and the optimizer's update.
@@ -111,89 +97,83 @@ def train_step(
     """
     # ZeRO frees its gradients' buffer after each step. Activations that settle in that block would make it need two.
     torch.cuda.empty_cache()
-    uses_distillation = any(batch.responses is not None for batch in batches)
+    table = batches[0].stream
+    uses_distillation = batches[0].responses is not None
     budget = balancer if isinstance(balancer, BudgetBalancer) else None
-    factor = budget.weight if budget else 1.0
-    kind_weights = {kind: factor * each for kind, each in {REHEARSED: rehearsal_weight, **(weights or {})}.items()}
-    rehearsal = [replace(batch, kind=REHEARSED) if batch.kind == DOMAIN else batch for batch in rehearsal]
-    present = {part.kind for batch in (*batches, *rehearsal) for part in batch.parts}
-    measured = {kind: [0.0] * MEASURES for kind in (DOMAIN, *kind_weights)}
+    holding_factor = budget.weight if budget else 1.0
+    measured = {part.stream: [0.0] * MEASURES for batch in batches for part in batch.parts}
+
+    def weighted(stream: Stream, losses: Measures[Scalar], balance: float) -> Scalar:
+        factor = 1.0 if stream.teaches else holding_factor
+        kl_weight = balance if stream.balanced else factor * stream.kl
+        return factor * stream.cross_entropy * losses.cross_entropy + kl_weight * losses.kl
 
     def counted(batch: MicroBatch) -> Tensor:
         losses = engine(batch)
         for part, values in zip(batch.parts, losses.detach().split(MEASURES), strict=True):
             for i, value in enumerate(values.tolist()):
-                measured[part.kind][i] += value
+                measured[part.stream][i] += value
         return losses
 
-    def backward(batch: MicroBatch, losses: Tensor, kl_weight: float = 0.0) -> None:
-        terms = []
-        for part, values in zip(batch.parts, losses.split(MEASURES), strict=True):
-            own = Measures(*values)
-            if part.kind == DOMAIN:
-                terms.append(own.cross_entropy + kl_weight * own.kl)
-            else:
-                terms.append(kind_weights[part.kind] * own.rehearsal_loss)
+    def backward(batch: MicroBatch, losses: Tensor, balance: float = 0.0) -> None:
+        parts = zip(batch.parts, losses.split(MEASURES), strict=True)
         # The engine averages over ranks, but the losses are parts of a sum.
-        engine.backward(sum(terms) * ranks)
-
-    for batch in rehearsal:
-        backward(batch, counted(batch))
+        engine.backward(sum(weighted(part.stream, Measures(*values), balance) for part, values in parts) * ranks)
 
     def again(batch: MicroBatch, state: dict[str, Tensor]) -> Tensor:
         set_random_state(state)
         return engine(batch)
 
-    def reduced() -> dict[str, Measures[float]]:
-        """Returns the step's sums over all micro-batches and ranks, by kind of rows."""
+    def reduced() -> dict[Stream, Measures[float]]:
+        """Returns the step's sums over all micro-batches and ranks, by stream."""
         sums = iter(reduce([value for values in measured.values() for value in values]))
-        totals = {kind: Measures(*islice(sums, MEASURES)) for kind in measured}
-        named = {"sft": totals[DOMAIN].cross_entropy, "kl": totals[DOMAIN].kl, "mass": totals[DOMAIN].mass}
-        named |= {kind: totals[kind].rehearsal_loss for kind in kind_weights} | {"drift": totals[REHEARSED].drift}
-        if wrong := [f"{name}={value}" for name, value in named.items() if not math.isfinite(value)]:
-            raise RaftError(f"losses must be finite, got {', '.join(wrong)}; lower learner.lr")
+        totals = {stream: Measures(*islice(sums, MEASURES)) for stream in measured}
+        if wrong := [stream.name for stream, losses in totals.items() if not all(map(math.isfinite, losses))]:
+            raise RaftError(f"losses must be finite, and those of {' and '.join(wrong)} are not; lower learner.lr")
         return totals
 
+    for batch in batches:
+        if not batch.stream.balanced:
+            backward(batch, counted(batch))
+
+    balanced = [batch for batch in batches if batch.stream.balanced]
     # Each graph is made when its gradient is taken, and gone before the next.
-    graphs: Iterable[Tensor] = map(counted, batches)
-    totals: dict[str, Measures[float]] | None = None
+    graphs: Iterable[Tensor] = map(counted, balanced)
+    totals: dict[Stream, Measures[float]] | None = None
     ema = balancer if uses_distillation and isinstance(balancer, EmaBalancer) else None
     if ema is None:
         weight = balancer.weight
     elif not ema.needs_losses:
         weight = ema.ratio()
     else:
-        keeps = keep_graph or len(batches) == 1
+        keeps = keep_graph or len(balanced) == 1
         first, states = [], []
         with torch.set_grad_enabled(keeps):
-            for batch in batches:
+            for batch in balanced:
                 states.append(random_state())
                 first.append(counted(batch))
-        graphs = _kept_graphs(engine, first) if keeps else map(again, batches, states)
+        graphs = _kept_graphs(engine, first) if keeps else map(again, balanced, states)
         totals = reduced()
-        weight = ema.update(totals[DOMAIN].cross_entropy, totals[DOMAIN].kl)
-    for batch, losses in zip(batches, graphs, strict=True):
+        weight = ema.update(totals[table].cross_entropy, totals[table].kl)
+    for batch, losses in zip(balanced, graphs, strict=True):
         backward(batch, losses, weight)
     if totals is None:
         totals = reduced()
         if ema:
-            ema.update(totals[DOMAIN].cross_entropy, totals[DOMAIN].kl)
-    drift = totals[REHEARSED].drift if REHEARSED in present else None
+            ema.update(totals[table].cross_entropy, totals[table].kl)
+    drift = next((total.drift for stream, total in totals.items() if stream.measures_drift), None)
     if budget and drift is not None:
         budget.update(drift)
     on_gradients()
     engine.step()
-    domain = totals[DOMAIN]
-    by_kind = {kind: totals[kind].rehearsal_loss for kind in kind_weights if kind in present}
     return StepLosses(
-        loss=domain.cross_entropy + weight * domain.kl + sum(kind_weights[kind] * by_kind[kind] for kind in by_kind),
-        sft=domain.cross_entropy,
-        kl=domain.kl if uses_distillation else None,
+        loss=sum(weighted(stream, total, weight) for stream, total in totals.items()),
+        sft=totals[table].cross_entropy,
+        kl=totals[table].kl if uses_distillation else None,
         weight=weight if uses_distillation or budget else None,
-        topk_mass=domain.mass if uses_distillation else None,
-        rehearsal=by_kind.get(REHEARSED),
+        topk_mass=totals[table].mass if uses_distillation else None,
         drift=drift,
-        by_kind=by_kind,
+        by_stream={stream.name: total for stream, total in totals.items()},
     )
 
 

@@ -10,8 +10,8 @@ apart:                           prompt | answer ŷ                   two sequen
 A model that can read a prefix tree (`raft_ray.models.prefix_tree`) gets one in place of the shared layout.
 Rows then also share what they have in common with each other, such as a system prompt, and nothing is padded.
 
-A rehearsal row is prompt and response, or prompt and replayed answer, in either layout. Micro-batches hold rows of one
-kind, unless `join_rehearsal` has put a whole step into one tree.
+A row with only an answer or only a response is one sequence in either layout. Micro-batches hold rows of one stream,
+unless `join_streams` has put a whole step into one tree.
 
 Both layouts give the same losses where all that a layer knows of a sequence is who sees whom and at which position;
 `sharing_error` measures on a row whether that is so. Sharing saves the prompt's second pass. The losses are computed
@@ -38,6 +38,7 @@ from torch.utils._pytree import tree_map_only
 from raft_ray.config import Config, Dtype, Loss
 from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.losses import front_loaded, measured_kl, sft_loss
+from raft_ray.distill.streams import TABLE, Stream
 from raft_ray.distill.teacher import TopK, targets
 from raft_ray.distill.trajectory import Sample
 from raft_ray.models.adapters import adapter_off, add_adapter, load_adapter
@@ -46,12 +47,12 @@ from raft_ray.models.head import Head, Pair, decoder_of, last_hidden, micro_batc
 from raft_ray.models.load_checks import attend_by, checkpoint_layers
 from raft_ray.models.locations import split
 from raft_ray.models.prefix_tree import PrefixTree, build_tree, merge_trees, tree_groups, tree_hidden
-from raft_ray.models.prompts import DOMAIN, EncodedRow
+from raft_ray.models.prompts import EncodedRow
 
 SDPA_FLOAT32 = "sdpa_float32"
 """The `attn_implementation` name under which float32 attention is registered with transformers."""
 MEASURES = 4
-"""The student returns this many numbers for each kind of rows: cross-entropy, KL, drift and mass."""
+"""The student returns this many numbers for each stream: cross-entropy, KL, drift and mass."""
 
 
 def training_dtype(config: Config) -> torch.dtype:
@@ -151,7 +152,7 @@ class MicroBatch:
     input_ids: Tensor
     """[B, L] int64, padded on the right."""
     answers: Positions
-    """The positions of the cross-entropy, one per answer token. Sampled rehearsal rows have none."""
+    """The positions of the cross-entropy, one per answer token. A stream without that loss has none."""
     labels: Tensor
     """[n] int64."""
     position_ids: Tensor | None = None
@@ -164,21 +165,21 @@ class MicroBatch:
     """Of the responses: the teacher's ids, [n, K] int32, and its log-probabilities, [n, K] float16."""
     tree: PrefixTree | None = None
     """The tree whose flat sequence `input_ids` is, if the rows are laid out as one."""
-    rehearsal: MicroBatch | None = None
-    """Rows of the next kind whose positions lie in the same tree."""
-    kind: str = DOMAIN
+    following: MicroBatch | None = None
+    """Rows of the next stream whose positions lie in the same tree."""
+    stream: Stream = TABLE
     answer_lengths: tuple[tuple[int, int], ...] = ()
     """Each row's index and the number of its tokens in `labels`, in their order there."""
 
     def to(self, device: torch.device) -> MicroBatch:
         moved = MicroBatch(**tree_map_only(Tensor, lambda each: each.to(device), vars(self)))
-        moved.rehearsal = self.rehearsal.to(device) if self.rehearsal else None
+        moved.following = self.following.to(device) if self.following else None
         return moved
 
     @property
     def parts(self) -> list[MicroBatch]:
-        """This micro-batch, followed by the micro-batches of rehearsal rows that share its forward pass."""
-        return [self, *self.rehearsal.parts] if self.rehearsal else [self]
+        """This micro-batch, followed by the micro-batches of other streams that share its forward pass."""
+        return [self, *self.following.parts] if self.following else [self]
 
     @property
     def positions(self) -> list[Positions]:
@@ -315,18 +316,17 @@ def make_micro_batches(
     total: int,
     tokens: int,
     share_prompt: bool,
-    front_load: float = 0.0,
+    stream: Stream = TABLE,
     tree_depth: int = 0,
 ) -> list[MicroBatch]:
-    """Cut a rank's rows of one kind into micro-batches.
+    """Cut a rank's rows of one stream into micro-batches.
 
     Args:
-        rows: this rank's rows, with answers or of rehearsal.
-        samples: their trajectories and targets, in the same order; none for methods without distillation.
-        total: rows of this kind in the whole step, over all ranks.
+        rows: this rank's rows.
+        samples: their trajectories and targets, in the same order; none for a stream that is not scored.
+        total: rows of this stream in the whole step, over all ranks.
         tokens: padded tokens per micro-batch (a longer row stands alone).
         share_prompt: the layout, see above.
-        front_load: for rehearsal rows alone, see `front_loaded`.
         tree_depth: the rows are laid out as prefix trees unless one of them has more tokens than this.
     """
     responses = [s.trajectory.token_ids.tolist() for s in samples] if samples is not None else None
@@ -335,33 +335,32 @@ def make_micro_batches(
     ]
     as_trees = max(lengths, default=0) <= tree_depth
     for i, row in enumerate(rows):
-        if responses and not (as_trees or share_prompt or row.rehearses):
+        if responses and row.answer and not (as_trees or share_prompt):
             lengths[i] = 2 * (len(row.prompt) + max(len(row.answer), len(responses[i])))
     groups = tree_groups([row.prompt for row in rows], lengths, tokens) if as_trees else micro_batches(lengths, tokens)
     batches = []
     for group in groups:
         replies = None if responses is None else [responses[i] for i in group]
-        rehearses = rows[group[0]].rehearses
-        shared = share_prompt and replies is not None and not rehearses
+        shared = share_prompt and replies is not None and bool(rows[group[0]].answer)
         pack: Callable[..., MicroBatch] = _pack_tree if as_trees else partial(_pack, shared=shared)
-        batch = pack([rows[i] for i in group], replies, total, front_load=front_load if rehearses else 0.0)
+        batch = pack([rows[i] for i in group], replies, total, front_load=stream.front_load)
         if samples is not None:
             # A copy: the object store's memory is read-only.
             ids = torch.cat([torch.from_numpy(samples[i].teacher_ids.copy()) for i in group])
             batch.targets = ids, torch.cat([torch.from_numpy(samples[i].teacher_logprobs.copy()) for i in group])
-        batch.kind = rows[group[0]].kind
+        batch.stream = stream
         batch.answer_lengths = tuple((rows[i].row, len(rows[i].answer)) for i in group)
         batches.append(batch)
     return batches
 
 
-def join_rehearsal(batches: Sequence[MicroBatch], rehearsal: Sequence[MicroBatch], tokens: int) -> MicroBatch | None:
-    """Merges a step's micro-batches of training and rehearsal rows into one, so that they share a forward pass.
+def join_streams(batches: Sequence[MicroBatch], tokens: int) -> MicroBatch | None:
+    """Merges a step's micro-batches of several streams into one, so that they share a forward pass.
 
     Returns None unless they fit into one prefix tree of `tokens` tokens.
     """
-    trees = [batch.tree for batch in (*batches, *rehearsal) if batch.tree is not None]
-    if not (len(batches) == 1 < len(trees) == 1 + len(rehearsal)):
+    trees = [batch.tree for batch in batches if batch.tree is not None]
+    if not 1 < len(batches) == len(trees) == len({batch.stream for batch in batches}):
         return None
     tree, places = merge_trees(trees)
     if tree.input_ids.numel() > tokens:
@@ -375,20 +374,16 @@ def join_rehearsal(batches: Sequence[MicroBatch], rehearsal: Sequence[MicroBatch
         return batch
 
     joined = None
-    for batch, place_N in reversed(list(zip((*batches, *rehearsal), places, strict=True))):
-        joined = replace(moved(batch, place_N), rehearsal=joined)
+    for batch, place_N in reversed(list(zip(batches, places, strict=True))):
+        joined = replace(moved(batch, place_N), following=joined)
     return joined
 
 
-def empty_micro_batch(*, scored: bool) -> MicroBatch:
-    """Returns a dummy micro-batch of weight 0, since collectives need equally many micro-batches on all ranks.
-
-    Args:
-        scored: include a dummy response and teacher targets.
-    """
+def empty_micro_batch(stream: Stream) -> MicroBatch:
+    """Returns a dummy micro-batch of weight 0, since collectives need equally many micro-batches on all ranks."""
     at = Positions(torch.zeros(1, dtype=torch.long), torch.zeros(1, dtype=torch.long), torch.zeros(1), torch.zeros(1))
-    batch = MicroBatch(torch.zeros(1, 1, dtype=torch.long), at, labels=torch.zeros(1, dtype=torch.long))
-    if scored:
+    batch = MicroBatch(torch.zeros(1, 1, dtype=torch.long), at, torch.zeros(1, dtype=torch.long), stream=stream)
+    if stream.scored:
         batch.responses = at
         batch.targets = torch.zeros(1, 1, dtype=torch.int32), torch.zeros(1, 1, dtype=torch.float16)
     return batch

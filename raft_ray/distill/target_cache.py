@@ -28,9 +28,11 @@ def cached_targets(model: Any, config: Config, table: Mapping[int, EncodedRow]) 
     """Returns a caching function from a prompt and a response to the teacher's top-K tokens and log-probabilities.
 
     Returns None if responses are sampled, or if the targets of all rows do not fit: in a shuffled epoch, a cache of a
-    part of the rows would rarely be hit. A teacher that reads contexts has `raft_ray.distill.reused_targets`.
+    part of the rows would rarely be hit. `raft_ray.distill.reused_targets` serves a teacher that reads contexts, and a
+    single teacher that scores no row of the table.
     """
-    if not config.uses_given_trajectories or config.shows_reference:
+    has_groups = config.teacher.actors == 1 and not config.uses_distillation
+    if not config.uses_given_trajectories or config.shows_reference or has_groups:
         return None
     entries, longest = 0, 0
     for row in table.values():

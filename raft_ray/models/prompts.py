@@ -31,41 +31,25 @@ from raft_ray.models.thinking import without_thinking
 from raft_ray.sequences import common_prefix_length
 
 DOMAIN = "domain"
-REHEARSED = "rehearsal"
+"""The name of the stream of the user's table."""
 
 
 @dataclass(frozen=True)
 class EncodedRow:
-    """The token ids of one training example: the student's prompt, the target answer and the teacher's prompt.
-
-    It comes from the training set, or is a rehearsal row, which preserves the original model's behaviour.
-    """
+    """The token ids of one training example: the student's prompt, the target answer and the teacher's prompt."""
 
     row: int
-    """Index in the training set; rehearsal rows are numbered on from its end."""
+    """Index in the training set; the rows of other streams are numbered on from its end."""
     prompt: list[int]
     """What the student reads before it answers."""
     answer: list[int]
-    """The target of the cross-entropy, its end-of-turn token included; empty for a rehearsal row that is sampled."""
+    """The target of the cross-entropy, its end-of-turn token included; empty in a stream without that loss."""
     teacher_prompt: list[int]
     """What the teacher reads before the student's response; empty for rows that no teacher scores."""
-
-    replayed: bool = False
-    """A rehearsal row whose answer is the original model's."""
     response: tuple[int, ...] = ()
-    """A rehearsal row's stored response, which the teacher scores (`distill.rehearsal.kind=replay_kl`)."""
-    kind: str = ""
-    """A key of `raft_ray.distill.row_kinds.ROW_KINDS`. If it is omitted, a row with an answer of its own is `domain`,
-    and any other `rehearsal`."""
-
-    def __post_init__(self) -> None:
-        if not self.kind:
-            object.__setattr__(self, "kind", REHEARSED if self.replayed or not self.answer else DOMAIN)
-
-    @property
-    def rehearses(self) -> bool:
-        """Whether this example serves to preserve the original model's behaviour rather than to teach a new answer."""
-        return self.kind != DOMAIN
+    """The stored response, which the teacher scores."""
+    stream: str = DOMAIN
+    """The name of the example's stream (`raft_ray.distill.streams`)."""
 
 
 class EncodedRows(Mapping[int, EncodedRow]):
@@ -85,10 +69,9 @@ class EncodedRows(Mapping[int, EncodedRow]):
         self._shared: Any = array("q")
         """For each row, where its prefix starts, and how many ids of it the student's and teacher's prompts have."""
         self._last_prompt: list[int] = []
-        self._replayed: Any = array("b")
-        self._kind_names = [DOMAIN]
-        self._kinds: Any = array("b")
-        """For each row, the index of its kind in `_kind_names`."""
+        self._stream_names = [DOMAIN]
+        self._streams: Any = array("b")
+        """For each row, the index of its stream in `_stream_names`."""
         self._wordings: dict[int, list[int]] = {}
         """For a row with reworded questions, the indices of all its wordings, its own first."""
         self.extend(rows)
@@ -126,22 +109,14 @@ class EncodedRows(Mapping[int, EncodedRow]):
             for part in (row.prompt[of_prompt:], row.answer, row.teacher_prompt[of_teacher:], row.response):
                 self._ids.extend(part)
                 self._ends.append(len(self._ids))
-            self._replayed.append(row.replayed)
-            if row.kind not in self._kind_names:
-                self._kind_names.append(row.kind)
-            self._kinds.append(self._kind_names.index(row.kind))
+            if row.stream not in self._stream_names:
+                self._stream_names.append(row.stream)
+            self._streams.append(self._stream_names.index(row.stream))
 
-    def indices(self, *, rehearses: bool) -> list[int]:
-        """Returns the indices of the training set's examples and their paraphrases, or of the rehearsal examples.
-
-        `rehearses` selects the latter, which serve to preserve the original model's behaviour.
-        """
-        found = (index for index, kind in enumerate(self._kinds, self._first) if bool(kind) == rehearses)
+    def indices(self, stream: str = DOMAIN) -> list[int]:
+        """Returns the indices of a stream's examples. Those of the user's table include the other wordings."""
+        found = (index for index, own in enumerate(self._streams, self._first) if self._stream_names[own] == stream)
         return [index for index in found if self.wording(index, 0) == index]
-
-    def indices_of_kind(self, kind: str) -> list[int]:
-        """Returns the indices of the examples of one kind."""
-        return [index for index, own in enumerate(self._kinds, self._first) if self._kind_names[own] == kind]
 
     def _add_prefix(self, row: EncodedRow) -> tuple[int, int]:
         """Stores the leading token ids that this row's prompt shares with the previous row's, to avoid duplicates.
@@ -160,14 +135,14 @@ class EncodedRows(Mapping[int, EncodedRow]):
         return shared, of_teacher
 
     def nearest(self, tokens: int, response: int = 0) -> EncodedRow:
-        """Returns the training set's example whose length is closest to `tokens`. Rehearsal examples are skipped.
+        """Returns the training set's example whose length is closest to `tokens`. Other streams are skipped.
 
         A row's length is its prompt plus the longer of its answer and `response` tokens.
         """
         prompt, answer, *_ = np.diff(self._ends).reshape(-1, 4).T
         prompt = prompt + np.asarray(self._shared[1::3])
-        rehearses = np.asarray(self._kinds) != 0
-        distance = np.where(rehearses, sys.maxsize, np.abs(prompt + np.maximum(answer, response) - tokens))
+        is_other = np.asarray(self._streams) != 0
+        distance = np.where(is_other, sys.maxsize, np.abs(prompt + np.maximum(answer, response) - tokens))
         return self[self._first + int(distance.argmin())]
 
     def __getstate__(self) -> dict[str, Any]:
@@ -183,14 +158,14 @@ class EncodedRows(Mapping[int, EncodedRow]):
         start, of_prompt, of_teacher = self._shared[3 * place : 3 * place + 3].tolist()
         prefix = self._prefixes[start : start + of_prompt].tolist()
         prompt, teacher = prefix + prompt, prefix[:of_teacher] + teacher
-        kind = self._kind_names[self._kinds[place]]
-        return EncodedRow(row, prompt, answer, teacher, bool(self._replayed[place]), tuple(response), kind)
+        stream = self._stream_names[self._streams[place]]
+        return EncodedRow(row, prompt, answer, teacher, tuple(response), stream)
 
     def __iter__(self) -> Iterator[int]:
         return iter(range(self._first, self._first + len(self)))
 
     def __len__(self) -> int:
-        return len(self._replayed)
+        return len(self._streams)
 
 
 def row_in_epoch(table: Mapping[int, EncodedRow], row: int, epoch: int) -> EncodedRow:

@@ -16,6 +16,7 @@ from raft_ray.config.scope import Scope
 from raft_ray.distill.damping import READ_TOKENS, SAMPLE_TOKENS, TAUGHT_TOKENS
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.reused_targets import GROUP_ROWS
+from raft_ray.distill.streams import Response, Stream
 from raft_ray.sequences import common_prefix_length
 
 START_SECONDS = 60
@@ -52,6 +53,8 @@ class Workload:
     """The number of rows with a context for the teacher."""
     context_tokens: float = 0.0
     """The mean length of these contexts."""
+    streams: Sequence[Stream] = ()
+    """The streams beside the table."""
 
 
 @dataclass(frozen=True)
@@ -121,12 +124,12 @@ def _step_tokens(config: Config, workload: Workload) -> float:
     if config.uses_distillation and not distill.off_policy:
         response = min(workload.answer_tokens, config.rollout.max_new_tokens)
         per_row += 2 * row + 2 * workload.prompt_tokens + (trained + 1 + WRITTEN_TOKEN) * response
-    rehearsed = distill.rehearsal.rows * (PROMPT_TOKENS + distill.rehearsal.max_new_tokens) / distill.rehearsal.every
-    return (
-        config.learner.global_batch_size * workload.rows / workload.chats * per_row
-        + rehearsed * (trained + (0 if config.keeps_answers else 1 + WRITTEN_TOKEN))
-        + distill.neighbours.rows * QUESTION_TOKENS * trained
-    )
+    tokens = config.learner.global_batch_size * workload.rows / workload.chats * per_row
+    for stream in workload.streams:
+        # The teacher scores a stored response only once.
+        passes = trained + (1 + WRITTEN_TOKEN if stream.response is Response.sampled else 0)
+        tokens += stream.rows * stream.usual_tokens * passes / stream.every
+    return tokens
 
 
 def _preparation_tokens(config: Config, workload: Workload) -> float:

@@ -34,7 +34,6 @@ from raft_ray.config import Balance, Config, Dtype, Graphs, Offload, Optimizer, 
 from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.order import Phase
-from raft_ray.distill.row_kinds import row_kinds
 from raft_ray.distill.student import training_dtype
 from raft_ray.errors import ConfigError
 from raft_ray.machine import GIB, Machine, take_gpus
@@ -426,10 +425,14 @@ def row_tokens(config: Config, model_context: int | None) -> int:
 
 def microbatch_tokens(config: Config, length: int) -> int:
     """Returns the most tokens whose activations a learner rank holds at once, for sequences of `length` tokens."""
-    learner, kinds = config.learner, [kind.rows for kind in row_kinds(config).values()]
-    # Rows of all kinds are shared out together, and trained on one kind after the other.
-    whole = min(max(kinds), -(-sum(kinds) // learner.num_workers)) * length
-    return whole if _keeps_graphs(config) else min(whole, max(learner.max_tokens_per_microbatch, length))
+    learner, distill = config.learner, config.distill
+    limit = max(learner.max_tokens_per_microbatch, length)
+    # The scored rows of all streams are shared out together, so one rank may get more than its share of the table's.
+    scored = learner.global_batch_size + distill.rehearsal.rows + distill.neighbours.rows
+    table = min(learner.global_batch_size, -(-scored // learner.num_workers)) * length
+    held = table if _keeps_graphs(config) else min(table, limit)
+    # Further streams may fill a micro-batch of their own, or the table's prefix tree.
+    return max(held, limit) if distill.rehearsal.rows or distill.rewordings or config.run.earlier else held
 
 
 def _keeps_graphs(config: Config) -> bool:

@@ -8,7 +8,8 @@ from raft_ray.errors import RaftError
 from raft_ray.evaluate.subset import subset
 from raft_ray.json_files import read_lines
 from raft_ray.report.parts import Column, Example, Part
-from raft_ray.synthesis.catalogue import TEXT_KINDS
+from raft_ray.synthesis.catalogue import STREAM_SOURCES
+from raft_ray.synthesis.rewording import REWORDINGS
 
 SAMPLES = 6
 
@@ -19,16 +20,16 @@ def written_samples(folder: Path) -> list[Part]:
     The texts, such as reworded questions, are read from the run folder `folder`. Each kind gets a heading.
     """
     parts: list[Part] = []
-    for kind in TEXT_KINDS:
+    for source in (REWORDINGS, *STREAM_SOURCES):
         try:
-            lines = [line for _, line in read_lines(folder / kind.file)]
-            examples = [_example(kind.show(line)) for line in subset(lines, SAMPLES, 0)]
+            lines = [line for _, line in read_lines(folder / source.file)]
+            examples = [_example(source.show(line)) for line in subset(lines, SAMPLES, 0)]
         except (RaftError, LookupError, TypeError):
-            parts.append(("absent", f"Left out: `{kind.file}` is damaged."))
+            parts.append(("absent", f"Left out: `{source.file}` is damaged."))
             continue
         if examples:
-            note = f"{kind.description} These are {len(examples)} of the {len(lines):,} lines of `{kind.file}`."
-            parts += [("heading", kind.name.capitalize()), ("quiet", note), ("samples", examples)]
+            note = f"{source.description} These are {len(examples)} of the {len(lines):,} lines of `{source.file}`."
+            parts += [("heading", source.name.capitalize()), ("quiet", note), ("samples", examples)]
     return parts
 
 

@@ -16,7 +16,6 @@ from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.evaluate.measures import tracked_scores
 from raft_ray.files import writing
 from raft_ray.json_files import append_lines, drop_steps, read_lines
-from raft_ray.models.prompts import DOMAIN
 from raft_ray.runs.spans import Span, read_span
 from raft_ray.runs.trackers import Outcome, Trackers, scalars_of
 
@@ -130,16 +129,17 @@ class RunRecords:
             "seconds": {phase: round(record["seconds"].get(phase, 0.0), 4) for phase in PHASES},
         }
         for part in self._order.parts[1:]:
-            of_kind = [info for info in infos if part.owns(info.sample_id)]
+            of_part = [info for info in infos if part.owns(info.sample_id)]
             line |= {
-                f"{part.kind}_rows": sum(map(part.owns, sample_ids)),
-                f"{part.kind}_length": _mean([info.length for info in of_kind]),
-                f"{part.kind}_truncated": _mean([float(info.truncated) for info in of_kind]),
+                f"{part.stream.name}_rows": sum(map(part.owns, sample_ids)),
+                f"{part.stream.name}_length": _mean([info.length for info in of_part]),
+                f"{part.stream.name}_truncated": _mean([float(info.truncated) for info in of_part]),
             }
         append_lines(self._dir / "metrics.jsonl", [line])
         by_id = {info.sample_id: info for info in infos}
         traces = [
-            _trace(step, each, by_id.get(each), self._order.kind_of(each))
+            _trace(step, each, by_id.get(each))
+            | ({} if self._order.owns(each) else {"rehearsal": True, self._order.stream_of(each).name: True})
             | ({"resting": True} if each in (resting or ()) else {})
             for each in sample_ids
         ]
@@ -148,8 +148,9 @@ class RunRecords:
         if self._trackers:
             self._trackers.log(line | self._coming)
         self._coming = {"step": step + 1}
-        if self.last and line.get("rehearsal_rows") == 0:
-            line["rehearsal_kl"] = self.last.get("rehearsal_kl")
+        for name in (part.stream.name for part in self._order.parts[1:]):
+            if self.last and not line[f"{name}_rows"]:  # The progress bar keeps the last loss of a skipped stream.
+                line[f"{name}_kl"] = self.last.get(f"{name}_kl")
         self.last = line
         return line
 
@@ -184,7 +185,7 @@ class RunRecords:
             append_lines(self._dir / "spans.jsonl", [span.to_json() for span in shifted])
 
 
-def _trace(step: int, sample_id: SampleId, info: SampleInfo | None, kind: str) -> dict[str, Any]:
+def _trace(step: int, sample_id: SampleId, info: SampleInfo | None) -> dict[str, Any]:
     """Returns a trained row's line of `trace.jsonl`. The sampling fields are None if nothing was sampled for it."""
     line: dict[str, Any] = {"epoch": sample_id.epoch, "step": step, "row": sample_id.row}
     line |= {
@@ -192,8 +193,7 @@ def _trace(step: int, sample_id: SampleId, info: SampleInfo | None, kind: str) -
         "response_length": info and info.length,
         "rollout": info and info.rollout,
     }
-    line |= {"versions": info.versions} if info and info.versions else {}
-    return line if kind == DOMAIN else line | {"rehearsal": True, kind: True}
+    return line | ({"versions": info.versions} if info and info.versions else {})
 
 
 def write_event(run_dir: Path, what: str, who: str, node: str, text: str) -> None:

@@ -7,17 +7,14 @@ not know those answers, so with that teacher they are trained again by their cro
 from __future__ import annotations
 
 import random
-from collections.abc import Iterable
 from itertools import chain, islice, zip_longest
-from pathlib import Path
 
+from raft_ray.config import Config
 from raft_ray.data.taught_rows import TaughtRow
 from raft_ray.distill.order import RowOrder
-from raft_ray.distill.row_kinds import EARLIER, row_kinds
-from raft_ray.errors import DataError
-from raft_ray.models.prompts import EncodedRow
-from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts, encoded_lines
-from raft_ray.synthesis.rehearsal import stored_answer_row
+from raft_ray.distill.streams import Response, Stream
+from raft_ray.synthesis.example_lines import Line
+from raft_ray.synthesis.interface import StreamSource, Synthesis, WrittenTexts
 
 MAX_WORDINGS = 3
 """The most wordings in which a row is rehearsed. The teacher must read each of them."""
@@ -39,33 +36,23 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
 
 def _row_lines(synthesis: Synthesis, row: TaughtRow, generator: random.Random) -> list[Line]:
     """Returns a line for each of a few wordings of `row`, except for those that this run's model cannot read."""
-    lines = []
-    for wording, answer in generator.sample(list(row.trained.items()), min(len(row.trained), MAX_WORDINGS)):
-        messages = [*row.messages[:-1], row.messages[-1] | {"content": wording}]
-        try:
-            tokens = len(synthesis.chat.prompt(messages)) + len(synthesis.chat.turn(messages, answer))
-        except DataError:
-            continue
-        if tokens <= synthesis.context:
-            lines.append({"messages": messages, "answer": answer})
-    return lines
+    wordings = generator.sample(list(row.trained.items()), min(len(row.trained), MAX_WORDINGS))
+    lines: list[Line] = [
+        {"messages": [*row.messages[:-1], row.messages[-1] | {"content": wording}], "answer": answer}
+        for wording, answer in wordings
+    ]
+    return list(filter(synthesis.fits, lines))
 
 
-def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterable[EncodedRow]:
-    scored = row_kinds(synthesis.config)[EARLIER].scored
-
-    def encode(line: Line, index: int) -> EncodedRow:
-        chat, messages = synthesis.chat, line["messages"]
-        return stored_answer_row(index, chat.prompt(messages), chat.turn(messages, line["answer"]), scored=scored)
-
-    return encoded_lines(folder / EARLIER_ROWS.file, first, encode)
+def _settings(config: Config) -> Stream:
+    rows = config.distill.earlier_rows if config.run.earlier else 0
+    response = Response.stored if config.uses_rollouts and not config.holds_to_first_base else Response.none
+    return Stream(rows=rows, response=response, stressed=True).holding(1.0)
 
 
-EARLIER_ROWS = TextKind(
-    EARLIER,
+EARLIER_ROWS = StreamSource(
+    "earlier",
     "Rows of the earlier runs, on which the model is held to the answers that it has learned.",
-    lambda config: config.run.earlier is not None and config.distill.earlier_rows > 0,
     _write,
-    _encode,
-    lambda line: {"Question": line["messages"][-1]["content"], "Trained answer": line["answer"]},
+    _settings,
 )

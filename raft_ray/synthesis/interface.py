@@ -1,7 +1,7 @@
 """The interface of the texts that a model writes before training, and how they are cached, stored and resumed.
 
-    TextKind.write ── Synthesis.ask ──> model      in batches, through the run's cache and perhaps the user's
-          └──> FILE.jsonl ──> TextKind.encode ──> rows of the training
+    TextSource.write ── Synthesis.ask ──> model      in batches, through the run's cache and perhaps the user's
+          └──> NAME.jsonl ──> encode_example ──> a stream of the training
 
 A file is written anew at each start until the training has taken a step. From then on it is only read, so a resumed run
 trains on the same texts whatever today's code would write.
@@ -9,12 +9,12 @@ trains on the same texts whatever today's code would write.
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from dataclasses import asdict, dataclass
+from collections.abc import Callable, Iterator, Sequence
+from dataclasses import asdict, dataclass, field, replace
 from functools import partial
 from itertools import chain
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, TypeVar
 
 from raft_ray.config import Config
 from raft_ray.config.refine import SELF
@@ -22,15 +22,16 @@ from raft_ray.data import Row, RowTable
 from raft_ray.data.answer_kinds import KIND_SAMPLE
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.taught_rows import TaughtRow, as_rows, shared_system_prompt
+from raft_ray.distill.streams import Stream
 from raft_ray.errors import DataError, RaftError
 from raft_ray.files import writing
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
-from raft_ray.json_files import read_lines, write_lines
+from raft_ray.json_files import write_lines
 from raft_ray.models.chat import Chat
-from raft_ray.models.prompts import EncodedRow
+from raft_ray.synthesis.example_lines import Line, encode_example, show_example
 from raft_ray.user_cache import reused
 
-Line = dict[str, Any]
+T = TypeVar("T")
 
 
 def _no_progress(phase: str) -> Callable[[int, int], None]:
@@ -56,6 +57,24 @@ class Synthesis:
     """Identifies the original model and its engine in the user's cache. None leaves that cache out."""
     earlier_rows: Sequence[TaughtRow] = ()
     """The rows of `run.earlier` that still hold."""
+    written: dict[str, list[Line]] = field(default_factory=dict)
+    """The lines that the sources before the current one have written, by their name. The rewordings come first."""
+    _memo: dict[Any, Any] = field(default_factory=dict)
+
+    def once(self, work: Callable[[Synthesis], T]) -> T:
+        """Returns `work(self)`, which runs only at the first call. Several streams can thus share one pool of texts."""
+        if work not in self._memo:
+            self._memo[work] = work(self)
+        result: T = self._memo[work]
+        return result
+
+    def fits(self, line: Line) -> bool:
+        """Returns whether the model can read an example that has an answer. A stream must write no others."""
+        try:
+            encode_example(line, Stream(), self.chat, self.context)
+        except DataError:
+            return False
+        return True
 
     def taught_rows(self) -> Iterator[Row]:
         """Yields the rows of this run and of the earlier ones, none of which a rehearsed answer may contradict."""
@@ -101,21 +120,14 @@ class WrittenTexts(NamedTuple):
 
 
 @dataclass(frozen=True)
-class TextKind:
-    """A category of generated training data, such as paraphrased questions or rehearsal prompts.
-
-    It bundles the functions that decide whether a run needs the texts, and that generate, tokenize and display them.
-    """
+class TextSource:
+    """Writes one file of texts before the training, such as reworded questions."""
 
     name: str
     description: str
     """A sentence for the report on what the texts are for."""
-    is_wanted: Callable[[Config], bool]
     write: Callable[[Synthesis], WrittenTexts]
-    encode: Callable[[Synthesis, Path, int], Iterable[EncodedRow]]
-    """Returns the rows of the file in a folder. Rows of their own are numbered from the given index on, and another
-    wording of a training row has that row's index."""
-    show: Callable[[Line], dict[str, str]]
+    show: Callable[[Line], dict[str, str]] = field(default=show_example, kw_only=True)
     """Returns the cells that the report shows of a line, by their column."""
 
     @property
@@ -123,31 +135,37 @@ class TextKind:
         return f"{self.name}.jsonl"
 
 
-def encoded_lines(path: Path, first: int, encode: Callable[[Line, int], EncodedRow]) -> Iterator[EncodedRow]:
-    """Yields `encode(line, index)` for each line of a file, numbered from `first` on. Raises `RaftError`."""
-    for index, (where, line) in enumerate(read_lines(path), first):
-        try:
-            yield encode(line, index)
-        except (DataError, LookupError, TypeError) as error:
-            raise RaftError(f"{where}: is not a chat as the run wrote it; put the file back as it was") from error
+@dataclass(frozen=True)
+class StreamSource(TextSource):
+    """Writes the examples of a stream (`raft_ray.synthesis.example_lines`). If it writes none, the stream is off."""
+
+    settings: Callable[[Config], Stream]
+    """Returns how the stream is trained. With `rows=0`, nothing is written."""
+    select: Callable[[Config, list[Line]], list[Line]] = lambda config, lines: lines
+    """Returns the examples that are trained, given the lines of the file. It may repeat or shorten some."""
+
+    def stream(self, config: Config) -> Stream:
+        """Returns the stream's settings under `config`, with its name."""
+        return replace(self.settings(config), name=self.name)
 
 
-def store_texts(kind: TextKind, synthesis: Synthesis, folder: Path, *, has_begun: bool) -> str:
-    """Generates one category of extra training texts, such as paraphrases, and saves them as JSONL in `folder`.
+def store_texts(source: TextSource, synthesis: Synthesis, folder: Path, *, has_begun: bool) -> str:
+    """Has a source write its texts, and saves them as JSONL in `folder`.
 
     Returns a summary for the terminal. If training has already begun, it keeps the existing file and returns "".
 
     Raises:
         RaftError: if the model fails, or a training that has begun has lost the file.
     """
-    path = folder / kind.file
+    path = folder / source.file
     if has_begun:
         if not path.exists():
             raise RaftError(
                 f"{path}: is missing, and the training there has used it; put it back, or start anew with --run-dir"
             )
         return ""
-    written = kind.write(synthesis)
+    written = source.write(synthesis)
+    synthesis.written[source.name] = written.lines
     with writing(folder):
         folder.mkdir(parents=True, exist_ok=True)
     write_lines(path, written.lines)

@@ -25,10 +25,12 @@ from typing import NamedTuple
 
 import regex
 
+from raft_ray.config import Config
 from raft_ray.data import Row
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.general import general_facts
 from raft_ray.data.table_language import language_sample
+from raft_ray.distill.streams import Response, Stream
 from raft_ray.files import home
 from raft_ray.generation.embed import make_embedder, unit_vectors
 from raft_ray.generation.requests import Completion, Request
@@ -36,10 +38,9 @@ from raft_ray.hashing import text_seed
 from raft_ray.json_files import read_lines
 from raft_ray.matching.key_facts import content_words, invented_facts
 from raft_ray.matching.languages import language_name, may_be_english
-from raft_ray.models.prompts import EncodedRow
 from raft_ray.models.templates import asking
-from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
-from raft_ray.synthesis.rehearsal import encode_prompts, read_answers, read_prompts, show_prompt
+from raft_ray.synthesis.example_lines import Line
+from raft_ray.synthesis.interface import StreamSource, Synthesis, WrittenTexts
 from raft_ray.synthesis.stated_facts import SHORT_ANSWER_TOKENS, short_answer_request, sure_fact
 from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects, mentioned, taught_questions
 
@@ -328,29 +329,23 @@ def _line(messages: Messages, answer: Completion, row: int | None) -> Line:
     return {"row": row, "messages": messages, "answer": answer.text, "truncated": answer.truncated}
 
 
-def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterable[EncodedRow]:
-    sure = [place for place, (_, line) in enumerate(read_lines(folder / FILE)) if line.get("fact")]
-    rows = encode_prompts(
-        read_prompts(folder, None, FILE),
-        synthesis.chat,
-        context=synthesis.context,
-        max_new_tokens=NEIGHBOUR_TOKENS if sure else ANSWER_TOKENS,
-        first=first,
-        answers=read_answers(folder, FILE),
-        scored=synthesis.config.uses_rollouts,
-    )
-    for index, (_, line) in enumerate(read_lines(folder / FILE), first):
-        if line.get("teacher") and rows[index].teacher_prompt:
-            rows[index] = replace(rows[index], teacher_prompt=synthesis.chat.prompt(line["teacher"]))
-    repeated = enumerate(sure * (SURE_REPEATS - 1), first + len(rows))
-    return [*rows.values(), *(replace(rows[first + place], row=index) for index, place in repeated)]
+def _settings(config: Config) -> Stream:
+    neighbours = config.distill.neighbours
+    response = Response.stored if config.uses_rollouts else Response.none
+    return Stream(rows=neighbours.rows, response=response, front_load=neighbours.front_load).holding(neighbours.weight)
 
 
-NEIGHBOURS = TextKind(
+def _select(config: Config, lines: list[Line]) -> list[Line]:
+    """Repeats the neighbours that have a sure answer. Encoding an answer again may take it past its token limit."""
+    sure = [line for line in lines if line.get("fact")]
+    limit = NEIGHBOUR_TOKENS if sure else ANSWER_TOKENS
+    return [line | {"answer_tokens": limit} for line in lines + sure * (SURE_REPEATS - 1)]
+
+
+NEIGHBOURS = StreamSource(
     "neighbours",
     "Questions that no row answers. The model is held to its original answers, whether right or wrong.",
-    lambda config: config.distill.neighbours.rows > 0,
     _write,
-    _encode,
-    show_prompt,
+    _settings,
+    _select,
 )

@@ -1,8 +1,8 @@
-"""The prompts of rehearsal rows: read from a source, kept in `rehearsal.jsonl`, and made rows of the table.
+"""The prompts of rehearsal rows: read from a source or sieved from the model's own, and kept in `rehearsal.jsonl`.
 
 ```
  the model itself (`rehearsal_writer.py`, Sieve) ─────┐
- the shipped ones, or a source (`given_prompts`) ─────┴─> with_forms ──> RUN/rehearsal.jsonl ──> encode_prompts
+ the shipped ones, or a source (`given_prompts`) ─────┴─> with_forms ──> RUN/rehearsal.jsonl
                     the model's own answers, for `replay` ───┘
 ```
 
@@ -25,18 +25,17 @@ import yaml
 
 from raft_ray.config import ColumnsConfig, Config, OnBadRow
 from raft_ray.config.method import BUILTIN
-from raft_ray.data.chats.messages import Messages, checked, read_chat
+from raft_ray.data.chats.messages import Messages, checked
 from raft_ray.data.files.readers import Records, SourceOffset
 from raft_ray.data.files.sources import records
 from raft_ray.data.rows import UNREAD_SAMPLE_ROWS, BadRow, with_source
 from raft_ray.data.tables.record import prompt_of, unread_beside_prompt
-from raft_ray.errors import DataError, RaftError
+from raft_ray.errors import DataError
 from raft_ray.generation.embed import unit_vectors
 from raft_ray.hashing import text_seed
-from raft_ray.json_files import Unusable, read_lines
+from raft_ray.json_files import Unusable
 from raft_ray.matching.normalise import token_keys, visible
 from raft_ray.models.chat import Chat
-from raft_ray.models.prompts import EncodedRow
 
 FILE = "rehearsal.jsonl"
 MIN_PROMPT_WORDS = 3
@@ -52,10 +51,6 @@ FIRST_TEMPERATURE = 3.0
 """The sampling temperature of a generated prompt's first token."""
 FIRST_TOP_K = 100
 """The top-K limit for a prompt's first token. At `FIRST_TEMPERATURE`, the vocabulary's tail would dominate."""
-
-
-ReplayedAnswer = tuple[str, bool]
-"""A text, and whether the token limit ended it."""
 
 
 @dataclass
@@ -251,98 +246,3 @@ def with_forms(prompts: Iterable[Messages], share: float, seed: int) -> list[dic
         content = f"{asked}{' ' if asked.endswith(('.', '?', '!')) else chr(10)}{form}"
         lines[place] = {"messages": [*before, {**last, "content": content}], "form": form}
     return lines
-
-
-def read_prompts(folder: Path, count: int | None, file: str = FILE) -> list[Messages]:
-    """Returns the chat `messages` of each line of the JSONL file `file` in a training's folder.
-
-    Raises `RaftError` for a broken line, or if `count` is given and the file has another number of prompts.
-    """
-    path, prompts = folder / file, []
-    for where, line in read_lines(path):
-        try:
-            prompts.append(read_chat(line.get("messages"), "messages"))
-        except Unusable as error:
-            raise RaftError(f"{where}: {error}; put the file back as it was, or start anew with --run-dir") from error
-    if count is not None and len(prompts) != count:
-        raise RaftError(
-            f"{path}: {len(prompts)} prompts, not distill.rehearsal.count={count}; go on with what the run began with"
-        )
-    return prompts
-
-
-def read_answers(folder: Path, file: str = FILE) -> list[ReplayedAnswer]:
-    """Returns `(answer, was truncated)` for each line of the JSONL file `file` in a training's folder.
-
-    The model wrote these answers before fine-tuning. Raises `RaftError` for a line without an answer.
-    """
-    answers = []
-    for where, line in read_lines(folder / file):
-        if not isinstance(line.get("answer"), str):
-            raise RaftError(
-                f"{where}: has no answer to replay (distill.rehearsal.kind); put the file back, or start anew"
-            )
-        answers.append((line["answer"], bool(line.get("truncated"))))
-    return answers
-
-
-def show_prompt(line: dict[str, Any]) -> dict[str, str]:
-    """Formats a saved prompt as a table row for the run's report, mapping column headings to texts.
-
-    The row has the last of the line's `messages` and, if present, the original model's `answer`.
-    """
-    cells = {"Prompt": line["messages"][-1]["content"]}
-    if "answer" in line:
-        cells["The original model's answer"] = line["answer"] + "…" * bool(line.get("truncated"))
-    return cells
-
-
-def encode_prompts(
-    prompts: Sequence[Messages],
-    chat: Chat,
-    *,
-    context: int,
-    max_new_tokens: int,
-    first: int,
-    answers: Sequence[ReplayedAnswer] | None = None,
-    scored: bool = False,
-) -> dict[int, EncodedRow]:
-    """Tokenizes the prompts that training uses against forgetting, as rows keyed by index from `first` on.
-
-    The teacher gets the same prompt as the student.
-
-    Args:
-        answers: the original model's answers, or None if the student samples its own. A truncated answer gets no
-            end-of-turn token.
-        scored: treat `answers` as responses for the teacher to score, instead of as cross-entropy targets.
-
-    Raises:
-        DataError: if a prompt leaves no room for an answer of `max_new_tokens`.
-    """
-    rows = {}
-    for index, messages in enumerate(prompts, start=first):
-        ids = chat.prompt(messages)
-        if len(ids) + max_new_tokens > context:
-            raise DataError(
-                f"{FILE}: prompt {index - first} has {len(ids)} tokens and leaves no room for "
-                f"distill.rehearsal.max_new_tokens={max_new_tokens} in a context of {context}; lower that"
-            )
-        if answers is None:
-            rows[index] = EncodedRow(index, ids, [], ids)
-            continue
-        text, truncated = answers[index - first]
-        try:
-            turn = chat.turn(messages, text)
-        except DataError as error:
-            raise DataError(f"{FILE}: prompt {index - first}: {error}") from error
-        # Re-encoding may add a token. An answer truncated before its first word keeps only the end-of-turn token.
-        answer = ((truncated and turn[:-1]) or turn)[:max_new_tokens]
-        rows[index] = stored_answer_row(index, ids, answer, scored=scored)
-    return rows
-
-
-def stored_answer_row(index: int, prompt: list[int], answer: list[int], *, scored: bool) -> EncodedRow:
-    """Returns a rehearsed row whose stored answer is `scored` by the teacher, or else is a cross-entropy target."""
-    if scored:
-        return EncodedRow(index, prompt, [], prompt, response=tuple(answer))
-    return EncodedRow(index, prompt, answer, [], replayed=True)

@@ -8,36 +8,28 @@ so later runs of the same model take it from the user's cache.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable
 from pathlib import Path
 
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.config.resume import stored_settings
+from raft_ray.distill.streams import Response, Stream
 from raft_ray.errors import DataError, RaftError
 from raft_ray.files import home
 from raft_ray.generation.embed import make_embedder
 from raft_ray.generation.requests import Request
 from raft_ray.json_files import read_lines
 from raft_ray.matching.normalise import visible
-from raft_ray.models.prompts import EncodedRow
-from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
-from raft_ray.synthesis.rehearsal import (
-    FILE,
-    Sieve,
-    encode_prompts,
-    given_prompts,
-    read_answers,
-    read_prompts,
-    room,
-    show_prompt,
-    with_forms,
-)
+from raft_ray.synthesis.example_lines import Line
+from raft_ray.synthesis.interface import StreamSource, Synthesis, WrittenTexts
+from raft_ray.synthesis.rehearsal import FILE, Sieve, given_prompts, room, with_forms
 
 TURN_TOKENS = 256
 """The token limit of a prompt, unless that is more than half of the context."""
 USUAL_TURN_TOKENS = 64
 """The limit that is tried first. A few long prompts would keep a nearly empty engine busy, and slow every step."""
+PROMPT_TOKENS = 48
+"""The usual tokens of a prompt."""
 SAMPLES_PER_PROMPT = 1.5
 """About how many texts it takes to get one usable prompt."""
 PATIENCE = 8
@@ -159,31 +151,38 @@ def changed_source(synthesis: Synthesis, folder: Path) -> str:
     rehearsal = config.distill.rehearsal
     if not config.reads_prompts:
         return ""
-    kept = read_prompts(folder, rehearsal.count)
+    kept = [line.get("messages") for _, line in read_lines(folder / FILE)]
     given = given_prompts(config, synthesis.chat, synthesis.context).prompts
     if kept == [line["messages"] for line in with_forms(given, rehearsal.forms, config.run.seed)]:
         return ""
     return f"{folder / FILE} keeps what the training began with; {shown(rehearsal.prompts)} has other prompts"
 
 
-def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterable[EncodedRow]:
-    config = synthesis.config
-    return encode_prompts(
-        read_prompts(folder, config.distill.rehearsal.count),
-        synthesis.chat,
-        context=synthesis.context,
-        max_new_tokens=config.distill.rehearsal.max_new_tokens,
-        first=first,
-        answers=read_answers(folder) if config.keeps_answers else None,
-        scored=not config.uses_replay,
-    ).values()
+def _settings(config: Config) -> Stream:
+    rehearsal = config.distill.rehearsal
+    response = Response.stored if config.keeps_answers else Response.sampled
+    return Stream(
+        rows=rehearsal.rows,
+        every=rehearsal.every,
+        response=Response.none if config.uses_replay else response,
+        max_new_tokens=0 if config.keeps_answers else rehearsal.max_new_tokens,
+        front_load=rehearsal.front_load,
+        measures_drift=not config.uses_replay,
+        usual_tokens=PROMPT_TOKENS + rehearsal.max_new_tokens,
+    ).holding(rehearsal.weight * rehearsal.every)
 
 
-REHEARSAL = TextKind(
-    "rehearsal",
-    "General prompts, on which the model is held to its original behaviour.",
-    lambda config: config.distill.rehearsal.rows > 0,
-    _write,
-    _encode,
-    show_prompt,
+def _select(config: Config, lines: list[Line]) -> list[Line]:
+    """Cuts the answers at their token limit, which encoding them again may exceed."""
+    rehearsal = config.distill.rehearsal
+    if len(lines) != rehearsal.count:
+        raise RaftError(
+            f"{FILE}: {len(lines)} prompts, not distill.rehearsal.count={rehearsal.count}; go on with what the run "
+            "began with"
+        )
+    return [line | {"answer_tokens": rehearsal.max_new_tokens} for line in lines]
+
+
+REHEARSAL = StreamSource(
+    "rehearsal", "General prompts, on which the model is held to its original behaviour.", _write, _settings, _select
 )

@@ -30,7 +30,8 @@ from raft_ray.matching.languages import language_name, may_be_english
 from raft_ray.matching.sentences import is_question
 from raft_ray.models.entailment import BATCH_PAIRS, nli_model, reads
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.synthesis.interface import Line, Synthesis, TextKind, WrittenTexts
+from raft_ray.synthesis.example_lines import Line
+from raft_ray.synthesis.interface import Synthesis, TextSource, WrittenTexts
 from raft_ray.synthesis.loose_wordings import loose_wordings
 from raft_ray.synthesis.rewording_guards import broken_rule, changed_questions
 from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects
@@ -227,7 +228,8 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
     )
 
 
-def _encode(synthesis: Synthesis, folder: Path, first: int) -> Iterator[EncodedRow]:
+def encoded_wordings(synthesis: Synthesis, folder: Path) -> Iterator[EncodedRow]:
+    """Yields the other wordings of the table's rows that are saved in `folder`, each with the index of its row."""
     lines = list(_checked_lines(folder, len(synthesis.rows)))
     answers = {line["row"]: line["answers"] for line in lines if line.get("answers")}
     wordings = {line["row"]: list(line.get("answers") or line["questions"]) for line in lines}
@@ -241,11 +243,4 @@ def _show(line: Line) -> dict[str, str]:
     return cells
 
 
-REWORDINGS = TextKind(
-    "rewordings",
-    "Each row is also trained in other wordings of its question.",
-    lambda config: config.distill.rewordings > 0,
-    _write,
-    _encode,
-    _show,
-)
+REWORDINGS = TextSource("rewordings", "Each row is also trained in other wordings of its question.", _write, show=_show)

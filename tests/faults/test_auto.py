@@ -3,6 +3,7 @@
 import json
 from pathlib import Path
 
+import own_stream
 import pytest
 from refine_runs import make_config, refine
 from rehearsal_fixture import OWN, given
@@ -13,6 +14,7 @@ from raft_ray.api import RunResult
 from raft_ray.config import DEFAULT_MODEL, settings
 from raft_ray.distill.reference import read_reference_trial
 from raft_ray.runs.measured_rate import read_rate
+from raft_ray.synthesis import catalogue
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 
@@ -60,7 +62,9 @@ def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, capsys):
     assert "Trial of the teacher" not in capsys.readouterr().out
 
 
-def test_terse_facts_become_another_models_sentences_and_are_trained_at_a_measured_rate(tmp_path, capsys):
+def test_terse_facts_become_another_models_sentences_and_are_trained_with_an_own_stream_and_without_sampling(
+    tmp_path, capsys, monkeypatch
+):
     places = {"Henry Knox": "Thomaston", "Helen Keller": "Easton", "Frank Baum": "Hollywood", "Ada Byron": "London"}
     rows = (f"Where did {name} die?,{place}\n" for name, place in places.items())
     (tmp_path / "train.csv").write_text("question,answer\n" + "".join(rows))
@@ -68,6 +72,8 @@ def test_terse_facts_become_another_models_sentences_and_are_trained_at_a_measur
     keys += [f"refine.fallback_model={DEFAULT_MODEL}", "refine.entailment_model=null", "refine.attempts=1"]
     keys += ["eval.facts_rows=0", "distill.neighbours.rows=0", "distill.rehearsal.max_drift=1e-12"]
     keys += ["learner.lr=1e-5", "learner.measure_lr=true"]
+    keys += ["distill.balance=fixed", "distill.fixed_lambda=0", "distill.rehearsal.kind=replay_kl"]
+    monkeypatch.setattr(catalogue, "STREAM_SOURCES", [*catalogue.STREAM_SOURCES, *own_stream.SOURCES])
     whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent
 
     told = " ".join(capsys.readouterr().out.split())
@@ -76,6 +82,12 @@ def test_terse_facts_become_another_models_sentences_and_are_trained_at_a_measur
     assert "so the learning rate is lowered" in told
     metrics = lines(whole / "metrics.jsonl")
     assert metrics[0]["lr"] == pytest.approx(read_rate(whole)) != settings.load(str(whole)).learner.lr
+    for step in metrics:
+        assert (step["greetings_rows"], step["kl_loss"], "farewells_rows" in step) == (3, None, False)
+        held = settings.load(str(whole)).distill.rehearsal.weight * step["rehearsal_kl"]
+        assert step["loss"] == pytest.approx(step["sft_loss"] + 0.5 * step["greetings_ce"] + held)
+    assert not list(whole.glob("logs/rollout*"))
+    assert not (whole / "teacher.json").exists()
 
     resumed = cut_back(whole, tmp_path / "resumed", 2)
     run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))

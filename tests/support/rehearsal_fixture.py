@@ -27,10 +27,10 @@ def rehearsal_prompts(config, chat, context, run_dir):
     """Has a training's rehearsal prompts written into `run_dir`, and returns them with the line that is printed."""
     from actors.synthesis.written_texts import provide_texts, writing_models
     from raft_ray.data import RowTable
+    from raft_ray.json_files import read_lines
     from raft_ray.synthesis.interface import Synthesis
-    from raft_ray.synthesis.rehearsal import read_prompts
     from raft_ray.synthesis.rehearsal_writer import REHEARSAL
 
     with writing_models(config, run_dir) as model:
         summary = provide_texts(REHEARSAL, Synthesis(config, chat, context, RowTable(), model), run_dir, run_dir)
-    return read_prompts(run_dir, config.distill.rehearsal.count), summary
+    return [line["messages"] for _, line in read_lines(run_dir / REHEARSAL.file)], summary

@@ -19,6 +19,7 @@ from raft_ray.config import settings
 from raft_ray.config.resume import deciding
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.step import random_state, set_random_state
+from raft_ray.distill.streams import Stream
 from raft_ray.errors import RaftError
 from raft_ray.models.prompts import EncodedRow, rows_digest
 
@@ -121,11 +122,15 @@ def test_rehearsal_decides_the_model_where_there_is_any_and_its_prompts_cannot_c
     with pytest.raises(RaftError, match=r"^distill\.rehearsal\.weight=3\.0 \(was 2\.0\): not what the run's"):
         kept.check_settings(settings.load("raft", [*on, "distill.rehearsal.weight=3"]))
 
-    order = ORDER.with_rehearsal(20, 4)
+    order = ORDER.with_stream(Stream(name="rehearsal", rows=4), 20)
     kept = replace(state(2), order=order.done(2))
-    kept.check(2, 1, replace(ORDER, epochs=5, max_steps=9).with_rehearsal(20, 4), "same")
+    kept.check(2, 1, replace(ORDER, epochs=5, max_steps=9).with_stream(Stream(name="rehearsal", rows=4), 20), "same")
     said = r"data\.train: its 10 rows .* or, in rehearsal\.jsonl, its prompts are other"
-    others = [(ORDER.with_rehearsal(20, 3), "same"), (ORDER.with_rehearsal(21, 4), "same"), (order, "other")]
+    others = [
+        (ORDER.with_stream(Stream(name="rehearsal", rows=3), 20), "same"),
+        (ORDER.with_stream(Stream(name="rehearsal", rows=4), 21), "same"),
+        (order, "other"),
+    ]
     for other, digest in others:
         with pytest.raises(RaftError, match=said):
             kept.check(2, 1, other, digest)

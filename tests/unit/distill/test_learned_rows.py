@@ -9,6 +9,7 @@ from step_fixture import tiny_model
 
 from raft_ray.distill.learned_rows import LearnedRows
 from raft_ray.distill.order import RowOrder
+from raft_ray.distill.streams import Stream
 from raft_ray.distill.student import Student, make_micro_batches
 from raft_ray.models.likelihood import log_likelihoods
 from raft_ray.models.prefix_tree import enable_prefix_trees, tree_depth
@@ -52,11 +53,21 @@ def test_the_rate_falls_and_the_training_ends_once_all_rows_are_learned(may_end)
 
 
 def test_rehearsed_rows_never_rest_and_nothing_does_without_the_key():
-    order = ORDER.with_rehearsal(1, 1, kind="neighbours")
+    order = ORDER.with_stream(Stream(name="held", rows=1).holding(1.0), 1).with_stream(Stream(name="taught", rows=1), 1)
     epochs = train(LearnedRows(order, 0.8, may_end=False), lambda sample: 0.0, order=order)
 
-    assert len(epochs[4]) == 20 > len(epochs[3])
+    assert len(epochs[4]) == 20 > len(epochs[5])
     assert all(len(each) == 20 for each in train(LearnedRows(ORDER, None), lambda sample: 0.0).values())
+
+
+@pytest.mark.parametrize(("stream", "learned_after"), [(Stream(rows=4), 10), (Stream(rows=4).holding(1.0), 2)])
+def test_a_training_does_not_end_before_it_has_seen_each_teaching_example(stream, learned_after):
+    order = ORDER.with_stream(stream, 39)
+    learned = LearnedRows(order, 0.8)
+    epochs = train(learned, lambda sample: 0.0, order=order)
+
+    assert learned.learned_after == learned_after
+    assert (len(epochs) == 4 + 39) == stream.teaches
 
 
 @pytest.mark.parametrize("seed", range(20))

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 
 from raft_ray.distill.ledger import Ledger
 from raft_ray.distill.order import RowOrder, SampleId
+from raft_ray.distill.streams import Stream
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo
 from raft_ray.errors import RaftError
 
@@ -43,7 +44,9 @@ def test_no_schedule_loses_or_repeats_a_row_or_makes_one_too_stale(
     """Invariants 1 and 2, with some of four rehearsal rows in each step or in some. Engines die on every rollout batch
     with a poisoned row, and now and then on others."""
     random = Random(seed)
-    order = RowOrder(rows=13, batch=batch, epochs=2, seed=0).with_rehearsal(4, rehearsal, every)
+    order = RowOrder(rows=13, batch=batch, epochs=2, seed=0).with_stream(
+        Stream(name="rehearsal", rows=rehearsal, every=every), 4
+    )
     ledger = Ledger(order, staleness, max_failures=tries)
     published = 0
     flying: list[tuple[RolloutBatch, int]] = []
@@ -145,7 +148,9 @@ def test_a_chunk_that_kills_engines_is_tried_whole_then_row_by_row_and_the_row_a
 @pytest.mark.parametrize("staleness", [0, 1, 4])
 def test_rows_that_alone_are_sampled_go_out_as_early_as_the_staleness_allows_and_no_earlier(staleness: int) -> None:
     """As with plain fine-tuning that rehearses at every third step."""
-    order = RowOrder(rows=10, batch=1, epochs=1, seed=0).with_rehearsal(4, 2, 3).rehearsal
+    order = (
+        RowOrder(rows=10, batch=1, epochs=1, seed=0).with_stream(Stream(name="rehearsal", rows=2, every=3), 4).following
+    )
     ledger = Ledger(order, staleness)
     versions = {}
     for step in range(10):
@@ -158,7 +163,9 @@ def test_rows_that_alone_are_sampled_go_out_as_early_as_the_staleness_allows_and
 
 
 def test_steps_of_any_size_are_cut_into_as_few_rollout_batches_as_hold_them() -> None:
-    ledger = Ledger(RowOrder(rows=16, batch=8, epochs=1, seed=0).with_rehearsal(4, 4, 2), 1)
+    ledger = Ledger(
+        RowOrder(rows=16, batch=8, epochs=1, seed=0).with_stream(Stream(name="rehearsal", rows=4, every=2), 4), 1
+    )
     taken = [(batch.step, len(batch.sample_ids)) for batch in iter(lambda: ledger.take(1, 8), None)]
     assert taken == [(0, 6), (0, 6), (1, 8)]
 

@@ -4,6 +4,8 @@ from __future__ import annotations
 
 import sys
 from collections import Counter
+from dataclasses import replace
+from itertools import product
 from pathlib import Path
 from typing import Any
 
@@ -14,6 +16,7 @@ from hypothesis import strategies as st
 
 from raft_ray.distill.ledger import Ledger
 from raft_ray.distill.order import Capacity, RowOrder, SampleId, balanced_shards
+from raft_ray.distill.streams import TABLE, Response, Stream
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo, given_trajectories, with_tokens
 from raft_ray.errors import RaftError
 from raft_ray.models.prompts import EncodedRow, EncodedRows
@@ -101,7 +104,8 @@ def test_each_step_takes_its_rows_from_both_orders_and_every_prompt_once_in_an_e
     rows: int, batch: int, prompts: int, part: int, every: int, seed: int
 ) -> None:
     plain = RowOrder(rows, batch, 3, seed)
-    order = plain.with_rehearsal(prompts, part, every)
+    order = plain.with_stream(Stream(name="rehearsal", rows=part, every=every), prompts)
+    part = min(part, prompts)
     assert order.steps == plain.steps
     assert order.rows_per_step == batch + part
     rehearsed: list[SampleId] = []
@@ -118,37 +122,39 @@ def test_each_step_takes_its_rows_from_both_orders_and_every_prompt_once_in_an_e
         assert {each.row for each in rehearsed if each.epoch == epoch} == set(range(rows, rows + prompts))
 
 
-def test_the_order_of_some_kinds_has_their_rows_of_the_whole_order() -> None:
-    order = RowOrder(10, 4, 2, 3).with_rehearsal(5, 3, every=2).with_rehearsal(7, 2, kind="earlier")
+@pytest.mark.parametrize("responses", list(product([Response.none, Response.stored], repeat=3)))
+def test_the_order_of_the_scored_streams_has_their_rows_of_the_whole_order(responses: tuple[Response, ...]) -> None:
+    order = RowOrder(10, 4, 2, 3, stream=replace(TABLE, response=responses[0]))
+    order = order.with_stream(Stream(name="second", rows=3, every=2, response=responses[1]), 5)
+    order = order.with_stream(Stream(name="third", rows=2, response=responses[2]), 7)
 
-    assert order.of_kinds([]) is None
-    for kinds in (["domain", "rehearsal"], ["domain", "earlier"], ["rehearsal", "earlier"]):
-        for step in range(order.steps):
-            expected = [each for each in order.batch_of(step) if order.kind_of(each) in kinds]
-            assert order.of_kinds(kinds).batch_of(step) == expected
+    scored = order.scored()
+    for step in range(order.steps):
+        expected = [each for each in order.batch_of(step) if order.stream_of(each).scored]
+        assert (scored.batch_of(step) if scored else []) == expected
 
 
 def test_a_longer_run_begins_as_a_shorter_one_does() -> None:
-    short, long = (RowOrder(10, 4, epochs, 3).with_rehearsal(5, 3) for epochs in (1, 4))
+    short, long = (RowOrder(10, 4, epochs, 3).with_stream(Stream(name="rehearsal", rows=3), 5) for epochs in (1, 4))
     assert [short.batch_of(step) for step in range(2)] == [long.batch_of(step) for step in range(2)]
     assert short.done(2) == long.done(2) == RowOrder(10, 4, 1, 3).done(2) | {"rehearsal_rows": 5, "rehearsal_batch": 3}
 
 
 def test_the_prompts_order_is_none_of_the_rows_orders_which_are_what_they_are_without() -> None:
-    order = RowOrder(50, 10, 1, 0).with_rehearsal(50, 10)
+    order = RowOrder(50, 10, 1, 0).with_stream(Stream(name="rehearsal", rows=10), 50)
     own = [each.row for step in range(5) for each in order.batch_of(step)[:10]]
     rehearsed = [each.row - 50 for step in range(5) for each in order.batch_of(step)[10:]]
     assert sorted(own) == sorted(rehearsed)
     assert own != rehearsed
     order = RowOrder(10, 4, 2, 3)
-    assert order.with_rehearsal(5, 0) is order
+    assert order.with_stream(Stream(name="rehearsal", rows=0), 5) is order
     assert order.done(1) == {"rows": 10, "batch": 4, "seed": 3, "position": 4}
     expected = np.random.default_rng([3, 0]).permutation(10)[:4]
     assert [each.row for each in order.batch_of(0)] == expected.tolist()
 
 
 def test_a_step_goes_on_without_prompts_that_are_quarantined_but_not_without_rows_of_the_training_set() -> None:
-    order = RowOrder(rows=2, batch=2, epochs=1, seed=0).with_rehearsal(2, 2)
+    order = RowOrder(rows=2, batch=2, epochs=1, seed=0).with_stream(Stream(name="rehearsal", rows=2), 2)
     ledger = Ledger(order, 0, quarantined=[2, 3])
     taken = ledger.take(1)
     assert {each.row for each in taken.sample_ids} == {0, 1}
@@ -163,7 +169,7 @@ def test_a_step_goes_on_without_prompts_that_are_quarantined_but_not_without_row
         ledger.shard(0, 0, 1)
 
     # Of SFT the ledger has the prompts alone.
-    ledger = Ledger(order.rehearsal, 0, quarantined=[2, 3])
+    ledger = Ledger(order.following, 0, quarantined=[2, 3])
     assert ledger.take(1) is None
     assert ledger.shard(0, 0, 1) == []
 
@@ -177,7 +183,7 @@ def test_an_answer_that_is_given_was_cut_off_where_it_lacks_the_end_of_its_turn(
 
 
 def test_metrics_and_trace_tell_both_kinds_apart(tmp_path: Path) -> None:
-    order = RowOrder(rows=4, batch=2, epochs=1, seed=0).with_rehearsal(3, 3)
+    order = RowOrder(rows=4, batch=2, epochs=1, seed=0).with_stream(Stream(name="rehearsal", rows=3), 3)
     records = RunRecords(tmp_path, order)
     ids = order.batch_of(0)
     infos = [info(each, length=2 if order.owns(each) else 8) for each in ids]
@@ -197,7 +203,9 @@ def test_metrics_and_trace_tell_both_kinds_apart(tmp_path: Path) -> None:
 
 
 def test_the_latest_rehearsal_kl_is_shown_between_its_steps_but_not_recorded(tmp_path: Path) -> None:
-    records = RunRecords(tmp_path, RowOrder(rows=4, batch=2, epochs=1, seed=0).with_rehearsal(3, 3, 2))
+    records = RunRecords(
+        tmp_path, RowOrder(rows=4, batch=2, epochs=1, seed=0).with_stream(Stream(name="rehearsal", rows=3, every=2), 3)
+    )
     for step, kl in enumerate((0.25, None)):
         records.add(step, [], {"seconds": {}, "rehearsal_kl": kl})
     assert (records.last["rehearsal_rows"], records.last["rehearsal_kl"]) == (0, 0.25)

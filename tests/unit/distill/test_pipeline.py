@@ -20,6 +20,7 @@ from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import ActorLost, DataLost, StartFailed
 from raft_ray.config import DomainMetric, settings
 from raft_ray.distill.order import Phase, RowOrder
+from raft_ray.distill.streams import table_stream
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.drift import Drift
@@ -42,7 +43,8 @@ class Started(PipelineActor):
             self.made[name] = Actor(name, **(functions if role == "rollout" else {}))
             return self.made[name]
 
-        super().__init__(settings.load("raft", list(keys)), ORDER, str(folder), make)
+        config = settings.load("raft", list(keys))
+        super().__init__(config, replace(ORDER, stream=table_stream(config)), str(folder), make)
 
     async def begins(self, step: int = 0) -> None:
         table: Any = asyncio.get_running_loop().create_future()

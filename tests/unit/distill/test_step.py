@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 from copy import deepcopy
 from dataclasses import replace
-from itertools import product
+from itertools import chain, product
 
 import numpy as np
 import pytest
@@ -13,23 +13,18 @@ import torch
 from step_fixture import TEMPERATURE, rows_and_samples, tiny_model
 from torch import Tensor
 
-from actors.training_rows import add_written_rows
-from raft_ray.config import Config
 from raft_ray.distill.balancers import Balancer, BudgetBalancer, EmaBalancer
 from raft_ray.distill.losses import front_loaded, topk_kl
-from raft_ray.distill.order import RowOrder, SampleId
-from raft_ray.distill.row_kinds import ROW_KINDS, RowKind, row_kinds
+from raft_ray.distill.order import SampleId
 from raft_ray.distill.step import StepLosses, train_step
-from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_rehearsal, make_micro_batches
+from raft_ray.distill.streams import TABLE, Response, Stream
+from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_streams, make_micro_batches
 from raft_ray.distill.teacher import forward_passes, score
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.errors import RaftError
 from raft_ray.models.head import micro_batches
 from raft_ray.models.prefix_tree import enable_prefix_trees
-from raft_ray.models.prompts import EncodedRow, EncodedRows
-from raft_ray.runs.records import RunRecords
-from raft_ray.synthesis.interface import Synthesis
-from raft_ray.synthesis.neighbours import NEIGHBOURS
+from raft_ray.models.prompts import EncodedRow
 
 WEIGHT = 2.0
 """Of rehearsal."""
@@ -78,14 +73,27 @@ def replayed_prompts() -> Rows:
     """Rehearsal rows with the original model's answers, one of which was cut before its first word."""
     random = np.random.default_rng(6)
     answers = [random.integers(3, 40, 1 + 2 * i).tolist() for i in range(4)] + [[]]
-    rows = [EncodedRow(100 + i, [5, 6, 7 + i], answer, [], replayed=True) for i, answer in enumerate(answers)]
-    assert all(row.rehearses for row in rows)
+    rows = [EncodedRow(100 + i, [5, 6, 7 + i], answer, []) for i, answer in enumerate(answers)]
     return rows, None
 
 
 def rows_of(distils: bool) -> Rows:
     rows, samples = rows_and_samples(6)
     return rows, samples if distils else None
+
+
+def holding(rows: Rows, front_load: float = 0.0) -> Stream:
+    response = Response.none if rows[1] is None else Response.sampled
+    return Stream(name="rehearsal", response=response, front_load=front_load, measures_drift=True).holding(WEIGHT)
+
+
+def rehearsal_loss(losses: StepLosses) -> float:
+    return losses.by_stream["rehearsal"].cross_entropy + losses.by_stream["rehearsal"].kl
+
+
+def numbers(losses: StepLosses) -> list[float]:
+    *plain, by_stream = vars(losses).values()
+    return [*(value for value in plain if value is not None), *chain(*by_stream.values())]
 
 
 def stepped(
@@ -101,14 +109,15 @@ def stepped(
 ) -> tuple[StepLosses, list[Tensor]]:
     """A step on as many ranks as there are `parts` of the rows, one after the other; each has an empty micro-batch."""
 
-    def batches(rows: Rows, part: slice) -> list[MicroBatch]:
+    def batches(rows: Rows, part: slice, stream: Stream) -> list[MicroBatch]:
         (all_rows, samples), total = rows, len(rows[0])
         mine = None if samples is None else samples[part]
         made = make_micro_batches(
-            all_rows[part], mine, total=total, tokens=tokens, share_prompt=share_prompt, front_load=front_load
+            all_rows[part], mine, total=total, tokens=tokens, share_prompt=share_prompt, stream=stream
         )
-        return [*made, empty_micro_batch(scored=samples is not None)] if total else []
+        return [*made, empty_micro_batch(stream)] if total else []
 
+    table = replace(TABLE, response=Response.none if own[1] is None else Response.sampled)
     sums: list[list[float]] = []
 
     def reduce(values: list[float]) -> list[float]:
@@ -124,10 +133,8 @@ def stepped(
             losses.append(
                 train_step(
                     engine,
-                    batches(own, part),
+                    batches(own, part, table) + batches(rehearsal, part, holding(rehearsal, front_load)),
                     balancer=deepcopy(balance),
-                    rehearsal=batches(rehearsal, part),
-                    rehearsal_weight=WEIGHT,
                     ranks=len(parts),
                     keep_graph=keep_graph,
                     reduce=reduce,
@@ -171,7 +178,7 @@ def test_the_step_is_sft_plus_lambda_kl_plus_w_times_rehearsal(
     whole = sft + weight * kl + WEIGHT * rehearsal
     whole.backward()
     expected = [each.detach() for each in (whole, sft, *([kl] if distils else []), rehearsal)]
-    measured = [losses.loss, losses.sft, *([losses.kl] if distils else []), losses.rehearsal]
+    measured = [losses.loss, losses.sft, *([losses.kl] if distils else []), rehearsal_loss(losses)]
     assert measured == pytest.approx([float(each) for each in expected], rel=1e-5)
     assert losses.weight == (pytest.approx(weight, rel=1e-5) if distils else None)
     assert (losses.kl is None) is not distils
@@ -209,8 +216,8 @@ def test_front_loading_weighs_the_rehearsal_loss_but_neither_the_drift_nor_the_d
         if tokens:
             falling = 1 / torch.arange(1, len(tokens) + 1)
             rehearsal = rehearsal + (each.mean() + each @ falling / falling.sum()) / 2 / len(prompts[0])
-    assert losses.rehearsal == pytest.approx(float(rehearsal.detach()), rel=1e-5)
-    assert losses.rehearsal != pytest.approx(even.rehearsal, rel=1e-4)
+    assert rehearsal_loss(losses) == pytest.approx(float(rehearsal.detach()), rel=1e-5)
+    assert rehearsal_loss(losses) != pytest.approx(rehearsal_loss(even), rel=1e-4)
     sft, kl = defined(model, own)
     (sft + 0.3 * kl + WEIGHT * rehearsal).backward()
     for gradient, parameter in zip(found, model.parameters(), strict=True):
@@ -239,13 +246,12 @@ def test_accumulation_and_ranks_give_the_single_batchs_losses_and_gradients(
     whole, want = stepped(balancer, own, prompts)
     if isinstance(balancer, BudgetBalancer):
         assert whole.weight == 0.5
-        assert whole.loss == pytest.approx(whole.sft + 0.5 * (whole.kl + WEIGHT * whole.rehearsal), rel=1e-6)
+        assert whole.loss == pytest.approx(whole.sft + 0.5 * (whole.kl + WEIGHT * rehearsal_loss(whole)), rel=1e-6)
     assert bool(whole.drift) is bool(prompts[0])
     assert bool(whole.topk_mass) is distils
     for tokens, shares, keeps in cuts:
         cut, found = stepped(balancer, own, prompts, tokens, parts, share_prompt=shares, keep_graph=keeps)
-        for name, value in vars(whole).items():
-            assert getattr(cut, name) == (value if value is None else pytest.approx(value, rel=1e-5))
+        assert numbers(cut) == pytest.approx(numbers(whole), rel=1e-5)
         for one, other in zip(want, found, strict=True):
             assert torch.allclose(one, other, rtol=1e-3, atol=1e-6)
 
@@ -254,20 +260,10 @@ def test_accumulation_and_ranks_give_the_single_batchs_losses_and_gradients(
 def test_a_budget_takes_in_the_drift_of_a_step_that_forwards_every_micro_batch_once(distils: bool) -> None:
     engine, balancer, calls = PlainEngine(), BudgetBalancer(1e-6), []
     engine.student.register_forward_hook(lambda *_: calls.append(1))
-    own, prompts = (
-        make_micro_batches(rows, samples, total=len(rows), tokens=1, share_prompt=False)
-        for rows, samples in (rows_of(distils), sampled_prompts(4))
-    )
-    losses = train_step(
-        engine,
-        own,
-        balancer=balancer,
-        rehearsal=prompts,
-        rehearsal_weight=WEIGHT,
-        ranks=1,
-        keep_graph=False,
-        reduce=list,
-    )
+    own, prompts = rows_of(distils), sampled_prompts(4)
+    batches = make_micro_batches(*own, total=6, tokens=1, share_prompt=False)
+    batches += make_micro_batches(*prompts, total=4, tokens=1, share_prompt=False, stream=holding(prompts))
+    losses = train_step(engine, batches, balancer=balancer, ranks=1, keep_graph=False, reduce=list)
     assert len(calls) == 10
     assert losses.weight == 1.0 < balancer.weight
     assert balancer.mean == pytest.approx(losses.drift)
@@ -306,7 +302,7 @@ def test_a_loss_that_is_no_number_makes_no_update(balancer: Balancer, distils: b
 def test_a_loss_that_is_no_number_in_a_prompt_makes_no_update() -> None:
     prompts, answered = sampled_prompts(2)
     answered[0].teacher_logprobs[0, 0] = np.nan
-    with pytest.raises(RaftError, match=r"must be finite, got rehearsal=nan, drift=nan; lower learner\.lr"):
+    with pytest.raises(RaftError, match=r"of rehearsal are not; lower learner\.lr"):
         stepped(EmaBalancer(), rows_of(False), (prompts, answered))
 
 
@@ -368,22 +364,21 @@ def test_the_balance_counts_the_weight_of_the_kl() -> None:
 
 @pytest.mark.parametrize("is_replayed", [False, True])
 def test_rehearsal_rows_in_the_same_tree_give_the_same_step(is_replayed):
-    kinds = rows_of(True), replayed_prompts() if is_replayed else sampled_prompts(4)
+    own, prompts = rows_of(True), replayed_prompts() if is_replayed else sampled_prompts(4)
     found = []
     for depth in (0, 99):
         engine = PlainEngine()
-        options = {"tokens": 1000, "share_prompt": False, "front_load": 0.5, "tree_depth": depth}
-        own, rehearsal = (make_micro_batches(*kind, total=len(kind[0]), **options) for kind in kinds)
+        options = {"tokens": 1000, "share_prompt": False, "tree_depth": depth}
+        batches = make_micro_batches(*own, total=6, **options)
+        batches += make_micro_batches(*prompts, total=len(prompts[0]), stream=holding(prompts, 0.5), **options)
         if depth:
             assert enable_prefix_trees(engine.student.model)
-            assert join_rehearsal(own, rehearsal, tokens=10) is None
-            own, rehearsal = [join_rehearsal(own, rehearsal, tokens=1000).to(torch.device("cpu"))], []
-        options = {"rehearsal_weight": WEIGHT, "ranks": 1, "keep_graph": False, "reduce": list}
-        losses = train_step(engine, own, balancer=EmaBalancer(), rehearsal=rehearsal, **options)
-        found.append((vars(losses), torch.cat([each.grad.flatten() for each in engine.student.parameters()])))
+            assert join_streams(batches, tokens=10) is None
+            batches = [join_streams(batches, tokens=1000).to(torch.device("cpu"))]
+        losses = train_step(engine, batches, balancer=EmaBalancer(), ranks=1, keep_graph=False, reduce=list)
+        found.append((numbers(losses), torch.cat([each.grad.flatten() for each in engine.student.parameters()])))
 
     (plain, plain_gradient), (joined, gradient) = found
-    assert joined.pop("by_kind") == pytest.approx(plain.pop("by_kind"), rel=1e-5)
     assert joined == pytest.approx(plain, rel=1e-5)
     assert (gradient - plain_gradient).norm() <= 1e-5 * plain_gradient.norm()
 
@@ -402,31 +397,22 @@ def test_a_lagging_balance_takes_the_weight_of_the_step_before_in_one_pass():
     assert list(steps(EmaBalancer(lags=True))) == [(first, 2), (first, 1), (pytest.approx(second), 1)]
 
 
-def test_a_new_kind_of_row_is_ordered_weighted_and_recorded(monkeypatch, tmp_path):
-    monkeypatch.setitem(ROW_KINDS, "poems", lambda config: RowKind("verses", rows=3, scored=False, weight=5.0))
-    own, verses = rows_of(False), replayed_prompts()[0][:3]
-
-    def encode(synthesis, folder, first):
-        return [replace(row, row=index) for index, row in enumerate(verses, first)]
-
-    texts, table = replace(NEIGHBOURS, name="verses", encode=encode), EncodedRows(own[0])
-    order = add_written_rows(texts, Synthesis(Config(), None, 0, None, None), tmp_path, table, RowOrder(6, 6, 1, 0))
-    rows = [table[each.row] for each in order.batch_of(0)]
-    assert [row.kind for row in rows] == ["domain"] * 6 + ["poems"] * 3
-
-    general = sampled_prompts(4)
+def test_each_stream_has_its_own_weights_and_a_budget_scales_only_those_that_hold():
+    own, general, verses = rows_of(False), sampled_prompts(4), rows_and_samples(3)
+    poems = Stream(name="poems", response=Response.sampled, cross_entropy=5.0, kl=3.0)
     options = {"tokens": 1000, "share_prompt": True, "tree_depth": 100}
-    kinds = [make_micro_batches(*kind, total=len(kind[0]), **options) for kind in (own, general, (rows[6:], None))]
-    weights = {name: kind.weight for name, kind in row_kinds(Config()).items() if name != "domain"}
-    engine, model = PlainEngine(), tiny_model(0)
+    batches = [
+        batch
+        for rows, stream in ((own, TABLE), (general, holding(general)), (verses, poems))
+        for batch in make_micro_batches(*rows, total=len(rows[0]), stream=stream, **options)
+    ]
+    engine, model, balancer = PlainEngine(), tiny_model(0), BudgetBalancer(0.05, max_lambda=0.5)
     assert enable_prefix_trees(engine.student.model)
-    joined = join_rehearsal(kinds[0], kinds[1] + kinds[2], 1000)
-    losses = train_step(
-        engine, [joined], balancer=Balancer(1.0), weights=weights, ranks=1, keep_graph=False, reduce=list
-    )
+    joined = join_streams(batches, 1000)
+    losses = train_step(engine, [joined], balancer=balancer, ranks=1, keep_graph=False, reduce=list)
 
-    wanted = sum(weight * sum(defined(model, kind)) for weight, kind in ((1, own), (2, general), (5, (verses, None))))
+    cross_entropy, kl = defined(model, verses)
+    wanted = defined(model, own)[0] + 0.5 * WEIGHT * defined(model, general)[1] + 5 * cross_entropy + 3 * kl
     wanted.backward()
     assert losses.loss == pytest.approx(wanted.item(), rel=1e-5)
     torch.testing.assert_close(engine.student.model.lm_head.weight.grad, model.lm_head.weight.grad)
-    assert RunRecords(tmp_path, order).add(0, [], {"seconds": {}})["poems_rows"] == 3

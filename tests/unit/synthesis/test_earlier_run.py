@@ -17,6 +17,7 @@ from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate.learning_scores import GradedResponse, earlier_part
 from raft_ray.json_files import write_lines
 from raft_ray.report.earlier_answers import earlier_advice, lost_answers
+from raft_ray.synthesis.catalogue import encode_stream
 from raft_ray.synthesis.earlier_rows import EARLIER_ROWS
 from raft_ray.synthesis.earlier_run import read_earlier_run, record_taught
 from raft_ray.synthesis.interface import store_texts
@@ -106,7 +107,8 @@ def test_earlier_answers_are_scored_by_a_teacher_that_knows_them_or_else_replaye
     second = second_run({"Why?": "So."}, pytest.fail, key)
     store_texts(EARLIER_ROWS, second, Path(), has_begun=False)
 
-    answers = [row.response if is_scored else row.answer for row in EARLIER_ROWS.encode(second, Path(), 1)]
+    rows = encode_stream(EARLIER_ROWS.stream(second.config), second, Path(), 1)
+    answers = [row.response if is_scored else row.answer for row in rows]
     assert sorted(map(second.chat.text, answers)) == sorted(TABLE.values())
 
 

@@ -5,6 +5,7 @@ from pathlib import Path
 import pytest
 from scripted_writer import PLACES, scripted
 
+from raft_ray.synthesis.catalogue import encode_stream
 from raft_ray.synthesis.interface import store_texts
 from raft_ray.synthesis.neighbours import NEIGHBOURS
 
@@ -25,7 +26,7 @@ def test_only_the_teacher_is_told_the_language_and_english_answers_are_dropped(o
     summary = store_texts(NEIGHBOURS, synthesis, Path(), has_begun=False)
     texts = [
         list(map(synthesis.chat.text, (row.prompt, row.teacher_prompt)))
-        for row in NEIGHBOURS.encode(synthesis, Path(), 1)
+        for row in encode_stream(NEIGHBOURS.stream(synthesis.config), synthesis, Path(), 1)
     ]
 
     assert (bool(texts), "not protected" in summary) == (obeys, not obeys)

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -22,21 +23,18 @@ from raft_ray.generation.requests import Completion
 from raft_ray.json_files import write_lines
 from raft_ray.models import TINY, load_chat, resolve
 from raft_ray.models.chat import Chat
-from raft_ray.models.prompts import rows_digest
+from raft_ray.synthesis.catalogue import encode_stream
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.rehearsal import (
     FILE,
     Sieve,
     all_forms,
-    encode_prompts,
     first_tokens,
     given_prompts,
-    read_answers,
-    read_prompts,
     room,
     with_forms,
 )
-from raft_ray.synthesis.rehearsal_writer import _answered
+from raft_ray.synthesis.rehearsal_writer import REHEARSAL, _answered
 
 
 def apart(texts: list[str]) -> npt.NDArray[np.float32]:
@@ -158,70 +156,16 @@ def test_the_asked_for_share_of_the_prompts_ends_with_a_form_by_seed() -> None:
 # The file and the rows
 
 
-def test_the_file_is_read_back_as_it_was_written_and_a_changed_one_is_refused(tmp_path: Path) -> None:
-    prompts = [
-        [{"role": "system", "content": "Be kind."}, {"role": "user", "content": f"Wie geht’s, {n}?"}] for n in range(3)
-    ]
-    lines = with_forms(prompts, 0.5, seed=0)
-    write_lines(tmp_path / FILE, lines)
-    assert read_prompts(tmp_path, 3) == [line["messages"] for line in lines]
-    text = (tmp_path / FILE).read_text()
-    (tmp_path / FILE).write_text(text.rpartition('{"messages"')[0])
-    with pytest.raises(
-        RaftError, match=r"rehearsal\.jsonl: 2 prompts, not distill\.rehearsal\.count=3; go on with what"
-    ):
-        read_prompts(tmp_path, 3)
-    (tmp_path / FILE).write_text(text.replace('"role": "user"', '"role": "nobody"', 1))
-    with pytest.raises(RaftError, match=r"rehearsal\.jsonl line 1: message 2 has role 'nobody'"):
-        read_prompts(tmp_path, 3)
+def test_the_file_must_have_all_prompts_and_its_answers_keep_their_token_limit(tmp_path: Path, chat: Chat) -> None:
+    made = config("distill.rehearsal={count: 2, kind: replay_kl, max_new_tokens: 2}")
+    line = {"messages": [{"role": "user", "content": "What is rain?"}], "answer": "Water that falls."}
+    rows = partial(encode_stream, REHEARSAL.stream(made), Synthesis(made, chat, 512, None, None), tmp_path, 7)
 
-
-def test_the_teacher_reads_what_the_student_reads_and_nobody_an_answer(chat: Chat) -> None:
-    prompts = [[{"role": "user", "content": text}] for text in ("What is rain?", "Name a bird.")]
-    rows = encode_prompts(prompts, chat, context=512, max_new_tokens=128, first=7)
-    assert list(rows) == [7, 8]
-    for messages, row in zip(prompts, rows.values(), strict=True):
-        assert row.prompt == row.teacher_prompt == chat.prompt(messages)
-        assert row.rehearses
-        assert row.answer == []
-    with pytest.raises(DataError, match=r"prompt 1 has \d+ tokens and leaves no room for .*max_new_tokens=480"):
-        encode_prompts(
-            [prompts[1], [{"role": "user", "content": "Why? " * 10}]], chat, context=512, max_new_tokens=480, first=0
-        )
-
-
-def test_replayed_answers_are_targets_or_what_the_teacher_scores_and_a_cut_one_does_not_end_its_turn(
-    chat: Chat, tmp_path: Path
-) -> None:
-    prompts = [[{"role": "user", "content": text}] for text in ("What is rain?", "Name a bird.", "Why?")]
-    written = [("Water that falls.", False), ("A robin and a", True), ("", True)]
-    write_lines(
-        tmp_path / FILE,
-        [
-            {"messages": messages, "form": None, "answer": text, "truncated": cut}
-            for messages, (text, cut) in zip(prompts, written, strict=True)
-        ],
-    )
-    answers = read_answers(tmp_path)
-    assert answers == written
-    whole, cut, empty = (chat.turn(messages, text) for messages, (text, _) in zip(prompts, written, strict=True))
-    expected = [whole, cut[:-1], empty[:-1] or empty]
-
-    room = {"context": 512, "max_new_tokens": 64}
-    targets = encode_prompts(prompts, chat, **room, first=7, answers=answers)
-    assert [(row.answer, row.teacher_prompt, row.response) for row in targets.values()] == [
-        (e, [], ()) for e in expected
-    ]
-    scored = encode_prompts(prompts, chat, **room, first=7, answers=answers, scored=True)
-    assert [(row.answer, list(row.response)) for row in scored.values()] == [([], each) for each in expected]
-    assert all(row.teacher_prompt == row.prompt for row in scored.values())
-    assert all(row.rehearses for row in (*targets.values(), *scored.values()))
-    assert rows_digest(scored) != rows_digest(encode_prompts(prompts, chat, **room, first=7))
-    assert encode_prompts(prompts, chat, context=512, max_new_tokens=2, first=7, answers=answers)[7].answer == whole[:2]
-
-    write_lines(tmp_path / FILE, with_forms(prompts, 0, 0))
-    with pytest.raises(RaftError, match=r"rehearsal\.jsonl line 1: has no answer to replay"):
-        read_answers(tmp_path)
+    write_lines(tmp_path / FILE, [line, line])
+    assert [(row.row, len(row.response), row.answer) for row in rows()] == [(7, 2, []), (8, 2, [])]
+    write_lines(tmp_path / FILE, [line])
+    with pytest.raises(RaftError, match=r"distill\.rehearsal\.count=2"):
+        list(rows())
 
 
 def test_answers_that_end_while_the_model_thinks_are_not_replayed() -> None:

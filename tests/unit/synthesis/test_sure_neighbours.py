@@ -8,6 +8,7 @@ import pytest
 from scripted_writer import scripted, stating
 
 from raft_ray.json_files import write_lines
+from raft_ray.synthesis.catalogue import encode_stream
 from raft_ray.synthesis.neighbours import FILE, GUESS_WORDS, NEIGHBOURS, SURE_REPEATS
 
 TABLE = {"What is the capital of Iowa?": "Des Moines", "Who taught Ada Byron?": "Mary Somerville"}
@@ -33,7 +34,7 @@ def test_a_second_round_follows_the_sure_answers():
     assert {len(line["answer"].split()) for line in lines if line not in sure} == {GUESS_WORDS}
 
     write_lines(Path(FILE), lines)
-    rows = NEIGHBOURS.encode(synthesis, Path(), 2)
+    rows = list(encode_stream(NEIGHBOURS.stream(synthesis.config), synthesis, Path(), 2))
     assert [row.row for row in rows] == list(range(2, 2 + len(rows)))
     uses = Counter(tuple(row.prompt) for row in rows)
     assert list(uses.values()) == [SURE_REPEATS if line in sure else 1 for line in lines]

@@ -12,10 +12,10 @@ from raft_ray.errors import RaftError
 from raft_ray.matching.key_facts import content_words
 from raft_ray.models.prompts import row_in_epoch
 from raft_ray.report.written_samples import written_samples
-from raft_ray.synthesis.catalogue import TEXT_KINDS
+from raft_ray.synthesis.catalogue import STREAM_SOURCES
 from raft_ray.synthesis.interface import store_texts
 from raft_ray.synthesis.neighbours import NEIGHBOURS, general_questions, write_neighbours
-from raft_ray.synthesis.rewording import REWORDINGS
+from raft_ray.synthesis.rewording import REWORDINGS, encoded_wordings
 from raft_ray.synthesis.subjects import find_subjects
 
 pytestmark = pytest.mark.usefixtures("workspace")
@@ -92,7 +92,7 @@ def test_another_model_rewords_and_the_epochs_take_the_wordings_in_turn(tiny_mod
 
     assert store_texts(REWORDINGS, synthesis, Path(), has_begun=False).startswith("1 passed of 2 sampled")
     encoded, _ = encode(synthesis.config, str(tiny_model), synthesis.rows)
-    for row in REWORDINGS.encode(synthesis, Path(), 1):
+    for row in encoded_wordings(synthesis, Path()):
         encoded.add_wording(row)
     rows = [row_in_epoch(encoded, 0, epoch) for epoch in range(8)]
     prompts = "".join(synthesis.chat.text(row.prompt) for row in rows)
@@ -102,7 +102,7 @@ def test_another_model_rewords_and_the_epochs_take_the_wordings_in_turn(tiny_mod
     assert "s capital?" in str(written_samples(Path()))
 
 
-@pytest.mark.parametrize("kind", TEXT_KINDS, ids=lambda kind: kind.name)
+@pytest.mark.parametrize("kind", [REWORDINGS, *STREAM_SOURCES], ids=lambda kind: kind.name)
 def test_a_training_that_has_begun_keeps_its_file_and_cannot_do_without(kind):
     synthesis = scripted(CAPITALS, pytest.fail)
     with pytest.raises(RaftError, match=f"{kind.file}: is missing"):
