@@ -54,6 +54,7 @@ from raft_ray.report.inputs import read_evaluation, read_run
 from raft_ray.report.learned import learning_notes
 from raft_ray.report.model_card import add_card_scores
 from raft_ray.report.next_commands import next_commands
+from raft_ray.report.verdict import Verdict, run_verdict, verdict
 from raft_ray.synthesis.earlier_run import record_taught
 from raft_ray.synthesis.interface import Synthesis
 
@@ -184,7 +185,7 @@ def _rows_for_facts(config: Config) -> data.RowTable | None:
 
 
 def _report(config: Config, run_dir: Path) -> Path:
-    """Writes `report.html`, and prints the scores, advice and the commands that use the model."""
+    """Writes `report.html`, and prints the scores, advice, the commands that use the model, and the verdict."""
     with console.status("writes the report"):
         content = read_run(run_dir)
         report = write_report(run_dir, content)
@@ -193,7 +194,15 @@ def _report(config: Config, run_dir: Path) -> Path:
         _show({"main": content.main, "methods": content.evaluation})
         tell(advise(content))
     print_lines(next_commands(config, run_dir))
+    _conclude(run_verdict(content))
     return report
+
+
+def _conclude(found: Verdict | None) -> None:
+    """Prints the verdict's headline, in red if the run failed."""
+    if found:
+        style, label = ("bold red", "Verdict (bad)") if found.tone == "bad" else ("bold", "Verdict")
+        console.print(f"{label}: {plain(found.headline)}", style=style, highlight=False)
 
 
 def _show(evaluation: dict[str, Any]) -> None:
@@ -259,4 +268,5 @@ def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str,
             prepared = with_new_wordings(config, prepared, [training], bars, run_dir)
         result = _evaluated(config, prepared, folders, {}, bars, run_dir)
     _show(result)
+    _conclude(verdict(result["main"], result["methods"]))
     return result

@@ -4,7 +4,10 @@ from __future__ import annotations
 
 from dataclasses import dataclass, field, fields
 from pathlib import Path
-from typing import Any
+from typing import TYPE_CHECKING, Any
+
+if TYPE_CHECKING:
+    from raft_ray.report.verdict import Verdict
 
 
 @dataclass(frozen=True)
@@ -95,6 +98,15 @@ class RunResult:
     def scores(self) -> dict[str, ModelScores]:
         """The scores by model, such as `base` and `raft`, or `raft/seed0` in a comparison."""
         return {name: _model_scores(block) for name, block in self.evaluation.get("methods", {}).items()}
+
+    @property
+    def verdict(self) -> Verdict | None:
+        """The report's verdict, whose `tone` is `bad` for a failed run. It is None for a comparison."""
+        from raft_ray.report.inputs import read_run
+        from raft_ray.report.verdict import run_verdict
+
+        is_judged = self._first("eval.json") and not self._first("compare.json")
+        return run_verdict(read_run(Path(self.run_dir))) if is_judged else None
 
     def _first(self, *names: str) -> Path | None:
         return next((path for name in names if (path := Path(self.run_dir, name)).exists()), None)

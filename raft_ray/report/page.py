@@ -31,7 +31,7 @@ from raft_ray.report.parts import Bar, Figure, Part, Section, drawn, empty_secti
 from raft_ray.report.refine_page import refinement
 from raft_ray.report.timing import time_parts, timeline
 from raft_ray.report.unanswered import SEARCH, unanswerable_questions, with_search
-from raft_ray.report.verdict import verdict
+from raft_ray.report.verdict import run_verdict
 from raft_ray.report.words import format_percent, format_result, labelled, last_part, method_label
 from raft_ray.report.written_samples import written_samples
 
@@ -155,7 +155,7 @@ def _verdict(run: Run) -> list[Part]:
     if not (methods := run.evaluation):
         return [("absent", f"No verdict: {NOT_EVALUATED}")]
     figures = [_bars(measure, with_search(methods)) for measure in measures_in(Shown.VERDICT, methods.values())]
-    parts: list[Part] = [("verdict", verdict(run.main, methods, run.budget))]
+    parts: list[Part] = [("verdict", run_verdict(run))]
     if causes := advise(run):
         parts += [("heading", "What to try"), *(("advice", cause) for cause in causes)]
     return [*parts, *drawn(*figures)]

@@ -17,7 +17,7 @@ from functools import partial
 from raft_ray.evaluate.comparison import BASE, REFERENCE, against_aim, summarise_methods
 from raft_ray.evaluate.measures import TEXT_MEASURES, Measure, Shown, find_measure, is_domain_score, measures_in
 from raft_ray.evaluate.points import ONLY
-from raft_ray.report.inputs import Record, at
+from raft_ray.report.inputs import Record, Run, at
 from raft_ray.report.learned import describe_questions
 from raft_ray.report.unanswered import against_search, declines_often, invents_mostly, share_at
 from raft_ray.report.words import (
@@ -43,6 +43,8 @@ WIDEST_INTERVAL = 0.6
 FAR_AHEAD = 0.2
 """The lead in domain accuracy that is mentioned even if it is not significant. It exceeds `FAR_BEHIND`, because chance
 must not flatter the main method."""
+COLLAPSE = 0.5
+"""The fall below the base's domain score that fails a run even if there are too few questions for significance."""
 FACTS_UNMEASURED = "Facts kept were not measured (eval.facts_rows); a model can lose many facts at little drift."
 FACTS_UNCOUNTED = "No question could be counted for facts kept; a model can lose many facts at little drift."
 
@@ -62,7 +64,7 @@ class Verdict:
     headline: str
     claims: Sequence[Claim] = ()
     tone: str = "even"
-    """`bad` shows the headline in red."""
+    """`bad` if the run failed, which shows the headline in red, and otherwise `even`."""
 
 
 def score_label(score: str) -> str:
@@ -88,9 +90,15 @@ def is_clear_loss(score: Record) -> bool:
 
 
 def headline_tone(comparison: Record) -> str:
-    """Returns `bad` if the main method clearly lost facts or part of a general score, else `even`."""
+    """Returns `bad` if the main method got worse on the domain, or clearly lost facts or part of a general score."""
     own = comparison["methods"].get(comparison["main"])
-    return "bad" if own and _losses(own["scores"], is_clear_loss) else "even"
+    return "bad" if own and (_got_worse(own) or _losses(own["scores"], is_clear_loss)) else "even"
+
+
+def _got_worse(result: Record) -> bool:
+    """Returns whether a method of `compare.json` is below the base on the domain, significantly or by `COLLAPSE`."""
+    test = at(result, f"scores.{_leading_score(result)}.on_base")
+    return bool(test and (sign_of_models(test) < 0 or round(test["difference"]["mean"], 9) <= -COLLAPSE))
 
 
 def has_facts(result: Record) -> bool:
@@ -200,6 +208,8 @@ def headline(comparison: Record, *, promise: bool = False) -> str:
     leading = _leading_score(own)
     on_base, against = at(own, f"scores.{leading}.on_base"), at(own, f"scores.{leading}.against")
     gained, learned = (min(sign(test), sign_of_models(test)) if test else None for test in (on_base, against))
+    if _got_worse(own):
+        gained = -1
     moved, behind = drift_sign(at(own, "drift.mean"), at(rival, "drift.mean")), is_behind(against)
     said = _standing(other, gained, learned, moved, against)
     # A small drift does not rule out such a loss.
@@ -329,7 +339,7 @@ def verdict(main: str, methods: dict[str, Record], budget: float | None = None) 
     """
     own, name = methods[main], method_label(main)
     if "failed" in own:
-        return Verdict(f"{name} could not be evaluated: {own['failed']}.")
+        return Verdict(f"{name} could not be evaluated: {own['failed']}.", tone="bad")
     others = {other: method for other, method in methods.items() if other != main and "failed" not in method}
     trained = {other: method for other, method in others.items() if other != BASE}
     rival = REFERENCE if REFERENCE in trained else next(iter(trained), "")
@@ -344,6 +354,11 @@ def verdict(main: str, methods: dict[str, Record], budget: float | None = None) 
         claims.append(Claim(missing))
     opening = " ".join([headline(comparison), *(_answering_faults(own) if main != BASE else [])])
     return Verdict(opening, claims, headline_tone(comparison))
+
+
+def run_verdict(run: Run) -> Verdict | None:
+    """Returns the verdict on a run's main model, or None if the run has no evaluation."""
+    return verdict(run.main, run.evaluation, run.budget) if run.evaluation else None
 
 
 def _answering_faults(own: Record) -> list[str]:

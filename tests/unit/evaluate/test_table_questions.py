@@ -1,10 +1,12 @@
 """A run without a test file is tested on questions from its table that it has not trained."""
 
+import json
 from pathlib import Path
 from statistics import fmean
 
 import pytest
 
+from actors.evaluate.results import check_inputs, described, inputs, measured_before
 from raft_ray import models
 from raft_ray.checks.preflight import preflight
 from raft_ray.config import EvalConfig, settings
@@ -122,3 +124,16 @@ def test_the_lowest_loss_is_best_and_patience_counts_from_it():
 
     assert best(lines, None)["step"] == 2
     assert stops(lines, EvalConfig(patience=1))
+
+
+@pytest.mark.parametrize(("by_model", "is_reused"), [(2, False), (6, True)])
+def test_stored_scores_of_framed_questions_still_resume_but_are_not_extended(by_model, is_reused):
+    config = configured("data.teaches=knowledge", "run.dir=.", "run.resume=true")
+    prepared = preflight(config)
+    base = described(prepared.folder) | {"questions": {"source": "reworded", "n": 6, "by_model": by_model}}
+    stored = inputs(config, prepared.test if is_reused else [])
+    Path("eval.json").write_text(json.dumps({"main": "base", "inputs": stored, "methods": {"base": base}}))
+
+    check_inputs(config, prepared.test)
+    assert "base" in measured_before(Path(), {"base": prepared.folder})
+    assert ("base" in measured_before(Path(), {"base": prepared.folder, "sft": prepared.folder})) == is_reused

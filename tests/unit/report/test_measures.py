@@ -15,7 +15,7 @@ from raft_ray.compare.output import write_comparison
 from raft_ray.config import Config, settings
 from raft_ray.data import Row
 from raft_ray.evaluate import measures
-from raft_ray.evaluate.learning_scores import GradedResponse, recall_part, text_part
+from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, recall_part, text_part
 from raft_ray.evaluate.measures import Direction, Measure, Notation, wilson_interval
 from raft_ray.evaluate.text_scores import TextScore
 from raft_ray.report.details import summary_table
@@ -160,3 +160,19 @@ def test_rows_that_were_not_learned_are_listed_but_not_published(run):
     assert "| Accuracy on the training rows as written | 3 | 2 of 3 | 2 of 3 |" in card
     assert "Depot" not in card
     assert RunResult(run).scores["raft"].unlearned == ("Depot 1?",)
+
+
+def test_the_result_has_the_reports_verdict_and_the_scores_of_search(run, tmp_path):
+    def evaluate(methods):
+        own = methods["raft"]
+        own["domain"] |= accuracy_part([False] * own["domain"]["n"])
+        methods["base"]["domain"] |= accuracy_part([True] * own["domain"]["n"])
+        own["search"] = accuracy_part([True] * own["domain"]["n"])
+
+    edit_evaluation(run, evaluate)
+    result = RunResult(run)
+
+    assert result.verdict.tone == "bad"
+    assert result.verdict.headline in report(run).sections["Verdict"]
+    assert result.scores["raft"].search_accuracy == 1
+    assert RunResult(tmp_path / "absent").verdict is None

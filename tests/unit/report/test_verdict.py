@@ -102,3 +102,14 @@ def test_wall_time_without_overlap_is_what_was_recorded() -> None:
     # The total is a sum in another order.
     rounded = {"wait": 0.3, "forward_backward": 0.2, "optimizer": 0.1}
     assert wall(trained(rounded | {"total": 0.1 + 0.2 + 0.3})) == rounded
+
+
+@pytest.mark.parametrize(
+    ("questions", "before", "after", "tone"), [(5, 0.8, 0, "bad"), (40, 0.75, 0.5, "bad"), (5, 0.8, 0.6, "even")]
+)
+def test_a_model_that_got_worse_on_the_domain_is_red(questions, before, after, tone):
+    methods = {"base": measured(before, 0, n=questions), "raft": measured(after, 0.01, n=questions)}
+    found = verdict("raft", methods)
+
+    assert found.tone == tone
+    assert ("got worse" in found.headline) == (tone == "bad")
