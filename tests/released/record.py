@@ -1,18 +1,13 @@
-"""Records what a release offers, and run folders that it wrote, for the tests that hold later code to them.
+"""Records run folders that a release wrote on the tiny model, for the tests that open them with later code.
 
     cd CHECKOUT_OF_THE_RELEASE
-    PYTHONPATH=$PWD python /PATH/TO/tests/released/record.py OUT [KEY=VALUE ...]
+    PYTHONPATH=$PWD:$PWD/tests/support python /PATH/TO/tests/released/record.py OUT
 
-It writes `OUT/surface.json`, `OUT/configs/` with the resolved presets, and `OUT/runs.tar.xz` with a finished run, an
-interrupted run and a comparison of the tiny model. The overrides go to all three.
+`OUT/runs.tar.xz` gets a finished run, an interrupted run and a comparison of the preset `smoke`. `OUT/cases.tar.xz`
+gets a folder for each of `CASES`, with the user's files, the interrupted `run`, and the whole run's `metrics.jsonl`.
 """
 
-import ast
-import dataclasses
-import enum
-import importlib
-import inspect
-import json
+import os
 import shutil
 import subprocess
 import sys
@@ -23,121 +18,136 @@ from contextlib import suppress
 from pathlib import Path
 
 import psutil
-import typer
 
-KEYS = ["run.baselines=[]", "data.limit=8", "learner.max_steps=4", "learner.checkpoint_every=2"]
-KEYS += [f"{role}.threads=1" for role in ("rollout", "teacher", "learner")]
+THREADS = [f"{role}.threads=1" for role in ("rollout", "teacher", "learner")]
+STEPS = ["learner.max_steps=4", "learner.checkpoint_every=2"]
+KEYS = ["run.baselines=[]", "data.limit=8", *STEPS, *THREADS]
+SMALL_AUTO = [
+    *("model.path=random:tiny", "model.dtype=float32", "rollout.kv_cache_gib=0.125", "sync.max_staleness=0"),
+    *("distill.rehearsal.rows=2", "distill.rehearsal.count=5", "distill.rehearsal.max_new_tokens=12"),
+    *("eval.ifeval_rows=0", "eval.general_rows=2", "eval.general_max_new_tokens=8", "eval.facts_rows=0"),
+    *("refine.entailment_model=null", "eval.entailment_model=null", "learner.lr=1e-3", *STEPS, *THREADS),
+]
 OF_THE_MACHINE = shutil.ignore_patterns("logs", "tensorboard", "events.jsonl", "cluster.json", "run.lock", "*.html")
 
-
-def config_keys(section, prefix=""):
-    for field in dataclasses.fields(section):
-        value = getattr(section, field.name)
-        yield from (
-            config_keys(value, f"{prefix}{field.name}.") if dataclasses.is_dataclass(value) else [prefix + field.name]
-        )
-
-
-def commands():
-    """Returns the flags of each command."""
-    from raft_ray.cli import app
-
-    program = typer.main.get_command(app)
-    return {
-        name: [flag for parameter in command.params for flag in parameter.opts if flag.startswith("-")]
-        for name, command in {"": program, **program.commands}.items()
-    }
+PLACES = {"Henry Knox": "Thomaston", "Helen Keller": "Easton", "Frank Baum": "Hollywood", "Ada Byron": "London"}
+DOCUMENT = "# Mill\n\n## Wheel\n\nAda Byron built the wheel in 1871.\n\n## Shop\n\nThe shop sells flour.\n"
+WITH_PASSING_TRIAL = (
+    "from raft_ray.synthesis import practice; from raft_ray.cli import app; "
+    "practice.try_teacher = lambda synthesis, kind, messages: (kind.showings[0], 0.8); app()"
+)
+"""The command line, in which the random model passes the trial for practice."""
 
 
-def parameters(function):
-    """Returns a callable's parameters as in `a b= * c`, where `=` marks a default."""
-    try:
-        signature = inspect.signature(function)
-    except (TypeError, ValueError):
-        return ""
-    words = []
-    for name, parameter in signature.parameters.items():
-        if parameter.kind is parameter.KEYWORD_ONLY and "*" not in words:
-            words.append("*")
-        if parameter.kind is parameter.VAR_KEYWORD:
-            words.append("**")
-        elif parameter.kind is not parameter.VAR_POSITIONAL:
-            words.append(name + "=" * (parameter.default is not parameter.empty))
-    return " ".join(words)
+def start(work, *arguments):
+    return psutil.Popen([sys.executable, "-c", WITH_PASSING_TRIAL, *arguments], cwd=work)
 
 
-def signatures():
-    """Returns the parameters of every public function and class, and of every name in an `__all__`."""
-    found = {}
-    for path in sorted([*Path("raft_ray").rglob("*.py"), *Path("actors").rglob("*.py")]):
-        if path.stem == "__main__":
-            continue
-        module = importlib.import_module(".".join(path.with_suffix("").parts).removesuffix(".__init__"))
-        names = [node.name for node in ast.parse(path.read_text()).body if hasattr(node, "name")]
-        for name in [*names, *getattr(module, "__all__", ())]:
-            if not name.startswith("_"):
-                value = getattr(module, name)
-                found[f"{module.__name__}:{name}"] = "" if isinstance(value, enum.EnumType) else parameters(value)
-    return found
+def finish(process):
+    if process.wait():
+        raise subprocess.CalledProcessError(process.returncode, process.args)
 
 
-def record_surface(out):
-    from raft_ray import config
-
-    is_first = Path("raft_ray/settings").exists()
-    settings = importlib.import_module("raft_ray.settings" if is_first else "raft_ray.config.settings")
-    names = signatures()
-    if is_first:  # It promised its contracts, the names of its `__init__` files, and those that its docs named.
-        promised = (out / "promised.txt").read_text().split()
-        names = {name: value for name, value in names.items() if name in promised or name.split(":")[0] in promised}
-    enums = {name: kind for name, kind in vars(config).items() if isinstance(kind, enum.EnumType)}
-    surface = {
-        "keys": list(config_keys(config.Config())),
-        "enums": {name: [member.value for member in kind] for name, kind in enums.items()},
-        "commands": commands(),
-        "presets": settings.presets(),
-        "signatures": names,
-    }
-    (out / "surface.json").write_text(json.dumps(surface, indent=1) + "\n")
-    (out / "configs").mkdir(exist_ok=True)
-    for preset in settings.presets():
-        settings.save(settings.load(preset), out / "configs" / f"{preset}.yaml")
-    return surface
+def interrupt(process, run_dir, copy):
+    """Copies the run folder after three steps, and lets the run finish."""
+    metrics = run_dir / "metrics.jsonl"
+    while process.poll() is None and not (metrics.exists() and metrics.read_text().count("\n") >= 3):
+        time.sleep(0.005)
+    # A folder whose processes are all suspended is what a kill would leave.
+    processes = [*reversed(process.children(recursive=True)), process]
+    for each in processes:
+        with suppress(psutil.NoSuchProcess):
+            each.suspend()
+    shutil.copytree(run_dir, copy, ignore=OF_THE_MACHINE)
+    for each in processes:
+        with suppress(psutil.NoSuchProcess):
+            each.resume()
+    finish(process)
 
 
-def record_runs(out, overrides, batch_key):
+def record_smoke(work, kept):
+    interrupt(start(work, "run", "smoke", *KEYS, "--run-dir", "run"), work / "run", kept / "interrupted")
+    shutil.copytree(work / "run", kept / "finished", ignore=OF_THE_MACHINE)
+    keys = ["compare.methods=[sft,fapm]", "compare.grid={learner.global_batch_size: [2]}"]
+    keys += ["refine.enabled=false", "distill.target=gold"]
+    finish(start(work, "compare", "smoke", *KEYS, *keys, "--run-dir", "compare"))
+    shutil.copytree(work / "compare", kept / "compared", ignore=OF_THE_MACHINE)
+
+
+def record_case(work, kept, *arguments):
+    """Runs a command in the folder `work`, and keeps that folder with the run interrupted."""
+    interrupt(start(work, "run", *arguments, "--run-dir", "run"), work / "run", kept / "run")
+    shutil.copy(work / "run" / "metrics.jsonl", kept)
+    shutil.rmtree(work / "run")
+    shutil.copytree(work, kept, ignore=OF_THE_MACHINE, dirs_exist_ok=True)
+
+
+def record_auto(work, kept):
+    rows = (f"Where did {name} die?,{name} died in {place}.\n" for name, place in PLACES.items())
+    (work / "train.csv").write_text("question,answer\n" + "".join(rows))
+    keys = ["distill.neighbours.count=4", "distill.neighbours.general=8", "data.teaches=knowledge"]
+    keys += ["distill.practice.rows=2", "distill.reversals=2", "refine.attempts=1", "refine.fallback_model=null"]
+    record_case(work, kept, "auto", "data.train=train.csv", *SMALL_AUTO, *keys)
+
+
+def record_documents(work, kept):
+    from faulty_server import faulty_server, says
+
+    def writes(number, body):
+        first, last = (body["messages"][index]["content"] for index in (0, -1))
+        if "You know the following" in first:
+            return says("Ada Byron built the wheel in 1871.")
+        return says("No question." if "Shop" in last else f"Who built the wheel of the mill{', please' * number}?")
+
+    (work / "docs").mkdir()
+    (work / "docs" / "mill.md").write_text(DOCUMENT)
+    (work / "docs" / "faq.csv").write_text("question,answer\nWhere is the mill?,Eastby\n")
+    with faulty_server(writes) as server:
+        keys = ["data.documents.questions=200", "data.documents.writer=large", "distill.neighbours.rows=0"]
+        keys += [f"refine.models.large={{base_url: '{server.url}', model: m}}", "distill.rewordings=2"]
+        record_case(work, kept, "auto", "data.train=docs", *SMALL_AUTO, *keys)
+
+
+def record_added(work, kept):
+    (work / "first.csv").write_text("question,answer\nWho built the mill?,Ada Byron\nWhere is the mill?,Eastby\n")
+    (work / "more.csv").write_text("question,answer\nWhere is the mill?,Westby\nWhat is in the pond?,Carp\n")
+    keys = [*SMALL_AUTO, "distill.target=gold", "distill.neighbours.rows=0", "eval.enabled=false"]
+    first = ["data.train=first.csv", "distill.method=sft", "distill.rehearsal.rows=0", "learner.checkpoint_every=9"]
+    finish(start(work, "run", "auto", *keys, *first, "--run-dir", "first"))
+    shutil.rmtree(work / "first" / "checkpoints", ignore_errors=True)
+    record_case(work, kept, "auto", "data.train=more.csv", *keys, "--from", "first")
+
+
+def record_windows(work, kept):
+    rows = [f"Was kostet Menü {number}?;Es kostet {number} €, für Gäste.\r\n" for number in range(2, 10)]
+    text = "Preise im Café;\r\nFrage;Antwort\r\n" + "".join(rows) + "Ohne Antwort?;\r\n"
+    (work / "preise.csv").write_bytes(text.encode("cp1252"))
+    (work / "fragen.csv").write_bytes("Frage;Antwort\r\nMenü 2?;2 €\r\nMenü 1?;\r\n".encode("cp1252"))
+    keys = ["data.train=preise.csv", "data.test=fragen.csv", "data.on_bad_row=skip", "data.limit=null"]
+    keys += ["distill.method=sft", "refine.enabled=false", "eval.ifeval_rows=0", "eval.facts_rows=0"]
+    record_case(work, kept, "smoke", *KEYS, *keys)
+
+
+CASES = {"auto": record_auto, "documents": record_documents, "added": record_added, "windows": record_windows}
+
+
+def pack(folder, archive):
+    with tarfile.open(archive, "w:xz") as file:
+        file.add(folder, ".")
+
+
+def record(out):
     with tempfile.TemporaryDirectory(prefix="raft-ray-release-") as temporary:
-        work, kept = Path(temporary), Path(temporary, "kept")
-
-        def start(command, *keys):
-            arguments = [command, "smoke", *KEYS, *overrides, *keys, "--run-dir", command]
-            return psutil.Popen([sys.executable, "-m", "raft_ray", *arguments], cwd=work)
-
-        def keep_when_done(process, command, name):
-            if process.wait():
-                raise subprocess.CalledProcessError(process.returncode, command)
-            shutil.copytree(work / command, kept / name, ignore=OF_THE_MACHINE)
-
-        run, metrics = start("run"), work / "run" / "metrics.jsonl"
-        while run.poll() is None and not (metrics.exists() and metrics.read_text().count("\n") >= 3):
-            time.sleep(0.005)
-        # A folder whose processes are all suspended is what a kill would leave.
-        processes = [*reversed(run.children(recursive=True)), run]
-        for process in processes:
-            with suppress(psutil.NoSuchProcess):
-                process.suspend()
-        shutil.copytree(work / "run", kept / "interrupted", ignore=OF_THE_MACHINE)
-        for process in processes:
-            with suppress(psutil.NoSuchProcess):
-                process.resume()
-        keep_when_done(run, "run", "finished")
-        keys = ["compare.methods=[sft,fapm]", "refine.enabled=false", f"compare.grid={{{batch_key}: [2]}}"]
-        keep_when_done(start("compare", *keys, "distill.target=gold"), "compare", "compared")
-        with tarfile.open(out / "runs.tar.xz", "w:xz") as archive:
-            archive.add(kept, ".")
+        root = Path(temporary)
+        os.environ |= {"RAFT_RAY_CACHE": str(root / "cache"), "RAFT_RAY_REUSE": "0"}
+        for name, record_one in CASES.items():
+            (root / name).mkdir()
+            record_one(root / name, root / "cases" / name)
+        pack(root / "cases", out / "cases.tar.xz")
+        record_smoke(root, root / "runs")
+        pack(root / "runs", out / "runs.tar.xz")
 
 
 if __name__ == "__main__":
-    folder = Path(sys.argv[1]).absolute()
-    known = record_surface(folder)["keys"]
-    record_runs(folder, sys.argv[2:], "learner.batch" if "learner.batch" in known else "learner.global_batch_size")
+    Path(sys.argv[1]).mkdir(exist_ok=True)
+    record(Path(sys.argv[1]).absolute())
