@@ -58,7 +58,7 @@ from raft_ray.config.references import shown
 from raft_ray.config.resume import check_same_run
 from raft_ray.config.scope import Scope
 from raft_ray.data import RowTable
-from raft_ray.data.row_table import Tables
+from raft_ray.data.run_tables import RunTables
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.comparison import BASE, summarise_methods
 from raft_ray.evaluate.points import ONLY, Block, Grid, choose_points, reported, split_questions
@@ -76,7 +76,7 @@ MODELS_PER_EVALUATION = 8
 """The number of models that are evaluated with one start of the vLLM engine."""
 
 
-def compare(config: Config, *, tables: Tables | None = None) -> Path:
+def compare(config: Config, *, tables: RunTables | None = None) -> Path:
     """Trains and evaluates the fine-tuning methods in the config's `compare` section on the same data.
 
     Returns the path of the report, `compare.html`. Raises `RaftError` if no method could be trained and evaluated, or
@@ -84,7 +84,7 @@ def compare(config: Config, *, tables: Tables | None = None) -> Path:
     """
     run_dir = Path(config.run.dir).absolute()
     scope = Scope.ALL if config.compare.methods else Scope.EVALUATE
-    tables = {} if tables is None else tables
+    tables = tables or RunTables()
     config = final_config(config, scope, tables=tables, compares=True)
     tell(drop_missing_nli([config], scope))  # Before the rows copy the config.
     trainings = plan(config, run_dir)

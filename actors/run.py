@@ -37,15 +37,15 @@ from raft_ray.checks.preflight import Prepared, resumes_refined
 from raft_ray.config import Config, OnBadRow, Teaches, settings
 from raft_ray.config.references import shown
 from raft_ray.config.scope import Scope
-from raft_ray.data.row_table import Tables
-from raft_ray.documents.store import study_folder
+from raft_ray.data.run_tables import RunTables
+from raft_ray.documents.store import ROWS as DOCUMENT_ROWS
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.evaluate.answers import keep, remove_answers
 from raft_ray.json_files import read_json
 from raft_ray.models import other_base, settled
 from raft_ray.models.locations import whole_path
 from raft_ray.printable import plain
-from raft_ray.refine.schema import SUMMARY, describe_summary
+from raft_ray.refine.schema import SUMMARY, describe_summary, with_refined_answers
 from raft_ray.report import write_refine_report, write_report
 from raft_ray.report.advice import advise
 from raft_ray.report.details import summary_table, unscored
@@ -59,7 +59,7 @@ from raft_ray.synthesis.earlier_run import record_taught
 from raft_ray.synthesis.interface import Synthesis
 
 
-def run(config: Config, *, tables: Tables | None = None) -> Path:
+def run(config: Config, *, tables: RunTables | None = None) -> Path:
     """Trains and evaluates the config's method and its baselines, and returns the path of `report.html`.
 
     Args:
@@ -92,8 +92,7 @@ def refined_rows(config: Config, prepared: Prepared, bars: Bars, run_dir: Path, 
         try_model(config, prepared.folder, run_dir)
         bars.update("Trial of the model", 1, 1)
     _refine(config, prepared, bars, run_dir / name, name.replace("refined", "refine"))
-    refined = data.read_table(str(run_dir / name), replace(config.data, on_bad_row=OnBadRow.skip), split="train")
-    return refined.with_contexts_of(prepared.train)
+    return with_refined_answers(prepared.train, run_dir / name)
 
 
 def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: str = "refine") -> None:
@@ -155,7 +154,8 @@ def _evaluated(
         return read_evaluation(run_dir / "eval.json")
     start = time.perf_counter()
     earlier = prepared.earlier if Scope.TRAIN in prepared.scope else None
-    failed |= measure(folders, known, config, prepared.test, bars, prepared.train or _rows_for_facts(config), earlier)
+    rows = prepared.train or _rows_for_facts(config, prepared.tables)
+    failed |= measure(folders, known, config, prepared.test, bars, rows, earlier)
     methods = {name: known.get(name) or described(folder) for name, folder in folders.items()}
     for name, why in failed.items():
         methods.setdefault(name, {})["failed"] = why
@@ -169,7 +169,7 @@ def _evaluated(
     return write_evaluation(run_dir, config, prepared.test, methods, **facts)
 
 
-def _rows_for_facts(config: Config) -> data.RowTable | None:
+def _rows_for_facts(config: Config, tables: RunTables) -> data.RowTable | None:
     """Reads the training set, from which a standalone evaluation derives near facts, and in which it searches.
 
     Returns None if neither is measured, or if `data.train` is unset or unreadable.
@@ -178,7 +178,7 @@ def _rows_for_facts(config: Config) -> data.RowTable | None:
     if not is_needed or not config.data.sources or settings.MISSING in config.data.sources:
         return None
     try:
-        return data.read_table(config.data.train, replace(config.data, on_bad_row=OnBadRow.skip), split="train")
+        return tables.read(replace(config, data=replace(config.data, on_bad_row=OnBadRow.skip)), "train")
     except RaftError as error:
         tell([f"near facts and search are not measured, since the training rows cannot be read: {error}"])
         return None
@@ -219,18 +219,18 @@ def _show(evaluation: dict[str, Any]) -> None:
         raise RaftError(f"{evaluation['main']} could not be evaluated: {why}")
 
 
-def refine(config: Config, *, tables: Tables | None = None) -> Path:
+def refine(config: Config, *, tables: RunTables | None = None) -> Path:
     """Runs only stage 1 (answer refinement), and returns the folder of refined rows."""
     plan = settle(config, Scope.REFINE, tables)
     with running(plan.config, plan) as (bars, run_dir):
         _refine(plan.config, plan, bars, run_dir / "refined")
     print_lines([f"Report: {write_refine_report(run_dir)}"])
-    if study_folder(plan.config):
+    if (run_dir / DOCUMENT_ROWS).exists():
         print_lines([f"Read and correct the rows: raft-ray export {shlex.quote(str(run_dir))} rows.xlsx"])
     return run_dir / "refined"
 
 
-def train(config: Config, *, tables: Tables | None = None) -> Path:
+def train(config: Config, *, tables: RunTables | None = None) -> Path:
     """Runs only stage 2 (training), and returns the model's folder. For RAFT the rows must be refined already."""
     plan = settle(config, Scope.TRAIN, tables)
     with running(plan.config, plan, trainings=[(plan.config, Path())]) as (bars, run_dir):
@@ -242,13 +242,14 @@ def train(config: Config, *, tables: Tables | None = None) -> Path:
     return Path(folder)
 
 
-def evaluate_model(config: Config, model: str, *, base: str | None) -> dict[str, Any]:
+def evaluate_model(config: Config, model: str, *, base: str | None, tables: RunTables | None = None) -> dict[str, Any]:
     """Evaluates one model, writes `eval.json` in the run folder, and returns its content.
 
     Args:
         base: the model against which drift, weight distance and retention are measured, if any.
+        tables: knows the run whose stored rows are asked, if the model is a run's.
     """
-    prepared, training = settle(config, Scope.EVALUATE), Path(model).parent
+    prepared, training = settle(config, Scope.EVALUATE, tables), Path(model).parent
     is_worded = has_wordings(training)
     prepared = with_stored_wordings(prepared, training if is_worded else Path(prepared.config.run.dir))
     config = prepared.config

@@ -10,26 +10,29 @@ import sys
 from collections.abc import Callable, Iterable
 from copy import deepcopy
 from functools import cache, partial
+from pathlib import Path
 from typing import TYPE_CHECKING
 
-from actors.migration import migrate
+from actors.migration import migrate, read_as_before
 from actors.runtime.terminal import console
 from raft_ray.auto import chooses_recipe, print_choices
 from raft_ray.checks import check_values, needs_stage1
 from raft_ray.config import Config, settings
 from raft_ray.config.choices import Chooser
-from raft_ray.config.resume import settle_names
+from raft_ray.config.resume import settle_names, stored_settings
 from raft_ray.config.scope import Scope
 from raft_ray.machine import Machine
 
 if TYPE_CHECKING:
     from raft_ray.checks.preflight import Prepared
-    from raft_ray.data.row_table import Tables
+    from raft_ray.data.run_tables import RunTables
 
 
-def settle(config: Config, scope: Scope, tables: Tables | None = None) -> Prepared:
+def settle(config: Config, scope: Scope, tables: RunTables | None = None) -> Prepared:
     """Returns the plan of a run, without changing `config`. Raises `RaftError` if an input cannot be used."""
-    tables = {} if tables is None else tables
+    from raft_ray.data.run_tables import RunTables
+
+    tables = tables or RunTables()
     config = final_config(config, scope, tables=tables)
     baselines = [settings.for_method(config, name) for name in config.run.baselines] if scope is Scope.ALL else []
     return checked_plan(config, scope, baselines, tables)
@@ -40,7 +43,7 @@ def final_config(
     scope: Scope,
     overrides: list[str] | None = None,
     *,
-    tables: Tables | None = None,
+    tables: RunTables | None = None,
     compares: bool = False,
 ) -> Config:
     """Returns a copy of `config` with its final values. A config that is settled already comes back equal.
@@ -50,10 +53,13 @@ def final_config(
 
     Args:
         overrides: those of a command, whose names of the hub are then pinned to commits.
-        tables: receives the tables that the choices have read.
+        tables: reads the tables, and keeps them for the later stages.
     """
-    config = deepcopy(config)
+    from raft_ray.data.run_tables import RunTables
+
+    config, tables = deepcopy(config), tables or RunTables()
     migrate(config, overrides)
+    read_as_before(config, tables)
     cluster = cache(partial(joined_machine, config))
     if "model.path" in config.run.auto and scope is not Scope.EVALUATE:
         _choose_model(config, cluster)
@@ -61,8 +67,8 @@ def final_config(
         settle_names(config, overrides)
     if overrides is not None and scope is Scope.ALL and not (compares or chooses_recipe(config)):
         check_values(config)  # Before the model and the rows are read for their limits.
-    if scope.reads_rows:
-        _study(config, cluster)
+    if scope.reads_rows and not (tables.written or tables.old_reader):
+        _study(config, tables, cluster)
     suggests = not settings.names(overrides or [], "model.path")
     print_choices(config, scope, cluster(), compares=compares, suggests_model=suggests, tables=tables)
     if scope is Scope.ALL and not compares:  # A stage 1 that will not run needs no models and no API keys.
@@ -83,14 +89,18 @@ def _choose_model(config: Config, cluster: Callable[[], Machine | None]) -> None
         print(line, flush=True)
 
 
-def _study(config: Config, cluster: Callable[[], Machine | None]) -> None:
-    """Replaces the documents among `data.train` by the rows that a model writes about them."""
+def _study(config: Config, tables: RunTables, cluster: Callable[[], Machine | None]) -> None:
+    """Has a model write the rows of the documents among `data.train`, unless the run has stored them."""
+    from raft_ray.data.run_tables import DOCUMENTS_TEST
     from raft_ray.documents.finding import sort_sources
 
-    if (sources := sort_sources(config.data)).has_documents:
+    if tables.copy_of(config, "train"):
+        if config.data.test is None and stored_settings(Path(config.run.dir)).data.test == DOCUMENTS_TEST:
+            config.data.test = DOCUMENTS_TEST
+    elif (sources := sort_sources(config.data)).has_documents:
         from actors.study import study_documents
 
-        study_documents(config, sources, cluster)
+        study_documents(config, sources, tables, cluster)
 
 
 def joined_machine(config: Config) -> Machine | None:
@@ -103,7 +113,7 @@ def joined_machine(config: Config) -> Machine | None:
     return survey_cluster(config)
 
 
-def checked_plan(config: Config, scope: Scope, others: Iterable[Config], tables: Tables) -> Prepared:
+def checked_plan(config: Config, scope: Scope, others: Iterable[Config], tables: RunTables) -> Prepared:
     """Runs the preflight checks on a settled config. It shows the rows checked, since a large table takes minutes."""
     from raft_ray.checks.preflight import MANY, preflight
 

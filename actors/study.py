@@ -1,7 +1,8 @@
 """The stage before a run on documents is settled, in which a model writes the rows (`raft_ray.documents`).
 
 The number and the lengths of the rows decide the run's settings, so this stage has a cluster and an engine of its own.
-Its texts are cached beside the rows, and the same command continues after an interruption.
+The run folder does not exist yet, so the texts and the rows are cached beside it. The same command continues after an
+interruption, and an edited passage renews only its own rows. Once the run has stored the rows, it needs no cache.
 """
 
 from __future__ import annotations
@@ -24,12 +25,13 @@ from raft_ray.checks import check_values
 from raft_ray.config import Config, settings
 from raft_ray.config.refine import SELF
 from raft_ray.config.scope import Scope
+from raft_ray.data.run_tables import DOCUMENTS_TEST, RunTables
 from raft_ray.documents import store
 from raft_ray.documents.collection import Collection, read_collection
 from raft_ray.documents.finding import Sources
 from raft_ray.documents.question_writer import QuestionWriter
 from raft_ray.errors import DataError, ModelError
-from raft_ray.files import ROWS_FOLDER
+from raft_ray.files import ROWS_FOLDER, home
 from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.hashing import text_hash
 from raft_ray.json_files import read_json
@@ -43,8 +45,10 @@ WRITER_CONTEXT = 2048
 """The longest passage, the examples and an answer fit into this many tokens."""
 
 
-def study_documents(config: Config, sources: Sources, machine: Callable[[], Machine | None]) -> None:
-    """Has the rows of the documents written, unless they are, and puts them into `data.train` and `data.test`.
+def study_documents(config: Config, sources: Sources, tables: RunTables, machine: Callable[[], Machine | None]) -> None:
+    """Has the rows of the documents written, unless they are, and names their files to `tables`.
+
+    If questions are held out, `data.test` is set to say so.
 
     Args:
         machine: returns the cluster that the engine is planned for, or None for this machine.
@@ -60,29 +64,38 @@ def study_documents(config: Config, sources: Sources, machine: Callable[[], Mach
         collection = read_collection(sources, config.data, bars.track("Documents: reading"))
     print_lines([f"Documents: {collection.describe()}"])
     tell(collection.notices)
-    folder = _folder(config, collection)
-    with locked(folder, console.print):
+    cache = _cache_folder(config)
+    folder = cache / _rows_name(config, collection)
+    with locked(cache, console.print):
         if not (folder / store.SUMMARY).exists():
             _write(_writer_config(config, machine()), collection, folder)
     summary = read_json(folder / store.SUMMARY)
     print_lines([f"Documents: {store.describe_rows(summary)}"])
-    tests = config.data.test is None and config.eval.enabled and bool(summary["test_passages"])
+    is_wanted = config.data.test == DOCUMENTS_TEST or (config.data.test is None and config.eval.enabled)
+    tests = is_wanted and bool(summary["test_passages"])
     rows = str(folder / (store.TRAIN if tests else store.ROWS))
-    config.data.train = [*sources.tables, rows] if sources.tables else rows
+    tables.written["train"] = [*sources.tables, rows]
     if tests:
-        config.data.test = str(folder / store.TEST)
+        tables.written["test"] = str(folder / store.TEST)
+    if is_wanted:
+        config.data.test = DOCUMENTS_TEST if tests else None
 
 
-def _folder(config: Config, collection: Collection) -> Path:
-    """Returns the folder for the rows of these passages and this writer, beside the run folder."""
+def _cache_folder(config: Config) -> Path:
+    """Returns the folder beside the run folder that caches the texts about these sources, whatever they contain."""
+    name = text_hash(json.dumps([os.path.abspath(home(source)) for source in config.data.sources]))
+    return Path(os.path.abspath(config.run.dir)).parent / ROWS_FOLDER / f"documents-{name[:16]}"
+
+
+def _rows_name(config: Config, collection: Collection) -> str:
+    """Returns the name of the cache's subfolder for the rows of these passages and this writer."""
     documents = config.data.documents
     if is_local_model(config.refine, documents.writer):
         writer = models.model_identity(models.source(model_config(config, documents.writer)))
     else:
         writer = str(config.refine.models[documents.writer].model)
     passages = [(passage.where, passage.text) for passage in collection.passages]
-    name = text_hash(json.dumps([passages, writer, documents.questions, config.refine.entailment_model is None]))
-    return Path(os.path.abspath(config.run.dir)).parent / ROWS_FOLDER / f"documents-{name[:16]}"
+    return text_hash(json.dumps([passages, writer, documents.questions, config.refine.entailment_model is None]))[:16]
 
 
 def _writer_config(config: Config, machine: Machine | None) -> Config:
@@ -103,10 +116,10 @@ def _write(config: Config, collection: Collection, folder: Path) -> None:
     name = config.data.documents.writer
     thinks = config.model.thinking if name == SELF else config.refine.models[name].thinking
     checker = _checker(config, collection)
-    with Bars(console) as bars, cluster(config, scope=Scope.REFINE), own_tmp(folder):
+    with Bars(console) as bars, cluster(config, scope=Scope.REFINE), own_tmp(folder.parent):
         if is_local_model(config.refine, name):
             fetch_weights([(models.source(model := model_config(config, name)), model)], bars)
-        with writing_models(config, folder) as model_of:
+        with writing_models(config, folder.parent) as model_of:
             questions = config.data.documents.questions
             writer = QuestionWriter(model_of(name), questions, config.refine.batch, checker, THINKING_TOKENS * thinks)
             rows = writer.write(collection.passages, bars.track("Documents: questions"))

@@ -13,7 +13,12 @@ from urllib.parse import SplitResult, urlsplit
 from raft_ray.errors import ConfigError, RaftError, first_line
 
 ROWS_FOLDER = "raft-ray-rows"
-"""The folder beside a run folder that holds the rows which a Python program passed."""
+"""The folder beside a run folder for the rows which a Python program passed, and for the cache of documents' rows."""
+
+
+def is_written_table(path: Path) -> bool:
+    """Returns whether `path` is named like the files of the rows that a model writes about documents."""
+    return path.name in ("document_rows.jsonl", "document_train.jsonl", "document_test.jsonl")
 
 
 @contextmanager

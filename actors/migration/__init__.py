@@ -4,14 +4,19 @@ from __future__ import annotations
 
 from pathlib import Path
 from pkgutil import resolve_name
+from typing import TYPE_CHECKING
 
 from raft_ray.compat.formats import FORMAT, config_format, named_format, originals, write_format
 from raft_ray.compat.notices import warn_once
 from raft_ray.config import Config, settings
-from raft_ray.config.resume import keep_earlier_values
+from raft_ray.config.resume import keep_earlier_values, stored_settings
+from raft_ray.files import is_written_table
 from raft_ray.runs.lock import locked
 
-MIGRATIONS = {1: "actors.migration.format1:migrate_format_1"}
+if TYPE_CHECKING:
+    from raft_ray.data.run_tables import RunTables
+
+MIGRATIONS = {1: "actors.migration.format1:migrate_format_1", 2: "actors.migration.format2:migrate_format_2"}
 """Maps each run folder format to the import path of the function that migrates it to the next format.
 
 The function takes the folder and the command's config. It must back up replaced files in `originals`, and give the same
@@ -53,3 +58,23 @@ def migrate(config: Config, overrides: list[str] | None = None) -> None:
             write_format(folder, number + 1)
             warn_once(f"{folder} is now in format {number + 1}; the replaced files are in {originals(folder, number)}")
     keep_earlier_values(config, overrides or [])
+
+
+def read_as_before(config: Config, tables: RunTables) -> None:
+    """Has `tables` read by the rules of an earlier release, if the run that is resumed or evaluated began under one.
+
+    Such a run on documents names the file of its written rows as `data.train`. A `config` that names the documents gets
+    that name, in place.
+    """
+    folder = tables.evaluated_run or (Path(config.run.dir) if config.run.resume else None)
+    if folder is None:
+        return
+    from actors.migration.old_readers import old_reader
+    from raft_ray.data.run_tables import run_root
+    from raft_ray.documents.finding import sort_sources
+
+    tables.old_reader = old_reader(run_root(folder))
+    if tables.old_reader and not tables.evaluated_run:
+        stored = stored_settings(folder).data
+        if is_written_table(Path(stored.sources[-1])) and sort_sources(config.data).has_documents:
+            config.data.train, config.data.test = stored.train, config.data.test or stored.test

@@ -9,7 +9,6 @@ from __future__ import annotations
 
 import hashlib
 import json
-import shutil
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, replace
 from datetime import date
@@ -22,7 +21,9 @@ import pyarrow.parquet as pq
 
 from actors.distill.storage import locate, make_key, read_key
 from actors.generation.engines import identity
+from actors.migration.backups import copy_whole, kept_original
 from actors.migration.format1_checkpoints import newest_checkpoint, seal_checkpoint
+from actors.migration.old_readers import old_reader
 from actors.refine.gap_actor import gap_fingerprint
 from raft_ray import models
 from raft_ray.checks.preflight import preflight
@@ -33,17 +34,26 @@ from raft_ray.compat.old_keys import current_spelling
 from raft_ray.compat.old_models import thinks_by_default
 from raft_ray.config import Config, settings
 from raft_ray.config.scope import Scope
-from raft_ray.data import RowTable, read_table
+from raft_ray.data import RowTable
+from raft_ray.data.run_tables import RunTables
 from raft_ray.distill.encoding import encode
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import ResumeError
-from raft_ray.files import not_linked, replacing, write_whole, writing
+from raft_ray.files import write_whole, writing
 from raft_ray.hashing import text_hash
 from raft_ray.json_files import read_json
 from raft_ray.models.prompts import EncodedRow, load_teacher_template, rows_digest
 from raft_ray.refine.gap import GAP
 from raft_ray.refine.roles import load_templates, models_used
-from raft_ray.refine.schema import SUMMARY, fingerprint, part_files, part_name, read_refined, write_part
+from raft_ray.refine.schema import (
+    SUMMARY,
+    fingerprint,
+    part_files,
+    part_name,
+    read_refined,
+    with_refined_answers,
+    write_part,
+)
 from raft_ray.report.inputs import read_evaluation
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, steps_done
@@ -69,7 +79,8 @@ def migrate_format_1(folder: Path, command: Config) -> None:
     configs = {place: migration.stored_config(place) for place in places if migration.is_old(place)}
     begun = [place for place in configs if has_begun(place)]
     if begun or any(folder.glob("refined*/part-*.parquet")):
-        rows = preflight(replace(config, refine=replace(config.refine, enabled=False)), Scope.REFINE).train
+        unrefined = replace(config, refine=replace(config.refine, enabled=False))
+        rows = preflight(unrefined, Scope.REFINE, tables=RunTables(old_reader=old_reader(folder))).train
         migration.refined_rows(folder / "refined", config, rows)
         own_rows = {}
         for training in trainings:
@@ -78,7 +89,7 @@ def migrate_format_1(folder: Path, command: Config) -> None:
                 migration.refined_rows(own_rows[training.folder], replace(training.config, run=config.run), rows)
         for place in begun:
             refined = own_rows.get(place, folder / "refined")
-            used = read_table(str(refined), config.data, split="train") if (refined / SUMMARY).exists() else rows
+            used = with_refined_answers(rows, refined) if (refined / SUMMARY).exists() else rows
             migration.training(place, configs[place], used)
     migration.evaluation(config, renamed)
     for place, stored in configs.items():
@@ -104,10 +115,7 @@ class _Migration:
 
     def original(self, path: Path) -> Path:
         """Returns the path of the backup that keeps a run's file as it was before migration, creating it if needed."""
-        kept = originals(self.folder, 1) / path.relative_to(self.folder)
-        if not kept.exists():
-            _copy_whole(path, kept)
-        return kept
+        return kept_original(self.folder, 1, path)
 
     def is_old(self, place: Path) -> bool:
         """Returns whether the training folder `place` was in the first release's layout (format 1) before this
@@ -184,7 +192,7 @@ class _Migration:
         """
         for name, old_name in OLD_FILES.items():
             if (place / old_name).exists():
-                _copy_whole(place / old_name, place / name)
+                copy_whole(place / old_name, place / name)
         learner = config.learner
         steps = RowOrder(len(rows), learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
         is_finished = (place / "model").exists() and steps_done(place) == steps
@@ -222,13 +230,6 @@ class _Migration:
             block["identity"] = models.model_identity(given or str(place / "model")) if exists else None
             block["scorer"] = RELEASE
         write_whole(path, json.dumps(evaluation | {"methods": blocks}, indent=1, ensure_ascii=False), errors="replace")
-
-
-def _copy_whole(source: Path, target: Path) -> None:
-    with writing(target):
-        target.parent.mkdir(parents=True, exist_ok=True)
-        with replacing(target) as new:
-            shutil.copy2(not_linked(source), new)
 
 
 def _old_digest(table: Mapping[int, EncodedRow]) -> str:

@@ -22,7 +22,7 @@ from raft_ray.runs.folders import check_kind, check_run_dir, is_new
 from raft_ray.runs.trackers import check_trackers
 
 if TYPE_CHECKING:
-    from raft_ray.data.row_table import Tables
+    from raft_ray.data.run_tables import RunTables
 
 
 def named_config(
@@ -115,7 +115,7 @@ def ready(
     overrides: list[str] | None,
     resume: bool,
     run_dir: str | None,
-    tables: Tables | None = None,
+    tables: RunTables | None = None,
 ) -> Config:
     """Loads a command's config, has `actors.settle` give it its final values, and checks those.
 

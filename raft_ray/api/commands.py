@@ -21,7 +21,7 @@ from raft_ray.compat.notices import warn_once
 from raft_ray.config import Config
 
 if TYPE_CHECKING:
-    from raft_ray.data.row_table import Tables
+    from raft_ray.data.run_tables import RunTables
 
 StrPath = str | os.PathLike[str]
 ConfigLike = StrPath | Config
@@ -96,9 +96,9 @@ def refine(
     The path of the new rows is `RunResult.refined`. Arguments and errors are those of `run`.
     """
     checked, tables = _ready("refine", config, overrides, run_dir, resume, train=train)
-    from raft_ray.documents.store import study_folder
+    from raft_ray.documents.store import ROWS
 
-    if not (checked.refine.enabled or study_folder(checked)):
+    if not (checked.refine.enabled or tables.written or Path(checked.run.dir, ROWS).exists()):
         warn_once("refine.enabled=false: every row gets its gold answer; set refine.enabled=true to refine them")
     from actors.run import refine as refine_rows
 
@@ -167,10 +167,10 @@ def evaluate(
     places = _text(model), _text(base), _text(run_dir)
     source, keys = _source(target), override_keys(overrides)
     keys += _data_keys({"test": test}, lambda: evaluation_target(source, keys, *places)[0].run.dir)
-    config, measured, original = ready_evaluation(source, keys, *places, resume)
+    config, measured, original, tables = ready_evaluation(source, keys, *places, resume)
     from actors.run import evaluate_model
 
-    evaluate_model(config, measured, base=original)
+    evaluate_model(config, measured, base=original, tables=tables)
     return RunResult(Path(config.run.dir).absolute())
 
 
@@ -181,10 +181,12 @@ def _ready(
     run_dir: StrPath | None,
     resume: bool,
     **rows: RowsLike | None,
-) -> tuple[Config, Tables]:
+) -> tuple[Config, RunTables]:
+    from raft_ray.data.run_tables import RunTables
+
     source, keys = _source(config), override_keys(overrides)
     keys += _data_keys(rows, lambda: named_config(source, keys, resume, _text(run_dir)).run.dir)
-    tables: Tables = {}
+    tables = RunTables()
     return ready(command, source, keys, resume, _text(run_dir), tables), tables
 
 

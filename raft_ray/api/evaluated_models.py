@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import os
 from pathlib import Path
+from typing import TYPE_CHECKING
 
 from raft_ray.api.command_configs import named_config
 from raft_ray.api.trained_runs import restore_thinking
@@ -16,21 +17,30 @@ from raft_ray.config.settings import configs_dir, names
 from raft_ray.errors import ConfigError
 from raft_ray.runs.folders import check_one_training, check_run_dir
 
+if TYPE_CHECKING:
+    from raft_ray.data.run_tables import RunTables
+
 PRESET = configs_dir() / "raft.yaml"
 """The preset for evaluating a model without a config. It is a full path, since `raft` may be a local run folder."""
 
 
 def ready_evaluation(
     target: str | Config, overrides: list[str], model: str | None, base: str | None, run_dir: str | None, resume: bool
-) -> tuple[Config, str, str | None]:
-    """Returns the checked config, the model to measure, and its base if that is known. Raises `RaftError`."""
+) -> tuple[Config, str, str | None, RunTables]:
+    """Returns the checked config, the model to measure, its base if that is known, and the tables.
+
+    Raises `RaftError`.
+    """
     from actors.settle import final_config
+    from raft_ray.data.run_tables import RunTables
 
     config, named, has_base = evaluation_target(target, overrides, model, base, run_dir)
     config.run.resume |= resume
+    tables = RunTables(named=frozenset(key for key in ("data.train", "data.test") if names(overrides, key)))
     if isinstance(target, str):
         restore_thinking(config, Path(target), overrides)
-    config = final_config(config, Scope.EVALUATE, overrides)
+        tables.evaluated_run = Path(target) if Path(target, "config.yaml").is_file() else None
+    config = final_config(config, Scope.EVALUATE, overrides, tables=tables)
     check(config, Scope.EVALUATE)
     check_run_dir(config)
     check_repeated(config, overrides)
@@ -46,8 +56,8 @@ def ready_evaluation(
         if not (base or model or names(overrides, "model.path")) and (made := read_trained(Path(named))):
             check_same_base(made.settings, config, "name the base to measure against with model.path=FOLDER")
     if config.eval.base and not names(overrides, "model.path"):
-        return config, measured, config.eval.base
-    return config, measured, original if has_base else None
+        return config, measured, config.eval.base, tables
+    return config, measured, original if has_base else None, tables
 
 
 def evaluation_target(

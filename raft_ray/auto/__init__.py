@@ -25,7 +25,7 @@ from raft_ray.machine import Machine
 from raft_ray.printable import printable
 
 if TYPE_CHECKING:
-    from raft_ray.data.row_table import Tables
+    from raft_ray.data.run_tables import RunTables
 
 ROW_LIMITS = frozenset({"model.context", "refine.max_new_tokens", "rollout.kv_cache_gib"})
 """The keys that every preset leaves to be fitted to the rows."""
@@ -45,7 +45,7 @@ def choose_settings(
     *,
     compares: bool = False,
     suggests_model: bool = True,
-    tables: Tables | None = None,
+    tables: RunTables | None = None,
 ) -> list[str]:
     """Fills in the keys of `config.run.auto` in place and empties that list. A resumed run keeps its stored values.
 

@@ -10,9 +10,9 @@ from raft_ray.auto.teaching import Teaching, decide_teaching
 from raft_ray.config import DEFAULT_NLI_MODEL, Config, Teaches
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING
-from raft_ray.data import Row, RowTable, read_table
+from raft_ray.data import Row, RowTable
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
-from raft_ray.data.row_table import Tables
+from raft_ray.data.run_tables import RunTables
 from raft_ray.data.table_language import language_sample
 from raft_ray.errors import DataError
 from raft_ray.matching.languages import ENGLISH, language_of
@@ -28,7 +28,7 @@ QUESTIONS_PER_PASSAGE = 2
 """Rows are about documents if a context has at least this many of them on average."""
 
 
-def profile_inputs(config: Config, scope: Scope, tables: Tables | None = None) -> InputProfile:
+def profile_inputs(config: Config, scope: Scope, tables: RunTables | None = None) -> InputProfile:
     """Reads the rows, which it puts into `tables`, and the model's config. Raises `DataError` or `ModelError`."""
     folder = models.settled(models.source(config.model))
     chat = models.load_chat(folder, config.model)
@@ -78,15 +78,12 @@ def profile_inputs(config: Config, scope: Scope, tables: Tables | None = None) -
     )
 
 
-def read_tables(config: Config, scope: Scope, tables: Tables | None) -> tuple[RowTable, RowTable]:
+def read_tables(config: Config, scope: Scope, tables: RunTables | None) -> tuple[RowTable, RowTable]:
     """Returns the training and the test rows, and puts them into `tables`. A table that is not read is empty."""
-    data = config.data
-    has_rows = scope.reads_rows and MISSING not in data.sources
-    train = read_table(data.train, data, split="train", thinking=config.model.thinking) if has_rows else RowTable()
-    test = read_table(data.test, data, split="test") if data.test else RowTable()
-    if tables is not None:
-        tables.update({"train": train, "test": test})
-    return train, test
+    tables = tables or RunTables()
+    has_rows = scope.reads_rows and MISSING not in config.data.sources
+    train = tables.read(config, "train") if has_rows else RowTable()
+    return train, tables.read(config, "test") if config.data.test else RowTable()
 
 
 def _are_about_passages(table: RowTable) -> bool:

@@ -10,7 +10,7 @@ from raft_ray.auto.recipe import CONTEXT_FRAME_TOKENS, THINKING_TOKENS, rewrite_
 from raft_ray.config import Config
 from raft_ray.config.choices import Chooser
 from raft_ray.config.scope import Scope
-from raft_ray.data.row_table import Tables
+from raft_ray.data.run_tables import RunTables
 from raft_ray.planning.placement import choose_kv_cache
 
 MIN_CONTEXT = 4096
@@ -19,7 +19,7 @@ PROMPT_ROOM = 2048
 """The tokens that a template with examples, or a general prompt, may add."""
 
 
-def choose_row_limits(chooser: Chooser, scope: Scope, tables: Tables | None) -> None:
+def choose_row_limits(chooser: Chooser, scope: Scope, tables: RunTables | None) -> None:
     """Proposes a longer limit for rewrites, a shorter context and a larger KV cache, each only where it is needed."""
     config = chooser.config
     folder = models.settled(models.source(config.model))

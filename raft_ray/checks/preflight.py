@@ -37,11 +37,11 @@ from raft_ray.compat.notices import warn_once
 from raft_ray.config import BestBy, Config, DomainMetric, Target
 from raft_ray.config.refine import SELF
 from raft_ray.config.scope import Scope
-from raft_ray.data import BadRow, Row, RowTable, length_check, read_table, with_source
+from raft_ray.data import BadRow, Row, RowTable, length_check, with_source
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.chats.tools import without_tools
 from raft_ray.data.general import general_prompts
-from raft_ray.data.row_table import Tables, passing
+from raft_ray.data.run_tables import RunTables
 from raft_ray.data.tally import Tally
 from raft_ray.data.taught_rows import Taught
 from raft_ray.distill.encoding import make_encoder, target_answer, teacher_folder
@@ -57,12 +57,12 @@ from raft_ray.models.chat import Chat
 from raft_ray.models.entailment import nli_model
 from raft_ray.models.locations import check_copied, whole_path
 from raft_ray.models.prompts import PromptEncoder
-from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.models.token_cache import TokenCache
 from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.refine.roles import local_models
 from raft_ray.refine.schema import SUMMARY
 from raft_ray.runs import trained
+from raft_ray.runs.records import has_begun
 from raft_ray.synthesis.earlier_run import EarlierRun, read_earlier_run
 from raft_ray.synthesis.rehearsal import GivenPrompts, given_prompts
 
@@ -97,6 +97,8 @@ class Prepared:
     """A copy of the checked config, in which an NLI model that is unavailable is turned off."""
     others: Sequence[Config] = ()
     """The same for the other methods that train on these rows."""
+    tables: RunTables = field(default_factory=RunTables)
+    """The tables as they were read, before any rows were held out. The run stores them in its folder."""
 
     @property
     def refined(self) -> bool:
@@ -110,7 +112,7 @@ def preflight(
     *,
     others: Iterable[Config] = (),
     checked: Callable[[int], None] = lambda rows: None,
-    tables: Tables | None = None,
+    tables: RunTables | None = None,
 ) -> Prepared:
     """Check model, teacher, prompt files and data of a run against each other. The training rows are read once, one at
     a time, and lie on disk from then on. An evaluation reads them only if its questions come from them.
@@ -126,7 +128,7 @@ def preflight(
     # Test rows are read also where a later command evaluates: validation rows must be none of them.
     tests = (scope | Scope.EVALUATE).of(config).eval.enabled
     # Unscoped, so that keys which another command reads are not reported as unused.
-    whole, tables = deepcopy([config, *others]), tables or {}
+    whole, tables = deepcopy([config, *others]), tables or RunTables()
     missing = drop_missing_nli(whole, scope)
     methods, trains = [scope.of(each) for each in whole], Scope.TRAIN in scope
     config = methods[0]
@@ -154,7 +156,7 @@ def preflight(
         measured = Questions([], [], general_prompts(config.eval.general) if trains and config.eval.every else [])
     test, unfit = None, list[BadRow]()
     if tests and config.data.test is not None:
-        questions = _test_rows(config, chat, context, tables.get("test"))
+        questions = _test_rows(config, chat, context, tables)
         test, unfit = list(questions), with_source(questions.bad, config.data.test)
         notes += [unread_passages(f"data.test={config.data.test}", questions), long_answers(config, test)]
         notes += [f"data.test={config.data.test}: {line}" for line in questions.notices]
@@ -171,7 +173,7 @@ def preflight(
         rewriters = _check_stage1(methods, embedder)
         if trains:
             rehearsed = _check_rehearsal(methods, chat, context, embedder)
-        train = _training_rows(methods, encoders, tokens, rewriters, checked, tables.get("train"))
+        train = _training_rows(methods, encoders, tokens, rewriters, checked, tables)
         notes[:0] = [f"data.train={config.data.train}: {line}" for line in train.notices]
         notes += [unread_passages(f"data.train={config.data.train}", train), *blind_filters(methods, train, embedder)]
         if train.contexts and scope is Scope.REFINE and config.refine.enabled:
@@ -184,7 +186,7 @@ def preflight(
         ]
     if scope is Scope.EVALUATE and config.asks_table:
         try:
-            table = _training_rows([config], [make_encoder(config, chat)], None, [], checked, None)
+            table = _training_rows([config], [make_encoder(config, chat)], None, [], checked, tables)
             test = split_table(config, table)[1] or None
         except DataError as error:
             notes.append(f"no domain questions are asked, since the training rows cannot be read: {error}")
@@ -196,7 +198,7 @@ def preflight(
         if tests and config.asks_table:
             test = from_table or None
         if config.eval.every:
-            train, validation = validation_rows(config, train, partial(_count, chat), test or ())
+            train, validation = validation_rows(config, train, partial(_count, chat), test or (), tables)
             notes += known_questions(asked, (row.messages for row in validation), "validation rows")
             asked["eval.validation"] = {str(row.messages) for row in validation}
         if config.eval.every and config.eval.best_by is BestBy.accuracy:
@@ -212,9 +214,10 @@ def preflight(
         unfit += given.bad
     train.bad += unfit
     notes += unlike_presets(whole) if Scope.TRAIN in scope else []
-    told = [note for note in dict.fromkeys([models.other_base(name), *notes, *idle_keys(whole)]) if note]
+    notes = [models.other_base(name), *tables.notices, *notes, *idle_keys(whole)]
+    told = [note for note in dict.fromkeys(notes) if note]
     plan = Prepared(whole_path(folder), context, train, test, told, validation, scope, tokens, earlier=earlier.kept)
-    return replace(plan, config=whole[0], others=whole[1:])
+    return replace(plan, config=whole[0], others=whole[1:], tables=tables)
 
 
 def resumes_refined(config: Config) -> bool:
@@ -327,7 +330,13 @@ def _check_rehearsal(
     found: dict[str, GivenPrompts] = {}
     for each in {str(each.distill.rehearsal): each for each in methods if each.distill.rehearsal.rows}.values():
         if (source := each.distill.rehearsal.prompts) != SELF:
-            name, given = f"distill.rehearsal.prompts={source}", given_prompts(each, chat, context)
+            try:
+                given = given_prompts(each, chat, context)
+            except DataError:
+                if methods[0].run.resume and has_begun(Path(methods[0].run.dir)):
+                    continue  # The training has stored its prompts.
+                raise
+            name = f"distill.rehearsal.prompts={source}"
             found[name] = max(given, found.get(name, given), key=len)
         elif chat.user_turn:
             embedder(each.refine.embedder)
@@ -376,7 +385,7 @@ def _training_rows(
     tokens: TokenCache | None,
     rewriters: list[Chat],
     checked: Callable[[int], None],
-    read: RowTable | None,
+    tables: RunTables,
 ) -> RowTable:
     """Reads and returns the training rows, checking that each can be used by all of `methods`.
 
@@ -390,13 +399,8 @@ def _training_rows(
         for each, encoder in zip(methods, encoders, strict=True)
     }
 
-    # A stored run may have skipped such rows, and must resume on the same ones.
-    refuses_thinking = data.reader == 1 and any(each.refine.enabled for each in methods)
-
     def check(row: Row) -> None:
         refuse_long(row)
-        if refuses_thinking and begins_with_thinking(row.answer) and not row.fused:
-            raise DataError("thinking in answers is lost in stage 1; set refine.enabled=false distill.target=gold")
         for rewriter in rewriters:
             rewriter.prompt(without_tools(row.messages))
         for (_, target), encode_row in wanted.items():
@@ -405,8 +409,7 @@ def _training_rows(
         if (row.index + 1) % MANY == 0:
             checked(row.index + 1)
 
-    thinking = methods[0].model.thinking
-    table = passing(read, check) or read_table(data.train, data, split="train", check=check, thinking=thinking)
+    table = tables.read(methods[0], "train", check)
     if table.tally[Tally.thinking] and not encoders[0].chat.thinks_in_tags:
         raise DataError(
             f"data.train={data.train}: its reasoning cannot be trained on, since the model does not think in <think> "
@@ -420,12 +423,12 @@ def _count(chat: Chat, messages: Messages, answer: str) -> tuple[int, int]:
     return len(chat.prompt(messages)), len(chat.turn(messages, answer))
 
 
-def _test_rows(config: Config, chat: Chat, context: int, read: RowTable | None) -> RowTable:
+def _test_rows(config: Config, chat: Chat, context: int, tables: RunTables) -> RowTable:
     """Reads the test rows, and checks that each supports `eval.domain_metric` and that its choices fit the context."""
     assert config.data.test is not None
     name, metric = f"data.test={config.data.test}", config.eval.domain_metric
     check = length_check(config.data, partial(_count, chat))
-    test = passing(read, check) or read_table(config.data.test, config.data, split="test", check=check)
+    test = tables.read(config, "test", check)
     for row in test:
         if row.is_unanswerable:
             continue

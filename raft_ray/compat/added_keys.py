@@ -9,7 +9,6 @@ from __future__ import annotations
 from typing import Any
 
 ADDED_KEYS: dict[str, Any] = {
-    "data.reader": 1,
     "data.turns": "last",
     "distill.rewordings": 0,
     "refine.by_kind": False,

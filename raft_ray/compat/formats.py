@@ -13,7 +13,7 @@ from raft_ray.errors import ConfigError
 from raft_ray.files import write_whole
 from raft_ray.json_files import read_json
 
-FORMAT = 2
+FORMAT = 3
 FILE = "format.json"
 
 
@@ -38,9 +38,12 @@ def write_format(folder: Path, number: int = FORMAT) -> None:
 
 
 def config_format(stored: dict[str, Any]) -> int:
-    """Infers a run folder's layout version from its parsed `config.yaml`: 1 with the old `learner` keys, else 2."""
-    learner = stored.get("learner")
-    return 1 if isinstance(learner, dict) and {"batch", "workers", "tokens"} <= learner.keys() else 2
+    """Infers a run folder's layout version from its parsed `config.yaml`, for a folder without `format.json`."""
+    learner, data = (stored[name] if isinstance(stored.get(name), dict) else {} for name in ("learner", "data"))
+    if {"batch", "workers", "tokens"} <= learner.keys():
+        return 1
+    # `data.turns` came together with `data.reader`, and has outlived it.
+    return 3 if "turns" in data and "reader" not in data else 2
 
 
 def originals(folder: Path, number: int) -> Path:

@@ -6,6 +6,7 @@ from typing import Any
 
 _IN_REWORDINGS = "reverse questions are among the messages of distill.rewordings"
 REMOVED_KEYS = {
+    "data.reader": "a run stores its rows, and new runs read by today's rules",
     "distill.openings": "stage 1 writes whole sentences, and distill.target=gold trains bare answers",
     "distill.practice": _IN_REWORDINGS,
     "distill.reversals": _IN_REWORDINGS,

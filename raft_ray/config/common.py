@@ -12,7 +12,6 @@ from raft_ray.config.kinds import (
     OpenFraction,
     PositiveFloat,
     PositiveInt,
-    ReaderVersion,
     SamplingTemperature,
     Seed,
 )
@@ -217,9 +216,6 @@ class DataConfig:
     """A system prompt, as text or as the path of a file, for the training, validation and test rows that have none."""
     encoding: str | None = None
     """The encoding of text files that are not in UTF-8, such as `cp1251`; null recognises tables in Windows-1252."""
-    reader: ReaderVersion = 4
-    """The version of the rules by which files become rows. A stored run keeps its version, and so resumes with the rows
-    that it began with (docs/upgrading.md). New runs need not set it."""
     teaches: Teaches = Teaches.auto
     documents: DocumentsConfig = field(default_factory=DocumentsConfig)
 

@@ -23,7 +23,6 @@ from raft_ray.config import (
     RehearsalKind,
     ShowReference,
     SyncBackend,
-    Turns,
 )
 from raft_ray.config.keys import assigned
 from raft_ray.hub import has_ending
@@ -71,8 +70,6 @@ def _data(config: Config) -> Iterator[str]:
         yield "$eval.validation: these are the training rows; name other questions, or $reset"
     if _is_set(config, "eval.validation") and validation == data.test:
         yield "$eval.validation: these are the test questions, which must not choose a model; name others, or $reset"
-    if data.reader == 1 and data.turns is Turns.all:
-        yield "$data.reader: reads only the last turn of a chat; set data.reader=4, or data.turns=last"
     if _is_set(config, "data.columns.answer") and data.columns.answer == data.columns.prompt:
         yield "$data.columns.answer: data.columns.prompt is the same; name another, or $reset"
     if (

@@ -9,7 +9,6 @@ from annotated_types import Ge, Gt, Le, Lt, Predicate
 PositiveInt = Annotated[int, Ge(1), "at least 1"]
 NonNegativeInt = Annotated[int, Ge(0), "at least 0"]
 ZeroStage = Annotated[int, Ge(0), Le(3), "0, 1, 2 or 3"]
-ReaderVersion = Annotated[int, Ge(1), Le(4), "1 to 4"]
 PositiveFloat = Annotated[float, Gt(0), "greater than 0"]
 NonNegativeFloat = Annotated[float, Ge(0), "at least 0"]
 Fraction = Annotated[float, Ge(0), Le(1), "between 0 and 1"]

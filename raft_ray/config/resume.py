@@ -31,7 +31,7 @@ from raft_ray.hub import COMMIT
 # on the way.
 _CHECKPOINT = {
     *("run.seed", "run.storage", "data.train", "data.limit", "learner.global_batch_size", "learner.optimizer"),
-    *("data.turns", "data.system", "data.reader", "data.teaches"),
+    *("data.turns", "data.system", "data.teaches"),
     *(f"model.{name}" for name in ("path", "adapter", "dtype", "thinking", "date")),
     *(f"distill.{name}" for name in ("method", "target", "loss", "off_policy")),
     *(f"distill.rehearsal.{name}" for name in ("rows", "every", "kind", "prompts", "split", "forms")),
@@ -109,8 +109,6 @@ def keep_earlier_values(config: Config, overrides: list[str]) -> None:
     """Gives a resumed run its stored values where today's defaults would change it, unless `overrides` name the key."""
     folder = Path(config.run.dir)
     saved, kept = stored_settings(folder), ["model.date"]
-    if config.data.reader == Config().data.reader:
-        kept.append("data.reader")
     # The run may have begun before a key existed, or without the model that its default names.
     for key, earlier in ADDED_KEYS.items():
         value_of = attrgetter(key)

@@ -1,6 +1,7 @@
 """Reads and validates rows from any data source. Errors name the line or row.
 
-`files` streams records, `tables` and `chats` turn them into examples, `rows` checks those, and `row_table` stores them.
+`files` streams records, `tables` and `chats` turn them into examples, `rows` checks those, and `row_table` holds them.
+`run_tables` keeps a run's tables in its folder.
 """
 
 from raft_ray.data.files.sources import Source

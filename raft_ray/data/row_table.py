@@ -24,6 +24,7 @@ import pyarrow as pa
 from raft_ray.config import DataConfig, Turns
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.contradictions import Contradictions
+from raft_ray.data.files.readers import SourceOffset
 from raft_ray.data.files.sources import Source, Split
 from raft_ray.data.rows import BadRow, Check, Row, check_rows, iterate
 from raft_ray.data.tally import Tally, describe_tally
@@ -39,11 +40,9 @@ _BATCH = 64
 """Rows that are read from disk together."""
 _DIGESTS = 2**256
 _TEXTS = pa.list_(pa.large_string())
-_SCHEMA = pa.schema(
+ROW_SCHEMA = pa.schema(
     {
         "line": pa.int64(),
-        # A row has this many first messages in common with the one before it in its batch, and stores only the others.
-        "shared": pa.int32(),
         "messages": pa.list_(pa.struct({"role": pa.string(), "content": pa.large_string()})),
         "answer": pa.large_string(),
         "answers": _TEXTS,
@@ -55,6 +54,9 @@ _SCHEMA = pa.schema(
         "teacher_context": pa.large_string(),
     }
 )
+"""The fields of a `Row`, without its index."""
+# A row has this many first messages in common with the one before it in its batch, and stores only the others.
+_SCHEMA = ROW_SCHEMA.append(pa.field("shared", pa.int32()))
 
 
 @dataclass(frozen=True)
@@ -172,14 +174,17 @@ class RowTable:
         rest.write(row for row in self if row.index not in indices)
         return rest
 
-    def with_contexts_of(self, source: RowTable) -> RowTable:
-        """Returns these refined rows with the teacher's contexts of the rows that they were made from."""
-        if not source.contexts or len(source) != len(self):
-            return self
-        joined = RowTable()
-        joined.bad = self.bad
-        joined.write(replace(row, teacher_context=old.teacher_context) for row, old in zip(self, source, strict=True))
-        return joined
+    def passes(self, check: Check) -> bool:
+        """Returns whether `check` accepts every row."""
+        return not any(isinstance(row, BadRow) for row in _checked_rows(self, check))
+
+    def checked(self, check: Check) -> RowTable:
+        """Returns a new table, in which the rows that `check` refuses are among the bad ones."""
+        rest = RowTable()
+        rest.unread, rest.solutions, rest.notices, rest.tally = self.unread, self.solutions, self.notices, self.tally
+        rest.write(_checked_rows(self, check))
+        rest.bad = sorted([*self.bad, *rest.bad], key=lambda row: (row.file, row.line))
+        return rest
 
     def write(self, found: Iterable[Row | BadRow]) -> None:
         """Writes the good rows to the table's file, and collects the bad ones in `self.bad`."""
@@ -223,18 +228,16 @@ def _chats(batch: pa.RecordBatch, first: int, count: int) -> Iterator[Messages]:
             yield chat
 
 
-Tables = dict[Split, RowTable]
-"""A run's tables as they were read before their rows could be checked."""
-
-
-def passing(table: RowTable | None, check: Check) -> RowTable | None:
-    """Returns `table` if `check` accepts all of its rows. Otherwise its source must be read again, with the check."""
-    try:
-        for row in table or ():
-            check(row)
-    except (Unusable, DataError):
-        return None
-    return table
+def _checked_rows(table: RowTable, check: Check) -> Iterator[Row | BadRow]:
+    refused = 0
+    for row in table:
+        try:
+            check(replace(row, index=row.index - refused) if refused else row)
+        except (Unusable, DataError) as error:
+            refused += 1
+            yield BadRow.of(SourceOffset(row.line, row.unit, row.file), error)
+        else:
+            yield row
 
 
 def read_table(

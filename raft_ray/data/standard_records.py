@@ -3,8 +3,8 @@
     records of a file ──> chats in one notation ──> roles of the columns ──> questions and answers as text
                           (`chat_formats`)          (`column_roles`)         (`null_padding`, `answer_values`)
 
-The roles are decided once for each file, from its first rows. Stored runs with `data.reader` below 3 bypass these
-steps, and so do built-in domains and refined rows.
+The roles are decided once for each file, from its first rows. Built-in domains and refined rows bypass these
+steps.
 """
 
 from __future__ import annotations
@@ -28,7 +28,7 @@ from raft_ray.data.tables.column_roles import has_usual_roles, infer_roles, usab
 from raft_ray.data.tables.null_padding import without_padding
 from raft_ray.data.tables.record import field_for, with_usual_names
 from raft_ray.data.tally import Tally
-from raft_ray.files import ROWS_FOLDER
+from raft_ray.files import is_written_table
 from raft_ray.json_files import Unusable
 
 _SAMPLE_ROWS = 64
@@ -58,15 +58,12 @@ def standard_records(source: Source, config: DataConfig, split: Split, notices: 
     told: list[ColumnsConfig] = []
     for file, found in groupby(records(source, config, split), key=lambda each: each[0].file):
         # `file` is empty if there is only one source.
-        is_built_in = (file or "".join(source)).startswith(DOMAIN)
-        if is_built_in or config.reader < 3:
-            columns = ColumnsConfig() if is_built_in else config.columns
-            for place, record in found:
-                fields = record if isinstance(record, Unusable) else _with_parts(record)
-                yield StandardRecord(place, fields, columns, is_built_in)
+        name = file or "".join(source)
+        if name.startswith(DOMAIN):
+            yield from (StandardRecord(place, record, ColumnsConfig(), is_built_in=True) for place, record in found)
             continue
         # Rows that were written about documents have the usual names, whatever the user's tables have.
-        is_written = ROWS_FOLDER in (path := Path(file or "".join(source))).parts and path.name.startswith("document_")
+        is_written = is_written_table(Path(name))
         layout = _FileLayout(found, ColumnsConfig() if is_written else config.columns)
         for place, record in layout.records:
             standard = layout.convert(place, record)
@@ -114,10 +111,10 @@ class _FileLayout:
 
     def _fields(self, record: dict[str, Any], tally: Counter[Tally]) -> dict[str, Any]:
         if record.get("fused") is not None:
-            return _with_parts(record)
+            return with_parts(record)
         columns = self.columns
         fields = with_standard_chat(with_usual_names(record, columns), columns, tally)
-        fields = _with_parts(without_padding(fields, from_arrow=isinstance(record, ArrowRecord)))
+        fields = with_parts(without_padding(fields, from_arrow=isinstance(record, ArrowRecord)))
         fields = with_text_answer(with_text_question(fields, columns), columns, record, tally)
         if context_repeats_answer(fields, columns):
             tally[Tally.context_dropped if self._drops_context else Tally.context_is_answer] += 1
@@ -146,7 +143,7 @@ def _sample(top: list[tuple[SourceOffset, dict[str, Any] | Unusable]], columns: 
     for _, record in top:
         if isinstance(record, dict):
             try:
-                sample.append(_with_parts(with_standard_chat(with_usual_names(record, columns), columns, Counter())))
+                sample.append(with_parts(with_standard_chat(with_usual_names(record, columns), columns, Counter())))
             except Unusable:
                 continue  # The record is reported when it is converted.
     return sample
@@ -171,7 +168,7 @@ def _excerpt(value: Any) -> str:
     return f'"{text[:_SHOWN_CHARACTERS]}{"..." if len(text) > _SHOWN_CHARACTERS else ""}"'
 
 
-def _with_parts(record: dict[str, Any]) -> dict[str, Any]:
+def with_parts(record: dict[str, Any]) -> dict[str, Any]:
     """Returns a copy of a data row in which nested dict values also have dotted keys, such as `answer.value`."""
     for name, value in (found := list(record.items())):
         if isinstance(value, dict):

@@ -25,8 +25,6 @@ from raft_ray.files import home
 from raft_ray.matching.normalise import count_words
 
 ARTICLE_WORDS = 80
-FIRST_READER = 4
-"""Runs with an earlier `data.reader` read no documents."""
 
 _OF_DATA_SET = re.compile(r"(?i)dataset_dict\.json|state\.json|part[-.]\w.*|(train|test|val(idation)?)(\W.*)?")
 _ABOUT_FOLDER = re.compile(r"(?i)readme|licen[cs]e|notice|changelog|citation")
@@ -53,7 +51,7 @@ def sort_sources(config: DataConfig) -> Sources:
     """Sorts the sources of `data.train`. A source without documents is handed on as it is, even if it is missing."""
     found = Sources()
     for source in config.sources:
-        files = _files(source) if config.reader >= FIRST_READER else []
+        files = _files(source)
         tables = [path for path in files if has_known_ending(path) or is_workbook(path)]
         documents = [path for path in files if path.suffix.lower() in READERS]
         if tables:  # The files that describe a folder of tables are not its content.

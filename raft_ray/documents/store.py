@@ -5,8 +5,7 @@
     document_test.jsonl    the others, which are then its test questions
     documents.json         the passages with their numbers of rows, and the notices; it is written last
 
-The folder lies beside the run folder and is named by its inputs, so runs on the same documents share their rows. A run
-keeps a copy of these files.
+They are written into a cache beside the run folder, which runs on the same documents share. Each run copies them.
 """
 
 from __future__ import annotations
@@ -19,11 +18,11 @@ from itertools import chain, zip_longest
 from pathlib import Path
 from typing import Any
 
-from raft_ray.config import Config
+from raft_ray.data.run_tables import RunTables
 from raft_ray.documents.collection import Collection
 from raft_ray.documents.passages import DocumentPassage
 from raft_ray.documents.question_writer import WrittenRow
-from raft_ray.files import ROWS_FOLDER, write_whole, writing
+from raft_ray.files import write_whole, writing
 from raft_ray.hashing import text_seed
 from raft_ray.json_files import write_lines
 
@@ -37,6 +36,8 @@ MAX_TEST_ROWS = 100
 
 def write_rows(folder: Path, collection: Collection, rows: Sequence[WrittenRow], refused: Mapping[str, int]) -> None:
     """Writes the files of a finished study."""
+    with writing(folder):
+        folder.mkdir(exist_ok=True)
     passages = collection.passages
     test = choose_test_rows(rows)
     held = set(test)
@@ -95,17 +96,11 @@ def describe_rows(summary: Mapping[str, Any]) -> str:
     return text
 
 
-def study_folder(config: Config) -> Path | None:
-    """Returns the folder of the written rows that `data.train` names, or None if the run has no documents."""
-    paths = (Path(source) for source in config.data.sources)
-    return next((path.parent for path in paths if path.name in (ROWS, TRAIN) and ROWS_FOLDER in path.parts), None)
-
-
-def keep_copy(config: Config, run_dir: Path) -> None:
-    """Copies the files of the run's written rows into its folder, unless it has them."""
-    folder = study_folder(config)
-    if folder is None or not (folder / SUMMARY).exists() or (run_dir / SUMMARY).exists():
+def keep_copy(tables: RunTables, run_dir: Path) -> None:
+    """Copies the files of the rows that this command has had written, if any, into the run folder."""
+    if not tables.written:
         return
+    folder = Path(tables.written["train"][-1]).parent
     with writing(run_dir):
         for name in (ROWS, TRAIN, TEST, SUMMARY):
             shutil.copyfile(folder / name, run_dir / f".{name}")

@@ -21,9 +21,10 @@ from statistics import fmean
 from typing import TYPE_CHECKING, Any
 
 from raft_ray.config import BestBy, Config, DomainMetric, EvalConfig, Keep, Teaches
-from raft_ray.data import Row, RowTable, length_check, read_table, with_source
+from raft_ray.data import Row, RowTable, length_check, with_source
 from raft_ray.data.general import general_prompts
 from raft_ray.data.rows import MAX_VERBATIM_WORDS, CountTokens, too_long_to_match
+from raft_ray.data.run_tables import RunTables
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answer_loss import answer_pairs
@@ -265,7 +266,11 @@ def check_matchable(asked: EvalConfig, rows: Sequence[Row]) -> str | None:
 
 
 def validation_rows(
-    config: Config, train: RowTable, count_tokens: CountTokens, test: Iterable[Row] = ()
+    config: Config,
+    train: RowTable,
+    count_tokens: CountTokens,
+    test: Iterable[Row] = (),
+    tables: RunTables | None = None,
 ) -> tuple[RowTable, list[Row]]:
     """Returns the training rows and the validation rows, which come from `eval.validation` or are held out.
 
@@ -305,7 +310,7 @@ def validation_rows(
             raise DataError("a test question (data.test), which must not choose a model")
 
     try:
-        rows = read_table(asked.validation, config.data, split="test", check=check)
+        rows = (tables or RunTables()).read(config, "validation", check)
     except DataError as error:
         raise DataError(str(error).replace(f"data.test={asked.validation}", where, 1)) from error
     train.bad += with_source(rows.bad, asked.validation)

@@ -12,7 +12,7 @@ import hashlib
 import json
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import asdict
+from dataclasses import asdict, replace
 from pathlib import Path
 from typing import Any, TypedDict
 
@@ -21,7 +21,7 @@ import pyarrow.parquet as pq
 
 from raft_ray.compat.added_keys import ADDED_KEYS, RELEASED_EXAMPLES_HASH
 from raft_ray.config import Config
-from raft_ray.data import Slice
+from raft_ray.data import RowTable, Slice
 from raft_ray.data.files.sources import SUMMARY
 from raft_ray.errors import DataError, ResumeError, first_line
 from raft_ray.files import replacing, write_whole, writing
@@ -225,6 +225,17 @@ def read_refined(files: Iterable[Path], columns: list[str] | None = None) -> Ite
                     yield from batch.to_pylist()
         except (pa.ArrowException, OSError) as error:
             raise DataError(f"{file}: not a readable Parquet file ({first_line(error)})") from error
+
+
+def with_refined_answers(rows: RowTable, folder: Path) -> RowTable:
+    """Returns `rows` with the accepted rewrites and the fused answers that stage 1 has written for them in `folder`."""
+    refined = read_refined(part_files(folder), ["rewrite", "accepted", "fused"])
+    table = RowTable()
+    table.write(
+        replace(row, rewrite=found["rewrite"] if found["accepted"] else None, fused=found["fused"])
+        for row, found in zip(rows, refined, strict=True)
+    )
+    return table
 
 
 def write_summary(folder: Path, summary: dict[str, Any]) -> None:

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import defaultdict
 from pathlib import Path
 
+from raft_ray.data.run_tables import DOCUMENTS_TEST
 from raft_ray.documents.store import SUMMARY, TEST, describe_rows
 from raft_ray.json_files import read_json, read_lines
 from raft_ray.report.inputs import Blocks, Record, Run, at
@@ -54,7 +55,8 @@ def _scores(methods: Blocks) -> Figure:
 def _unlearned(run: Run, summary: Record) -> list[Example]:
     """Returns the passages of which most held-out questions were missed. A user's own test names no passages."""
     correct = at(run.evaluation.get(run.main), "domain.correct") or []
-    if Path(str(run.setting("data.test"))).name != TEST or len(correct) != len(summary["test_passages"]):
+    is_held_out = Path(str(run.setting("data.test"))).name in (DOCUMENTS_TEST, TEST)
+    if not is_held_out or len(correct) != len(summary["test_passages"]):
         return []
     questions = [line["question"] for _, line in read_lines(run.folder / TEST)]
     grades = defaultdict(list)

@@ -152,7 +152,10 @@ def changed_source(synthesis: Synthesis, folder: Path) -> str:
     if not config.reads_prompts:
         return ""
     kept = [line.get("messages") for _, line in read_lines(folder / FILE)]
-    given = given_prompts(config, synthesis.chat, synthesis.context).prompts
+    try:
+        given = given_prompts(config, synthesis.chat, synthesis.context).prompts
+    except DataError:  # The source may be gone.
+        return ""
     if kept == [line["messages"] for line in with_forms(given, rehearsal.forms, config.run.seed)]:
         return ""
     return f"{folder / FILE} keeps what the training began with; {shown(rehearsal.prompts)} has other prompts"

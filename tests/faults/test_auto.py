@@ -10,8 +10,11 @@ from rehearsal_fixture import OWN, given
 from run_files import cut_back, lines, outcome
 
 from actors.run import run
+from actors.settle import settle
 from raft_ray.api import RunResult
+from raft_ray.api.evaluated_models import ready_evaluation
 from raft_ray.config import DEFAULT_MODEL, settings
+from raft_ray.config.scope import Scope
 from raft_ray.distill.reference import read_reference_trial
 from raft_ray.runs.measured_rate import read_rate
 from raft_ray.synthesis import catalogue
@@ -57,9 +60,13 @@ def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, capsys):
     assert "Tell me: How do I reset" in (whole / "report.html").read_text()
 
     resumed = cut_back(whole, tmp_path / "resumed", 2)
+    for name in ("train.csv", "prompts.jsonl"):
+        (tmp_path / name).unlink()
     run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))
     assert outcome(resumed) == outcome(whole)
     assert "Trial of the teacher" not in capsys.readouterr().out
+    config, _, _, tables = ready_evaluation(str(resumed), [], None, None, None, False)
+    assert len(settle(config, Scope.EVALUATE, tables).test) == 4
 
 
 def test_terse_facts_become_another_models_sentences_and_are_trained_with_an_own_stream_and_without_sampling(

@@ -275,7 +275,7 @@ def test_a_run_resumes_from_a_storage_elsewhere(whole: Path, tmp_path: Path, mak
     assert weights[0] == weights[1]
 
 
-def test_a_run_goes_on_with_fewer_learners_but_not_at_another_zero_stage_or_on_other_rows(
+def test_a_run_goes_on_with_fewer_learners_but_not_at_another_zero_stage_and_on_its_stored_rows(
     whole: Path, tmp_path: Path, make_config: MakeConfig
 ) -> None:
     data = tmp_path / "train.jsonl"
@@ -289,11 +289,9 @@ def test_a_run_goes_on_with_fewer_learners_but_not_at_another_zero_stage_or_on_o
             run(make_config(folder, *more, "learner.zero_stage=3"))
         before = data.read_text()
         data.write_text(before.replace("It is 7", "It is 8"))
-        with pytest.raises(RaftError, match=r"^data\.train: the model in .* was trained on other rows; put that back"):
-            run(make_config(folder, *more, f"learner.zero_stage={stage}"))
-        data.write_text(before)
 
         run(make_config(folder, *more, f"learner.zero_stage={stage}"))
+        data.write_text(before)
 
         for found, want in zip(metrics(folder), metrics(whole), strict=True):
             assert found["sft_loss"] == pytest.approx(want["sft_loss"], rel=1e-4)

@@ -2,6 +2,7 @@
 
 import json
 import re
+import shutil
 
 import pytest
 from faulty_server import faulty_server, says
@@ -48,7 +49,7 @@ def test_a_document_and_a_table_are_trained_reported_resumed_and_added_to(tmp_pa
         assert "left out, since it is empty" in told
         assert "With the passage in view, the base answers 0%" in told
         stored = settings.load(str(whole))
-        assert (stored.distill.off_policy, stored.teacher.reference, len(stored.data.train)) == (True, "context", 2)
+        assert (stored.distill.off_policy, stored.teacher.reference, stored.data.train) == (True, "context", str(docs))
         reworded = lines(whole / "rewordings.jsonl")
         assert any(line["questions"] for line in reworded if "wheel" in line["question"])
         assert lines(whole / "metrics.jsonl")[-1]["kl_loss"] > 0
@@ -60,6 +61,8 @@ def test_a_document_and_a_table_are_trained_reported_resumed_and_added_to(tmp_pa
         ]
 
         resumed = cut_back(whole, tmp_path / "resumed", 2)
+        for folder in (docs, tmp_path / "raft-ray-rows"):
+            shutil.rmtree(folder)
         run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))
         assert outcome(resumed) == outcome(whole)
         assert len(server.requests) == asked

@@ -2,10 +2,11 @@
 
 import csv
 import json
+import shutil
 
 import pytest
-from released import FIRST, RELEASES, contents, unpack
-from released.record import KEYS
+from released import FIRST, RELEASES, WITH_CASES, contents, unpack, unpack_case
+from released.record import CASES, KEYS
 from run_files import lines
 
 from actors.compare import compare
@@ -29,6 +30,21 @@ def test_an_interrupted_run_goes_on_at_its_checkpoint(release, tmp_path):
     assert after[2]["sft_loss"] == pytest.approx(wanted[2]["sft_loss"], rel=1e-2)
     assert (folder / "refined" / "_summary.json").read_text() == summary
     assert (folder / "model" / "model.safetensors").exists()
+
+
+@pytest.mark.parametrize("release", WITH_CASES)
+@pytest.mark.parametrize("name", CASES)
+def test_an_interrupted_run_of_another_kind_goes_on_and_stores_its_rows(release, name, tmp_path, monkeypatch):
+    monkeypatch.chdir(case := unpack_case(release, name, tmp_path))
+    shutil.rmtree("raft-ray-rows", ignore_errors=True)
+    before = lines(case / "run" / "metrics.jsonl")
+    # The earlier run of `added` lies elsewhere than when its checkpoint was written.
+    run(ready("run", "run", ["eval.enabled=false", f"run.allow_changes={name == 'added'}"], True, None))
+    after, wanted = lines(case / "run" / "metrics.jsonl"), lines(case / "metrics.jsonl")
+
+    assert after[:2] == before[:2]
+    assert [line["sft_loss"] for line in after] == pytest.approx([line["sft_loss"] for line in wanted], rel=1e-3)
+    assert (case / "run" / "rows" / "train.parquet").exists()
 
 
 @pytest.mark.parametrize("release", RELEASES)

@@ -8,8 +8,9 @@ from dataclasses import replace
 from pathlib import Path
 from typing import Any
 
+from actors.migration.old_readers import OldReader
 from raft_ray.config import DataConfig, OnBadRow
-from raft_ray.data import BadRow, Check, Row, Source
+from raft_ray.data import BadRow, Check, Row, RowTable, Source
 from raft_ray.data.files.sources import Split
 from raft_ray.data.rows import check_rows, iterate
 
@@ -30,3 +31,8 @@ def read_rows(
     bad = [row for row in found if isinstance(row, BadRow)]
     check_rows(rows, bad, replace(config, on_bad_row=OnBadRow.skip), source, split)
     return rows, bad
+
+
+def read_as_release(version: int, source: Source, **keys: Any) -> RowTable:
+    """Reads training rows as a run did whose `data.reader` was `version`."""
+    return OldReader(Path(), version, refuses_thinking=version == 1)(source, DataConfig(**keys), split="train")

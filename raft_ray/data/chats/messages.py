@@ -4,7 +4,7 @@ ShareGPT's `from` and `value` are read as well. Content is text, or a list of te
 chat template accepts a role is checked later, with the tokenizer (`raft_ray.checks.preflight`).
 
 `raft_ray.data.chats.turns` adds tools, reasoning and joined replies on top of these functions. `read_chat` must not
-gain them: stored runs with `data.reader=1` resume only on the rows that it accepted.
+gain them, since the migration reads the chats of the first releases with it.
 """
 
 from __future__ import annotations

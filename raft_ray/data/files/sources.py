@@ -58,7 +58,7 @@ def records(source: Source, config: DataConfig, split: Split) -> Records:
     """
     sources = [source] if isinstance(source, str) else source
     try:
-        parts = [part for each in sources for part in _parts(each, config, split)]
+        parts = [part for each in sources for part in source_parts(each, config, split)]
     except OSError as error:  # For example, the path leads through another user's folder.
         raise DataError(f"data.{split}={error.filename}: {error.strerror}; make it readable") from error
     for name, found in parts:
@@ -66,7 +66,7 @@ def records(source: Source, config: DataConfig, split: Split) -> Records:
             yield place if len(parts) == 1 else replace(place, file=name), record
 
 
-def _parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Records]]:
+def source_parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Records]]:
     """Expands a data source, such as a path or a Hub name, into a list of `(name, raw rows)` pairs.
 
     There is one pair for each file, Hugging Face data set or built-in data set that `source` refers to.
@@ -123,8 +123,8 @@ def _is_read(path: Path) -> bool:
 
 def _files(paths: list[Path], config: DataConfig, where: str, sheet: str | None = None) -> list[tuple[str, Records]]:
     known = USUAL_FIELDS.union(map(str.lower, named_fields(config.columns)))
-    common = known | COMMON_NAMES if config.reader >= 3 else frozenset()
-    encoding = config.encoding or ("utf-8" if config.reader == 1 else None)
+    common = known | COMMON_NAMES
+    encoding = config.encoding
     try:
         "".encode(encoding or "utf-8")
     except (LookupError, ValueError):

@@ -72,10 +72,6 @@ class ExampleReader:
         Args:
             is_list: the answer has several items, so it cannot be scored as one of the row's choices.
         """
-        if self._config.reader == 1:
-            fields = row_fields(record, columns, with_choices=self._is_test)
-            yield fields | {"messages": self._with_system(fields["messages"])}
-            return
         record = with_usual_names(record, columns)
         reason = why_left_out(record, columns)
         if reason and not (self._is_test and reason is Tally.unanswerable):
@@ -98,8 +94,7 @@ class ExampleReader:
         self._tally.update(reader.tally)
         if reader.tally[Tally.chats]:
             self._tally[Tally.examples] += len(trained)
-        name = context_field(record, columns) if self._config.reader >= 4 else None
-        context = {"teacher_context": checked(record[name], name)} if name else {}
+        context = self._teacher_context(record, columns)
         for at in trained:
             fields = (last if at == len(chat) else _earlier_example(chat, at)) | context
             yield fields if self._is_test else self._with_reasoning(fields, replies)
@@ -114,27 +109,48 @@ class ExampleReader:
         reader, named = TurnReader(), named_fields(columns)
         record = dict(with_answer(record, columns, reader.tally))
         check_trainable_text(record, columns)
-        beside = {name: record.pop(name, None) for name in ("tools", "functions", "history") if name not in named}
-        beside = {name: value for name, value in beside.items() if not is_nothing(value)}
+        extras = {name: record.pop(name, None) for name in ("tools", "functions", "history") if name not in named}
+        extras = {name: value for name, value in extras.items() if not is_nothing(value)}
         fields = row_fields(record, columns, with_choices=with_choices, reader=reader)
-        if self._config.reader >= 4 and fields["fused"] is None:
-            fields |= _tidied(fields, is_chat=bool(reader.replies))
+        if fields["fused"] is None:
+            fields |= self._tidy(fields, is_chat=bool(reader.replies))
         chat, is_chat = fields["messages"], bool(reader.replies)
         if len(reader.replies) == sum(message["role"] == "assistant" for message in chat):
             reader.replies.append(Turn("assistant", fields["answer"]))
         if not is_nothing(reasoning := record.get(name := columns.reasoning or "reasoning_content")):
             reader.replies[-1].reasoning = checked(reasoning, name)
-        if "history" in beside and not is_chat:
+        if "history" in extras and not is_chat:
             history, at = TurnReader(), last_question(chat)
-            chat[at:at] = history.read(history_pairs(beside["history"]), "history", answered=True)
+            chat[at:at] = history.read(history_pairs(extras["history"]), "history", answered=True)
             reader.replies[:0], reader.tools, is_chat = history.replies, history.tools, True
-        if offered := beside.get("tools") or beside.get("functions"):
+        if offered := extras.get("tools") or extras.get("functions"):
             reader.tools = read_tools(offered)
-        if self._config.reader >= 3 and fields["fused"] is None:
-            reader.tally[Tally.choices_shown] += show_choices(fields, record, columns)
+        if fields["fused"] is None:
+            reader.tally[Tally.choices_shown] += self._show_choices(fields, record, columns)
         reader.tally[Tally.chats] = int(is_chat and fields["fused"] is None)
         fields["messages"] = [*filter(None, [reader.tools]), *self._with_system(chat)]
         return fields, reader
+
+    def _tidy(self, fields: RowFields, *, is_chat: bool) -> RowFields:
+        """Returns the texts of an example without empty thinking blocks. Those of a table's cells are also trimmed."""
+
+        def tidy(text: str, role: str = "assistant") -> str:
+            text = without_empty_thinking(text) if role == "assistant" else text
+            return text if is_chat else tidy_cell(text)
+
+        return {
+            "messages": [each | {"content": tidy(each["content"], each["role"])} for each in fields["messages"]],
+            "answer": tidy(fields["answer"]),
+            "answers": list(dict.fromkeys(map(tidy, fields["answers"]))),
+            "choices": fields["choices"] and list(map(tidy, fields["choices"])),
+        }
+
+    def _teacher_context(self, record: dict[str, Any], columns: ColumnsConfig) -> RowFields:
+        name = context_field(record, columns)
+        return {"teacher_context": checked(record[name], name)} if name else {}
+
+    def _show_choices(self, fields: RowFields, record: dict[str, Any], columns: ColumnsConfig) -> bool:
+        return show_choices(fields, record, columns)
 
     def _with_system(self, chat: Messages) -> Messages:
         if self._system is None or any(message["role"] in _INSTRUCTING for message in chat):
@@ -170,21 +186,6 @@ class ExampleReader:
             chat[at] = {"role": "assistant", "content": _after_thinking(replies[at], chat[at]["content"])}
         answers = {name: _after_thinking(own, fields[name]) for name in ("answer", "rewrite", "fused") if fields[name]}
         return fields | answers | {"messages": chat}
-
-
-def _tidied(fields: RowFields, *, is_chat: bool) -> RowFields:
-    """Returns the texts of an example without empty thinking blocks. Those of a table's cells are also trimmed."""
-
-    def tidy(text: str, role: str = "assistant") -> str:
-        text = without_empty_thinking(text) if role == "assistant" else text
-        return text if is_chat else tidy_cell(text)
-
-    return {
-        "messages": [each | {"content": tidy(each["content"], each["role"])} for each in fields["messages"]],
-        "answer": tidy(fields["answer"]),
-        "answers": list(dict.fromkeys(map(tidy, fields["answers"]))),
-        "choices": fields["choices"] and list(map(tidy, fields["choices"])),
-    }
 
 
 def _earlier_example(chat: Messages, at: int) -> RowFields:

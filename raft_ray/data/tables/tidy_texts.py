@@ -1,4 +1,4 @@
-"""Removes from a record's texts what their author did not mean to teach (`data.reader` 4)."""
+"""Removes from a record's texts what their author did not mean to teach."""
 
 from __future__ import annotations
 

@@ -30,7 +30,6 @@ def made_files(tmp_path_factory: pytest.TempPathFactory, tiny_model: Path) -> Pa
 def make_files(tiny_model: Path) -> None:
     write_rows("good.jsonl", [GOOD] * 4)
     write_rows("empty.jsonl", [])
-    write_rows("thinking.jsonl", [GOOD, {"prompt": "Iron?", "answer": "<think>Ferrum.</think>Fe"}])
     write_rows("long.jsonl", [GOOD, {"prompt": "iron " * 3000, "answer": "Fe"}])
     Path("broken.jsonl").write_text(json.dumps(GOOD) + "\n{not json\n")
     Path("rows.csv").write_text("prompt,answer\na,b,c\n")

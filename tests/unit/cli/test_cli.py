@@ -278,7 +278,9 @@ def test_the_files_of_a_run_that_was_started_elsewhere_are_not_taken_from_this_f
 def measured(workspace: Path, monkeypatch: pytest.MonkeyPatch) -> Measured:
     """What is to be measured, instead of its evaluation."""
     asked: Measured = []
-    monkeypatch.setattr("actors.run.evaluate_model", lambda config, model, base: asked.append((config, model, base)))
+    monkeypatch.setattr(
+        "actors.run.evaluate_model", lambda config, model, base, tables: asked.append((config, model, base))
+    )
     return asked
 
 

@@ -230,8 +230,6 @@ train smoke data.train=none.jsonl | data.train=none.jsonl | no such file
 train smoke data.train=[good.jsonl,rows.csv] | line 2 of rows.csv: has 3 fields
 train smoke data.train=long.jsonl | line 2 | tokens
 refine smoke data.train=long.jsonl | line 2 | tokens
-refine smoke data.train=thinking.jsonl data.reader=1 data.turns=last \
-| line 2: thinking in answers is lost in stage 1; set refine.enabled=false
 train smoke data.train=domain:chemisty | domain:chemisty | did you mean domain:chemistry?
 run smoke data.train=good.jsonl data.test=empty.jsonl | data.test=empty.jsonl | empty
 train smoke data.train=good.jsonl model.path=./none | model.path=./none | no such folder

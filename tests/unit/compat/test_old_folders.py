@@ -2,17 +2,21 @@
 
 import json
 import pickle
+import shutil
+from pathlib import Path
 
 import pytest
 import torch
-from released import FIRST, RELEASES, contents, unpack
+from released import FIRST, RELEASES, contents, unpack, unpack_case
 from typer.testing import CliRunner
 
 from actors import migration
 from actors.distill.checkpoint import weights_only
 from actors.distill.storage import Storage
 from actors.evaluate.results import measured_before
-from actors.settle import final_config
+from actors.migration.old_readers import old_reader
+from actors.settle import final_config, settle
+from raft_ray.api.evaluated_models import ready_evaluation
 from raft_ray.cli import app
 from raft_ray.cli.app import ready
 from raft_ray.compat.formats import FORMAT, write_format
@@ -71,6 +75,35 @@ def test_a_config_that_a_program_passes_directly_has_its_folder_migrated(workspa
     final_config(settings.load(str(run), [f"run.dir={run}", "run.resume=true"]), Scope.ALL)
 
     assert migration.folder_format(run) == FORMAT
+
+
+@pytest.mark.parametrize(("release", "version"), [(FIRST, 1), ("c5828c1c", 1), ("40b1e52d", 2), ("5d9d6efd", 4)])
+def test_a_run_keeps_the_reader_of_its_release_after_its_config_is_written_anew(release, version, workspace):
+    run = unpack(release, "interrupted", workspace)
+    assert old_reader(run).version == version
+    settings.save(ready("run", str(run), [], True, None), run / "config.yaml")
+    assert old_reader(run).version == version
+
+    settings.save(settings.load(str(run)), workspace / "config.yaml")
+    assert old_reader(workspace) is None
+
+
+def test_a_released_run_on_documents_is_resumed_by_its_first_command_without_its_cache(workspace, monkeypatch):
+    monkeypatch.chdir(unpack_case("5d9d6efd", "documents", workspace))
+    shutil.rmtree("raft-ray-rows")
+    plan = settle(settings.load("run", ["data.train=docs", "data.test=null", "run.resume=true"]), Scope.ALL)
+
+    assert (len(plan.train), len(plan.test)) == (14, 1)
+    assert plan.config.data.train == settings.load("run").data.train
+
+
+def test_a_released_run_is_evaluated_on_the_test_rows_that_it_had(workspace, monkeypatch):
+    monkeypatch.chdir(unpack_case("5d9d6efd", "windows", workspace))
+    before = contents(Path("run"))
+    for keys, answers in (([], ["2 €"]), (["data.test=fragen.csv"], ["2 €", ""])):
+        config, _, _, tables = ready_evaluation("run", keys, "random:tiny", None, None, False)
+        assert [row.answer for row in settle(config, Scope.EVALUATE, tables).test] == answers
+    assert contents(Path("run")) == before
 
 
 def test_rows_that_were_set_aside_stay_so(workspace):

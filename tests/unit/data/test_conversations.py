@@ -7,7 +7,7 @@ import pytest
 from chat_fixture import TOOLS, call, reply, result, tool_chat, user
 from hypothesis import given
 from hypothesis import strategies as st
-from rows_fixture import write_jsonl
+from rows_fixture import read_as_release, write_jsonl
 
 from raft_ray.checks.notes import unread_passages
 from raft_ray.config import ColumnsConfig, Config, DataConfig, OnBadRow, Turns
@@ -92,12 +92,13 @@ def test_the_last_turn_alone_is_a_choice_that_is_told(read):
     assert table.tally[Tally.not_last] == 1
 
 
-def test_a_stored_run_reads_the_rows_that_it_began_with(read):
+def test_a_stored_run_reads_the_rows_that_it_began_with(tmp_path):
     records = {"messages": FIRST + SECOND, "label": False}, tool_chat(), {"messages": [*FIRST, user("Bye")]}
-    table = read(*records, reader=1, turns=Turns.last, on_bad_row=OnBadRow.skip)
+    file = write_jsonl(tmp_path / "rows.jsonl", *records, {"prompt": "Iron?", "answer": "<think>Ferrum.</think>Fe"})
+    table = read_as_release(1, file, on_bad_row=OnBadRow.skip)
 
     assert texts(table) == ["Q1 A1 Q2 > A2"]
-    assert [row.line for row in table.bad] == [2, 3]
+    assert [row.line for row in table.bad] == [2, 3, 4]
 
 
 @pytest.mark.parametrize("mark", [{"label": False}, {"Label": "FALSE"}, {"kto_tag": False}])

@@ -8,9 +8,9 @@ from pathlib import Path
 from typing import Any
 
 import pytest
-from rows_fixture import read_rows
+from rows_fixture import read_as_release, read_rows
 
-from raft_ray.config import ColumnsConfig, DataConfig, Turns
+from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.data import Row, length_check, read_table, write_bad_rows
 from raft_ray.errors import DataError
 from raft_ray.printable import one_line
@@ -370,7 +370,7 @@ def test_a_title_above_a_tables_header_is_skipped(tmp_path: Path, above: str) ->
 def test_the_second_reader_refuses_the_rows_that_its_runs_skipped(tmp_path: Path, content: Any, reason: str) -> None:
     path = tmp_path / "data.jsonl"
     path.write_bytes(LINE + encoded(content))
-    _, (bad,) = read_rows(str(path), DataConfig(reader=2), split="train")
+    (bad,) = read_as_release(2, str(path), on_bad_row=OnBadRow.skip).bad
     assert bad.reason.startswith(reason)
 
 
@@ -402,5 +402,5 @@ def test_the_reader_of_stored_runs_refuses_the_rows_that_they_skipped(tmp_path, 
     path = tmp_path / "data.jsonl"
     path.write_bytes(LINE + encoded(content))
     with pytest.raises(DataError) as caught:
-        read_table(str(path), DataConfig(reader=1, turns=Turns.last), split="train")
+        read_as_release(1, str(path))
     assert f"{path}: 1 of 2 rows cannot be used (line 2: {reason}" in one_line(str(caught.value))

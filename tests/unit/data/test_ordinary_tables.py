@@ -10,11 +10,11 @@ import pytest
 from chat_fixture import reply, user
 from datasets import ClassLabel, Dataset, Features, List, Value
 from openpyxl import Workbook
+from rows_fixture import read_as_release
 
 from raft_ray.checks.notes import unread_passages
 from raft_ray.checks.preflight import preflight
 from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow, settings
-from raft_ray.config.resume import check_same_run, settle_names
 from raft_ray.data import read_table
 from raft_ray.data.chats.tools import split_calls
 from raft_ray.data.tables.record import USUAL_FIELDS
@@ -299,16 +299,8 @@ def test_a_stored_run_resumes_with_the_rows_that_it_began_with(tmp_path):
     (tmp_path / "rows3.json").write_text(json.dumps({"data": [ROW]}))
     calls = pa.Table.from_pylist([calling("bake", loaf="rye"), calling("heat", oven="left")])
     pq.write_table(calls, tmp_path / "rows4.parquet")
-    keys = [f"run.dir={tmp_path}", f"data.train={tmp_path}/rows*", "data.on_bad_row=skip"]
-    settings.save(settings.load("smoke", [*keys, "data.reader=2"]), tmp_path / "config.yaml")
+    table = read_as_release(2, f"{tmp_path}/rows*", on_bad_row=OnBadRow.skip)
 
-    for named in ("smoke", str(tmp_path)):
-        config = settings.load(named, [*keys, "run.resume=true"])
-        settle_names(config, keys)
-        check_same_run(config, tmp_path)
-        table = read_table(config.data.train, config.data, split="train")
-        assert pairs(table)[:-2] == [("Grains?", "rye"), ("Which?", "salt"), ("Who bakes?\n\nInes", "Ines")]
-        assert arguments_of(table) == [{"loaf": "rye", "oven": None}, {"loaf": None, "oven": "left"}]
-
-    new = settings.load("smoke", keys).data
-    assert len(read_table(new.train, new, split="train")) == 8
+    assert pairs(table)[:-2] == [("Grains?", "rye"), ("Which?", "salt"), ("Who bakes?\n\nInes", "Ines")]
+    assert arguments_of(table) == [{"loaf": "rye", "oven": None}, {"loaf": None, "oven": "left"}]
+    assert len(read_table(f"{tmp_path}/rows*", DataConfig(on_bad_row=OnBadRow.skip), split="train")) == 8

@@ -4,18 +4,18 @@ import json
 
 import pytest
 from chat_fixture import reply, user
+from rows_fixture import read_as_release
 
-from raft_ray.config import DataConfig, settings
-from raft_ray.config.resume import settle_names
+from raft_ray.config import DataConfig
 from raft_ray.data import read_table
 
 CODE = "    total = 0\n    return total"
 EMPTY = "<think>\n\n</think>\n\n"
 
 
-def read(tmp_path, record, config=None):
+def read(tmp_path, record):
     (tmp_path / "rows.jsonl").write_text(json.dumps(record))
-    return list(read_table(str(tmp_path / "rows.jsonl"), config or DataConfig(), split="train"))
+    return list(read_table(str(tmp_path / "rows.jsonl"), DataConfig(), split="train"))
 
 
 @pytest.mark.parametrize(
@@ -41,10 +41,7 @@ def test_an_empty_thinking_block_is_no_thinking_in_any_reply(tmp_path):
 
 
 def test_a_stored_run_resumes_on_its_cells_as_written(tmp_path):
-    keys = [f"run.dir={tmp_path}"]
-    settings.save(settings.load("smoke", [*keys, "data.reader=3"]), tmp_path / "config.yaml")
-    config = settings.load("smoke", [*keys, "run.resume=true"])
-    settle_names(config, keys)
+    (tmp_path / "rows.jsonl").write_text(json.dumps({"question": "When?", "answer": f"{EMPTY}Cafe\u0301"}))
+    (row,) = read_as_release(3, str(tmp_path / "rows.jsonl"))
 
-    (row,) = read(tmp_path, {"question": "When?", "answer": f"{EMPTY}Cafe\u0301"}, config.data)
     assert row.answer == f"{EMPTY}Cafe\u0301"

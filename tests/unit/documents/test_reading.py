@@ -158,4 +158,3 @@ def test_tables_and_documents_are_told_apart():
     for source in ("docs/c", "docs/c/*"):
         found = sort_sources(DataConfig(train=source))
         assert (found.files, found.tables) == ([Path("docs/c/guide.md")], ["docs/c/faq.csv"])
-    assert not sort_sources(DataConfig(train="docs/c", reader=3)).has_documents
