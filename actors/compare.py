@@ -63,14 +63,14 @@ from raft_ray.errors import RaftError
 from raft_ray.evaluate.comparison import BASE, summarise_methods
 from raft_ray.evaluate.points import ONLY, Block, Grid, choose_points, reported, split_questions
 from raft_ray.evaluate.questions import load_questions
-from raft_ray.files import writing
 from raft_ray.models import source, weights_folder
-from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights, unscored
 from raft_ray.report.inputs import Run, at, read_metrics
 from raft_ray.report.model_card import add_card_scores
 from raft_ray.report.words import in_order, method_label, shown_name
 from raft_ray.runs.records import has_begun, read_evaluations
+from raft_ray.storage.files import writing
+from raft_ray.system.printable import plain
 
 MODELS_PER_EVALUATION = 8
 """The number of models that are evaluated with one start of the vLLM engine."""

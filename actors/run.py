@@ -41,10 +41,8 @@ from raft_ray.data.run_tables import RunTables
 from raft_ray.documents.store import ROWS as DOCUMENT_ROWS
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.evaluate.answers import keep, remove_answers
-from raft_ray.json_files import read_json
 from raft_ray.models import other_base, settled
 from raft_ray.models.locations import whole_path
-from raft_ray.printable import plain
 from raft_ray.refine.schema import SUMMARY, describe_summary, with_refined_answers
 from raft_ray.report import write_refine_report, write_report
 from raft_ray.report.advice import advise
@@ -55,8 +53,10 @@ from raft_ray.report.learned import learning_notes
 from raft_ray.report.model_card import add_card_scores
 from raft_ray.report.next_commands import next_commands
 from raft_ray.report.verdict import Verdict, run_verdict, verdict
+from raft_ray.storage.json_files import read_json
 from raft_ray.synthesis.earlier_run import record_taught
 from raft_ray.synthesis.interface import Synthesis
+from raft_ray.system.printable import plain
 
 
 def run(config: Config, *, tables: RunTables | None = None) -> Path:

@@ -25,13 +25,13 @@ from raft_ray.config.scope import Scope
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.documents.store import keep_copy
 from raft_ray.errors import ConfigError
-from raft_ray.machine import Machine, this_machine
 from raft_ray.models import source
 from raft_ray.planning.memory import check_engine_memory, check_memory, object_store_bytes
-from raft_ray.printable import plain
 from raft_ray.runs.folders import check_run_dir, is_new, saved
 from raft_ray.runs.lock import locked
 from raft_ray.runs.records import write_event
+from raft_ray.system.machine import Machine, this_machine
+from raft_ray.system.printable import plain
 
 
 @contextmanager

@@ -27,10 +27,10 @@ from raft_ray.config.scope import Scope
 from raft_ray.data.general import general_prompts
 from raft_ray.distill.device_losses import compare_losses, wrong_losses
 from raft_ray.errors import RaftError, first_line
-from raft_ray.json_files import read_lines, write_lines
-from raft_ray.machine import gpus_lack_bfloat16
 from raft_ray.models.tree_attention import branches_agree
 from raft_ray.report.inputs import read_evaluation, read_metrics
+from raft_ray.storage.json_files import read_lines, write_lines
+from raft_ray.system.machine import gpus_lack_bfloat16
 
 STEPS = 4
 RESUME_TOLERANCE = 0.01

@@ -21,7 +21,7 @@ from raft_ray.config import Config, settings
 from raft_ray.config.choices import Chooser
 from raft_ray.config.resume import settle_names, stored_settings
 from raft_ray.config.scope import Scope
-from raft_ray.machine import Machine
+from raft_ray.system.machine import Machine
 
 if TYPE_CHECKING:
     from raft_ray.checks.preflight import Prepared

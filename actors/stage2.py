@@ -41,19 +41,19 @@ from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.validation import ValidationSet, make_validation_set, what_selects
-from raft_ray.files import writing
-from raft_ray.machine import this_machine
 from raft_ray.models import load_chat, split
 from raft_ray.models.entailment import unload_nli_models
 from raft_ray.models.prompts import rows_digest
 from raft_ray.planning.memory import checkpoint_bytes, with_fitting_adapter
 from raft_ray.planning.parameter_counts import KnownCounts
-from raft_ray.printable import plain
 from raft_ray.report.details import chosen_weights
 from raft_ray.report.model_card import write_card
 from raft_ray.runs.records import missing_steps, write_event
 from raft_ray.runs.trained import Trained, hashed, what_decides
+from raft_ray.storage.files import writing
 from raft_ray.synthesis.interface import Synthesis
+from raft_ray.system.machine import this_machine
+from raft_ray.system.printable import plain
 
 
 def train_method(

@@ -31,15 +31,15 @@ from raft_ray.documents.collection import Collection, read_collection
 from raft_ray.documents.finding import Sources
 from raft_ray.documents.question_writer import QuestionWriter
 from raft_ray.errors import DataError, ModelError
-from raft_ray.files import ROWS_FOLDER, home
 from raft_ray.generation.named_models import is_local_model, model_config
-from raft_ray.hashing import text_hash
-from raft_ray.json_files import read_json
-from raft_ray.machine import Machine
 from raft_ray.models.entailment import model_for, nli_model, reads
 from raft_ray.refine.roles import check_model_judges
 from raft_ray.runs.folders import check_run_dir
 from raft_ray.runs.lock import locked
+from raft_ray.storage.files import ROWS_FOLDER, home
+from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.json_files import read_json
+from raft_ray.system.machine import Machine
 
 WRITER_CONTEXT = 2048
 """The longest passage, the examples and an answer fit into this many tokens."""

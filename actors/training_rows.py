@@ -17,11 +17,11 @@ from raft_ray.distill.reference import FILE as REFERENCE_FILE
 from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
 from raft_ray.distill.streams import Stream
 from raft_ray.models.prompts import EncodedRows
-from raft_ray.printable import plain
 from raft_ray.runs.records import has_begun
 from raft_ray.synthesis.catalogue import encode_stream, training_streams, write_streams
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.rewording import encoded_wordings
+from raft_ray.system.printable import plain
 
 
 @dataclass

@@ -22,8 +22,8 @@ from raft_ray.config import Config
 from raft_ray.data import read_table
 from raft_ray.distill.encoding import encode
 from raft_ray.distill.student import Student, make_micro_batches
-from raft_ray.json_files import write_lines
 from raft_ray.models.prefix_tree import enable_prefix_trees, tree_depth
+from raft_ray.storage.json_files import write_lines
 
 
 def measure(student: Student, config: Config, turns: int, file: Path) -> dict[str, float]:

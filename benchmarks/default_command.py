@@ -40,7 +40,7 @@ from actors.runtime.cpu_settings import cpu_environment
 from raft_ray.auto import choose_settings
 from raft_ray.config import DEFAULT_MODEL, settings
 from raft_ray.config.scope import Scope
-from raft_ray.files import cached_models
+from raft_ray.storage.files import cached_models
 
 ROOT = Path(__file__).parents[1]
 TRAINERS = ("cold", "release cold", "warm", "release warm", "sft", "trl", "trl lora")

@@ -20,9 +20,9 @@ from statistics import mean
 from typing import Any
 
 from raft_ray.evaluate.points import ParetoPoint, gain_at_loss, pareto_front, points_by_method
+from raft_ray.maths.stats import Estimate
 from raft_ray.report.inputs import at
 from raft_ray.report.words import method_label
-from raft_ray.stats import Estimate
 
 Comparison = dict[str, Any]
 REFERENCE = "sft"

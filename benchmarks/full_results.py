@@ -25,11 +25,11 @@ from result_tables import Splits, load_tables
 
 from raft_ray import api
 from raft_ray.config import settings
-from raft_ray.files import write_whole
-from raft_ray.json_files import read_lines
+from raft_ray.maths.stats import Estimate, estimate, ratio
 from raft_ray.runs.measured_rate import read_rate
 from raft_ray.runs.records import steps_done
-from raft_ray.stats import Estimate, estimate, ratio
+from raft_ray.storage.files import write_whole
+from raft_ray.storage.json_files import read_lines
 
 PAPER_KEYS = (
     "refine.by_kind",

@@ -18,12 +18,12 @@ from raft_ray.config import settings
 from raft_ray.config.choices import Chooser
 from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
-from raft_ray.machine import GIB, Machine
 from raft_ray.planning.memory import with_planned_sync
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.planning.open_models import OPEN_MODELS
 from raft_ray.planning.placement import choose_placement
 from raft_ray.planning.workload import InputProfile, Lengths
+from raft_ray.system.machine import GIB, Machine
 
 PAGE = Path(__file__).parents[1] / "docs" / "gpu.md"
 

@@ -25,8 +25,8 @@ from rich.table import Table
 
 from raft_ray import models
 from raft_ray.config import DEFAULT_MODEL, Config, settings
-from raft_ray.machine import this_machine
 from raft_ray.planning.memory import Need, make_plan
+from raft_ray.system.machine import this_machine
 
 MIB = 2**20
 # Blocks of memory that are freed go back to the system at once, in every thread.

@@ -38,8 +38,8 @@ from raft_ray.config import Config, settings
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.streams import table_stream
 from raft_ray.distill.trajectory import RolloutBatch, Sample, SampleInfo, Trajectory
-from raft_ray.json_files import read_lines
 from raft_ray.models.prompts import EncodedRow, EncodedRows
+from raft_ray.storage.json_files import read_lines
 
 TOKENS, KEPT = 16, 64
 

@@ -31,8 +31,8 @@ from raft_ray import models
 from raft_ray.config import Config, Dtype, settings
 from raft_ray.data import read_table
 from raft_ray.distill.student import training_dtype
-from raft_ray.json_files import write_lines
 from raft_ray.models.head import Head
+from raft_ray.storage.json_files import write_lines
 
 SYSTEM = " ".join(["Answer each question briefly, and say so if in doubt."] * 20)
 WORKLOADS = {"short": [], "system": [{"role": "system", "content": SYSTEM}]}

@@ -22,13 +22,13 @@ from raft_ray.config import Config
 from raft_ray.config.settings import flatten
 from raft_ray.errors import ConfigError
 from raft_ray.evaluate.drift import weight_distance
-from raft_ray.files import writing
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.damped_adapter import as_plain_adapter, read_bases, set_bases
 from raft_ray.models.locations import check_links, copy_own_tokenizer, whole_path
 from raft_ray.planning.memory import student
 from raft_ray.report.model_card import write_card
 from raft_ray.runs.trained import check_same_base, hashed, read_trained
+from raft_ray.storage.files import writing
 
 _STUDENT = "model."
 """The prefix that `Student` adds to its model's parameter names."""

@@ -44,9 +44,9 @@ from raft_ray.config.resume import changes
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.step import random_state, set_random_state
 from raft_ray.errors import RaftError, ResumeError
-from raft_ray.files import writing
-from raft_ray.hashing import text_hash
 from raft_ray.runs.trained import what_decides
+from raft_ray.storage.files import writing
+from raft_ray.storage.hashing import text_hash
 
 _logger = logging.getLogger(__name__)
 

@@ -22,8 +22,8 @@ import ray.train
 
 from actors.distill.storage import Storage, seal
 from actors.runtime.daemon_calls import call_in_daemon
-from raft_ray.announce import announce
-from raft_ray.files import writing
+from raft_ray.storage.files import writing
+from raft_ray.system.announce import announce
 
 STAGING_PREFIX = "raft-ray-staging-"
 

@@ -27,8 +27,6 @@ from raft_ray.distill.damping import (
 from raft_ray.distill.reused_targets import group_targets, stored_groups
 from raft_ray.distill.streams import Stream
 from raft_ray.distill.teacher import load_teacher
-from raft_ray.files import write_whole
-from raft_ray.machine import this_machine
 from raft_ray.models.damped_adapter import FILE, Bases, damped_inputs, read_bases
 from raft_ray.models.head import Pair
 from raft_ray.models.output_identity import output_identity
@@ -36,6 +34,8 @@ from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.planning.memory import student
 from raft_ray.runs.records import has_begun
+from raft_ray.storage.files import write_whole
+from raft_ray.system.machine import this_machine
 
 _PHASE = "Stage 2: damping"
 

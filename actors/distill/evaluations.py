@@ -40,10 +40,10 @@ from raft_ray.evaluate.validation import (
     reason,
     stops,
 )
-from raft_ray.files import write_whole, writing
-from raft_ray.json_files import read_json
 from raft_ray.runs.records import EVALUATIONS, RunRecords, read_evaluations
 from raft_ray.runs.trained import Trained, read_trained
+from raft_ray.storage.files import write_whole, writing
+from raft_ray.storage.json_files import read_json
 
 if TYPE_CHECKING:
     from raft_ray.evaluate.drift import Drift

@@ -44,7 +44,6 @@ from actors.runtime.cluster import here, log_to_file, on_node, starting_threads,
 from actors.runtime.cpu_settings import takes_all_cores
 from actors.runtime.remote import ActorLost, DataLost, Hung, across_restarts, root_cause, timeout_of, waited
 from raft_ray import models
-from raft_ray.announce import announce
 from raft_ray.config import Graphs, Keep
 from raft_ray.distill.balancers import BudgetBalancer, EmaBalancer, make_balancer
 from raft_ray.distill.brake import STATE_KEYS, Brake
@@ -56,11 +55,12 @@ from raft_ray.distill.streams import Response, Stream
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_streams, make_micro_batches
 from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.errors import RaftError, first_line
-from raft_ray.machine import this_machine
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
 from raft_ray.planning.graph_room import GraphRoom, plan_graph_room
+from raft_ray.system.announce import announce
+from raft_ray.system.machine import this_machine
 
 T = TypeVar("T")
 PATIENCE = 1.5

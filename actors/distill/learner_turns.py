@@ -25,7 +25,7 @@ from torch.utils._pytree import tree_leaves
 
 from raft_ray.config import Config
 from raft_ray.distill.order import Phase
-from raft_ray.machine import pins_host_memory
+from raft_ray.system.machine import pins_host_memory
 
 PIECE = 2**28
 """The block size in bytes for copies to host memory. PyTorch rounds pinned allocations up to a power of two, which

@@ -13,9 +13,7 @@ import ray
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import FETCH
 from raft_ray import models
-from raft_ray.announce import announce
 from raft_ray.config import ModelConfig
-from raft_ray.files import writing
 from raft_ray.models import rope
 from raft_ray.models.locations import copy_files, copy_own_tokenizer, other_files
 from raft_ray.models.shards import name_shards, save_shard
@@ -23,6 +21,8 @@ from raft_ray.models.transformers4 import add_old_keys
 from raft_ray.models.weight_files import finish_weights
 from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.runs.trained import Trained
+from raft_ray.storage.files import writing
+from raft_ray.system.announce import announce
 
 if TYPE_CHECKING:
     from torch import Tensor

@@ -35,7 +35,6 @@ from actors.engine.weight_sync import WeightVersion
 from actors.runtime import attach
 from actors.runtime.cluster import log_to_file
 from actors.runtime.remote import is_restarted
-from raft_ray.announce import announce
 from raft_ray.config import Config, SyncBackend
 from raft_ray.distill.elastic import ElasticPolicy
 from raft_ray.distill.order import Phase, RowOrder, SampleId
@@ -45,6 +44,7 @@ from raft_ray.models.prompts import EncodedRows
 from raft_ray.runs.records import RunRecords
 from raft_ray.runs.trackers import Outcome, Trackers
 from raft_ray.runs.trained import Trained
+from raft_ray.system.announce import announce
 
 if TYPE_CHECKING:
     from raft_ray.evaluate.drift import Drift

@@ -20,7 +20,6 @@ from actors.runtime.terminal import console
 from raft_ray.config import Config
 from raft_ray.distill.rate import BATCHES, general_pairs, measure_rate, probe_batches, wanted_effect
 from raft_ray.errors import ModelError, RaftError
-from raft_ray.files import writing
 from raft_ray.models import load_chat
 from raft_ray.models.damped_adapter import set_bases
 from raft_ray.models.head import Pair
@@ -28,6 +27,7 @@ from raft_ray.models.prefix_tree import enable_prefix_trees
 from raft_ray.models.prompts import EncodedRows
 from raft_ray.runs.measured_rate import FILE, read_rate, write_rate
 from raft_ray.runs.records import has_begun
+from raft_ray.storage.files import writing
 
 _PHASE = "Stage 2: learning rate"
 

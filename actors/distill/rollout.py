@@ -20,7 +20,6 @@ from actors.engine.weight_sync import WeightReceiver
 from actors.runtime.cluster import here, log_to_file
 from actors.runtime.freed_memory import released_if_long
 from raft_ray import models
-from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.distill.streams import Stream, table_stream
 from raft_ray.distill.trajectory import RolloutBatch, SampleInfo, Trajectory, given_trajectories, with_tokens
@@ -28,6 +27,7 @@ from raft_ray.errors import RaftError
 from raft_ray.evaluate.answers import Answer
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRows, row_in_epoch
+from raft_ray.system.announce import announce
 
 
 class RolloutActor(WeightReceiver):

@@ -41,9 +41,9 @@ from pyarrow.fs import FileSelector, FileSystem, SubTreeFileSystem
 
 from raft_ray.config import Config
 from raft_ray.errors import RaftError, ResumeError, first_line
-from raft_ray.files import write_whole, writing
-from raft_ray.json_files import read_json
 from raft_ray.runs.folders import copied_from, local_storage
+from raft_ray.storage.files import write_whole, writing
+from raft_ray.storage.json_files import read_json
 
 _logger = logging.getLogger(__name__)
 

@@ -12,10 +12,10 @@ from typing import TYPE_CHECKING
 
 from actors.runtime.cluster import here, log_to_file, starting_threads
 from actors.runtime.freed_memory import released_if_long
-from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.distill.trajectory import Sample, Trajectory
 from raft_ray.models.prompts import EncodedRows
+from raft_ray.system.announce import announce
 
 if TYPE_CHECKING:
     from raft_ray.distill.teacher import TopK

@@ -28,11 +28,11 @@ import ray
 from actors.engine.vllm_engine import Engine
 from actors.runtime.cluster import here
 from actors.runtime.remote import ActorLost, for_bytes
-from raft_ray.announce import announce
 from raft_ray.config import Config, SyncBackend, SyncConfig
 from raft_ray.errors import RaftError
 from raft_ray.models.probe import Probe
 from raft_ray.planning.learner_memory import PACKED_BYTES
+from raft_ray.system.announce import announce
 
 if TYPE_CHECKING:
     import torch

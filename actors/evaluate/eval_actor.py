@@ -16,7 +16,6 @@ from actors.engine.completions import Completer
 from actors.runtime.cluster import log_to_file
 from actors.runtime.remote_counts import RemoteCount
 from raft_ray import models as sources
-from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.evaluate import ifeval
@@ -31,12 +30,13 @@ from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.evaluate.table_questions import question_source
 from raft_ray.evaluate.versions import VLLM
 from raft_ray.generation.requests import Completion, Request, Sampling
-from raft_ray.hashing import text_hash
 from raft_ray.matching.options import options_of
 from raft_ray.models.chat import Chat
 from raft_ray.models.probe import PROBE_TOKENS, Probe, shortened
 from raft_ray.models.templates import with_context
-from raft_ray.user_cache import reused
+from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.user_cache import reused
+from raft_ray.system.announce import announce
 
 _OPENING = 32
 """Spare tokens of an answer, for the words with which a model opens it."""

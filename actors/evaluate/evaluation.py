@@ -52,16 +52,16 @@ from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_a
 from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, earlier_part, outcomes_part
 from raft_ray.evaluate.questions import Questions, load_questions
 from raft_ray.evaluate.subset import subset
-from raft_ray.files import home, write_whole
 from raft_ray.generation.cache import CachedGenerate, Store
-from raft_ray.interrupts import interrupts
-from raft_ray.json_files import read_json
 from raft_ray.models.architectures import computes_alike
 from raft_ray.models.head import Pair
 from raft_ray.models.probe import Probe
-from raft_ray.printable import plain, printable
 from raft_ray.report.inputs import Blocks
+from raft_ray.storage.files import home, write_whole
+from raft_ray.storage.json_files import read_json
 from raft_ray.synthesis.earlier_run import read_earlier_run
+from raft_ray.system.interrupts import interrupts
+from raft_ray.system.printable import plain, printable
 
 StageProgress = Callable[[str, int, int], None]
 

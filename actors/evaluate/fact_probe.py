@@ -19,8 +19,8 @@ from raft_ray.data import RowTable
 from raft_ray.data.taught_rows import TaughtRow
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.facts_kept import FactSet, KnownFact, find_known_facts, score_facts
-from raft_ray.files import home, write_whole
 from raft_ray.generation.requests import Completion, Request, Sampling
+from raft_ray.storage.files import home, write_whole
 from raft_ray.synthesis.interface import Synthesis
 
 FILE = "base_facts.json"

@@ -19,7 +19,7 @@ import ray
 from actors.runtime.cluster import here
 from actors.runtime.remote import Limits, get, paced
 from actors.runtime.remote_counts import remote_count
-from raft_ray.interrupts import interrupts
+from raft_ray.system.interrupts import interrupts
 
 
 class Process:

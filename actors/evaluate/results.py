@@ -17,10 +17,10 @@ from raft_ray.evaluate.ifeval import measure_against_base
 from raft_ray.evaluate.judged import load_judge_prompts
 from raft_ray.evaluate.questions import load_questions
 from raft_ray.evaluate.versions import SCORER
-from raft_ray.files import write_whole
-from raft_ray.hashing import text_hash
 from raft_ray.report.inputs import Blocks, read_evaluation
 from raft_ray.runs.trained import read_trained
+from raft_ray.storage.files import write_whole
+from raft_ray.storage.hashing import text_hash
 
 
 def measured_before(run_dir: Path, folders: dict[str, str]) -> Blocks:

@@ -27,16 +27,16 @@ import ray
 from actors.engine.completions import Completer
 from actors.runtime.cluster import actor_options, here, log_to_file, on_node, sized_by, use_threads
 from actors.runtime.remote import MAX_FAILED_STARTS, ActorLost, Hung, Limits, Timeout, failed_twice, patiently, within
-from raft_ray.announce import announce
 from raft_ray.config import Config, ModelConfig, RolloutConfig
 from raft_ray.config.refine import SELF
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
-from raft_ray.machine import GIB
 from raft_ray.models import load_chat, model_context, model_identity, settled, source
 from raft_ray.models.probe import reference_probe
 from raft_ray.planning.model_sizes import model_size
+from raft_ray.system.announce import announce
+from raft_ray.system.machine import GIB
 
 PING = 60.0
 """Seconds within which a pool must answer a ping, although its vLLM engines' work may take hours."""

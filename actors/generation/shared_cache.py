@@ -23,10 +23,10 @@ from actors.generation.engines import light
 from actors.runtime.cluster import here, log_to_file, on_node
 from actors.runtime.remote import Hung, get
 from actors.runtime.watch import repeated
-from raft_ray.announce import announce
 from raft_ray.errors import RaftError
 from raft_ray.generation.cache import CompletionStore, Counts
 from raft_ray.generation.requests import Completion
+from raft_ray.system.announce import announce
 
 LIMIT = 120.0
 """Seconds for reading or writing the texts of a batch of rows."""

@@ -10,8 +10,8 @@ from raft_ray.compat.formats import FORMAT, config_format, named_format, origina
 from raft_ray.compat.notices import warn_once
 from raft_ray.config import Config, settings
 from raft_ray.config.resume import keep_earlier_values, stored_settings
-from raft_ray.files import is_written_table
 from raft_ray.runs.lock import locked
+from raft_ray.storage.files import is_written_table
 
 if TYPE_CHECKING:
     from raft_ray.data.run_tables import RunTables

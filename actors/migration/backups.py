@@ -6,7 +6,7 @@ import shutil
 from pathlib import Path
 
 from raft_ray.compat.formats import originals
-from raft_ray.files import not_linked, replacing, writing
+from raft_ray.storage.files import not_linked, replacing, writing
 
 
 def kept_original(folder: Path, number: int, path: Path) -> Path:

@@ -39,9 +39,6 @@ from raft_ray.data.run_tables import RunTables
 from raft_ray.distill.encoding import encode
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import ResumeError
-from raft_ray.files import write_whole, writing
-from raft_ray.hashing import text_hash
-from raft_ray.json_files import read_json
 from raft_ray.models.prompts import EncodedRow, load_teacher_template, rows_digest
 from raft_ray.refine.gap import GAP
 from raft_ray.refine.roles import load_templates, models_used
@@ -58,6 +55,9 @@ from raft_ray.report.inputs import read_evaluation
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, steps_done
 from raft_ray.runs.trained import Trained, hashed, what_decides
+from raft_ray.storage.files import write_whole, writing
+from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.json_files import read_json
 
 RELEASE = "a090f6c"
 _FIX = f"put the rows back, finish the run with release {RELEASE}, or start a new run with --run-dir"

@@ -13,7 +13,7 @@ from typing import Any
 from pyarrow.fs import FileSelector, copy_files
 
 from actors.distill.storage import RankManifest, Storage, seal
-from raft_ray.files import writing
+from raft_ray.storage.files import writing
 
 _STATE = {"step", "balancer", "ranks", "zero_stage", "order", "digest"}
 

@@ -29,9 +29,9 @@ from raft_ray.data.tables.examples import ExampleReader, RowFields
 from raft_ray.data.tables.record import row_fields
 from raft_ray.data.tally import Tally
 from raft_ray.errors import DataError
-from raft_ray.files import is_written_table
-from raft_ray.json_files import Unusable
 from raft_ray.models.thinking import begins_with_thinking
+from raft_ray.storage.files import is_written_table
+from raft_ray.storage.json_files import Unusable
 
 
 class _ThirdReader(ExampleReader):

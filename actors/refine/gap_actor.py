@@ -26,13 +26,13 @@ from actors.runtime.cluster import log_to_file, sized_by, use_threads
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.errors import DataError, RaftError
-from raft_ray.files import replacing, write_whole
-from raft_ray.hashing import text_hash
 from raft_ray.models import load_chat, load_frozen, model_context, settled, source
 from raft_ray.models.locations import model_identity
 from raft_ray.models.prompts import PromptEncoder, load_teacher_template
 from raft_ray.refine.gap import COLUMNS, GAP, VALUES, VALUES_SCHEMA, measure_rows, read_gap, summarise_gap
 from raft_ray.refine.schema import part_files
+from raft_ray.storage.files import replacing, write_whole
+from raft_ray.storage.hashing import text_hash
 
 
 def measure_gap(config: Config, folder: Path, progress: Progress = lambda done, rows: None) -> dict[str, Any]:

@@ -34,7 +34,6 @@ from actors.generation.engines import engine_pools, identity, light, model_of, p
 from actors.generation.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating, texts_counted
 from actors.runtime.cluster import here, log_to_file
 from actors.runtime.remote import last_line, run_task, timeout_of, understood, written
-from raft_ray.announce import announce
 from raft_ray.config import Config, Teaches
 from raft_ray.config.references import shown
 from raft_ray.config.settings import load
@@ -44,7 +43,6 @@ from raft_ray.errors import ConfigError, RaftError
 from raft_ray.generation.cache import CachedGenerate, Counts, spending
 from raft_ray.generation.embed import Embed, make_embedder
 from raft_ray.generation.requests import Generate
-from raft_ray.hashing import text_hash
 from raft_ray.refine.gap import GAP, VALUES
 from raft_ray.refine.refiner import Refiner, unrefined
 from raft_ray.refine.roles import NONE, load_templates, local_models, models_used
@@ -65,6 +63,8 @@ from raft_ray.refine.schema import (
     write_summary,
 )
 from raft_ray.runs.records import steps_done
+from raft_ray.storage.hashing import text_hash
+from raft_ray.system.announce import announce
 
 Progress = Callable[[int, int], None]
 

@@ -19,9 +19,9 @@ from typing import Any
 import psutil
 
 from raft_ray.errors import RaftError
-from raft_ray.files import write_whole
-from raft_ray.hashing import text_hash
-from raft_ray.json_files import read_json
+from raft_ray.storage.files import write_whole
+from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.json_files import read_json
 
 NAMESPACE = "raft-ray"
 STARTING_AGAIN = "the pipeline actor and the learners are starting again; ask in a minute"

@@ -30,16 +30,16 @@ from actors.runtime.cpu_settings import cpu_environment, takes_all_cores
 from actors.runtime.forks import fork_server
 from actors.runtime.ray_internals import ray_constants, ray_worker
 from actors.runtime.room import check_room, take_room
-from raft_ray import announce
 from raft_ray.config import Config
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, RaftError
-from raft_ray.files import home, not_linked, writing
-from raft_ray.hashing import text_hash
-from raft_ray.interrupts import interrupts
-from raft_ray.machine import GIB, cores, gpu_users, memory
 from raft_ray.planning.resources import gpus_needed, required_resources, stages
-from raft_ray.user_cache import REUSE_VARIABLE
+from raft_ray.storage.files import home, not_linked, writing
+from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.user_cache import REUSE_VARIABLE
+from raft_ray.system import announce
+from raft_ray.system.interrupts import interrupts
+from raft_ray.system.machine import GIB, cores, gpu_users, memory
 
 _TMP = "RAFT_RAY_TMP"
 """Names the temporary folder of a run's actors, in their environment."""

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raft_ray.config import Config
-from raft_ray.machine import SPIN_COUNT
+from raft_ray.system.machine import SPIN_COUNT
 
 
 def cpu_environment(*, overlapped: bool = False, keep_memory: bool = False) -> dict[str, str]:

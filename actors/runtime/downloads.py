@@ -14,8 +14,8 @@ from raft_ray import models
 from raft_ray.config import Config, ModelConfig
 from raft_ray.config.scope import Scope
 from raft_ray.generation.named_models import is_local_model, model_config
-from raft_ray.hub import split_revision
 from raft_ray.refine.roles import local_models
+from raft_ray.system.hub import split_revision
 
 DOWNLOAD_TIMEOUT = 86400.0
 """The timeout of a download in seconds. The hub's client gives up sooner on a stalled one."""

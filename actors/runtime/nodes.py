@@ -13,8 +13,8 @@ import ray
 
 from actors.runtime.cluster import here, on_node
 from raft_ray.errors import ConfigError
-from raft_ray.machine import Machine, NodeResources, this_machine
 from raft_ray.runs.lock import LOCK
+from raft_ray.system.machine import Machine, NodeResources, this_machine
 
 NFS_DELAY = 60.0
 """Seconds for which NFS may hide a new file from other nodes."""

@@ -25,7 +25,7 @@ from rich.progress import (
 from rich.table import Column, Table
 from rich.text import Text
 
-from raft_ray.printable import plain
+from raft_ray.system.printable import plain
 
 T = TypeVar("T")
 

@@ -11,7 +11,7 @@ from actors.runtime.nodes import node_resources, on_each_node
 from raft_ray.config import Config
 from raft_ray.config.resume import keep_choices
 from raft_ray.config.scope import Scope
-from raft_ray.machine import GIB, Machine, NodeResources, has_cpu_vllm, this_machine
+from raft_ray.system.machine import GIB, Machine, NodeResources, has_cpu_vllm, this_machine
 
 ASSUMED_GPU_GIB = 24
 """The size that is planned with for a GPU which a node declares to Ray, but which CUDA does not show."""

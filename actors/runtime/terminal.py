@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from rich.console import Console
 
-from raft_ray.printable import plain
+from raft_ray.system.printable import plain
 
 console = Console(soft_wrap=True, emoji=False, force_jupyter=False)
 """The driver's console. It wraps no line, so that logs can be searched, and does not turn `:100:` into an emoji.

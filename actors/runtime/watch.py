@@ -25,9 +25,9 @@ from actors.runtime.progress import Bars
 from actors.runtime.remote import across_restarts
 from actors.runtime.room import placements
 from raft_ray.errors import RaftError
-from raft_ray.interrupts import interrupts
-from raft_ray.printable import plain
 from raft_ray.runs.time_left import rough_time
+from raft_ray.system.interrupts import interrupts
+from raft_ray.system.printable import plain
 
 SILENCE = 60.0
 """The pipeline actor counts as hung after this many seconds without an answer, or `learner.timeout` if lower."""

@@ -56,7 +56,7 @@ def ask(
 def user_message(question: object, name: str = "the question") -> dict[str, str]:
     """Returns `question` as a chat message. Raises `DataError` if it is not a readable text."""
     from raft_ray.data.chats.messages import checked
-    from raft_ray.json_files import Unusable
+    from raft_ray.storage.json_files import Unusable
 
     if not isinstance(question, str):
         raise DataError(f"{name}: is a {type(question).__name__}; pass a text")

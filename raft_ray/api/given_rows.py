@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.errors import DataError
-from raft_ray.files import ROWS_FOLDER, writing
+from raft_ray.storage.files import ROWS_FOLDER, writing
 
 RowsLike = str | os.PathLike[str] | Iterable[Any]
 """A source as `data.train` takes it, a list of sources, a list of dicts, a `datasets.Dataset` or a DataFrame."""

@@ -12,8 +12,8 @@ from typing import Any
 from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.errors import ConfigError, DataError
-from raft_ray.hub import COMMIT
 from raft_ray.runs.folders import check_one_training
+from raft_ray.system.hub import COMMIT
 
 SYSTEM_SAMPLE_ROWS = 256
 """The rows that are read to find the system prompt of a run that has not stored it."""

@@ -21,8 +21,8 @@ from raft_ray.config import Config
 from raft_ray.config.resume import keep_choices
 from raft_ray.config.scope import Scope
 from raft_ray.errors import RaftError
-from raft_ray.machine import Machine
-from raft_ray.printable import printable
+from raft_ray.system.machine import Machine
+from raft_ray.system.printable import printable
 
 if TYPE_CHECKING:
     from raft_ray.data.run_tables import RunTables

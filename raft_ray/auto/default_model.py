@@ -13,8 +13,8 @@ from raft_ray.config import DEFAULT_MODEL, Config
 from raft_ray.config.choices import Chooser
 from raft_ray.config.common import GPU_MODEL, SMALL_MODEL
 from raft_ray.config.resume import stored_settings
-from raft_ray.hub import is_reachable
-from raft_ray.machine import GIB, Machine
+from raft_ray.system.hub import is_reachable
+from raft_ray.system.machine import GIB, Machine
 
 KEY = "model.path"
 GPU_MEMORY = 15 * GIB

@@ -14,12 +14,12 @@ from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.learned_rows import PASSES
 from raft_ray.distill.order import RowOrder
-from raft_ray.files import home
 from raft_ray.generation.embed import WORDLLAMA
-from raft_ray.hub import split_revision
 from raft_ray.models.entailment import MULTILINGUAL_MODEL
 from raft_ray.planning.workload import InputProfile
+from raft_ray.storage.files import home
 from raft_ray.synthesis.rehearsal import builtin_prompts
+from raft_ray.system.hub import split_revision
 
 MEASURED_PARAMETERS = 135e6
 MEASURED_RATE = 2.5e-4

@@ -20,9 +20,9 @@ from raft_ray.config.keys import assigned, nearest
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING, for_method, make
 from raft_ray.errors import ConfigError
-from raft_ray.files import split_uri
-from raft_ray.machine import lacks_libnuma
 from raft_ray.planning.resources import method_configs, required_resources, stages
+from raft_ray.storage.files import split_uri
+from raft_ray.system.machine import lacks_libnuma
 
 SHARED = ("run", "model", "data", "refine", "eval")
 """Sections that belong to the run as a whole, so that all its methods are compared on the same ground."""

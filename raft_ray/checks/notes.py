@@ -22,16 +22,16 @@ from raft_ray.data.chats.tools import has_tools, split_calls
 from raft_ray.data.rows import MAX_VERBATIM_WORDS, UNREAD_SAMPLE_ROWS, too_long_to_match
 from raft_ray.distill.order import RowOrder
 from raft_ray.evaluate.grading import Grader, matched_literally
-from raft_ray.files import home
 from raft_ray.generation.embed import Embed, semantic_filter
-from raft_ray.hub import COMMIT
 from raft_ray.matching.code import marked_results
 from raft_ray.matching.languages import may_be_english
 from raft_ray.models.chat import Chat
 from raft_ray.models.entailment import MULTILINGUAL_MODEL, model_for, reads
 from raft_ray.models.loading import stretched_context
 from raft_ray.models.weight_files import stored_config
+from raft_ray.storage.files import home
 from raft_ray.synthesis.rehearsal import GivenPrompts
+from raft_ray.system.hub import COMMIT
 
 _REASONING = re.compile(r"(?<![a-z])cot(?![a-z])|reasoning|think|thought|rationale|explanation", re.IGNORECASE)
 """Matches the names of columns that lead to the answer, and so must not become a part of the question."""

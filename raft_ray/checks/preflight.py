@@ -50,7 +50,6 @@ from raft_ray.evaluate.mmlu import LETTERS
 from raft_ray.evaluate.questions import Questions, asked_questions, load_questions
 from raft_ray.evaluate.table_questions import split_table
 from raft_ray.evaluate.validation import check_matchable, validation_rows
-from raft_ray.files import home
 from raft_ray.generation.embed import Embed, make_embedder
 from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.models.chat import Chat
@@ -63,6 +62,7 @@ from raft_ray.refine.roles import local_models
 from raft_ray.refine.schema import SUMMARY
 from raft_ray.runs import trained
 from raft_ray.runs.records import has_begun
+from raft_ray.storage.files import home
 from raft_ray.synthesis.earlier_run import EarlierRun, read_earlier_run
 from raft_ray.synthesis.rehearsal import GivenPrompts, given_prompts
 

@@ -17,9 +17,9 @@ from raft_ray import __version__
 from raft_ray.api.command_configs import named_config, ready  # noqa: F401
 from raft_ray.api.user_errors import user_error
 from raft_ray.errors import ConfigError
-from raft_ray.interrupts import interrupts
-from raft_ray.machine import SPIN_COUNT
-from raft_ray.printable import one_line, printable
+from raft_ray.system.interrupts import interrupts
+from raft_ray.system.machine import SPIN_COUNT
+from raft_ray.system.printable import one_line, printable
 
 WORK, BEFORE, DURING = "Commands that do the work", "Before a run", "While a run goes on"
 """The titles of the panels in which `--help` groups the commands."""

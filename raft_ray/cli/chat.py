@@ -20,7 +20,7 @@ from rich.text import Text
 from raft_ray.api.asking import load_responder, user_message
 from raft_ray.cli.app import Overrides, command
 from raft_ray.errors import DataError
-from raft_ray.printable import one_line, printable
+from raft_ray.system.printable import one_line, printable
 
 if TYPE_CHECKING:
     from raft_ray.data.chats.messages import Messages

@@ -27,12 +27,12 @@ from raft_ray.auto import print_choices
 from raft_ray.cli.app import BEFORE, Overrides, command, named_config
 from raft_ray.cli.doctor_gpu import try_devices
 from raft_ray.config import Config, ModelConfig
-from raft_ray.data_wheels import WHEELS
 from raft_ray.errors import ConfigError, ModelError
-from raft_ray.files import home
-from raft_ray.gpu_driver import INSTALL_GPU_BUILD, MIN_CAPABILITY, MIN_DRIVER, find_driver, gpu_build_advice
-from raft_ray.machine import GIB, Machine, cores, lacks_libnuma, memory, this_machine
-from raft_ray.printable import plain, printable
+from raft_ray.storage.files import home
+from raft_ray.system.data_wheels import WHEELS
+from raft_ray.system.gpu_driver import INSTALL_GPU_BUILD, MIN_CAPABILITY, MIN_DRIVER, find_driver, gpu_build_advice
+from raft_ray.system.machine import GIB, Machine, cores, lacks_libnuma, memory, this_machine
+from raft_ray.system.printable import plain, printable
 
 if TYPE_CHECKING:
     from raft_ray.planning.memory import Plan

@@ -13,8 +13,8 @@ from rich.progress import track
 from rich.text import Text
 
 from raft_ray.errors import ConfigError
-from raft_ray.gpu_driver import find_driver, gpu_build_advice
-from raft_ray.printable import plain, printable
+from raft_ray.system.gpu_driver import find_driver, gpu_build_advice
+from raft_ray.system.printable import plain, printable
 
 
 def try_devices() -> None:

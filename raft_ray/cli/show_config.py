@@ -15,7 +15,7 @@ from raft_ray.config import Config, settings
 from raft_ray.config.keys import explained
 from raft_ray.config.scope import Scope
 from raft_ray.errors import RaftError
-from raft_ray.printable import printable
+from raft_ray.system.printable import printable
 
 
 @command("show-config", BEFORE)

@@ -17,7 +17,7 @@ from raft_ray.cli.app import BEFORE, ConfigArgument, Overrides, command, named_c
 from raft_ray.config import Config, ShowReference
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
-from raft_ray.printable import plain, printable
+from raft_ray.system.printable import plain, printable
 
 if TYPE_CHECKING:
     from raft_ray.checks.preflight import Prepared

@@ -11,6 +11,7 @@ from typing import Any
 from raft_ray.evaluate.comparison import BASE
 from raft_ray.evaluate.measures import is_domain_score
 from raft_ray.evaluate.points import ONLY, ParetoPoint, gain_at_loss, points_by_method
+from raft_ray.maths.stats import describe_retention
 from raft_ray.report.inputs import at
 from raft_ray.report.verdict import (
     FACTS_UNMEASURED,
@@ -23,7 +24,6 @@ from raft_ray.report.verdict import (
     score_label,
 )
 from raft_ray.report.words import format_number, format_percent, method_label
-from raft_ray.stats import describe_retention
 
 OPD = "opd"
 DRIFT_ALONE = "No general score was taken (eval.ifeval_rows, eval.mmlu); a model can lose one at little drift."

@@ -16,8 +16,7 @@ from typing import Any
 from raft_ray.compare.findings import findings
 from raft_ray.evaluate.comparison import BASE, ungraded_measures
 from raft_ray.evaluate.measures import is_domain_score
-from raft_ray.files import write_whole
-from raft_ray.printable import printable
+from raft_ray.maths.stats import describe_retention
 from raft_ray.report import write_page
 from raft_ray.report.changed_facts import changed_facts
 from raft_ray.report.details import answers, chosen_weights, details, kinds_table, unscored
@@ -26,7 +25,8 @@ from raft_ray.report.inputs import Blocks, Run, at
 from raft_ray.report.parts import Part, Section, Table, TableRow, drawn
 from raft_ray.report.verdict import Claim, Verdict, headline_tone, is_clear_loss, score_label
 from raft_ray.report.words import format_measure, format_number, format_percent, labelled, method_label
-from raft_ray.stats import describe_retention
+from raft_ray.storage.files import write_whole
+from raft_ray.system.printable import printable
 
 SCORES = (
     "Brackets give 95% intervals over questions and seeds, also for the ratio to the base. For drift and the columns "

@@ -10,8 +10,8 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.errors import ConfigError
-from raft_ray.files import write_whole
-from raft_ray.json_files import read_json
+from raft_ray.storage.files import write_whole
+from raft_ray.storage.json_files import read_json
 
 FORMAT = 3
 FILE = "format.json"

@@ -5,7 +5,7 @@ from __future__ import annotations
 import sys
 from functools import cache
 
-from raft_ray.printable import one_line
+from raft_ray.system.printable import one_line
 
 
 @cache

@@ -6,7 +6,7 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.errors import ModelError
-from raft_ray.files import cached_models
+from raft_ray.storage.files import cached_models
 
 EMBEDDED = "embedded:smollm2-135m-instruct"
 PUBLISHED = "HuggingFaceTB/SmolLM2-135M-Instruct"

@@ -25,7 +25,7 @@ from raft_ray.config import (
     SyncBackend,
 )
 from raft_ray.config.keys import assigned
-from raft_ray.hub import has_ending
+from raft_ray.system.hub import has_ending
 
 LARGEST_ADAPTER = 512
 """vLLM's largest `max_lora_rank`."""

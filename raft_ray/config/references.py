@@ -11,8 +11,8 @@ from typing import Any
 from urllib.parse import parse_qsl, urlsplit
 
 from raft_ray.errors import ConfigError
-from raft_ray.hub import commit_of
-from raft_ray.printable import hide
+from raft_ray.system.hub import commit_of
+from raft_ray.system.printable import hide
 
 _VARIABLE = re.compile(r"\$\{oc\.env:\s*([A-Za-z_]\w*)")
 _SECRET_FIELD = re.compile(r"(?i)secret|token|passw|key(?!word)|sig|credential")

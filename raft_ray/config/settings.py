@@ -52,8 +52,8 @@ from raft_ray.config.references import (
     shown,
 )
 from raft_ray.errors import ConfigError, first_line
-from raft_ray.files import home, write_whole
-from raft_ray.machine import gpus_lack_bfloat16
+from raft_ray.storage.files import home, write_whole
+from raft_ray.system.machine import gpus_lack_bfloat16
 
 MISSING = "???"
 """The value of a key that has none yet (`data.train`)."""

@@ -15,7 +15,7 @@ from typing import NamedTuple
 from raft_ray.data.chats.messages import checked
 from raft_ray.data.files.readers import read_all
 from raft_ray.errors import DataError
-from raft_ray.files import home
+from raft_ray.storage.files import home
 
 _SHIPPED = Path(__file__).with_name("general_prompts.jsonl")
 

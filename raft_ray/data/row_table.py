@@ -29,10 +29,10 @@ from raft_ray.data.files.sources import Source, Split
 from raft_ray.data.rows import BadRow, Check, Row, check_rows, iterate
 from raft_ray.data.tally import Tally, describe_tally
 from raft_ray.errors import DataError
-from raft_ray.files import writing
-from raft_ray.hashing import text_hash
-from raft_ray.json_files import Unusable
-from raft_ray.sequences import common_prefix_length
+from raft_ray.maths.sequences import common_prefix_length
+from raft_ray.storage.files import writing
+from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.json_files import Unusable
 
 MAX_SLICES = 1024
 """The maximum number of slices that a table is split into."""

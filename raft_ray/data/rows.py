@@ -27,9 +27,9 @@ from raft_ray.data.tables.record import MISCOUNTED, answer_fields, is_numbered, 
 from raft_ray.data.tables.shapes import DOCUMENT
 from raft_ray.data.tally import Tally
 from raft_ray.errors import DataError
-from raft_ray.json_files import Unusable, write_lines
 from raft_ray.matching.normalise import count_words
-from raft_ray.printable import one_line
+from raft_ray.storage.json_files import Unusable, write_lines
+from raft_ray.system.printable import one_line
 
 CountTokens = Callable[[Messages, str], tuple[int, int]]
 

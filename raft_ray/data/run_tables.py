@@ -25,7 +25,7 @@ from raft_ray.data.rows import Check, check_rows
 from raft_ray.data.source_stamps import source_stamps
 from raft_ray.data.stored_rows import Reading, stored_reading, stored_table, write_table
 from raft_ray.errors import DataError, ResumeError
-from raft_ray.files import home
+from raft_ray.storage.files import home
 
 FOLDER = "rows"
 DOCUMENTS_TEST = "documents:test"

@@ -10,7 +10,7 @@ from contextlib import suppress
 from pathlib import Path
 
 from raft_ray.config.references import shown
-from raft_ray.files import ROWS_FOLDER, home
+from raft_ray.storage.files import ROWS_FOLDER, home
 
 MAX_HASHED_BYTES = 2**28
 """The files of a larger source are stamped by their size and time, since `data.limit` may read only a few rows."""

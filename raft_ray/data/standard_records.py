@@ -28,8 +28,8 @@ from raft_ray.data.tables.column_roles import has_usual_roles, infer_roles, usab
 from raft_ray.data.tables.null_padding import without_padding
 from raft_ray.data.tables.record import field_for, with_usual_names
 from raft_ray.data.tally import Tally
-from raft_ray.files import is_written_table
-from raft_ray.json_files import Unusable
+from raft_ray.storage.files import is_written_table
+from raft_ray.storage.json_files import Unusable
 
 _SAMPLE_ROWS = 64
 _SHOWN_CHARACTERS = 60

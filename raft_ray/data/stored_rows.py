@@ -20,7 +20,7 @@ from pydantic import TypeAdapter
 from raft_ray.data.row_table import ROW_SCHEMA, RowTable
 from raft_ray.data.rows import BadRow, Row
 from raft_ray.errors import DataError, first_line
-from raft_ray.files import not_linked, replacing, writing
+from raft_ray.storage.files import not_linked, replacing, writing
 
 _BATCH = 512
 _METADATA = b"source"

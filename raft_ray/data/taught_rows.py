@@ -19,7 +19,7 @@ from pydantic import Field, TypeAdapter, ValidationError
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.rows import Row
 from raft_ray.errors import DataError
-from raft_ray.files import write_whole
+from raft_ray.storage.files import write_whole
 
 FILE = "taught.json"
 SYSTEM_FILE = "system.txt"

@@ -30,10 +30,10 @@ from torch import Tensor
 
 from raft_ray.distill.teacher import forward_passes
 from raft_ray.errors import ModelError
+from raft_ray.maths.sequences import common_prefix_length
 from raft_ray.models.head import Pair
 from raft_ray.models.prefix_tree import build_tree, predicting_hidden, tree_depth
 from raft_ray.models.prompts import EncodedRow
-from raft_ray.sequences import common_prefix_length
 
 SAMPLE_TOKENS = 12288
 """About the most tokens that are read of the rehearsed text."""

@@ -16,8 +16,8 @@ from pydantic import TypeAdapter, ValidationError
 
 from raft_ray.config import ShowReference, TeacherConfig
 from raft_ray.errors import RaftError
-from raft_ray.files import write_whole
-from raft_ray.json_files import read_json
+from raft_ray.storage.files import write_whole
+from raft_ray.storage.json_files import read_json
 
 FILE = "teacher.json"
 SAMPLE_ROWS = 24

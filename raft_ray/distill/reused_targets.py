@@ -21,9 +21,9 @@ from raft_ray.config import Config
 from raft_ray.distill.target_cache import BYTES_PER_TARGET, MAX_BYTES
 from raft_ray.distill.teacher import TopK, score, teacher_prompt
 from raft_ray.distill.trajectory import Trajectory
-from raft_ray.hashing import text_seed
 from raft_ray.models.prompts import EncodedRow, row_in_epoch
-from raft_ray.user_cache import reused_arrays
+from raft_ray.storage.hashing import text_seed
+from raft_ray.storage.user_cache import reused_arrays
 
 GROUP_ROWS = 8
 """The mean number of stored responses in a group."""

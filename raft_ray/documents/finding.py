@@ -21,8 +21,8 @@ from raft_ray.data.tables.record import USUAL_FIELDS, named_fields
 from raft_ray.data.tables.shapes import DOCUMENT_FIELDS
 from raft_ray.documents.reading import READERS
 from raft_ray.errors import DataError
-from raft_ray.files import home
 from raft_ray.matching.normalise import count_words
+from raft_ray.storage.files import home
 
 ARTICLE_WORDS = 80
 

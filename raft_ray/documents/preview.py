@@ -14,7 +14,7 @@ from raft_ray.documents.collection import read_collection
 from raft_ray.documents.finding import sort_sources
 from raft_ray.documents.question_writer import WrittenRow
 from raft_ray.documents.store import ROWS, table_lines
-from raft_ray.json_files import write_lines
+from raft_ray.storage.json_files import write_lines
 
 
 @contextmanager

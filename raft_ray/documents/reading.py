@@ -20,9 +20,9 @@ from raft_ray.documents.blocks import (
     visible_text,
 )
 from raft_ray.errors import first_line
-from raft_ray.json_files import Unusable
 from raft_ray.matching.faq_parts import is_list
 from raft_ray.matching.sentences import LIST_ITEM
+from raft_ray.storage.json_files import Unusable
 
 MAX_BYTES = 100 * 2**20
 MAX_UNPACKED_BYTES = 200 * 2**20

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from raft_ray.documents.store import ROWS
 from raft_ray.errors import ConfigError
-from raft_ray.files import check_writable, replacing, writing
-from raft_ray.json_files import read_lines, write_lines
+from raft_ray.storage.files import check_writable, replacing, writing
+from raft_ray.storage.json_files import read_lines, write_lines
 
 ENDINGS = (".jsonl", ".xlsx", ".parquet")
 

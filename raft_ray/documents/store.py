@@ -22,9 +22,9 @@ from raft_ray.data.run_tables import RunTables
 from raft_ray.documents.collection import Collection
 from raft_ray.documents.passages import DocumentPassage
 from raft_ray.documents.question_writer import WrittenRow
-from raft_ray.files import write_whole, writing
-from raft_ray.hashing import text_seed
-from raft_ray.json_files import write_lines
+from raft_ray.storage.files import write_whole, writing
+from raft_ray.storage.hashing import text_seed
+from raft_ray.storage.json_files import write_lines
 
 ROWS = "document_rows.jsonl"
 TRAIN = "document_train.jsonl"

@@ -17,9 +17,9 @@ from typing import NamedTuple
 from pydantic import StrictBool, StrictInt, TypeAdapter, ValidationError
 
 from raft_ray.errors import RaftError
-from raft_ray.files import writing
-from raft_ray.json_files import append_lines, read_lines
 from raft_ray.matching.normalise import count_words
+from raft_ray.storage.files import writing
+from raft_ray.storage.json_files import append_lines, read_lines
 
 FOLDER = "answers"
 

@@ -15,7 +15,7 @@ import numpy as np
 from raft_ray.evaluate.ifeval import joined
 from raft_ray.evaluate.measures import Measure, Shown, find_measure, measures_in
 from raft_ray.evaluate.points import Block, Grid, dominated_by, pareto_front, pareto_point
-from raft_ray.stats import Grades, estimate, estimate_of, on_base, paired, shortfall_p
+from raft_ray.maths.stats import Grades, estimate, estimate_of, on_base, paired, shortfall_p
 
 BASE = "base"
 REFERENCE = "sft"

@@ -30,7 +30,7 @@ from raft_ray.models.architectures import LAYER
 from raft_ray.models.head import Head, Pair, response_hidden
 from raft_ray.models.prefix_tree import predicting_hidden, tree_depth, tree_groups
 from raft_ray.models.weight_files import matched_files, ties_head, unused_tensors, weight_files
-from raft_ray.user_cache import reused_arrays
+from raft_ray.storage.user_cache import reused_arrays
 
 if TYPE_CHECKING:
     from transformers import PreTrainedModel

@@ -10,7 +10,7 @@ from raft_ray.data import Row
 from raft_ray.evaluate.answers import Answer
 from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.text_scores import TextScore
-from raft_ray.stats import estimate
+from raft_ray.maths.stats import estimate
 
 KEPT_UNANSWERABLE = 30
 """The most unanswerable questions whose responses `eval.json` keeps for the report."""

@@ -15,7 +15,7 @@ from enum import Enum, Flag, auto
 from typing import Any
 
 from raft_ray.evaluate.text_scores import TextScore
-from raft_ray.stats import wilson
+from raft_ray.maths.stats import wilson
 
 VARIANT = "*"
 """Stands for the variant in the path and texts of a measure that is taken several times, such as MMLU's `5-shot`."""

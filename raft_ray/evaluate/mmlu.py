@@ -24,8 +24,8 @@ from raft_ray.data.chats.messages import writable
 from raft_ray.data.files.readers import read_all
 from raft_ray.errors import ConfigError
 from raft_ray.evaluate.subset import subset
-from raft_ray.files import home
-from raft_ray.json_files import Unusable
+from raft_ray.storage.files import home
+from raft_ray.storage.json_files import Unusable
 
 LETTERS = "ABCDEFGHIJ"
 

@@ -26,8 +26,8 @@ from raft_ray.evaluate.ifeval import IfevalPrompt, load_prompts
 from raft_ray.evaluate.mmlu import Mmlu, load_mmlu
 from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.table_questions import is_reworded, original_rows
-from raft_ray.files import home
-from raft_ray.json_files import Unusable
+from raft_ray.storage.files import home
+from raft_ray.storage.json_files import Unusable
 
 KINDS = ("ifeval", "general", "domain", "open")
 """The kinds of questions with generated answers. Each has a field in `Questions` and a key

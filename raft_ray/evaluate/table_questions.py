@@ -19,8 +19,8 @@ from raft_ray.data import Row, RowTable
 from raft_ray.data.chats.tools import last_question
 from raft_ray.data.taught_rows import shared_system_prompt
 from raft_ray.errors import RaftError
-from raft_ray.hashing import text_hash
-from raft_ray.json_files import read_lines
+from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.rewording_for_tests import FILE
 
 

@@ -19,7 +19,7 @@ from contextlib import suppress
 from typing import Any
 
 from raft_ray.data.chats.tools import ToolCall, read_calls
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
 
 _TAGGED = [
     (r"<function=([^>]+)>(.*?)</function>", r"<parameter=([^>]+)>\n?(.*?)\n?</parameter>"),

@@ -32,8 +32,8 @@ from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
 from raft_ray.evaluate.grading import Grader, matched_literally, written_metric
 from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.table_questions import hold_out
-from raft_ray.hashing import text_hash
 from raft_ray.matching.options import Options, options_of
+from raft_ray.storage.hashing import text_hash
 
 if TYPE_CHECKING:
     from raft_ray.evaluate.drift import Drift

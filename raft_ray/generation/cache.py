@@ -24,9 +24,9 @@ from typing import Any, Protocol, Unpack
 
 from raft_ray.config import RefineConfig, RefineModelConfig
 from raft_ray.errors import RaftError
-from raft_ray.files import not_linked
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
-from raft_ray.hashing import text_hash
+from raft_ray.storage.files import not_linked
+from raft_ray.storage.hashing import text_hash
 
 Counts = dict[tuple[str, str], float]
 """Usage counters by `(owner, name)`, such as `("rewriter self", "misses")`."""

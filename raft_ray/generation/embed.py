@@ -16,8 +16,8 @@ import numpy as np
 import numpy.typing as npt
 
 from raft_ray.errors import ConfigError, first_line
-from raft_ray.files import home
-from raft_ray.hub import ask_hub, split_revision
+from raft_ray.storage.files import home
+from raft_ray.system.hub import ask_hub, split_revision
 
 WORDLLAMA = "wordllama"
 

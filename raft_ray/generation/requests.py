@@ -8,7 +8,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any, NotRequired, Protocol, TypedDict, Unpack
 
-from raft_ray.hashing import text_seed
+from raft_ray.storage.hashing import text_seed
 
 Message = dict[str, str]
 """A chat message, with the keys `role` and `content`."""

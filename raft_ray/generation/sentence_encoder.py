@@ -16,8 +16,8 @@ import numpy.typing as npt
 from raft_ray.compat.notices import warn_once
 from raft_ray.errors import first_line
 from raft_ray.generation.embed import WORDLLAMA, Embed, make_embedder
-from raft_ray.hub import fetch
 from raft_ray.models.library_notices import without_progress_bars
+from raft_ray.system.hub import fetch
 
 ENGLISH_ENCODER = "sentence-transformers/all-MiniLM-L6-v2"
 MULTILINGUAL_ENCODER = "sentence-transformers/paraphrase-multilingual-MiniLM-L12-v2"

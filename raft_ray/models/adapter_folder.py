@@ -14,10 +14,10 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raft_ray.errors import ModelError, first_line
-from raft_ray.files import home
-from raft_ray.hub import COMMIT
-from raft_ray.json_files import read_json
 from raft_ray.models.load_checks import tensor_faults
+from raft_ray.storage.files import home
+from raft_ray.storage.json_files import read_json
+from raft_ray.system.hub import COMMIT
 
 if TYPE_CHECKING:
     from torch import Tensor

@@ -20,10 +20,10 @@ from typing import TYPE_CHECKING, Any
 
 from raft_ray.config import LoraConfig
 from raft_ray.errors import ModelError, first_line
-from raft_ray.hub import COMMIT, split_revision
 from raft_ray.models import adapter_folder
 from raft_ray.models.architectures import NOT_LINEAR
 from raft_ray.models.rounding import Noise, dither
+from raft_ray.system.hub import COMMIT, split_revision
 
 if TYPE_CHECKING:
     import torch

@@ -16,8 +16,8 @@ from filelock import FileLock
 
 from raft_ray.compat.old_models import EMBEDDED, embedded_folder
 from raft_ray.errors import ModelError
-from raft_ray.files import cached_models, writing
 from raft_ray.models.weight_files import finish_weights
+from raft_ray.storage.files import cached_models, writing
 
 TINY = "random:tiny"
 BUILT_IN = "random:"

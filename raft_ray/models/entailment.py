@@ -15,14 +15,14 @@ from functools import cache, lru_cache
 from typing import Any
 
 from raft_ray.errors import ModelError, first_line
-from raft_ray.files import home
-from raft_ray.hub import fetch
-from raft_ray.json_files import read_json
 from raft_ray.matching.faq_parts import changes_address, reorders_steps
 from raft_ray.matching.languages import LANGUAGE_NAMES, may_be_english, may_be_in
 from raft_ray.matching.normalise import token_keys
 from raft_ray.matching.sentences import split_yes_or_no, statements
 from raft_ray.models.library_notices import without_progress_bars
+from raft_ray.storage.files import home
+from raft_ray.storage.json_files import read_json
+from raft_ray.system.hub import fetch
 
 PREMISE_SENTENCES = 3
 """The largest number of sentences in a premise."""

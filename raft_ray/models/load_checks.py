@@ -16,10 +16,10 @@ from typing import Any
 
 from raft_ray.config import ModelConfig
 from raft_ray.errors import ModelError
-from raft_ray.hub import split_revision
-from raft_ray.json_files import read_json
 from raft_ray.models.architectures import EXPRESSED_BY_MASK, JITTER_IN_USE, OUTPUT_SWITCHES
 from raft_ray.models.weight_files import INDEX, WHOLE, stored_tensor
+from raft_ray.storage.json_files import read_json
+from raft_ray.system.hub import split_revision
 
 _SHOWN = 3
 _TOKENIZERS = {"tokenizer.json", "tokenizer.model", "tiktoken.model", "vocab.json", "spiece.model"}

@@ -14,9 +14,6 @@ from typing import TYPE_CHECKING, Any
 
 from raft_ray.config import Config, LoraBase, LoraConfig, ModelConfig
 from raft_ray.errors import ModelError, first_line
-from raft_ray.hashing import text_hash
-from raft_ray.hub import fetch
-from raft_ray.json_files import read_json
 from raft_ray.models import adapters, load_checks, locations, rope
 from raft_ray.models.adapter_folder import read_settings
 from raft_ray.models.architectures import READ_ONCE, auto_class, longest_sequence, stray_window, trained_part
@@ -27,6 +24,9 @@ from raft_ray.models.load_checks import model_error
 from raft_ray.models.locations import FILES
 from raft_ray.models.template_defaults import with_date, with_thinking
 from raft_ray.models.weight_files import as_stored, finish_weights, passed_over, settle_tie, stored_dtype, weight_files
+from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.json_files import read_json
+from raft_ray.system.hub import fetch
 
 if TYPE_CHECKING:
     import torch

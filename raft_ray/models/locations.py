@@ -16,11 +16,11 @@ from pathlib import Path
 
 from raft_ray.config import ModelConfig
 from raft_ray.errors import ModelError
-from raft_ray.files import home
-from raft_ray.hashing import text_hash
-from raft_ray.hub import split_revision
 from raft_ray.models.adapter_folder import adapter_folder, base_name, is_adapter
 from raft_ray.models.builtin import BUILT_IN, builtin_folder
+from raft_ray.storage.files import home
+from raft_ray.storage.hashing import text_hash
+from raft_ray.system.hub import split_revision
 
 _AND = " + "
 FILES = {".json", ".model", ".txt", ".jinja", ".py"}

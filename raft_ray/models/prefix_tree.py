@@ -24,11 +24,11 @@ from typing import Any, NamedTuple
 import torch
 from torch import Tensor, nn
 
+from raft_ray.maths.sequences import common_prefix_length
 from raft_ray.models.architectures import attention_window
 from raft_ray.models.head import Pair, last_hidden, response_hidden
 from raft_ray.models.load_checks import attend_by
 from raft_ray.models.tree_attention import HeadShapes, TreeBlocks, TreeBranches, branches_agree
-from raft_ray.sequences import common_prefix_length
 
 _SUFFIX = "_or_tree"
 """The suffix of `attn_implementation` that marks a model with prefix trees enabled."""

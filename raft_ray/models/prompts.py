@@ -25,10 +25,10 @@ from raft_ray.config import OnLongReference, TeacherConfig
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.chats.tools import RESULT, has_tools, last_question, split_calls, without_call_ids
 from raft_ray.errors import DataError
+from raft_ray.maths.sequences import common_prefix_length
 from raft_ray.models.chat import Chat
 from raft_ray.models.templates import asking, load_prompt, with_context
 from raft_ray.models.thinking import without_thinking
-from raft_ray.sequences import common_prefix_length
 
 DOMAIN = "domain"
 """The name of the stream of the user's table."""

@@ -14,7 +14,7 @@ from raft_ray.config.settings import configs_dir
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.chats.tools import last_question
 from raft_ray.errors import ConfigError
-from raft_ray.files import home
+from raft_ray.storage.files import home
 
 
 def load_prompt(name_or_path: str, fields: tuple[str, ...], key: str) -> str:

@@ -12,9 +12,9 @@ from collections.abc import Callable
 from contextlib import suppress
 
 from raft_ray.data.chats.messages import Messages
-from raft_ray.files import writing
-from raft_ray.hashing import text_hash
 from raft_ray.models.prompts import EncodedRow, PromptEncoder
+from raft_ray.storage.files import writing
+from raft_ray.storage.hashing import text_hash
 
 MAX_DISK_FRACTION = 0.1
 """The largest fraction of free temporary disk space that the cache may use. Row tables and Ray need the rest."""

@@ -15,8 +15,8 @@ from types import SimpleNamespace
 from typing import TYPE_CHECKING, Any
 
 from raft_ray.errors import ModelError
-from raft_ray.json_files import read_json
 from raft_ray.models.architectures import BESIDE_TEXT, LAYER, TIED_AS_TEXT, TIED_HEADS, TRANSPOSED_EXPERTS
+from raft_ray.storage.json_files import read_json
 
 if TYPE_CHECKING:
     import torch

@@ -21,11 +21,11 @@ from raft_ray.config import Config, Dtype
 from raft_ray.distill.damping import MAX_BYTES
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.order import Phase
-from raft_ray.machine import GIB, Machine
 from raft_ray.planning import memory, working_memory
 from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.planning.memory import CUDA_CONTEXT_BYTES, USABLE_HOST_SHARE, Activations, Plan
 from raft_ray.planning.model_sizes import model_size, student_size
+from raft_ray.system.machine import GIB, Machine
 
 USABLE_GPU_SHARE = 0.97
 """The share of a GPU's free memory that a plan may fill. The rest is for fragmentation."""

@@ -17,7 +17,7 @@ from raft_ray.distill.damping import READ_TOKENS, SAMPLE_TOKENS, TAUGHT_TOKENS
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.reused_targets import GROUP_ROWS
 from raft_ray.distill.streams import Response, Stream
-from raft_ray.sequences import common_prefix_length
+from raft_ray.maths.sequences import common_prefix_length
 
 START_SECONDS = 60
 """The time for starting Ray, the engines and the learners."""

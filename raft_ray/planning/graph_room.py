@@ -10,9 +10,9 @@ import torch
 from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.distill.student import training_dtype
-from raft_ray.machine import Machine
 from raft_ray.models.head import Head
 from raft_ray.planning.memory import make_plan
+from raft_ray.system.machine import Machine
 
 SAFE_SHARE = 0.5
 """The share of the plan's spare memory that graphs may take. The rest is for fragmentation and other programs."""

@@ -13,7 +13,6 @@ from raft_ray.config import Config, Dtype, Method, RolloutConfig, settings
 from raft_ray.config.conflicts import conflicts
 from raft_ray.config.scope import Scope
 from raft_ray.distill.encoding import teacher_folder
-from raft_ray.machine import GIB, Machine, NodeResources
 from raft_ray.planning import demands
 from raft_ray.planning.demands import Demand
 from raft_ray.planning.gpu_layouts import LayoutKeys, candidate_layouts, inference_layout, training_kinds
@@ -21,6 +20,7 @@ from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.planning.memory import CUDA_CONTEXT_BYTES, MAX_ENGINE_SHARE, with_fitting_adapter
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.planning.resources import fits_nodes, stages
+from raft_ray.system.machine import GIB, Machine, NodeResources
 
 AMPLE_CONTEXTS = 64
 AMPLE_ENGINE_BYTES = 4 * GIB

@@ -36,7 +36,6 @@ from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.order import Phase
 from raft_ray.distill.student import training_dtype
 from raft_ray.errors import ConfigError
-from raft_ray.machine import GIB, Machine, take_gpus
 from raft_ray.models.adapters import adapted_layers
 from raft_ray.models.architectures import longest_sequence
 from raft_ray.models.head import Head
@@ -44,6 +43,7 @@ from raft_ray.planning.learner_memory import PACKED_BYTES, LearnerBytes, learner
 from raft_ray.planning.live_memory import HostTensors, scoring_bytes, training_bytes
 from raft_ray.planning.model_sizes import NEEDS_VALUES, model_size, settle_meta_attention, student, student_size
 from raft_ray.planning.parameter_counts import KnownCounts, ParameterCount
+from raft_ray.system.machine import GIB, Machine, take_gpus
 
 USABLE_HOST_SHARE = 0.8
 """The share of the main memory that an automatic choice may fill. Ray and the system need the rest."""

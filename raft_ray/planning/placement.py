@@ -13,9 +13,6 @@ from raft_ray.config.common import GPU_MODEL, SMALL_MODEL
 from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.encoding import teacher_folder
-from raft_ray.gpu_driver import gpu_build_advice
-from raft_ray.hub import split_revision
-from raft_ray.machine import GIB, Machine, has_cpu_vllm, held_gpu_memory, this_machine
 from raft_ray.planning.gpu_layouts import LayoutKeys
 from raft_ray.planning.layout_search import LayoutSearch, RatedLayout, contradicts_user
 from raft_ray.planning.memory import USABLE_HOST_SHARE, make_plan, row_tokens
@@ -24,6 +21,9 @@ from raft_ray.planning.open_models import OPEN_MODELS, fitting_models
 from raft_ray.planning.resources import gpus_needed, stage2
 from raft_ray.planning.working_memory import learner_workspace
 from raft_ray.planning.workload import InputProfile
+from raft_ray.system.gpu_driver import gpu_build_advice
+from raft_ray.system.hub import split_revision
+from raft_ray.system.machine import GIB, Machine, has_cpu_vllm, held_gpu_memory, this_machine
 
 CPU_STALENESS = 3
 QUICK_STALENESS = 7

@@ -10,7 +10,7 @@ from typing import Any
 from raft_ray.config import Config
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import for_method
-from raft_ray.machine import NodeResources, take_gpus
+from raft_ray.system.machine import NodeResources, take_gpus
 
 
 def method_configs(config: Config) -> list[Config]:

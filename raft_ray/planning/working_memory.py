@@ -9,9 +9,9 @@ from __future__ import annotations
 from raft_ray.config import Config
 from raft_ray.distill.damping import RECORDED_TOKENS, TAUGHT_TOKENS
 from raft_ray.distill.head_products import CHUNK_SIZE, GPU_CHUNK_BYTES
-from raft_ray.machine import GIB
 from raft_ray.models.damped_adapter import FROZEN_SHARE
 from raft_ray.planning.model_sizes import ModelSize
+from raft_ray.system.machine import GIB
 
 CUDA_GRAPH_BYTES = GIB // 2
 LARGE_GPU_BYTES = 70 * GIB

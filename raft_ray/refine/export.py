@@ -23,8 +23,8 @@ from raft_ray.data.chats.messages import Messages
 from raft_ray.data.chats.tools import has_tools, structured_chat
 from raft_ray.data.files.sources import check_refined
 from raft_ray.errors import ConfigError, DataError
-from raft_ray.files import check_writable
 from raft_ray.refine.schema import REFINED_SCHEMA, part_files, read_refined
+from raft_ray.storage.files import check_writable
 
 _COLUMNS = {"messages": "messages", "question": "prompt"} | {
     name: name for name in ("answer", "answers", "rewrite", "fused", "accepted")

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 import pyarrow as pa
 
 from raft_ray.errors import DataError
-from raft_ray.stats import mean_of
+from raft_ray.maths.stats import mean_of
 
 if TYPE_CHECKING:
     from raft_ray.models.head import Pair

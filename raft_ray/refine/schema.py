@@ -24,11 +24,11 @@ from raft_ray.config import Config
 from raft_ray.data import RowTable, Slice
 from raft_ray.data.files.sources import SUMMARY
 from raft_ray.errors import DataError, ResumeError, first_line
-from raft_ray.files import replacing, write_whole, writing
 from raft_ray.generation.requests import Message
-from raft_ray.hashing import text_hash
 from raft_ray.models.locations import model_identity
 from raft_ray.refine.rewrite_prompts import EXAMPLES
+from raft_ray.storage.files import replacing, write_whole, writing
+from raft_ray.storage.hashing import text_hash
 
 OFF = "off"
 """The `refused` reason of rows that were never refined (`refine.enabled=false`)."""

@@ -19,7 +19,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from raft_ray.errors import RaftError
-from raft_ray.files import write_whole
+from raft_ray.storage.files import write_whole
 
 if TYPE_CHECKING:
     from raft_ray.report.inputs import Run

@@ -16,7 +16,7 @@ from rich.text import Text
 from raft_ray.evaluate.ifeval import KINDS, Kinds
 from raft_ray.evaluate.measures import TEXT_MEASURES, Measure, Shown, measures_in
 from raft_ray.matching.normalise import count_words
-from raft_ray.printable import printable
+from raft_ray.maths.stats import describe_retention
 from raft_ray.report.inputs import Blocks, Record, at
 from raft_ray.report.parts import Column, Example, Part, Table, TableRow
 from raft_ray.report.unanswered import SEARCH, with_search
@@ -33,7 +33,7 @@ from raft_ray.report.words import (
     labelled,
     method_label,
 )
-from raft_ray.stats import describe_retention
+from raft_ray.system.printable import printable
 
 NO_ROOM = "that leave no room for an answer in the context"
 UNSCORED = {

@@ -7,10 +7,10 @@ from pathlib import Path
 
 from raft_ray.data.run_tables import DOCUMENTS_TEST
 from raft_ray.documents.store import SUMMARY, TEST, describe_rows
-from raft_ray.json_files import read_json, read_lines
 from raft_ray.report.inputs import Blocks, Record, Run, at
 from raft_ray.report.parts import Bar, Column, Example, Figure, Part, drawn, folded_examples
 from raft_ray.report.words import format_percent, labelled
+from raft_ray.storage.json_files import read_json, read_lines
 
 SHOWN_PASSAGES = 100
 

@@ -25,7 +25,6 @@ from raft_ray.config import settings
 from raft_ray.distill.reference import ReferenceTrial, read_reference_trial
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.ifeval import measure_against_base
-from raft_ray.json_files import read_json, read_lines
 from raft_ray.refine.gap import read_gap
 from raft_ray.refine.schema import SUMMARY, part_files
 from raft_ray.report.refine_facts import Facts, Record, read_facts
@@ -33,6 +32,7 @@ from raft_ray.report.words import in_order, shown_name
 from raft_ray.runs.measured_rate import read_rate
 from raft_ray.runs.records import EVALUATIONS
 from raft_ray.runs.trained import read_trained
+from raft_ray.storage.json_files import read_json, read_lines
 
 T = TypeVar("T")
 

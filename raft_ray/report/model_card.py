@@ -16,14 +16,14 @@ from raft_ray import __version__
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.evaluate.measures import Shown, explanations, measures_in
-from raft_ray.files import write_whole
-from raft_ray.hub import COMMIT
 from raft_ray.report.changed_facts import EXPLANATIONS
 from raft_ray.report.inputs import at
 from raft_ray.report.learned import describe_questions
 from raft_ray.report.words import ABSENT, format_result, method_label, shown_name
 from raft_ray.runs.measured_rate import read_rate
 from raft_ray.runs.trained import read_trained
+from raft_ray.storage.files import write_whole
+from raft_ray.system.hub import COMMIT
 
 CARD = "README.md"
 

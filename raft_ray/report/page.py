@@ -12,7 +12,6 @@ from typing import Any
 from raft_ray.documents.store import SUMMARY as DOCUMENTS
 from raft_ray.evaluate.comparison import measured
 from raft_ray.evaluate.measures import Direction, Measure, Shown, explanations, measures_in
-from raft_ray.files import ROWS_FOLDER
 from raft_ray.report.advice import advise
 from raft_ray.report.changed_facts import changed_facts
 from raft_ray.report.details import answers, chosen_weights, details, kinds_table, results
@@ -34,6 +33,7 @@ from raft_ray.report.unanswered import SEARCH, unanswerable_questions, with_sear
 from raft_ray.report.verdict import run_verdict
 from raft_ray.report.words import format_percent, format_result, labelled, last_part, method_label
 from raft_ray.report.written_samples import written_samples
+from raft_ray.storage.files import ROWS_FOLDER
 
 GENERAL_EXAMPLES = 3
 QUESTION_SOURCES = {

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from dataclasses import asdict
 
+from raft_ray.maths.stats import paired
 from raft_ray.report.inputs import Blocks, Record, at
 from raft_ray.report.parts import Column, Example, Part, folded_examples
 from raft_ray.report.words import format_share, labelled
-from raft_ray.stats import paired
 
 SEARCH = "Search"
 """The name under which the tables show search for the nearest row, beside the models."""

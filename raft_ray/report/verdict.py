@@ -17,6 +17,7 @@ from functools import partial
 from raft_ray.evaluate.comparison import BASE, REFERENCE, against_aim, summarise_methods
 from raft_ray.evaluate.measures import TEXT_MEASURES, Measure, Shown, find_measure, is_domain_score, measures_in
 from raft_ray.evaluate.points import ONLY
+from raft_ray.maths.stats import describe_retention
 from raft_ray.report.inputs import Record, Run, at
 from raft_ray.report.learned import describe_questions
 from raft_ray.report.unanswered import against_search, declines_often, invents_mostly, share_at
@@ -30,7 +31,6 @@ from raft_ray.report.words import (
     is_counted,
     method_label,
 )
-from raft_ray.stats import describe_retention
 
 SIGNIFICANT = 0.05
 SAME_DRIFT = 1.25

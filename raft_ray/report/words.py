@@ -11,7 +11,7 @@ from typing import Any, TypeGuard
 
 from raft_ray.config import Method
 from raft_ray.evaluate.measures import Measure, Notation, wilson_interval
-from raft_ray.hub import COMMIT
+from raft_ray.system.hub import COMMIT
 
 ABSENT = "–"
 FEW_CASES = 10

@@ -6,8 +6,8 @@ from pathlib import Path
 
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.subset import subset
-from raft_ray.json_files import read_lines
 from raft_ray.report.parts import Column, Example, Part
+from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.catalogue import STREAM_SOURCES
 from raft_ray.synthesis.rewording import REWORDINGS
 

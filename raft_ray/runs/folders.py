@@ -11,9 +11,9 @@ from raft_ray.compat.formats import write_format
 from raft_ray.config import Config, settings
 from raft_ray.config.resume import check_same_run
 from raft_ray.errors import ConfigError, ResumeError
-from raft_ray.files import check_writable, home, write_whole
 from raft_ray.runs.lock import LOCK
 from raft_ray.runs.trained import FILE
+from raft_ray.storage.files import check_writable, home, write_whole
 
 _RAY_JOB_FOLDER = "working_dir_files"
 """The folder in which Ray unpacks and runs a submitted job. Ray deletes it when space runs out or on shutdown."""

@@ -18,7 +18,7 @@ from pathlib import Path
 from filelock import LeaseCompromise, SoftFileLease, Timeout
 
 from raft_ray.errors import RaftError
-from raft_ray.files import writing
+from raft_ray.storage.files import writing
 
 LOCK = "run.lock"
 BEAT = 3.0

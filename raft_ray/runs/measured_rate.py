@@ -7,8 +7,8 @@ import math
 from pathlib import Path
 
 from raft_ray.errors import RaftError
-from raft_ray.files import write_whole
-from raft_ray.json_files import read_json
+from raft_ray.storage.files import write_whole
+from raft_ray.storage.json_files import read_json
 
 FILE = "rate.json"
 _FIX = "put it back as it was, or start anew with --run-dir"

@@ -14,10 +14,10 @@ from raft_ray.config import Config
 from raft_ray.distill.order import RowOrder, SampleId
 from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.evaluate.measures import tracked_scores
-from raft_ray.files import writing
-from raft_ray.json_files import append_lines, drop_steps, read_lines
 from raft_ray.runs.spans import Span, read_span
 from raft_ray.runs.trackers import Outcome, Trackers, scalars_of
+from raft_ray.storage.files import writing
+from raft_ray.storage.json_files import append_lines, drop_steps, read_lines
 
 EVALUATIONS = "evaluations.jsonl"
 PHASES = (

@@ -25,7 +25,7 @@ from pydantic import TypeAdapter, ValidationError
 from raft_ray.config.kinds import NonNegativeInt
 from raft_ray.distill.elastic import Load
 from raft_ray.errors import RaftError
-from raft_ray.json_files import read_lines
+from raft_ray.storage.json_files import read_lines
 
 ROLES = ("rollout", "teacher", "learner")
 """The roles, in the order in which data flows through them."""

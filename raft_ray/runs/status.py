@@ -8,8 +8,8 @@ from rich.console import Group, RenderableType
 from rich.table import Table
 from rich.text import Text
 
-from raft_ray.printable import plain, printable
 from raft_ray.runs.time_left import rough_time
+from raft_ray.system.printable import plain, printable
 
 
 def status_view(status: dict[str, Any]) -> RenderableType:

@@ -17,11 +17,11 @@ from raft_ray import __version__
 from raft_ray.config import Config
 from raft_ray.config.resume import changed, deciding, implied_values
 from raft_ray.errors import ConfigError, RaftError, ResumeError
-from raft_ray.files import home, write_whole
-from raft_ray.hashing import text_hash
-from raft_ray.json_files import read_json
 from raft_ray.models.loading import stretched_context
 from raft_ray.models.locations import files_identity, model_identity
+from raft_ray.storage.files import home, write_whole
+from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.json_files import read_json
 
 FILE = "raft_ray.json"
 

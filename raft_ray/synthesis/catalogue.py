@@ -11,9 +11,9 @@ from pydantic import TypeAdapter, ValidationError
 from raft_ray.config import Config
 from raft_ray.distill.streams import Response, Stream, table_stream
 from raft_ray.errors import ConfigError, DataError, RaftError
-from raft_ray.files import write_whole
-from raft_ray.json_files import read_json
 from raft_ray.models.prompts import EncodedRow
+from raft_ray.storage.files import write_whole
+from raft_ray.storage.json_files import read_json
 from raft_ray.synthesis.earlier_rows import EARLIER_ROWS
 from raft_ray.synthesis.example_lines import encode_example, read_examples
 from raft_ray.synthesis.interface import StreamSource, Synthesis, TextSource

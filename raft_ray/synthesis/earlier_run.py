@@ -28,9 +28,9 @@ from raft_ray.data.taught_rows import (
 )
 from raft_ray.distill.encoding import target_answer
 from raft_ray.errors import ConfigError, DataError, ModelError
-from raft_ray.files import home, write_whole
 from raft_ray.generation.embed import make_embedder, unit_vectors
-from raft_ray.json_files import read_lines
+from raft_ray.storage.files import home, write_whole
+from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.rewording import FILE as REWORDINGS_FILE
 from raft_ray.synthesis.rewording import MIN_SIMILARITY
 from raft_ray.synthesis.rewording_guards import changed_question, named_things

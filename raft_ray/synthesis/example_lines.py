@@ -21,9 +21,9 @@ from pydantic import BaseModel, Field, PositiveInt, ValidationError
 
 from raft_ray.distill.streams import Response, Stream
 from raft_ray.errors import DataError, RaftError
-from raft_ray.json_files import read_lines
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRow
+from raft_ray.storage.json_files import read_lines
 
 Line = dict[str, Any]
 

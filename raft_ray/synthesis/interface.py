@@ -24,12 +24,12 @@ from raft_ray.data.chats.messages import Messages
 from raft_ray.data.taught_rows import TaughtRow, as_rows, shared_system_prompt
 from raft_ray.distill.streams import Stream
 from raft_ray.errors import DataError, RaftError
-from raft_ray.files import writing
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
-from raft_ray.json_files import write_lines
 from raft_ray.models.chat import Chat
+from raft_ray.storage.files import writing
+from raft_ray.storage.json_files import write_lines
+from raft_ray.storage.user_cache import reused
 from raft_ray.synthesis.example_lines import Line, encode_example, show_example
-from raft_ray.user_cache import reused
 
 T = TypeVar("T")
 

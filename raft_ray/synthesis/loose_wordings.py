@@ -8,8 +8,8 @@ from __future__ import annotations
 
 import random
 
-from raft_ray.hashing import text_seed
 from raft_ray.matching.negation import ENGLISH_NEGATION, OTHER_NEGATION
+from raft_ray.storage.hashing import text_seed
 
 DROPPED_SHARE = 0.15
 """The probability with which a word is left out."""

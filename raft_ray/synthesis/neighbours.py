@@ -31,14 +31,14 @@ from raft_ray.data.chats.messages import Messages
 from raft_ray.data.general import general_facts
 from raft_ray.data.table_language import language_sample
 from raft_ray.distill.streams import Response, Stream
-from raft_ray.files import home
 from raft_ray.generation.embed import make_embedder, unit_vectors
 from raft_ray.generation.requests import Completion, Request
-from raft_ray.hashing import text_seed
-from raft_ray.json_files import read_lines
 from raft_ray.matching.key_facts import content_words, invented_facts
 from raft_ray.matching.languages import language_name, may_be_english
 from raft_ray.models.templates import asking
+from raft_ray.storage.files import home
+from raft_ray.storage.hashing import text_seed
+from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.example_lines import Line
 from raft_ray.synthesis.interface import StreamSource, Synthesis, WrittenTexts
 from raft_ray.synthesis.stated_facts import SHORT_ANSWER_TOKENS, short_answer_request, sure_fact

@@ -15,11 +15,11 @@ from raft_ray.config.references import shown
 from raft_ray.config.resume import stored_settings
 from raft_ray.distill.streams import Response, Stream
 from raft_ray.errors import DataError, RaftError
-from raft_ray.files import home
 from raft_ray.generation.embed import make_embedder
 from raft_ray.generation.requests import Request
-from raft_ray.json_files import read_lines
 from raft_ray.matching.normalise import visible
+from raft_ray.storage.files import home
+from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.example_lines import Line
 from raft_ray.synthesis.interface import StreamSource, Synthesis, WrittenTexts
 from raft_ray.synthesis.rehearsal import FILE, Sieve, given_prompts, room, with_forms

@@ -24,12 +24,12 @@ from raft_ray.errors import ModelError, RaftError
 from raft_ray.generation.embed import Embed, make_embedder, unit_vectors
 from raft_ray.generation.few_shot import rewording_chat
 from raft_ray.generation.requests import Generate, Request
-from raft_ray.json_files import read_lines
 from raft_ray.matching.key_facts import content_words
 from raft_ray.matching.languages import language_name, may_be_english
 from raft_ray.matching.sentences import is_question
 from raft_ray.models.entailment import BATCH_PAIRS, nli_model, reads
 from raft_ray.models.prompts import EncodedRow
+from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.example_lines import Line
 from raft_ray.synthesis.interface import Synthesis, TextSource, WrittenTexts
 from raft_ray.synthesis.loose_wordings import loose_wordings

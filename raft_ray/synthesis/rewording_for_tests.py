@@ -9,8 +9,8 @@ from collections.abc import Iterable
 from pathlib import Path
 
 from raft_ray.data import Row
-from raft_ray.json_files import write_lines
 from raft_ray.matching.normalise import token_keys
+from raft_ray.storage.json_files import write_lines
 from raft_ray.synthesis import rewording
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.subjects import can_reword

@@ -6,12 +6,12 @@ import re
 from collections.abc import Sequence
 
 from raft_ray.data.chats.messages import checked
-from raft_ray.json_files import Unusable
 from raft_ray.matching.key_facts import content_words, invented_facts
 from raft_ray.matching.mixed_language import mixed_in_words
 from raft_ray.matching.negation import negated_parts
 from raft_ray.matching.normalise import Passage, token_keys, tokens
 from raft_ray.models.entailment import nli_model, reads
+from raft_ray.storage.json_files import Unusable
 
 MIN_ENTAILMENT = 0.9
 """The least probability with which each wording must entail the other."""

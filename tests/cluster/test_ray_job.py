@@ -21,9 +21,9 @@ from run_files import outcome
 from tenacity import retry, stop_after_delay, wait_fixed
 
 from actors.distill.storage import locate
-from raft_ray.announce import VARIABLE
 from raft_ray.config import Config, settings
 from raft_ray.runs.records import steps_done
+from raft_ray.system.announce import VARIABLE
 
 
 @pytest.fixture(scope="module")

@@ -16,9 +16,9 @@ from run_files import lines, outcome
 from actors.distill.learner import train_loop
 from actors.run import train
 from actors.runtime.process_group import ProcessGroupBackend, ProcessGroupConfig
-from raft_ray.announce import announce
 from raft_ray.config import Config
 from raft_ray.errors import RaftError
+from raft_ray.system.announce import announce
 
 pytestmark = [pytest.mark.timeout(1200), pytest.mark.usefixtures("ray_cluster")]
 ray.cloudpickle.register_pickle_by_value(sys.modules[__name__])

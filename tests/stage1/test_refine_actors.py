@@ -129,7 +129,7 @@ def test_an_engine_takes_the_cores_of_its_own_node_and_follows_a_schema(tmp_path
 
     from actors.generation.engines import RefineEngine, plan_pool
     from actors.runtime.cluster import actor_options
-    from raft_ray.machine import cores
+    from raft_ray.system.machine import cores
 
     config = make_config(tmp_path / "run", [])
     config.rollout.threads = None

@@ -13,7 +13,7 @@ from pathlib import Path
 import psutil
 from listener import Listener, Rule, Said
 
-from raft_ray.announce import VARIABLE
+from raft_ray.system.announce import VARIABLE
 
 SERVER = Path(__file__).parent / "with_forks.py"
 

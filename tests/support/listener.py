@@ -12,7 +12,7 @@ from collections.abc import Callable
 from pathlib import Path
 from typing import Any
 
-from raft_ray.announce import VARIABLE
+from raft_ray.system.announce import VARIABLE
 
 Said = dict[str, Any]
 Rule = Callable[[Said], str | None]

@@ -27,7 +27,7 @@ def rehearsal_prompts(config, chat, context, run_dir):
     """Has a training's rehearsal prompts written into `run_dir`, and returns them with the line that is printed."""
     from actors.synthesis.written_texts import provide_texts, writing_models
     from raft_ray.data import RowTable
-    from raft_ray.json_files import read_lines
+    from raft_ray.storage.json_files import read_lines
     from raft_ray.synthesis.interface import Synthesis
     from raft_ray.synthesis.rehearsal_writer import REHEARSAL
 

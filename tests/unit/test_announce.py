@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from raft_ray.announce import VARIABLE, announce
+from raft_ray.system.announce import VARIABLE, announce
 
 
 def test_the_process_waits_until_the_listener_has_read_and_closed(

@@ -8,8 +8,8 @@ from http.server import HTTPServer, SimpleHTTPRequestHandler
 
 import pytest
 
-from raft_ray import data_wheels
-from raft_ray.data_wheels import DataWheel, data_package
+from raft_ray.system import data_wheels
+from raft_ray.system.data_wheels import DataWheel, data_package
 
 
 @pytest.fixture

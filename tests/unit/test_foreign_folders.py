@@ -17,11 +17,11 @@ from raft_ray.config import ModelConfig, settings
 from raft_ray.config.scope import Scope
 from raft_ray.data import BadRow, write_bad_rows
 from raft_ray.errors import ConfigError, ModelError, RaftError
-from raft_ray.files import write_whole
 from raft_ray.generation.cache import CompletionStore
-from raft_ray.json_files import append_lines, drop_steps
 from raft_ray.models import check_weights
 from raft_ray.models.locations import copy_files
+from raft_ray.storage.files import write_whole
+from raft_ray.storage.json_files import append_lines, drop_steps
 
 
 @pytest.fixture

@@ -8,8 +8,8 @@ from pathlib import Path
 
 import pytest
 
-from raft_ray import gpu_driver
 from raft_ray.cli import doctor
+from raft_ray.system import gpu_driver
 
 ROOT = Path(__file__).parents[2]
 WITH_USABLE_GPU = "gpu" if platform.machine() == "x86_64" else "cpu"

@@ -108,7 +108,7 @@ IMPORTS = {
 
 
 def room(name: str) -> str:
-    """`distill` of `raft_ray.distill.losses`; files at the top of raft_ray that belong to no room are the `base`."""
+    """`distill` of `raft_ray.distill.losses`; `errors`, `storage`, `system` and `maths` together are the `base`."""
     package, _, rest = name.partition(".")
     first = rest.partition(".")[0]
     rooms = BELOW if package == "raft_ray" else CLUSTER

@@ -15,7 +15,7 @@ PROGRAM = """
 import json, os, signal, sys, time
 import typer
 from raft_ray.cli import app
-from raft_ray.interrupts import interrupts
+from raft_ray.system.interrupts import interrupts
 
 def send(number):
     os.kill(os.getpid(), number)
@@ -104,13 +104,13 @@ CASES = {
         "",
     ),
     "ending that hangs": (
-        "import raft_ray.interrupts as module\nmodule.LIMIT = 0.2\n"
+        "import raft_ray.system.interrupts as module\nmodule.LIMIT = 0.2\n"
         "try:\n    send(signal.SIGINT)\nfinally:\n    time.sleep(50)",
         130,
         "",
     ),
     "ending that waits for a checkpoint": (
-        "import raft_ray.interrupts as module\nmodule.LIMIT, interrupts.grace = 0.2, 50\n"
+        "import raft_ray.system.interrupts as module\nmodule.LIMIT, interrupts.grace = 0.2, 50\n"
         "try:\n    send(signal.SIGINT)\nfinally:\n    time.sleep(1.5)",
         130,
         "ended in order\n",

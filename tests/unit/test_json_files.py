@@ -12,12 +12,12 @@ import pytest
 
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
-from raft_ray.files import write_whole
-from raft_ray.json_files import append_lines, read_json, read_lines
 from raft_ray.report.inputs import read_run
 from raft_ray.runs import trained
 from raft_ray.runs.records import RunRecords, missing_steps, steps_done, write_event
 from raft_ray.runs.spans import read_spans
+from raft_ray.storage.files import write_whole
+from raft_ray.storage.json_files import append_lines, read_json, read_lines
 
 WHOLE = '{"step": 0, "epoch": 0, "row": 3, "text": "λ"}\n'
 TORN = ['{"step": 1, "ro', '{"step": 1, "text": "\u03bb'[:-1] + "\udcce", "{"]
@@ -96,8 +96,8 @@ WRITERS = """
 from pathlib import Path
 import sys
 from raft_ray.errors import RaftError
-from raft_ray.files import write_whole
-from raft_ray.json_files import append_lines
+from raft_ray.storage.files import write_whole
+from raft_ray.storage.json_files import append_lines
 from raft_ray.generation.cache import CompletionStore
 from raft_ray.generation.requests import Completion
 import resource, signal

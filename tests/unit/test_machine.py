@@ -9,7 +9,7 @@ from uuid import UUID
 import psutil
 import pytest
 
-from raft_ray import machine
+from raft_ray.system import machine
 
 GIB = 2**30
 

@@ -21,8 +21,8 @@ from raft_ray.config import Config, ModelConfig, settings
 from raft_ray.config.keys import entry_type, keys
 from raft_ray.config.resume import settle_names
 from raft_ray.errors import RaftError
-from raft_ray.files import home
 from raft_ray.runs.folders import check_run_dir
+from raft_ray.storage.files import home
 
 ROW = {"prompt": "What?", "answer": "This."}
 
@@ -201,7 +201,7 @@ def test_a_config_file_that_cannot_be_read_is_named(extends: bool, fault: str, w
 def commits(monkeypatch: pytest.MonkeyPatch) -> list[str]:
     """Those at which a hub has whatever it is asked for, the last one now."""
     known = ["0" * 40]
-    monkeypatch.setattr("raft_ray.hub.ask_hub", lambda: None)
+    monkeypatch.setattr("raft_ray.system.hub.ask_hub", lambda: None)
     monkeypatch.setattr("huggingface_hub.resolve_revision", lambda *_, **__: SimpleNamespace(resolved=known[-1]))
     return known
 

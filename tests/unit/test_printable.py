@@ -14,9 +14,9 @@ from rich.markup import render
 from typer.testing import CliRunner
 
 from raft_ray.cli import app
-from raft_ray.printable import hide, one_line, plain, printable
 from raft_ray.report.details import summary_table
 from raft_ray.runs.status import status_view
+from raft_ray.system.printable import hide, one_line, plain, printable
 
 ROOT = Path(__file__).parents[2]
 HARMFUL = "\x1b[31mred\x1b[0m \r \x07 \x9b2J \u202e \ud800 \0 [/bold] [red]"
@@ -36,7 +36,7 @@ def test_ordinary_text_stays_as_it_is(text: str) -> None:
 
 
 def test_a_hidden_value_may_be_the_name_of_a_file_that_cannot_be_looked_up(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raft_ray.printable._hidden", {})
+    monkeypatch.setattr("raft_ray.system.printable._hidden", {})
     hide("x" * 300, "${oc.env:KEY}")
     assert printable(f"{'x' * 300}: File name too long") == "${oc.env:KEY}: File name too long"
 

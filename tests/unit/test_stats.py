@@ -10,7 +10,7 @@ from scipy import stats
 
 from benchmarks.domains import average
 from raft_ray.evaluate.points import ParetoPoint, dominated_by, gain_at_loss, pareto_front
-from raft_ray.stats import Estimate, estimate, estimate_of, mcnemar, on_base, paired, ratio, wilson
+from raft_ray.maths.stats import Estimate, estimate, estimate_of, mcnemar, on_base, paired, ratio, wilson
 
 
 def test_mcnemar_in_a_worked_example() -> None:

@@ -4,9 +4,9 @@ import os
 
 import pytest
 
-from raft_ray import user_cache
 from raft_ray.generation.requests import Completion
-from raft_ray.user_cache import reused
+from raft_ray.storage import user_cache
+from raft_ray.storage.user_cache import reused
 
 
 @pytest.fixture

@@ -33,7 +33,7 @@ from actors.runtime.cpu_settings import cpu_environment, takes_all_cores
 from actors.runtime.forks.preload import IMPORT_ENVIRONMENT
 from actors.runtime.forks.worker_proxy import SCRIPTS_VARIABLE, SOCKET_VARIABLE
 from raft_ray.config import Config
-from raft_ray.machine import cores
+from raft_ray.system.machine import cores
 
 SWITCH_VARIABLE = "RAFT_RAY_FORK"
 """Setting this environment variable to 0 makes every worker start by itself."""

@@ -13,8 +13,8 @@ from collections.abc import Iterator
 from typing import Any
 
 from raft_ray.compat.notices import warn_once
-from raft_ray.json_files import Unusable
 from raft_ray.matching.normalise import visible
+from raft_ray.storage.json_files import Unusable
 
 Messages = list[dict[str, str]]
 """A chat: `role` and `content` of each message."""

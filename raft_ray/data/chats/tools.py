@@ -19,7 +19,7 @@ from collections.abc import Sequence
 from typing import Any
 
 from raft_ray.data.chats.messages import Messages, writable
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
 
 TOOLS, RESULT = "tools", "tool"
 CALL_OPENS, CALL_CLOSES = "<tool_call>", "</tool_call>"

@@ -18,7 +18,7 @@ from raft_ray.data.chats.messages import (
 )
 from raft_ray.data.chats.tools import RESULT, TOOLS, ToolCall, join_calls, read_calls, read_tools
 from raft_ray.data.tally import Tally
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
 
 _CALL_ROLES = ("function_call", "tool_call")
 _RESULT_ROLES = (RESULT, "observation", "function", "function_response", "tool_response", "ipython")

@@ -24,8 +24,8 @@ from typing import Any, Literal, NamedTuple
 
 import yaml
 
-from raft_ray.data_wheels import data_package
 from raft_ray.errors import DataError
+from raft_ray.system.data_wheels import data_package
 
 Split = Literal["train", "test"]
 QUESTIONS: dict[Split, int] = {"train": 1, "test": 2}

@@ -21,8 +21,8 @@ import pyarrow as pa
 
 from raft_ray.data.files.readers import BATCH, read_text, with_labels
 from raft_ray.data.tables.arrow_records import ArrowRecord, declared_classes
-from raft_ray.hub import COMMIT, ask_hub
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
+from raft_ray.system.hub import COMMIT, ask_hub
 
 _RECORD = "raft_ray_record"
 """Name of the only column of a parsed text file. It holds JSON: the record, or an error message."""

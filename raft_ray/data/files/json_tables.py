@@ -6,7 +6,7 @@ from collections.abc import Collection
 from typing import Any
 
 from raft_ray.data.tables.chat_formats import is_message_list
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
 
 
 def wrapped_rows(document: dict[str, Any], known: Collection[str]) -> list[Any] | None:

@@ -40,7 +40,7 @@ from raft_ray.data.files.squad import squad_questions
 from raft_ray.data.files.text_encodings import UNDECODED, file_encoding
 from raft_ray.data.tables.arrow_records import ArrowRecord, declared_classes
 from raft_ray.errors import DataError, first_line
-from raft_ray.json_files import NOT_UTF8, Unusable, fault, parse_object, read_objects
+from raft_ray.storage.json_files import NOT_UTF8, Unusable, fault, parse_object, read_objects
 
 BATCH = 1024
 """Rows of a columnar file in memory at a time."""

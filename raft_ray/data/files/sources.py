@@ -24,8 +24,8 @@ from raft_ray.data.files.workbooks import is_workbook, read_workbook
 from raft_ray.data.tables.column_names import COMMON_NAMES
 from raft_ray.data.tables.record import USUAL_FIELDS, named_fields
 from raft_ray.errors import DataError, first_line
-from raft_ray.files import home
-from raft_ray.hub import split_revision
+from raft_ray.storage.files import home
+from raft_ray.system.hub import split_revision
 
 Source = str | list[str]
 

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from typing import Any
 
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
 
 
 def squad_questions(record: dict[str, Any] | Unusable) -> list[dict[str, Any]] | None:

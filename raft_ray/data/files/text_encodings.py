@@ -6,7 +6,7 @@ import codecs
 import re
 from typing import BinaryIO
 
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
 
 WINDOWS = "cp1252"
 _EVIDENCE = 1000

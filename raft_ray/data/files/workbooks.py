@@ -15,7 +15,7 @@ from raft_ray.data.files.cell_formats import cell_text
 from raft_ray.data.files.headers import header_row
 from raft_ray.data.files.readers import Records, SourceOffset, check_distinct_columns, ending
 from raft_ray.errors import DataError, first_line
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
 
 MAX_BYTES = 200 * 10**6
 """The size limit of a workbook once it is unpacked. Its texts are all in memory at once."""

@@ -20,7 +20,7 @@ from raft_ray.data.tables.null_padding import without_nulls
 from raft_ray.data.tables.python_literals import parsed_cell
 from raft_ray.data.tables.record import JsonText, field_for, is_nothing, offered_choices, parsed_list
 from raft_ray.data.tally import Tally
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
 
 _ALTERNATIVES = re.compile(r"answer|.*\b(answers|aliases|references|alternatives|responses|ground truths?)\b.*")
 """Matches the names of fields in which a list conventionally holds accepted answers, as in SQuAD and NQ-Open."""

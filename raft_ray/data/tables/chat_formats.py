@@ -12,7 +12,7 @@ from raft_ray.data.tables.column_names import ANSWER_NAMES, plain_name
 from raft_ray.data.tables.python_literals import parsed_cell
 from raft_ray.data.tables.record import field_for, named_fields
 from raft_ray.data.tally import Tally
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
 
 _WRITTEN_CHAT = re.compile(r"""\s*\[\s*\{.*['"](role|from)['"]\s*:""", re.DOTALL)
 _STRUCTURED = ("tools", "functions", "history", "choices", "options", "answers")

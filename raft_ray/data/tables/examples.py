@@ -18,9 +18,9 @@ from raft_ray.data.tables.shown_choices import show_choices
 from raft_ray.data.tables.tidy_texts import tidy_cell, without_empty_thinking
 from raft_ray.data.tally import Tally
 from raft_ray.errors import ConfigError
-from raft_ray.files import home
-from raft_ray.json_files import Unusable
 from raft_ray.matching.code import with_marked_result
+from raft_ray.storage.files import home
+from raft_ray.storage.json_files import Unusable
 
 _FILE_NAME = re.compile(r"\S+\.(txt|md|prompt)|[\w.~/-]+/[\w.-]+")
 _CONTEXT_FIELDS = ("teacher_context", "privileged_context")

@@ -9,7 +9,7 @@ import warnings
 from contextlib import suppress
 from typing import Any
 
-from raft_ray.json_files import fields_once
+from raft_ray.storage.json_files import fields_once
 
 _STRING = r"""'(?:[^'\\]|\\.)*+'|"(?:[^"\\]|\\.)*+\""""
 _NUMPY = re.compile(rf"""(?P<item>{_STRING}|\}})(?P<gap>\s+(?=['"{{]))?|array(?=\()|,\s*dtype=\w+""")

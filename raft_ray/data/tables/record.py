@@ -26,9 +26,9 @@ from raft_ray.data.chats.messages import Messages, checked, read_chat
 from raft_ray.data.chats.tools import RESULT, last_question
 from raft_ray.data.chats.turns import TurnReader
 from raft_ray.data.tables.tidy_texts import tidy_cell
-from raft_ray.json_files import Unusable, fields_once
 from raft_ray.matching.code import with_marked_result
 from raft_ray.matching.normalise import Passage, count_words, token_keys
+from raft_ray.storage.json_files import Unusable, fields_once
 
 _USUAL = {
     "messages": ("messages", "conversations", "conversation"),

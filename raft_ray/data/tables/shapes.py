@@ -8,7 +8,7 @@ from typing import Any
 from raft_ray.config import ColumnsConfig
 from raft_ray.data.tables.record import field_for, is_nothing, named_fields, parsed_list
 from raft_ray.data.tally import Tally
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
 
 DOCUMENT_FIELDS = {"text", "content", "document", "body", "page_content"}
 DOCUMENT = "is a plain document, and training needs questions with answers"

@@ -24,13 +24,13 @@ from typing import Any
 from raft_ray.config import Config, Schedule, Tracker
 from raft_ray.config.resume import deciding
 from raft_ray.errors import RaftError, first_line
-from raft_ray.files import write_whole
-from raft_ray.json_files import read_json
-from raft_ray.printable import hide, printable
 from raft_ray.runs.folders import copied_from
 from raft_ray.runs.trackers.clients import CLIENTS, Outcome, TrackedRun, TrackerClient, scalars_of
 from raft_ray.runs.trackers.prerequisites import SECRETS
 from raft_ray.runs.trained import hashed
+from raft_ray.storage.files import write_whole
+from raft_ray.storage.json_files import read_json
+from raft_ray.system.printable import hide, printable
 
 HANGS = 120.0
 """A tracker counts as hung after this many seconds in one call. W&B's own timeout is 90 seconds."""

@@ -13,7 +13,7 @@ from os import environ
 
 from raft_ray.config import Tracker
 from raft_ray.errors import ConfigError, RaftError
-from raft_ray.files import home
+from raft_ray.storage.files import home
 
 SECRETS = (
     *("WANDB_API_KEY", "SWANLAB_API_KEY", "HF_TOKEN", "TRACKIO_WRITE_TOKEN", "TRACKIO_SERVER_URL"),

@@ -12,7 +12,7 @@ from raft_ray.checks import check_values
 from raft_ray.config import settings
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
-from raft_ray.machine import GIB, Machine
+from raft_ray.system.machine import GIB, Machine
 
 pytestmark = pytest.mark.usefixtures("workspace")
 

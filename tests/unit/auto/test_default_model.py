@@ -12,9 +12,9 @@ from raft_ray.config import DEFAULT_MODEL, ModelConfig, settings
 from raft_ray.config.choices import Chooser
 from raft_ray.config.common import GPU_MODEL, SMALL_MODEL
 from raft_ray.config.scope import Scope
-from raft_ray.hub import split_revision
-from raft_ray.machine import GIB, Machine
 from raft_ray.models import weights_folder
+from raft_ray.system.hub import split_revision
+from raft_ray.system.machine import GIB, Machine
 
 pytestmark = pytest.mark.usefixtures("workspace")
 

@@ -15,11 +15,11 @@ from raft_ray.config import DEFAULT_MODEL, settings
 from raft_ray.config.scope import Scope
 from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.errors import ConfigError
-from raft_ray.machine import GIB, Machine, NodeResources
 from raft_ray.planning.demands import estimated_plan
 from raft_ray.planning.memory import check_memory, make_plan, with_planned_sync
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.planning.resources import gpus_needed, method_configs, stage2, stages
+from raft_ray.system.machine import GIB, Machine, NodeResources
 
 USER_KEYS = [
     "run.baselines=[sft]",

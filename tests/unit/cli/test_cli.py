@@ -482,7 +482,7 @@ def test_doctor_names_the_fix_for_a_package_that_breaks_the_environment(monkeypa
 def test_doctor_lists_the_gpus_that_a_run_may_use(monkeypatch: pytest.MonkeyPatch) -> None:
     from raft_ray.cli import doctor
 
-    monkeypatch.setattr("raft_ray.machine._gpus", lambda: [(24 * 2**30, 8), (80 * 2**30, 9)])
+    monkeypatch.setattr("raft_ray.system.machine._gpus", lambda: [(24 * 2**30, 8), (80 * 2**30, 9)])
 
     assert [finding.found for finding in doctor.examine() if finding.what == "GPUs"] == ["24 GiB, 80 GiB"]
 

@@ -6,9 +6,9 @@ import torch
 from actors import self_test
 from raft_ray.auto import choose_settings
 from raft_ray.checks import check_values, needs_stage1
-from raft_ray.machine import GIB, Machine
 from raft_ray.planning.resources import gpus_needed, stage2
 from raft_ray.runs.records import write_event
+from raft_ray.system.machine import GIB, Machine
 
 *_, ATTENTION, WHOLE_RUN = self_test.CHECKS
 

@@ -345,7 +345,7 @@ def test_rows_on_gold_answers_need_no_stage_1_and_one_that_lost_the_grids_seeds_
 
 
 def test_why_a_model_failed_is_recorded_without_secrets_or_its_name(monkeypatch: pytest.MonkeyPatch) -> None:
-    monkeypatch.setattr("raft_ray.printable._hidden", {"hunter2": "${oc.env:KEY}"})
+    monkeypatch.setattr("raft_ray.system.printable._hidden", {"hunter2": "${oc.env:KEY}"})
     failed: dict[str, str] = {}
     with evaluation_module.recorded("sft", failed, Bars(Console(quiet=True))):
         raise RaftError("Stage 2: sft: run.storage=s3://hunter2: no access")

@@ -18,7 +18,7 @@ from raft_ray.config.keys import explained, keys, takes
 from raft_ray.config.references import Reference, check_no_credentials
 from raft_ray.config.resume import check_same_run, deciding
 from raft_ray.errors import ConfigError
-from raft_ray.printable import one_line
+from raft_ray.system.printable import one_line
 
 SECRET = "hunter2-of-the-environment"
 KEYS = [

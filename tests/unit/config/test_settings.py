@@ -101,7 +101,7 @@ def test_the_precision_is_the_machines_unless_it_is_said(
 def test_a_gpu_that_does_not_compute_in_bfloat16_is_not_asked_to(
     majors: list[int], dtype: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("raft_ray.machine._gpus", lambda: [(2**34, major) for major in majors])
+    monkeypatch.setattr("raft_ray.system.machine._gpus", lambda: [(2**34, major) for major in majors])
     assert settings.load("single_gpu", OWN_DATA).model.dtype.value == dtype
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from raft_ray.data.chats.messages import read_chat
 from raft_ray.data.chats.turns import TurnReader
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
 
 QUESTION = {"role": "user", "content": "Hi"}
 REPLY = {"role": "assistant", "content": "Hello"}

@@ -21,7 +21,7 @@ from raft_ray.data import BadRow, length_check, write_bad_rows
 from raft_ray.data.rows import check_rows
 from raft_ray.data.tables.record import USUAL_FIELDS, row_fields, unread_fields
 from raft_ray.errors import DataError
-from raft_ray.json_files import Unusable
+from raft_ray.storage.json_files import Unusable
 
 GOOD = {"prompt": "What is 2 + 2?", "answer": "4"}
 CHAT = [

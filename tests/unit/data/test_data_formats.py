@@ -13,7 +13,7 @@ from rows_fixture import read_as_release, read_rows
 from raft_ray.config import ColumnsConfig, DataConfig, OnBadRow
 from raft_ray.data import Row, length_check, read_table, write_bad_rows
 from raft_ray.errors import DataError
-from raft_ray.printable import one_line
+from raft_ray.system.printable import one_line
 
 USER = {"role": "user", "content": "Hi"}
 REPLY = {"role": "assistant", "content": "Hello"}

@@ -12,6 +12,7 @@ import numpy as np
 import pytest
 import ray
 import torch
+from raft_ray.distill.row_kinds import row_kinds
 
 from actors.distill import learner
 from actors.engine.weight_sync import WeightVersion
@@ -19,7 +20,6 @@ from actors.runtime.remote import Hung
 from raft_ray.config import settings
 from raft_ray.distill.balancers import BudgetBalancer
 from raft_ray.distill.order import RowOrder, SampleId
-from raft_ray.distill.row_kinds import row_kinds
 from raft_ray.distill.step import StepLosses
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.errors import RaftError

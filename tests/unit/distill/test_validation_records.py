@@ -18,8 +18,8 @@ from raft_ray.errors import RaftError
 from raft_ray.evaluate.answers import Answer
 from raft_ray.evaluate.drift import Drift
 from raft_ray.evaluate.validation import Question, ValidationSet
-from raft_ray.json_files import append_lines
 from raft_ray.runs.trained import Trained, read_trained
+from raft_ray.storage.json_files import append_lines
 
 ASKED = ValidationSet(
     [Question("general", [1, 2], 4), Question("domain", [3], 4, answers=["yes"])], DomainMetric.contains, 10

@@ -20,8 +20,8 @@ from raft_ray.evaluate.judged import (
     open_part,
 )
 from raft_ray.evaluate.questions import OpenQuestion
-from raft_ray.hashing import text_hash
 from raft_ray.refine.judges import GRADE_SCHEMA, Case
+from raft_ray.storage.hashing import text_hash
 
 USAGE = {"asks": 1, "input_tokens": 1, "output_tokens": 2, "cost": 0.0}
 ONE = OpenQuestion(("Name a fruit.",), ("Apple.",), "things")

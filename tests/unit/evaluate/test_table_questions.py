@@ -17,9 +17,9 @@ from raft_ray.evaluate.questions import load_questions
 from raft_ray.evaluate.table_questions import original_rows, question_source, read_test_wordings, with_wordings
 from raft_ray.evaluate.validation import best, make_validation_set, stops
 from raft_ray.generation.requests import Completion
-from raft_ray.json_files import write_lines
 from raft_ray.models.head import Head, response_hidden
 from raft_ray.models.likelihood import mean_log_likelihoods
+from raft_ray.storage.json_files import write_lines
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.rewording_for_tests import write_test_wordings
 

@@ -16,7 +16,6 @@ from raft_ray.auto.row_limits import MIN_CONTEXT
 from raft_ray.config import Config, Graphs, LearnerConfig, Offload, Optimizer, settings
 from raft_ray.distill.student import Student, make_micro_batches
 from raft_ray.errors import ConfigError
-from raft_ray.machine import GIB, Machine
 from raft_ray.models.adapters import add_adapter
 from raft_ray.planning import memory
 from raft_ray.planning.graph_room import plan_graph_room
@@ -24,6 +23,7 @@ from raft_ray.planning.learner_memory import LearnerBytes, learner_bytes
 from raft_ray.planning.live_memory import LiveTensors, scoring_bytes, training_bytes
 from raft_ray.planning.memory import Need, check_memory, make_plan
 from raft_ray.planning.parameter_counts import KnownCounts
+from raft_ray.system.machine import GIB, Machine
 
 QWEN_3B: dict[str, Any] = {
     "architectures": ["Qwen2ForCausalLM"],

@@ -12,11 +12,11 @@ from hypothesis import example, given
 from hypothesis import strategies as st
 
 from raft_ray.generation.requests import Completion
-from raft_ray.hashing import text_hash
 from raft_ray.models.templates import load_prompt
 from raft_ray.models.thinking import without_thinking
 from raft_ray.refine.agreement import SAMPLE, agreement
 from raft_ray.refine.judges import GRADE_SCHEMA, JUDGE_FIELDS, Case, JudgeScore, LlmJudge, read_grade
+from raft_ray.storage.hashing import text_hash
 
 TEMPLATE = "Q {prompt}\nR {answer}\nC {candidate}"
 

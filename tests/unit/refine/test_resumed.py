@@ -10,10 +10,10 @@ import pytest
 from actors.refine import stage1
 from raft_ray.config import settings
 from raft_ray.data import read_table
-from raft_ray.hashing import text_hash
 from raft_ray.refine.gap import GAP, VALUES
 from raft_ray.refine.refiner import unrefined
 from raft_ray.refine.schema import SUMMARY, fingerprint, refined_table, write_part, write_summary
+from raft_ray.storage.hashing import text_hash
 
 
 def test_a_finished_stage_1_keeps_its_records_until_its_rows_change(

@@ -11,11 +11,11 @@ from scipy.stats import binom
 from raft_ray.api import RunResult
 from raft_ray.compare.findings import findings
 from raft_ray.errors import RaftError
+from raft_ray.maths.stats import shortfall_p
 from raft_ray.report.advice import advise
 from raft_ray.report.details import summary_table
 from raft_ray.report.inputs import Run, read_run
 from raft_ray.report.verdict import headline_tone, verdict
-from raft_ray.stats import shortfall_p
 
 
 def models(kind="far", kept=27, n=57):

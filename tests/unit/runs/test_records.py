@@ -8,13 +8,13 @@ from typing import Any
 
 import pytest
 
-from raft_ray import json_files
 from raft_ray.config import settings
 from raft_ray.distill.order import RowOrder
-from raft_ray.json_files import parse_object, read_lines
 from raft_ray.runs.records import RunRecords
 from raft_ray.runs.spans import Span
 from raft_ray.runs.trackers import Trackers
+from raft_ray.storage import json_files
+from raft_ray.storage.json_files import parse_object, read_lines
 
 
 def test_a_restart_reads_the_last_steps_of_a_run_however_long_it_is(

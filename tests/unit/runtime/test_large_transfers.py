@@ -8,8 +8,8 @@ from actors.distill.learner_task import LearnerTask
 from actors.runtime import cluster
 from actors.runtime.remote import for_bytes, timeout_of, waited
 from raft_ray.config import Config, settings
-from raft_ray.machine import GIB
 from raft_ray.planning.memory import stored_weight_bytes
+from raft_ray.system.machine import GIB
 
 
 def test_time_limits_grow_above_eight_gib_and_still_name_their_key():

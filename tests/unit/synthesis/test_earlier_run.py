@@ -15,8 +15,8 @@ from raft_ray.data.tables.examples import system_prompt
 from raft_ray.data.taught_rows import Taught, TaughtRow, as_rows
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate.learning_scores import GradedResponse, earlier_part
-from raft_ray.json_files import write_lines
 from raft_ray.report.earlier_answers import earlier_advice, lost_answers
+from raft_ray.storage.json_files import write_lines
 from raft_ray.synthesis.catalogue import encode_stream
 from raft_ray.synthesis.earlier_rows import EARLIER_ROWS
 from raft_ray.synthesis.earlier_run import read_earlier_run, record_taught

@@ -20,9 +20,9 @@ from raft_ray.errors import DataError, RaftError, ResumeError
 from raft_ray.evaluate.ifeval import load_prompts
 from raft_ray.generation.embed import make_embedder
 from raft_ray.generation.requests import Completion
-from raft_ray.json_files import write_lines
 from raft_ray.models import TINY, load_chat, resolve
 from raft_ray.models.chat import Chat
+from raft_ray.storage.json_files import write_lines
 from raft_ray.synthesis.catalogue import encode_stream
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.rehearsal import (

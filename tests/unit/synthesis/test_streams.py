@@ -14,7 +14,7 @@ from actors.runtime.progress import Bars
 from actors.training_rows import encode_rows_and_texts
 from raft_ray.distill.streams import Response, Stream
 from raft_ray.errors import ConfigError, DataError, RaftError
-from raft_ray.json_files import write_lines
+from raft_ray.storage.json_files import write_lines
 from raft_ray.synthesis.catalogue import STREAM_SOURCES, encode_stream, planned_streams, training_streams
 from raft_ray.synthesis.example_lines import encode_example
 from raft_ray.synthesis.interface import store_texts

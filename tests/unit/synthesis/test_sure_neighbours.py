@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 from scripted_writer import scripted, stating
 
-from raft_ray.json_files import write_lines
+from raft_ray.storage.json_files import write_lines
 from raft_ray.synthesis.catalogue import encode_stream
 from raft_ray.synthesis.neighbours import FILE, GUESS_WORDS, NEIGHBOURS, SURE_REPEATS
 

@@ -14,7 +14,7 @@ from typing import Any
 import jiter
 
 from raft_ray.errors import RaftError
-from raft_ray.files import not_linked, write_whole, writing
+from raft_ray.storage.files import not_linked, write_whole, writing
 
 _DIGITS = 4300
 

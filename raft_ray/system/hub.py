@@ -10,7 +10,7 @@ from os.path import exists
 from pathlib import Path
 from typing import Any
 
-from raft_ray.files import home
+from raft_ray.storage.files import home
 
 _COPIES = ["*/*.safetensors", "*/*.bin", "consolidated*"]
 """Patterns of files that are not downloaded, since they duplicate the weights in other formats."""

@@ -20,8 +20,8 @@ from pydantic import TypeAdapter
 
 from raft_ray import __version__
 from raft_ray.errors import RaftError
-from raft_ray.files import cached_models
-from raft_ray.hashing import text_hash
+from raft_ray.storage.files import cached_models
+from raft_ray.storage.hashing import text_hash
 
 T = TypeVar("T")
 

@@ -23,7 +23,7 @@ from urllib.request import urlopen
 
 from filelock import FileLock
 
-from raft_ray.files import cached_models, package_folder
+from raft_ray.storage.files import cached_models, package_folder
 
 INDEX = "https://pypi.org/simple/"
 TIMEOUT = 60

@@ -1,0 +1,1 @@
+"""Statistics, and functions of sequences."""
