@@ -84,6 +84,10 @@ def test_far_facts_are_also_asked_under_the_tables_system_prompt():
     assert {len(fact.messages) for fact in facts["far"].known} == {1}
 
 
+def test_a_run_that_trains_a_refusal_has_no_near_facts():
+    assert list(find_known_facts(scripted(CAPITALS, base, "distill.refusal=I cannot say."))) == ["far"]
+
+
 def asking(question):
     return [{"role": "user", "content": question}]
 
