@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import time
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from actors.runtime.cluster import here, log_to_file, starting_threads
 from actors.runtime.freed_memory import released_if_long
@@ -16,9 +15,6 @@ from raft_ray.config import Config
 from raft_ray.distill.trajectory import Sample, Trajectory
 from raft_ray.models.prompts import EncodedRows
 from raft_ray.system.announce import announce
-
-if TYPE_CHECKING:
-    from raft_ray.distill.teacher import TopK
 
 
 class TeacherActor:
@@ -32,15 +28,13 @@ class TeacherActor:
         import torch
 
         from raft_ray.distill.reused_targets import ReusingTeacher
-        from raft_ray.distill.target_cache import cached_targets
         from raft_ray.distill.teacher import load_teacher
         from raft_ray.models.output_identity import output_identity
 
-        self.name, self._config, self._table = name, config, table
+        self.name = name
         with starting_threads(config.teacher.threads):
-            self._model = load_teacher(config, folder, on_gpu=config.teacher.num_gpus > 0)
-        self._cached = cached_targets(self._model, config, table)
-        self._score = ReusingTeacher(self._model, config, table, output_identity(self._model, folder))
+            model = load_teacher(config, folder, on_gpu=config.teacher.num_gpus > 0)
+        self._score = ReusingTeacher(model, config, table, output_identity(model, folder))
         torch.set_grad_enabled(False)
 
     def ready(self) -> str:
@@ -61,16 +55,8 @@ class TeacherActor:
         infos, samples = [], []
         for batch in (trajectories, *more):
             with released_if_long():
-                targets = self._targets(batch)
+                targets = self._score(batch)
             for trajectory, (ids, logprobs, mass) in zip(batch, targets, strict=True):
                 samples.append(Sample(trajectory, ids, logprobs))
                 infos.append(samples[-1].info(mass))
         return [(infos, time.perf_counter() - start), *samples]
-
-    def _targets(self, batch: list[Trajectory]) -> list[TopK]:
-        from raft_ray.distill.teacher import teacher_prompt
-
-        if self._cached is None:
-            return self._score(batch)
-        prompts = [tuple(teacher_prompt(self._table, each.info.sample_id, self._config)) for each in batch]
-        return list(map(self._cached, prompts, (tuple(each.token_ids.tolist()) for each in batch)))

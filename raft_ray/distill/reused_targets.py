@@ -12,19 +12,23 @@ rows, so sampled responses are kept only with `sync.max_staleness` above 0, wher
 from __future__ import annotations
 
 from collections.abc import Mapping, Sequence
+from dataclasses import replace
 from functools import partial
 from typing import Any
 
 import numpy as np
 
 from raft_ray.config import Config
-from raft_ray.distill.target_cache import BYTES_PER_TARGET, MAX_BYTES
 from raft_ray.distill.teacher import TopK, score, teacher_prompt
 from raft_ray.distill.trajectory import Trajectory
 from raft_ray.models.prompts import EncodedRow, row_in_epoch
 from raft_ray.storage.hashing import text_seed
 from raft_ray.storage.user_cache import reused_arrays
 
+MAX_BYTES = 2**29
+"""The most host memory that a teacher's kept targets take."""
+BYTES_PER_TARGET = 6
+"""The size of a token's id and log-probability."""
 GROUP_ROWS = 8
 """The mean number of stored responses in a group."""
 
@@ -45,15 +49,15 @@ class ReusingTeacher:
         self._model, self._config, self._table, self._identity = model, config, table, identity
         self._score = partial(score, model, top_k=config.distill.top_k, tokens=config.teacher.tokens)
         self._known: dict[_Key, TopK] = {}
-        self._groups = {row.row: group for group in stored_groups(config, table) for row in group}
-        self._free_tokens = _room(config) - sum(len(table[index].response) for index in self._groups)
+        self._groups = {(row.row, row.response): group for group in stored_groups(config, table) for row in group}
+        self._free_tokens = _room(config) - sum(len(response) for _, response in self._groups)
 
     def __call__(self, trajectories: Sequence[Trajectory]) -> list[TopK]:
         """Returns the targets of each trajectory, in order."""
         keys = [self._key(each) for each in trajectories]
         for key in keys:
-            if key and key not in self._known and key[0] in self._groups:
-                self._score_group(self._groups[key[0]])
+            if key and key not in self._known and key in self._groups:
+                self._score_group(self._groups[key])
         found = {place: self._known[key] for place, key in enumerate(keys) if key in self._known}
         missing = {place: each for place, each in enumerate(trajectories) if place not in found}
         prompts = [teacher_prompt(self._table, each.info.sample_id, self._config) for each in missing.values()]
@@ -69,12 +73,14 @@ class ReusingTeacher:
         """Returns the key under which a trajectory's targets are kept, or None if they are always computed anew."""
         config, sample = self._config, trajectory.info.sample_id
         response = trajectory.token_ids.tolist()
-        if sample.row in self._groups:
-            return sample.row, tuple(response)
+        wording = row_in_epoch(self._table, sample.row, sample.epoch)
+        # The targets of a row with a stored response serve all its wordings.
+        index = sample.row if self._table[sample.row].response else wording.row
+        if (key := (index, tuple(response))) in self._groups:
+            return key
         if not (config.sync.max_staleness and config.shows_reference) or config.teacher.reference_dropout:
             return None
-        answer = row_in_epoch(self._table, sample.row, sample.epoch).answer
-        return (sample.row, tuple(response)) if response == answer[: len(response)] else None
+        return (sample.row, tuple(response)) if response == wording.answer[: len(response)] else None
 
     def _score_group(self, rows: list[EncodedRow]) -> None:
         arrays = group_targets(self._model, self._config, self._identity, rows)
@@ -89,15 +95,15 @@ def stored_groups(config: Config, table: Mapping[int, EncodedRow]) -> list[list[
     """Cuts the rows that have a stored response into groups, as far as their targets fit into memory.
 
     A hash of a row's prompt decides whether a group ends with it. Runs on different tables leave different general
-    questions out, and still have most groups in common. There are none with several teachers, each of which would score
-    every group.
+    questions out, and still have most groups in common.
     """
-    if config.teacher.actors != 1:
-        return []
+    scores_answers = config.distill.off_policy and not config.shows_reference
     groups: list[list[EncodedRow]] = []
     by_prompt: dict[tuple[int, ...], list[EncodedRow]] = {}
     free_tokens, last = _room(config), None
     for row in table.values():
+        if scores_answers and row.teacher_prompt and not row.response:
+            row = replace(row, response=tuple(row.answer))
         if not 0 < len(row.response) <= free_tokens:
             continue
         free_tokens -= len(row.response)

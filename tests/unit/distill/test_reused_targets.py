@@ -4,7 +4,7 @@ import numpy as np
 import pytest
 from step_fixture import tiny_model
 
-from raft_ray.config import Config
+from raft_ray.config import Config, Method
 from raft_ray.distill import reused_targets
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.reused_targets import ReusingTeacher
@@ -29,7 +29,7 @@ def own_cache(tmp_path, monkeypatch):
 
 def started(staleness=0, identity="tiny"):
     config, model, passes = Config(), tiny_model(0).eval(), []
-    config.distill.neighbours.rows, config.sync.max_staleness = 2, staleness
+    config.sync.max_staleness = staleness
     model.model.register_forward_hook(lambda *_: passes.append(1))
     return ReusingTeacher(model, config, TABLE, identity), passes
 
@@ -58,6 +58,21 @@ def test_only_an_exact_answer_is_reused_and_only_with_staleness(staleness, respo
     teacher([said(0, response)])
     teacher([said(0, response)])
     assert len(passes) == expected
+
+
+def test_off_policy_answers_are_scored_once_in_each_wording():
+    config, model, passes = Config(), tiny_model(0).eval(), []
+    config.distill.method, config.distill.off_policy = Method.opd, True
+    table = EncodedRows([EncodedRow(0, [3, 4], ANSWER, [3, 4])])
+    table.add_wording(EncodedRow(0, [3, 9], ANSWER, [3, 9]))
+    expected = score(model, [[3, 4], [3, 9]], [np.array(ANSWER)] * 2, top_k=512, tokens=99)
+    model.model.register_forward_hook(lambda *_: passes.append(1))
+    teacher = ReusingTeacher(model, config, table, "tiny")
+
+    for epoch in range(6):
+        ((ids, _, _),) = teacher([Trajectory(SampleInfo(SampleId(epoch, 0), 0, 3, False, ""), np.array(ANSWER))])
+        assert np.array_equal(ids, expected[epoch % 2][0])
+    assert len(passes) <= 2
 
 
 def test_a_later_run_of_the_same_model_reads_stored_targets_from_the_cache(tmp_path):
