@@ -5,7 +5,7 @@ Each has a title, a note on how to read it, and a legend. A figure without recor
 
 from __future__ import annotations
 
-from collections.abc import Callable, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any
 
@@ -35,11 +35,22 @@ def training_figures(run: Run) -> list[Figure | None]:
         curve("KL loss", "kl_loss", f"Teacher to student on the student's own responses{given}, with T²."),
         rehearsed("Rehearsal KL", "rehearsal_kl", rehearsal),
         rehearsed("Rehearsal loss", "rehearsal_ce", replay),
+        *_stream_curves(run),
         rehearsed("Drift in rehearsal", "drift", drift, zero=True, reference=run.budget),
         curve("CE/KL ratio", "ce_kl_ratio", ratio, log=True, reference=1.0),
         curve("Weight λ of the KL", "lambda", weight, log=True, smooth=False),
         curve("Response length", "response_length", f"Tokens, mean of the step's rollouts{given}.", zero=True),
     ]
+
+
+def _stream_curves(run: Run) -> Iterator[Figure | None]:
+    """Plots each loss that the metrics have of a stream beside the table and the rehearsal."""
+    for key in dict.fromkeys(key for rows in run.metrics.values() for row in rows[:1] for key in row):
+        stream, _, ending = key.rpartition("_")
+        if (loss := {"kl": "KL", "ce": "loss"}.get(ending)) and stream != "rehearsal":
+            steps = {name: [row for row in rows if row.get(key) is not None] for name, rows in run.metrics.items()}
+            note = f"On the examples of {stream}.jsonl, before their weight."
+            yield _curve(steps, f"{stream.capitalize()} {loss}", key, note, smooth=True)
 
 
 def diagnostic_figures(run: Run) -> list[Figure | None]:
