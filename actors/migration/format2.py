@@ -1,4 +1,4 @@
-"""Migrates a run folder from format 2 to format 3, in which it stores its rows.
+"""Migrates a run folder from format 2 to format 3, in which it stores its rows and its streams.
 
 The rows are stored by the command that resumes the run, since only its checks can tell which rows the run had left out.
 It reads them by the rules that the original `config.yaml` names (`actors.migration.old_readers`).
@@ -9,10 +9,14 @@ from __future__ import annotations
 from pathlib import Path
 
 from actors.migration.backups import kept_original
+from actors.migration.format2_streams import store_streams
 from raft_ray.config import Config
 
 
 def migrate_format_2(folder: Path, command: Config) -> None:
-    """Keeps the configs of the run and of its trainings, whose removed keys a resumed run does not write again."""
+    """Keeps the configs of the run and of its trainings, whose removed keys a resumed run does not write again.
+
+    Each training that has begun gets the table of streams that its config describes.
+    """
     for path in [*folder.glob("config.yaml"), *folder.glob("methods/**/config.yaml")]:
-        kept_original(folder, 2, path)
+        store_streams(path.parent, kept_original(folder, 2, path))

@@ -76,6 +76,8 @@ def wanted_sources(config: Config, streams: Sequence[Stream]) -> list[TextSource
 def encode_stream(stream: Stream, synthesis: Synthesis, folder: Path, first: int) -> Iterator[EncodedRow]:
     """Yields the examples in the file of `stream`, numbered from `first` on. Raises `RaftError`."""
     path = folder / f"{stream.name}.jsonl"
+    if not path.exists():
+        raise RaftError(f"{path}: is missing, and the training there has used it; put it back")
     lines = list(read_examples(path, stream))
     if source := next((each for each in STREAM_SOURCES if each.name == stream.name), None):
         lines = source.select(synthesis.config, lines)

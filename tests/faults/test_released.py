@@ -43,7 +43,9 @@ def test_an_interrupted_run_of_another_kind_goes_on_and_stores_its_rows(release,
     after, wanted = lines(case / "run" / "metrics.jsonl"), lines(case / "metrics.jsonl")
 
     assert after[:2] == before[:2]
-    assert [line["sft_loss"] for line in after] == pytest.approx([line["sft_loss"] for line in wanted], rel=1e-3)
+    for line, released in zip(after, wanted, strict=True):
+        assert line.keys() == released.keys()
+        assert (line["loss"], line["sft_loss"]) == pytest.approx((released["loss"], released["sft_loss"]), rel=1e-3)
     assert (case / "run" / "rows" / "train.parquet").exists()
 
 

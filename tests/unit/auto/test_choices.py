@@ -1,6 +1,7 @@
 """The preset `auto`: what it chooses from rows, model and machine, and that users and stored runs overrule it."""
 
 import json
+import re
 import shutil
 from pathlib import Path
 
@@ -110,7 +111,8 @@ def test_terse_facts_in_another_language_are_not_rewritten():
 
 @pytest.mark.parametrize("release", ["40b1e52d", "727770ec"])
 def test_a_stored_run_is_resumed_without_the_later_parts_of_the_recipe(release):
-    shutil.copy(FOLDER / release / "configs/auto.yaml", "config.yaml")
+    preset = (FOLDER / release / "configs/auto.yaml").read_text()
+    Path("config.yaml").write_text(re.sub(r"(?m)^ *- distill.openings\n|distill.openings, ?", "", preset))
     config, _ = chosen(FACTS, "run.dir=.", "run.resume=true")
 
     distill = config.distill
