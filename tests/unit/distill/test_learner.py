@@ -12,7 +12,6 @@ import numpy as np
 import pytest
 import ray
 import torch
-from raft_ray.distill.row_kinds import row_kinds
 
 from actors.distill import learner
 from actors.engine.weight_sync import WeightVersion
@@ -24,6 +23,7 @@ from raft_ray.distill.step import StepLosses
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
 from raft_ray.errors import RaftError
 from raft_ray.models.prompts import EncodedRow
+from raft_ray.synthesis.catalogue import planned_streams
 
 TABLE = {row: EncodedRow(row, [1, 2], [3, 4], [5]) for row in range(6)}
 TEACHER = np.zeros((2, 4), np.int32), np.zeros((2, 4), np.float16)
@@ -42,7 +42,6 @@ class Run:
         self.weights: list[WeightVersion] = []
         self.published: list[dict[str, Any]] = []
         self.lost = method == "raft"
-        order = RowOrder(rows=6, batch=2, epochs=self.epochs, seed=0)
         student = SimpleNamespace(model=None)
         engine = SimpleNamespace(
             module=student,
@@ -92,6 +91,10 @@ class Run:
             monkeypatch.setattr(torch.distributed, name, lambda *_, **__: None)
         monkeypatch.setattr(ray, "get", self._get)
         config = settings.load("smoke", ["data.train=train.jsonl", f"distill.method={method}", *keys])
+        table, *others = planned_streams(config)
+        order = RowOrder(rows=6, batch=2, epochs=self.epochs, seed=0, stream=table)
+        for stream in others:  # The pipeline's stand-in gives no samples of them.
+            order = order.with_stream(stream, 1)
         self.sample = "a rollout batch" if config.learners_score else "a sample"
         self.has_adapter, self.samples = config.learner.lora.rank > 0, config.uses_distillation
         task: Any = SimpleNamespace(
@@ -318,11 +321,10 @@ def test_a_run_that_was_killed_before_its_export_only_exports(method: str, monke
 
 
 def test_each_row_that_nobody_samples_is_on_one_rank() -> None:
-    config, order = settings.load("smoke", ["data.train=x.jsonl", "distill.method=sft"]), RowOrder(6, 4, 1, 0)
+    order = RowOrder(6, 4, 1, 0)
     for step in range(order.steps):
         ranks: Any = [
-            SimpleNamespace(kinds=row_kinds(config), task=SimpleNamespace(order=order), table=TABLE, rank=rank, ranks=3)
-            for rank in range(3)
+            SimpleNamespace(task=SimpleNamespace(order=order), table=TABLE, rank=rank, ranks=3) for rank in range(3)
         ]
         for rank in ranks:
             rank._row = lambda sample: TABLE[sample.row]

@@ -65,7 +65,7 @@ def test_half_precision_gives_about_the_same_rate(probe):
 
 def test_long_rows_are_cut_and_rehearsed_rows_left_out():
     rows = [EncodedRow(index, [1] * 3000, [2] * 3000, []) for index in range(3)]
-    batches = probe_batches(EncodedRows([*rows, EncodedRow(3, [3], [], [3])]))
+    batches = probe_batches(EncodedRows([*rows, EncodedRow(3, [3], [], [3], stream="rehearsal")]))
 
     assert [sum(map(len, pair)) for batch in batches for pair in batch] == [BATCH_TOKENS] * len(batches)
 

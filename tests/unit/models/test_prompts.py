@@ -118,7 +118,8 @@ def test_show_row_prints_both_readers_and_marks_the_join(encoder: PromptEncoder)
 
 def test_a_process_that_is_given_the_encoded_rows_holds_none_of_their_tokens() -> None:
     """Every actor of a run is given all rows."""
-    rows = [EncodedRow(7 + i, [400 + i] * 100, [5] * i, [6] * 250, i == 2, (1,) * i) for i in range(40)]
+    rows = [EncodedRow(7 + i, [400 + i] * 100, [5] * i, [6] * 250, (1,) * i) for i in range(40)]
+    rows = [replace(row, stream="rehearsal") if row.row in (7, 9) else row for row in rows]
     buffers: list[pickle.PickleBuffer] = []
     table = EncodedRows(rows)
     data = pickle.dumps(table, protocol=5, buffer_callback=buffers.append)
