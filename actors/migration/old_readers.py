@@ -23,6 +23,7 @@ from raft_ray.config import ColumnsConfig, DataConfig, settings
 from raft_ray.data import BadRow, Check, Row, RowTable, Source
 from raft_ray.data.files.readers import has_known_ending, read_file
 from raft_ray.data.files.sources import DOMAIN, Split, source_parts
+from raft_ray.data.files.text_encodings import WINDOWS
 from raft_ray.data.rows import check_rows
 from raft_ray.data.standard_records import StandardRecord, standard_records, with_parts
 from raft_ray.data.tables.examples import ExampleReader, RowFields
@@ -31,7 +32,7 @@ from raft_ray.data.tally import Tally
 from raft_ray.errors import DataError
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.storage.files import is_written_table
-from raft_ray.storage.json_files import Unusable
+from raft_ray.storage.json_files import Unusable, read_lines
 
 
 class _ThirdReader(ExampleReader):
@@ -78,10 +79,10 @@ class OldReader:
         # The rows about documents lay beside the run folder, which has a copy of them.
         sources = [source] if isinstance(source, str) else source
         sources = [str(self.folder / Path(each).name) if self._has_copy(Path(each)) else each for each in sources]
+        encoding = config.encoding or self._encoding()
         if self.version >= 3:
-            yield from standard_records(sources, config, split, [])
+            yield from standard_records(sources, replace(config, encoding=encoding), split, [])
             return
-        encoding = config.encoding or ("utf-8" if self.version == 1 else None)
         for name, found in (part for each in sources for part in source_parts(each, config, split)):
             if has_known_ending(path := Path(name)) and path.is_file():  # Without a search for its header or its rows.
                 found = read_file(path, f"data.{split}={name}", encoding)
@@ -89,6 +90,11 @@ class OldReader:
             for place, record in found:
                 fields = record if isinstance(record, Unusable) else with_parts(record)
                 yield StandardRecord(place if [name] == sources else replace(place, file=name), fields, columns)
+
+    def _encoding(self) -> str:
+        """Returns the encoding of the run's tables that are no valid UTF-8. It may have skipped their damaged rows."""
+        reasons = (str(line.get("reason")) for _, line in read_lines(self.folder / "bad_rows.jsonl"))
+        return "utf-8" if self.version == 1 or any(each.startswith("not UTF-8") for each in reasons) else WINDOWS
 
     def _has_copy(self, path: Path) -> bool:
         return is_written_table(path) and (self.folder / path.name).exists()

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import codecs
 import io
 import re
 import zipfile
@@ -91,8 +90,7 @@ def text_blocks(text: str) -> list[TextBlock]:
 
 def _decoded(path: Path, given: str | None) -> str:
     content = path.read_bytes()
-    is_utf16 = content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE))
-    text = content.decode("utf-16" if is_utf16 else file_encoding(io.BytesIO(content), given) or "utf-8-sig", "replace")
+    text = content.decode(file_encoding(io.BytesIO(content), given, path), "replace")
     if "\0" in text:
         raise UnreadableError("is no text file; save it in UTF-8")
     # Markdown takes a no-break space for a letter, and would miss the heading or the item that it follows.

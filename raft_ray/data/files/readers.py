@@ -37,7 +37,7 @@ from raft_ray.compat.notices import warn_once
 from raft_ray.data.files.headers import HEADER_SEARCH_LINES, header_line
 from raft_ray.data.files.json_tables import wrapped_rows
 from raft_ray.data.files.squad import squad_questions
-from raft_ray.data.files.text_encodings import UNDECODED, file_encoding
+from raft_ray.data.files.text_encodings import UNDECODED, UTF8, UTF16_MARKS, file_encoding
 from raft_ray.data.tables.arrow_records import ArrowRecord, declared_classes
 from raft_ray.errors import DataError, first_line
 from raft_ray.storage.json_files import NOT_UTF8, Unusable, fault, parse_object, read_objects
@@ -123,10 +123,12 @@ def _encoding_of(path: Path, compression: str | None, given: str | None) -> str 
     if not path.is_file() or not (given or ending(path).startswith((".csv", ".tsv"))):  # A pipe is read only once.
         return given
     with path.open("rb") as file:
-        found = file_encoding(pa.CompressedInputStream(file, compression) if compression else file, given)
-    if found and not given:
-        warn_once(f"{path}: is not UTF-8, and is read as Windows-1252; if letters come out wrong, set data.encoding")
-    return found
+        found = file_encoding(_unpacked(file, compression), given, path)
+    return None if found in (UTF8, "utf-16") else found
+
+
+def _unpacked(file: io.BufferedReader, compression: str | None) -> io.BufferedReader:
+    return io.BufferedReader(pa.CompressedInputStream(file, compression)) if compression else file
 
 
 def read_text(
@@ -174,8 +176,8 @@ def read_all(path: Path, where: str, make: Callable[[dict[str, Any]], T], needs:
 
 def _in_utf8(file: io.BufferedReader, compression: str | None, encoding: str | None) -> io.BufferedReader:
     """Decompresses a file and transcodes it to UTF-8. UTF-16, from Excel or PowerShell, is detected by its BOM."""
-    text = io.BufferedReader(pa.CompressedInputStream(file, compression)) if compression else file
-    if text.peek(2)[:2] in (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE):
+    text = _unpacked(file, compression)
+    if text.peek(2)[:2] in UTF16_MARKS:
         encoding = "utf-16"
     if encoding is None:
         return text

@@ -1,54 +1,51 @@
-"""Finds out in which encoding a text file is to be read."""
+"""Finds the encoding of a table or a document. charset-normalizer chooses between UTF-8 and Windows-1252."""
 
 from __future__ import annotations
 
 import codecs
+import math
 import re
-from typing import BinaryIO
+from collections.abc import Iterable
+from itertools import islice
 
+from charset_normalizer import from_bytes
+
+from raft_ray.compat.notices import warn_once
 from raft_ray.storage.json_files import Unusable
 
+UTF8 = "utf-8-sig"
 WINDOWS = "cp1252"
-_EVIDENCE = 1000
-"""The number of non-ASCII characters sampled to detect the encoding."""
-_NOT_ASCII = re.compile("[^\0-\x7f]+")
+UTF16_MARKS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
 UNDECODED = re.compile("[\udc80-\udcff]")
 """Matches the surrogates that `surrogateescape` substitutes for invalid UTF-8 bytes."""
+_SAMPLE_LINES = 200
+_MAX_CHAOS = 0.35
+"""Above this score of the library's, a text that is read as Windows-1252 looks like one in another encoding."""
 
 
-def file_encoding(stream: BinaryIO, given: str | None) -> str | None:
-    """Returns the encoding of a file that is neither UTF-8 nor marked as UTF-16, or else None.
+def file_encoding(lines: Iterable[bytes], given: str | None, name: object) -> str:
+    """Returns the encoding of the file `name`, by its first lines that are not ASCII.
 
-    Args:
-        given: `data.encoding`. Without it, Western European text is taken to be Windows-1252.
+    A file with a byte order mark, or in valid UTF-8, is read as such even if another `data.encoding` is `given`.
 
     Raises:
-        Unusable: if the file has whole words beyond ASCII, as other scripts do, and no encoding is given.
+        Unusable: if no encoding is given, and the file is no plausible text in Windows-1252 either.
     """
-    decoder = codecs.getincrementaldecoder("utf-8")("surrogateescape")
-    chunk = stream.read(2**16)
-    if chunk.startswith((codecs.BOM_UTF8, codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        return None
-    runs: list[str] = []
-    while chunk and sum(map(len, runs)) < _EVIDENCE:
-        text = decoder.decode(chunk)
-        runs += [] if text.isascii() else _NOT_ASCII.findall(text)
-        chunk = stream.read(2**16)
-    runs += _NOT_ASCII.findall(decoder.decode(b"", final=not chunk))
-    if not runs:
-        return given
-    characters = "".join(runs)
-    undecoded = len(UNDECODED.findall(characters))
-    # In East Asian encodings, many pairs of bytes are valid UTF-8 by chance.
-    if 4 * undecoded <= len(characters):
-        return None  # It is UTF-8, and its few damaged rows are refused one by one.
+    sample = b"".join(islice((line for line in lines if not line.isascii()), _SAMPLE_LINES))
+    if sample.startswith((codecs.BOM_UTF8, *UTF16_MARKS)):
+        return UTF8 if sample.startswith(codecs.BOM_UTF8) else "utf-16"
+    if not sample:
+        return given or UTF8
+    matches = from_bytes(sample, cp_isolation=["utf_8", WINDOWS], threshold=math.inf)
+    chaos = {match.encoding: match.chaos for match in matches}
+    if "utf_8" in chaos:
+        return UTF8
     if given:
         return given
-    in_words = sum(len(run) for run in runs if len(run) > 2)
-    is_defined = "\ufffd" not in characters.encode("utf-8", "surrogateescape").decode(WINDOWS, "replace")
-    if 2 * in_words > len(characters) or undecoded < 0.98 * len(characters) or not is_defined:
+    if chaos.get(WINDOWS, math.inf) > _MAX_CHAOS:
         raise Unusable(
-            "is neither UTF-8 nor Windows-1252; name its encoding, such as data.encoding=cp1251 or gbk, or save it in "
-            "UTF-8 (in Excel: CSV UTF-8)"
+            "is neither UTF-8 nor Windows-1252; name its encoding, such as data.encoding=cp1251, gbk or, if a few "
+            "rows are damaged, utf-8; or save it in UTF-8 (in Excel: CSV UTF-8)"
         )
+    warn_once(f"{name}: is not UTF-8, and is read as Windows-1252; if letters come out wrong, set data.encoding")
     return WINDOWS

@@ -6,6 +6,7 @@ from datetime import datetime, time, timedelta
 
 import pytest
 from openpyxl import Workbook
+from rows_fixture import read_as_release
 
 from raft_ray.config import DataConfig, OnBadRow
 from raft_ray.data import read_table
@@ -109,6 +110,23 @@ def test_windows_1252_is_recognised_however_late_its_first_letter_comes(tmp_path
 
     assert pairs(tmp_path / name)[-1] == ("Größe?", "It’s 5 €")
     assert "is read as Windows-1252" in capsys.readouterr().err
+
+
+@pytest.mark.parametrize("encoding", ["cp1252", "utf-8"])
+@pytest.mark.parametrize("text", ["It costs £5", "À côté du café, déjà créé", "Ja, på ön är ån öppen", "¿Qué año?"])
+def test_a_short_western_table_is_read_in_either_encoding(tmp_path, encoding, text):
+    (file := tmp_path / "rows.csv").write_text(f"question;answer\nWhat?;{text}\n", encoding=encoding)
+
+    assert pairs(file) == [("What?", text)]
+
+
+def test_the_damaged_rows_of_a_table_in_utf8_are_left_out_by_name_and_by_a_stored_run(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    (file := tmp_path / "rows.csv").write_bytes("question,answer\nГде вход,Здесь\n".encode() + b"Q,\xff\n")
+    assert pairs(file, encoding="utf-8", on_bad_row=OnBadRow.skip) == [("Где вход", "Здесь")]
+
+    (tmp_path / "bad_rows.jsonl").write_text('{"line": 3, "reason": "not UTF-8; save the file as UTF-8"}\n')
+    assert [row.answer for row in read_as_release(4, str(file), on_bad_row=OnBadRow.skip)] == ["Здесь"]
 
 
 @pytest.mark.parametrize(
