@@ -90,6 +90,8 @@ class RunTables:
 
     def copy_of(self, config: Config, name: TableName) -> Path | None:
         """Returns the file with the run's copy of a table, or None if the source must be read."""
+        if name in self.written:  # The documents have been read anew.
+            return None
         run_dir = Path(config.run.dir)
         folders = [run_dir] if config.run.resume else []
         if self.evaluated_run and _SOURCE_KEYS[name] not in self.named:

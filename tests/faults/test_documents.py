@@ -76,6 +76,20 @@ def test_a_document_and_a_table_are_trained_reported_resumed_and_added_to(tmp_pa
         assert taught[0].answers == ["Eastby"]
 
 
+def test_an_edited_passage_renews_only_its_own_rows(tmp_path):
+    (document := tmp_path / "mill.md").write_text(DOCUMENT)
+    with faulty_server(writes) as server:
+        keys = [f"data.train={document}", *SMALL, "data.documents.writer=large", "refine.entailment_model=null"]
+        keys += [f"refine.models.large={{base_url: '{server.url}', model: m}}", "data.documents.questions=200"]
+        api.refine("auto", keys, run_dir=tmp_path / "run")
+        asked = len(server.requests)
+        document.write_text(DOCUMENT.replace("flour", "bread"))
+        api.refine("auto", keys, run_dir=tmp_path / "run", resume=True)
+
+    assert {"bread" in str(request) for request in server.requests[asked:]} == {True}
+    assert "bread" in (tmp_path / "run" / "documents.json").read_text()
+
+
 def test_a_resumed_refinement_leaves_the_answers_about_documents_as_they_are(tmp_path):
     rows = [
         {"question": f"Who {verb} it?", "answer": "Ada did.", "teacher_context": DOCUMENT} for verb in ("built", "ran")

@@ -70,14 +70,15 @@ def test_a_row_that_the_template_refuses_is_named_or_left_out(model: Path, tmp_p
 
 def test_questions_that_cannot_be_asked_are_listed_with_their_file(model: Path, tmp_path: Path) -> None:
     for name, row in {"test": GOOD, "validation": {**GOOD, "prompt": "Another?"}}.items():
-        (tmp_path / f"{name}.jsonl").write_text(f'{json.dumps(row)}\n{{"prompt": "no answer"}}\n')
+        (tmp_path / f"{name}.jsonl").write_text(f'{json.dumps(row)}\n{{"prompt": "no answer"}}\n{{"answer": "A"}}\n')
     asked = (f"data.test={tmp_path}/test.jsonl", f"eval.validation={tmp_path}/validation.jsonl", "eval.every=1")
     given = [*asked, "eval.validation_rows=1", "data.on_bad_row=skip"]
     left = preflight(config(tmp_path, [GOOD], *given))
-    assert len(left.test or []) == 1
+    assert [row.is_unanswerable for row in left.test or []] == [False, True]
     assert {(row.line, row.file) for row in left.train.bad} == {
-        (2, f"{tmp_path}/test.jsonl"),
+        (3, f"{tmp_path}/test.jsonl"),
         (2, f"{tmp_path}/validation.jsonl"),
+        (3, f"{tmp_path}/validation.jsonl"),
     }
 
 
