@@ -108,14 +108,16 @@ Resume = Annotated[bool, typer.Option("--resume", help="Go on with the run in th
 RunDir = Annotated[str | None, typer.Option("--run-dir", metavar="DIR", help="The run folder (run.dir).")]
 
 
-def there(run: Path) -> Path:
+def existing_run(run: Path) -> Path:
     """Typer callback that returns the run folder, or raises `ConfigError` if it does not exist."""
     if not run.is_dir():
         raise ConfigError(f"{run}: no such run folder")
     return run
 
 
-RunFolder = Annotated[Path, typer.Argument(metavar="RUN", callback=there, help="The folder of a run that is going on.")]
+RunFolder = Annotated[
+    Path, typer.Argument(metavar="RUN", callback=existing_run, help="The folder of a run that is going on.")
+]
 Address = Annotated[
     str | None,
     typer.Option("--address", metavar="HOST:PORT", help="Its Ray cluster, if not the one on record in the folder."),

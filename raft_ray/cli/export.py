@@ -7,7 +7,7 @@ from typing import Annotated
 
 import typer
 
-from raft_ray.cli.app import Overrides, command, named_config, say, there
+from raft_ray.cli.app import Overrides, command, existing_run, named_config, say
 from raft_ray.compat.formats import named_format
 from raft_ray.compat.notices import warn_once
 from raft_ray.errors import ConfigError
@@ -17,7 +17,8 @@ from raft_ray.runs.folders import check_one_training, check_stays
 @command("export")
 def export_run(
     run: Annotated[
-        Path, typer.Argument(metavar="RUN", callback=there, help="The folder of a run that refined, or trained LoRA.")
+        Path,
+        typer.Argument(metavar="RUN", callback=existing_run, help="The folder of a run that refined, or trained LoRA."),
     ],
     out: Annotated[Path, typer.Argument(metavar="OUT", help="The new file or folder.")],
     overrides: Overrides = None,

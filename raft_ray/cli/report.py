@@ -7,11 +7,11 @@ from typing import Annotated
 
 import typer
 
-from raft_ray.cli.app import command, say, there
+from raft_ray.cli.app import command, existing_run, say
 
 
 @command("report")
-def report(run: Annotated[Path, typer.Argument(metavar="RUN", callback=there, help="The run folder.")]) -> None:
+def report(run: Annotated[Path, typer.Argument(metavar="RUN", callback=existing_run, help="The run folder.")]) -> None:
     """Write a run's reports anew from the files in its folder.
 
     These are RUN/report.html, and RUN/refine_report.html for stage 1.

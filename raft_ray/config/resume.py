@@ -2,7 +2,7 @@
 
 A model that is trained and an evaluation that is made are taken as they are. With other settings they would stand in
 the report under a config that they do not follow. A model may be trained on, for more steps than were asked for before.
-A checkpoint remembers the values with which it was made (`deciding`), also where `config.yaml` was edited since.
+A checkpoint remembers the values with which it was made (`model_settings`), also where `config.yaml` was edited since.
 """
 
 from __future__ import annotations
@@ -95,8 +95,8 @@ def settle_names(config: Config, overrides: list[str]) -> None:
         keep_choices(config)
         keep_earlier_values(config, overrides)
     for key, owner, text in texts(config):
-        there = os.path.abspath(home(before.get(key, "")))
-        if key in before and os.path.abspath(home(text)) in (there, COMMIT.sub("", there)):
+        stored_path = os.path.abspath(home(before.get(key, "")))
+        if key in before and os.path.abspath(home(text)) in (stored_path, COMMIT.sub("", stored_path)):
             owner[key[-1]] = before[key]
             continue
         is_model = key[:2] == ("compare", "models") or key[-2:] == ("eval", "base")
@@ -220,7 +220,7 @@ def check_repeated(config: Config, overrides: list[str]) -> None:
         )
 
 
-def deciding(config: Config) -> dict[str, Any]:
+def model_settings(config: Config) -> dict[str, Any]:
     """Returns the JSON values of the keys that determine the model after a given number of steps."""
     others = {*unused(config), "run.storage"}
     return {

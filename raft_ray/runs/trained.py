@@ -15,7 +15,7 @@ from typing import Any
 
 from raft_ray import __version__
 from raft_ray.config import Config
-from raft_ray.config.resume import changed, deciding, implied_values
+from raft_ray.config.resume import changed, implied_values, model_settings
 from raft_ray.errors import ConfigError, RaftError, ResumeError
 from raft_ray.models.loading import stretched_context
 from raft_ray.models.locations import files_identity, model_identity
@@ -77,7 +77,7 @@ class Trained:
 def what_decides(config: Config) -> dict[str, Any]:
     """Returns the settings and file hashes that determine the trained model.
 
-    These are the values of `deciding`, a hash of each local model folder (whose content may change), and
+    These are the values of `model_settings`, a hash of each local model folder (whose content may change), and
     `model.context` if it selects the rotary factors (`raft_ray.models.rope`).
     """
     named = {key: attrgetter(key)(config) for key in ("model.path", "model.adapter", "teacher.path")}
@@ -87,7 +87,7 @@ def what_decides(config: Config) -> dict[str, Any]:
         f"files of {key}": (files_identity(folder) if key == "model.adapter" else model_identity(str(folder)))[:12]
         for key, folder in folders.items()
     }
-    return deciding(config) | hashes | {"model.context": stretched_context(config.model)}
+    return model_settings(config) | hashes | {"model.context": stretched_context(config.model)}
 
 
 def check_same_base(settings: Mapping[str, str], config: Config, instead: str) -> None:

@@ -217,8 +217,8 @@ def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[
     mixed = split == "train" and any(map(_is_held_out, paths)) and not all(map(_is_held_out, paths))
     if mixed or any("train" in name and name.replace("train", "test") in names for name in names):
         raise DataError(f"{where}: its test or validation file would be read with its training file; name the file")
-    there = map(Path, resolve_pattern(DEFAULT_PATTERNS_ALL["train"][0], glob.escape(str(folder.absolute()))))
-    other = min((each for each in set(there) - set(of_splits) if has_known_ending(each)), default=None)
+    all_files = map(Path, resolve_pattern(DEFAULT_PATTERNS_ALL["train"][0], glob.escape(str(folder.absolute()))))
+    other = min((each for each in set(all_files) - set(of_splits) if has_known_ending(each)), default=None)
     if other and not any(map(_SPLIT.match, own)):
         raise DataError(
             f"{where}: by its name {own[-1]} is a split, and {other.name} would be left out; name the files, such as "

@@ -449,11 +449,11 @@ def _check_fallback_field(record: dict[str, Any], columns: ColumnsConfig, answer
     Next to `answer`, `response` is often some model's output, and next to `instruction`, `input` is not a question. If
     both prompt and answer fall back, the table mixes row formats, which is allowed.
     """
-    there = record.keys() - {*named_fields(columns), "answer.value", "answers"}
+    present = record.keys() - {*named_fields(columns), "answer.value", "answers"}
     asked = None if field_for(record, columns, "messages") else field_for(record, columns, "prompt")
     gaps = []
     for key, field in (("prompt", asked), ("answer", answer)):
-        names = [name for name in _USUAL[key] if name in there]
+        names = [name for name in _USUAL[key] if name in present]
         gaps += [(key, names[0], field)] if field in names[1:] else []
     if len(gaps) == 1 and gaps[0][2] in ("input", answer):
         key, empty, field = gaps[0]
@@ -462,8 +462,8 @@ def _check_fallback_field(record: dict[str, Any], columns: ColumnsConfig, answer
 
 def _text(record: dict[str, Any], field: str) -> str:
     if record.get(field) is None:
-        there = ", ".join(name for name, value in record.items() if value is not None) or "none"
-        raise Unusable(f"field '{field}' is {'empty' if field in record else 'missing'} (fields there: {there})")
+        filled = ", ".join(name for name, value in record.items() if value is not None) or "none"
+        raise Unusable(f"field '{field}' is {'empty' if field in record else 'missing'} (fields there: {filled})")
     if isinstance(record[field], str) and _PYTHON_CHAT.match(record[field]):
         raise Unusable(f"field '{field}' is a chat as Python prints it; write it in JSON (json.dumps)")
     return checked(record[field], field)

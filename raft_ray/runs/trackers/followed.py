@@ -22,7 +22,7 @@ from queue import SimpleQueue
 from typing import Any
 
 from raft_ray.config import Config, Schedule, Tracker
-from raft_ray.config.resume import deciding
+from raft_ray.config.resume import model_settings
 from raft_ray.errors import RaftError, first_line
 from raft_ray.runs.folders import copied_from
 from raft_ray.runs.trackers.clients import CLIENTS, Outcome, TrackedRun, TrackerClient, scalars_of
@@ -148,7 +148,7 @@ class Follower:
 
     def _rewind(self, step: int) -> None:
         kept = self._kind.keeps(step, self._state["last"])
-        settings, learner = deciding(self._config), self._config.learner
+        settings, learner = model_settings(self._config), self._config.learner
         if learner.schedule is not Schedule.constant:  # A step's rate depends on where the training ends.
             settings["length"] = [learner.epochs, learner.max_steps]
         now = {"settings": hashed(settings), "destination": hashed(self._kind.destination())}

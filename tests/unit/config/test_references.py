@@ -16,7 +16,7 @@ from raft_ray.cli.app import named_config
 from raft_ray.config import Method, settings
 from raft_ray.config.keys import explained, keys, takes
 from raft_ray.config.references import Reference, check_no_credentials
-from raft_ray.config.resume import check_same_run, deciding
+from raft_ray.config.resume import check_same_run, model_settings
 from raft_ray.errors import ConfigError
 from raft_ray.system.printable import one_line
 
@@ -54,7 +54,7 @@ def test_a_value_from_the_environment_is_resolved_in_memory_alone(tmp_path: Path
     assert SECRET not in (tmp_path / "sft.yaml").read_text()
     assert SECRET not in json.dumps(settings.flatten(config))
     # What checkpoints keep of the settings, and say of their changes.
-    assert SECRET not in json.dumps(deciding(config))
+    assert SECRET not in json.dumps(model_settings(config))
 
 
 def test_one_value_of_a_few_and_an_ordinary_text_are_no_references(monkeypatch: pytest.MonkeyPatch) -> None:

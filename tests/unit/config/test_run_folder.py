@@ -254,7 +254,7 @@ def test_a_row_that_is_half_trained_goes_on_as_it_began(tmp_path: Path) -> None:
 def test_the_keys_of_an_adapter_decide_the_model_of_a_run_that_has_one_and_the_teachers_place_none() -> None:
     # As versions without adapters wrote it.
     before = {
-        key: value for key, value in resume.deciding(fine()).items() if "adapter" not in key and "lora" not in key
+        key: value for key, value in resume.model_settings(fine()).items() if "adapter" not in key and "lora" not in key
     }
     for given, said in (
         ([], []),
@@ -267,15 +267,17 @@ def test_the_keys_of_an_adapter_decide_the_model_of_a_run_that_has_one_and_the_t
         (["model.adapter=./a"], ["model.adapter=./a (was null)"]),
     ):
         now = fine(*given)
-        assert resume.changes(before, resume.deciding(now), now) == said
-    placed = resume.deciding(fine("learner.lora.rank=4", "teacher.place=learner"))
-    assert placed == resume.deciding(fine("learner.lora.rank=4"))
+        assert resume.changes(before, resume.model_settings(now), now) == said
+    placed = resume.model_settings(fine("learner.lora.rank=4", "teacher.place=learner"))
+    assert placed == resume.model_settings(fine("learner.lora.rank=4"))
 
 
 def test_on_a_quantised_base_the_teachers_place_decides_the_model() -> None:
     own = fine("learner.lora.rank=4", "learner.lora.base=4bit")
     learner = fine("learner.lora.rank=4", "learner.lora.base=4bit", "teacher.place=learner")
-    assert resume.changes(resume.deciding(learner), resume.deciding(own), own) == ["teacher.place=own (was learner)"]
+    assert resume.changes(resume.model_settings(learner), resume.model_settings(own), own) == [
+        "teacher.place=own (was learner)"
+    ]
 
 
 def test_what_a_resumed_run_may_change_is_named_as_the_keys_are() -> None:

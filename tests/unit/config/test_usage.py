@@ -8,7 +8,7 @@ from own_config import fine, other_values, with_unused_changed
 from raft_ray.checks.notes import idle_keys, unlike_presets
 from raft_ray.config import Config, settings
 from raft_ray.config.keys import keys
-from raft_ray.config.resume import deciding
+from raft_ray.config.resume import model_settings
 from raft_ray.config.usage import _parts, unused
 
 SFT, REHEARSAL = "distill.method=sft", "distill.rehearsal.rows=4"
@@ -35,7 +35,7 @@ def test_no_unused_key_turns_a_part_on_so_that_a_resumed_run_would_not_see_it(me
     assert [key for key in idle if any(unused(made).keys() != idle for made in other_values(config, key))] == []
     changed = with_unused_changed(config)
     assert changed != config
-    assert deciding(changed) == deciding(config)
+    assert model_settings(changed) == model_settings(config)
 
 
 @pytest.mark.parametrize(

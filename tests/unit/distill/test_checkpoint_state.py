@@ -16,7 +16,7 @@ from hypothesis import strategies as st
 
 from actors.distill.checkpoint import TrainingState, place_steps, weights_only
 from raft_ray.config import settings
-from raft_ray.config.resume import deciding
+from raft_ray.config.resume import model_settings
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.step import random_state, set_random_state
 from raft_ray.distill.streams import Stream
@@ -79,7 +79,7 @@ def test_learners_that_moved_take_the_random_states_that_there_are(
 
 def test_what_decides_the_model_cannot_change_unless_that_is_asked_for() -> None:
     config = settings.load("raft", LIKE_BEFORE)
-    kept = replace(state(2), settings=deciding(config))
+    kept = replace(state(2), settings=model_settings(config))
     assert json.loads(json.dumps(kept.settings)) == kept.settings
     same = ["learner.num_workers=9", "rollout.actors=3", "learner.max_steps=50", "eval.samples=1", "run.storage=there"]
     assert kept.check_settings(settings.load("raft", [*LIKE_BEFORE, *same])) is None
@@ -115,10 +115,10 @@ def test_digests_differ_where_rows_do(
 
 
 def test_rehearsal_decides_the_model_where_there_is_any_and_its_prompts_cannot_change() -> None:
-    off = deciding(settings.load("raft", LIKE_BEFORE))
+    off = model_settings(settings.load("raft", LIKE_BEFORE))
     assert [key for key in off if key.startswith("distill.rehearsal")] == ["distill.rehearsal.rows"]
     on = [*LIKE_BEFORE, "distill.rehearsal.rows=4"]
-    kept = replace(state(2), settings=deciding(settings.load("raft", on)))
+    kept = replace(state(2), settings=model_settings(settings.load("raft", on)))
     with pytest.raises(RaftError, match=r"^distill\.rehearsal\.weight=3\.0 \(was 2\.0\): not what the run's"):
         kept.check_settings(settings.load("raft", [*on, "distill.rehearsal.weight=3"]))
 
