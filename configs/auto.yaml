@@ -20,7 +20,12 @@ run:
     - refine.tau
     - refine.attempts
     - refine.fallback_model
+    - distill.balance
+    - distill.fixed_lambda
     - distill.rewordings
+    - distill.pool.rows
+    - distill.pool.count
+    - distill.refusal
     - distill.damping.rank
     - distill.neighbours.rows
     - distill.neighbours.count

@@ -16,13 +16,13 @@ from actors.runtime.remote import run_task, timeout_of
 from actors.runtime.remote_counts import RemoteCount, remote_count
 from raft_ray.config import Config
 from raft_ray.distill.damping import (
-    READ_TOKENS,
     TAUGHT_TOKENS,
     SharedPass,
     damped_bases,
     sample_groups,
     sample_pairs,
     split_repeated,
+    tokens_to_read,
 )
 from raft_ray.distill.reused_targets import group_targets, stored_groups
 from raft_ray.distill.streams import Stream
@@ -57,7 +57,7 @@ def training_bases(
         kept = sample_pairs(table, once)
         groups = _scored_groups(config, table, once, repeated)
         stressed = sample_pairs(table, [*repeated, *stressed_rows], TAUGHT_TOKENS)
-        taught = sample_pairs(table, taught_rows, READ_TOKENS)
+        taught = sample_pairs(table, taught_rows, tokens_to_read(table))
         options = role_options(config, "teacher" if config.uses_teachers else "learner")
         work = partial(_compute, config, folder, kept, groups, taught, stressed, options["num_gpus"] > 0, run_dir)
         who = f"the damping ({run_dir / 'logs' / 'damping.log'})"

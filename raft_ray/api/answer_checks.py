@@ -74,21 +74,21 @@ def check_rewrite(question: str, gold: str, rewrite: str, *, entailment_model: s
 def check_rewording(
     question: str, answer: str, rewording: str, *, entailment_model: str | None = GUARD_MODEL
 ) -> str | None:
-    """Returns the reason for which a run refuses `rewording` as another wording of `question`, or `None`.
+    """Returns the reason for which `rewording` does not ask the same as `question`, or `None`.
 
-    `docs/auto.md` lists the reasons. A run also refuses a rewording that is nearer to another row's question.
+    `run --from` decides in this way whether a new row replaces an earlier one. `docs/adding-rows.md` lists the reasons.
 
     Args:
         question: the row's question.
         answer: the row's answer, which the rewording must not give away.
-        rewording: the text that would be trained with that answer.
+        rewording: the other wording.
         entailment_model: the NLI model's name or folder. Without one, only case and punctuation may differ.
 
     Example:
         >>> check_rewording("When was the company founded?", "1998", "Where was the company founded?")
         'question_word'
     """
-    from raft_ray.synthesis.rewording_guards import changed_question
+    from raft_ray.synthesis.same_question import changed_question
 
     return changed_question(question, answer, rewording, _usable(entailment_model, f"{question}\n{answer}"))
 

@@ -5,6 +5,7 @@ input_profile.py  measures the rows and the model
 teaching.py       tells knowledge from a skill
 measurement.py    test questions from the table, and validation
 recipe.py         target, token limits, learning rate, batch size and passes
+people.py         the written messages, the pool and the refusal
 protection.py     rehearsal, neighbours and damping, which keep what the model knew
 row_limits.py     the context, the KV cache and the length of rewrites, in the other presets
 
@@ -72,12 +73,14 @@ def choose_settings(
     from raft_ray.auto.default_model import choose_model
     from raft_ray.auto.input_profile import profile_inputs
     from raft_ray.auto.measurement import choose_held_out
+    from raft_ray.auto.people import choose_refusal
     from raft_ray.auto.protection import choose_first_base, choose_protection
     from raft_ray.auto.recipe import (
         choose_batches,
         choose_context_teacher,
         choose_limits,
         choose_nli_models,
+        choose_no_sampling,
         choose_rate,
         choose_target,
         choose_teaching,
@@ -98,7 +101,9 @@ def choose_settings(
     choose_teaching(chooser, profile)
     choose_nli_models(chooser, profile)
     profile = choose_held_out(chooser, profile)
+    choose_refusal(chooser, profile)
     choose_target(chooser, profile, scope)
+    choose_no_sampling(chooser, profile)
     choose_protection(chooser, profile)
     choose_context_teacher(chooser, profile)
     choose_limits(chooser, profile)

@@ -12,8 +12,10 @@ from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING
 from raft_ray.data import Row, RowTable
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
+from raft_ray.data.own_domain import has_own_domain
 from raft_ray.data.run_tables import RunTables
 from raft_ray.data.table_language import language_sample
+from raft_ray.data.taught_rows import shared_system_prompt
 from raft_ray.errors import DataError
 from raft_ray.matching.languages import ENGLISH, language_of
 from raft_ray.models.adapters import mlp_outputs
@@ -74,6 +76,8 @@ def profile_inputs(config: Config, scope: Scope, tables: RunTables | None = None
         language=language,
         contexts=train.contexts,
         is_documents=is_documents,
+        has_own_domain=has_own_domain(sample),
+        system=shared_system_prompt(sample),
         nli_model=model_for(text, DEFAULT_NLI_MODEL),
     )
 

@@ -15,12 +15,15 @@ SKILL_NEIGHBOUR_ROWS = 3
 DOCUMENT_NEIGHBOURS = 32
 """A question about a passage rarely asks for a known fact once its subject is swapped, so general questions prevail."""
 DOCUMENT_NEIGHBOUR_WEIGHT = 0.6
+OTHER_PRODUCT_NEIGHBOURS = 64
 NEIGHBOURS_PER_ADDED_ROW = 2
 MIN_ADDED_NEIGHBOURS = 32
 """A run that continues another rehearses that run's neighbours too, so few added rows need few new ones."""
 SHORT_TOKENS = 16
 """Beside longer answers the weights fall in proportion, since each token has a smaller share of the cross-entropy."""
 MIN_WEIGHT_SHARE = 0.25
+POOL_WEIGHT_SHARE = 0.8
+"""The pool puts all its weight on the first tokens, however long the answers are."""
 MAX_DRIFT = 0.1
 
 
@@ -28,7 +31,7 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
     """Chooses the settings that keep the model from forgetting what it knew.
 
     It prefers to restrict the directions of weight updates (`distill.damping`), and to rehearse related questions and
-    stored answers. Where damping cannot work, it rehearses newly sampled responses.
+    stored answers. Where damping cannot work, it rehearses more general prompts.
     """
     config, distill = chooser.config, chooser.config.distill
     if not profile.rows or not (distill.rehearsal.rows or "distill.rehearsal.rows" in config.run.auto):
@@ -39,10 +42,14 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         rank = min(DAMPING_RANK, profile.mlp_width // 2)
         chooser.propose({"distill.damping.rank": rank}, "Updates avoid the directions that other text uses")
     share = min(1.0, max(MIN_WEIGHT_SHARE, SHORT_TOKENS / max(1, profile.train.usual_answer)))
+    if distill.pool.rows:
+        share = max(share, POOL_WEIGHT_SHARE)
     if distill.damping.rank:
         _choose_for_damping(chooser, profile, share)
     else:
         chooser.propose({"distill.rehearsal.rows": 4}, "General prompts are rehearsed")
+        if config.distill.method.spec.samples and not (config.uses_distillation or config.model.thinking):
+            chooser.propose({"distill.rehearsal.kind": RehearsalKind.replay_kl}, "Their answers are written once")
     if config.uses_rollouts and distill.balance is not Balance.budget:  # A budget lowers the rate by itself.
         chooser.propose({"distill.rehearsal.max_drift": MAX_DRIFT}, "The steps shrink if rehearsed rows move too far")
     if not config.model.thinking:
@@ -51,6 +58,8 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
             values = {"distill.neighbours.rows": SKILL_NEIGHBOUR_ROWS, "distill.neighbours.count": 0}
         elif profile.is_documents:
             values["distill.neighbours.count"] = DOCUMENT_NEIGHBOURS
+        elif distill.pool.rows:
+            values["distill.neighbours.count"] = OTHER_PRODUCT_NEIGHBOURS
         elif config.run.earlier:
             wanted = max(MIN_ADDED_NEIGHBOURS, NEIGHBOURS_PER_ADDED_ROW * profile.rows)
             values["distill.neighbours.count"] = min(distill.neighbours.count, wanted)
@@ -70,7 +79,8 @@ def _choose_for_damping(chooser: Chooser, profile: InputProfile, share: float) -
         "learner.beta2": 0.95,
     }
     # Stored answers lack the thinking, and a drift budget is steered by the student's own samples.
-    if config.uses_distillation and not config.model.thinking and config.distill.balance is not Balance.budget:
+    has_teacher = config.distill.method.spec.samples
+    if has_teacher and not config.model.thinking and config.distill.balance is not Balance.budget:
         values["distill.rehearsal.kind"] = RehearsalKind.replay_kl
     if config.learner.lora.rank and profile.mlp_outputs:
         values["learner.lora.target_modules"] = list(profile.mlp_outputs)

@@ -3,9 +3,11 @@
 from __future__ import annotations
 
 import math
+from operator import attrgetter
 
 from raft_ray.auto.measurement import choose_validation_steps
-from raft_ray.config import Config, DomainMetric, RehearsalKind, ShowReference, Target, Teaches
+from raft_ray.auto.people import choose_messages
+from raft_ray.config import Balance, Config, DomainMetric, RehearsalKind, ShowReference, Target, Teaches
 from raft_ray.config.choices import Chooser
 from raft_ray.config.common import SMALL_MODEL
 from raft_ray.config.method import BUILTIN
@@ -37,7 +39,7 @@ MIN_STEPS = 50
 MIN_FURTHER_STEPS = 20
 """A model that is taught more has learned the form of the answers already."""
 MAX_EPOCHS = 20
-REWORDINGS = 6
+PASSAGE_WORDINGS = 6
 LEARNED_AT = 0.8
 FALLBACK_MODEL = SMALL_MODEL
 """The smallest model tried that joins nearly every question and terse answer into a faithful sentence."""
@@ -58,6 +60,11 @@ CONTEXT_FRAME_TOKENS = 64
 """Room for the words that introduce a row's context to the teacher."""
 THINKING_TOKENS = 1024
 """Added to each token limit of a model that thinks before it answers."""
+ROLLOUT_KEYS = (
+    *("rollout.actors", "rollout.max_actors", "rollout.sleep_mode", "teacher.path", "teacher.reference_dropout"),
+    *("sync.max_staleness", "sync.in_flight", "sync.backend", "sync.adapter"),
+)
+"""A user who changes one of these expects rollouts."""
 
 
 def choose_teaching(chooser: Chooser, profile: InputProfile) -> None:
@@ -85,10 +92,7 @@ def choose_nli_models(chooser: Chooser, profile: InputProfile) -> None:
             dict.fromkeys(("refine.entailment_model", "eval.entailment_model"), MULTILINGUAL_MODEL), language
         )
     else:
-        chooser.lines.append(
-            f"{language}, which no NLI model reads. The run goes without sampled rewordings, and answers are "
-            "matched word for word"
-        )
+        chooser.lines.append(f"{language}, which no NLI model reads, so answers are matched word for word")
 
 
 def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
@@ -129,6 +133,8 @@ def _choose_gold(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
         chooser.propose(gold, "The answers are labels, which stay as they are")
     elif profile.teaches is Teaches.skill and rewrites_itself:
         chooser.propose(gold, "The answers show the form that the task asks for, and stay as they are")
+    elif profile.kind is AnswerKind.prose and rewrites_itself and config.distill.pool.rows:
+        chooser.propose(gold, "The answers are the owner's own words, and stay as they are")
     elif profile.kind is AnswerKind.facts and rewrites_itself and (why := _why_bare(config, profile)):
         chooser.propose(gold, f"The answers are terse facts, which stay as they are, since {why}")
     elif profile.kind is AnswerKind.formal or profile.has_thinking:
@@ -146,6 +152,21 @@ def _why_bare(config: Config, profile: InputProfile) -> str | None:
     if config.model.thinking:
         return "the model thinks before it answers"
     return None if profile.is_english else "only English sentences can be checked"
+
+
+def choose_no_sampling(chooser: Chooser, profile: InputProfile) -> None:
+    """Proposes to train the rows by their cross-entropy alone, which needs no rollouts.
+
+    The KL on the rows stays where a teacher reads their contexts, for a model that thinks, and if the user has set a
+    balance of the two losses or one of `ROLLOUT_KEYS`.
+    """
+    config = chooser.config
+    is_open = {"distill.balance", "distill.fixed_lambda", "distill.off_policy"} <= set(config.run.auto)
+    needs_teacher = 2 * profile.contexts > profile.rows or config.model.thinking
+    wants_rollouts = any(attrgetter(key)(config) != attrgetter(key)(Config()) for key in ROLLOUT_KEYS)
+    if profile.rows and config.shows_reference and is_open and not (needs_teacher or wants_rollouts):
+        values = {"distill.balance": Balance.fixed, "distill.fixed_lambda": 0.0}
+        chooser.propose(values, "The rows are trained by their cross-entropy alone, so no step samples")
 
 
 def choose_context_teacher(chooser: Chooser, profile: InputProfile) -> None:
@@ -183,12 +204,14 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
         return min(8 * math.ceil((tokens + thinking) / 8), profile.context // 2)
 
     limits = {
-        # A step waits for its longest response. The cross-entropy covers the whole answer in any case.
-        "rollout.max_new_tokens": limit(max(usual / 2, 16 if profile.teaches is Teaches.skill else MIN_ROLLOUT_TOKENS)),
         # The student learns to stop where the domain's answers do, so rehearsal must reach that far.
         "distill.rehearsal.max_new_tokens": limit(min(max(usual, 32), 128)),
         "eval.domain_max_new_tokens": limit(1.25 * answer + 32),
     }
+    if config.uses_distillation:
+        # A step waits for its longest response. The cross-entropy covers the whole answer in any case.
+        least = 16 if profile.teaches is Teaches.skill else MIN_ROLLOUT_TOKENS
+        limits["rollout.max_new_tokens"] = limit(max(usual / 2, least))
     if config.target is not Target.gold:
         limits["refine.max_new_tokens"] = limit(rewrite_tokens(usual))
     chooser.propose(limits, f"Most answers have up to {usual} tokens, and the longest has {answer}")
@@ -232,15 +255,13 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
         epochs = max(DOCUMENT_EPOCHS, for_min_steps)
         chooser.propose({"learner.epochs": epochs}, "Each fact is asked for by several questions")
         if config.distill.method.spec.teacher_reads_answer:
-            chooser.propose({"distill.rewordings": REWORDINGS}, "Each epoch asks the questions in other words")
+            chooser.propose({"distill.rewordings": PASSAGE_WORDINGS}, "Each epoch asks the questions in other words")
     elif not is_skill and profile.kind and (usual_epochs := MEMORISING_EPOCHS.get(profile.kind)):
         epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
         chooser.propose({"learner.epochs": epochs}, "Knowledge is learned row by row")
-        if learner.epochs > 1 and epochs > 3 and config.distill.method.spec.teacher_reads_answer:
-            chooser.propose(
-                {"distill.rewordings": REWORDINGS},
-                "Answers must also be recalled when they are asked for in other words",
-            )
+        is_reworded = learner.epochs > 1 and epochs > 3
+        if (is_reworded or config.distill.pool.rows) and config.distill.method.spec.teacher_reads_answer:
+            choose_messages(chooser, profile)
     else:
         epochs = max(_skill_epochs(profile), for_min_steps)
         chooser.propose({"learner.epochs": epochs}, "The rows teach one skill together")

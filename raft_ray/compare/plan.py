@@ -41,6 +41,7 @@ _VARIANTS = (
     "distill.off_policy",
     "distill.rehearsal.rows",
     "distill.neighbours.rows",
+    "distill.pool.rows",
     "distill.damping.rank",
 )
 """Config keys that turn a method into a different method."""

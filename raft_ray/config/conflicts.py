@@ -243,12 +243,16 @@ def _answers(config: Config) -> Iterator[str]:
 
 
 def _protections(config: Config) -> Iterator[str]:
-    """Yields an error message for each setting that conflicts with damping or neighbours."""
+    """Yields an error message for each setting that conflicts with damping, neighbours or the pool."""
     distill = config.distill
     if distill.damping.rank and not distill.rehearsal.rows:
         yield "$distill.damping.rank: protects the text that is rehearsed; set distill.rehearsal.rows=4, or $reset"
     if distill.damping.rank and config.learner.lora.dora:
         yield "$distill.damping.rank: cannot damp the norms that DoRA trains; set learner.lora.dora=false, or $reset"
+    if distill.pool.rows and not distill.rewordings:
+        yield "$distill.pool.rows: is labelled by the rows' messages; set distill.rewordings=24, or $reset"
+    if distill.pool.rows and config.model.thinking:
+        yield "$distill.pool.rows: its answers lack the model's thinking ($model.thinking); $reset"
     if distill.neighbours.rows and not distill.rehearsal.rows:
         yield "$distill.neighbours.rows: are an addition to rehearsal; set distill.rehearsal.rows=4, or $reset"
     if distill.neighbours.rows and config.model.thinking:

@@ -150,8 +150,8 @@ class NeighboursConfig:
     """Neighbours per step. The original model writes and answers them before training, and `neighbours.jsonl` lists
     them. 0 is off."""
     count: NonNegativeInt = 128
-    """The neighbours that are spread over the table's rows. Up to three quarters as many follow in the forms that the
-    model answers surely. Set 0 for a skill, which shall carry over to new inputs."""
+    """The questions that are spread over the table's rows. Among facts, up to three quarters as many follow in the
+    forms that the model answers surely. Set 0 for a skill, which shall carry over to new inputs."""
     general: NonNegativeInt | None = None
     """How many of the shipped general-knowledge questions are rehearsed among them; null takes all."""
     weight: PositiveFloat = 1.0
@@ -168,6 +168,16 @@ class DampingConfig:
     rank: NonNegativeInt = 0
     """The number of such directions in each layer. Only the upper MLPs' output matrices are trained then, or the
     layers of `learner.lora`. It needs rehearsal. 0 is off."""
+
+
+@dataclass
+class PoolConfig:
+    """Messages within an FAQ's domain, each trained on the first tokens of a row's answer or of `distill.refusal`."""
+
+    rows: NonNegativeInt = 0
+    """Messages per step. `pool.jsonl` lists them. It needs `distill.rewordings`. 0 is off."""
+    count: NonNegativeInt = 900
+    """The messages that are written without a row in view. The rows' own messages and keywords join them."""
 
 
 @dataclass
@@ -200,19 +210,20 @@ class DistillConfig:
     λ = 0.1, T = 1 and the whole vocabulary)."""
     rehearsal: RehearsalConfig = field(default_factory=RehearsalConfig)
     rewordings: NonNegativeInt = 0
-    """How many rewordings of each short question are sampled before training. Those that ask the same are kept, with
-    some fixed variants of the question. From the second epoch on, a row is asked in each wording in turn. The run
-    folder's `rewordings.jsonl` lists them. A row with a teacher's context gets this many variants by rule instead. 0 is
-    off."""
+    """About how many messages that people might type are written for each short question. Those that lead back to
+    their row are kept, and from the second epoch on, a row is asked in each of them in turn. `rewordings.jsonl` lists
+    them. A row with a teacher's context gets this many variants by rule instead. 0 is off."""
     ema_lag: bool = False
     """Take λ from the moving averages up to the step before. This departs from Eq. 11, and saves the second forward
     pass of a step whose graphs do not fit into memory together (`learner.graphs`)."""
     neighbours: NeighboursConfig = field(default_factory=NeighboursConfig)
     damping: DampingConfig = field(default_factory=DampingConfig)
     reworder: str = "self"
-    """The model that writes `distill.rewordings`: `self` is the original one, and a name in `refine.models` is a larger
-    model or an endpoint."""
+    """The model that writes the messages, the pool and the test questions: `self` is the original one, and a name in
+    `refine.models` is a larger model or an endpoint."""
     earlier_rows: NonNegativeInt = 6
     """The rows of `run.earlier` that each step rehearses. With 0 they are only measured."""
     refusal: str | None = None
-    """The reply to a question within the table's domain that no row answers. Null trains none."""
+    """The reply to a question within the table's domain that no row answers. `distill.pool` trains it. Null
+    trains none."""
+    pool: PoolConfig = field(default_factory=PoolConfig)

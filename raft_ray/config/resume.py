@@ -35,13 +35,14 @@ _CHECKPOINT = {
     *(f"model.{name}" for name in ("path", "adapter", "dtype", "thinking", "date")),
     *(f"distill.{name}" for name in ("method", "target", "loss", "off_policy")),
     *(f"distill.rehearsal.{name}" for name in ("rows", "every", "kind", "prompts", "split", "forms")),
-    *("distill.neighbours.rows", "distill.damping.rank", "run.earlier", "distill.earlier_rows"),
+    *("distill.neighbours.rows", "distill.pool.rows", "distill.damping.rank", "run.earlier", "distill.earlier_rows"),
     *("eval.every", "eval.validation", "eval.validation_rows", "eval.table_rows", "eval.best_by"),
     *(f"learner.lora.{name}" for name in ("rank", "alpha", "target_modules", "rslora", "dora", "base")),
 }
 _FROM_FIRST_STEP = {
     *("learner.beta1", "learner.beta2", "distill.ema_beta", "distill.rewordings"),
     *("distill.reworder", "distill.neighbours.count", "distill.neighbours.general"),
+    *("distill.pool.count", "distill.refusal"),
     *("teacher.template", "teacher.reference", "teacher.reference_turns"),
 }
 """Keys that cannot change after the first step. A moving average's bias correction needs its original β, and the

@@ -240,11 +240,14 @@ def for_method(config: Config, method: str, overrides: dict[str, Any] | None = N
 def as_named(distill: DistillConfig) -> DistillConfig:
     """Returns a copy of the `distill` settings with all additions to the method's standard form turned off.
 
-    These are a custom target or loss, rehearsal, neighbours, damping, rewordings, a drift budget and `off_policy`.
+    These are a custom target or loss, rehearsal, neighbours, damping, rewordings, the pool, a drift budget, a λ of 0
+    and `off_policy`.
     """
-    balance = Balance.ema if distill.balance is Balance.budget else distill.balance
+    is_changed = distill.balance is Balance.budget or distill.fixed_lambda == 0
+    balance = Balance.ema if is_changed else distill.balance
     distill = _without_rehearsal(replace(distill, balance=balance))
-    return replace(distill, rewordings=0, target=Target.auto, loss=Loss.ce, off_policy=False)
+    distill = replace(distill, rewordings=0, pool=replace(distill.pool, rows=0))
+    return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False)
 
 
 def _without_rehearsal(distill: DistillConfig) -> DistillConfig:

@@ -33,7 +33,7 @@ from raft_ray.errors import ModelError
 from raft_ray.maths.sequences import common_prefix_length
 from raft_ray.models.head import Pair
 from raft_ray.models.prefix_tree import build_tree, predicting_hidden, tree_depth
-from raft_ray.models.prompts import EncodedRow
+from raft_ray.models.prompts import EncodedRow, EncodedRows
 
 SAMPLE_TOKENS = 12288
 """About the most tokens that are read of the rehearsed text."""
@@ -41,6 +41,7 @@ TAUGHT_TOKENS = 6144
 """About the most tokens that are recorded of the table, of which only the principal directions are needed."""
 READ_TOKENS = 8 * TAUGHT_TOKENS
 """About the most tokens that are read of the table. Those that are recorded are drawn from all of them."""
+QUESTION_TOKENS = 16
 RECORDED_TOKENS = 2 * SAMPLE_TOKENS + 2 * TAUGHT_TOKENS
 """About the most tokens that are recorded in all, with prefixes that are read again and with the stressed rows."""
 PASS_TOKENS = 512
@@ -87,6 +88,12 @@ def sample_pairs(table: Mapping[int, EncodedRow], indices: Sequence[int], limit:
         if tokens >= limit:
             break
     return pairs
+
+
+def tokens_to_read(table: EncodedRows) -> int:
+    """Returns how many tokens of the taught examples are read: enough to meet each distinct answer about twice."""
+    answers = {tuple(answer) for _, answer in sample_pairs(table, table.indices(), READ_TOKENS)}
+    return min(READ_TOKENS, TAUGHT_TOKENS + 2 * sum(len(answer) + QUESTION_TOKENS for answer in answers))
 
 
 def sample_groups(groups: Sequence[list[EncodedRow]], limit: int = SAMPLE_TOKENS) -> list[list[EncodedRow]]:

@@ -10,20 +10,13 @@ import yaml
 
 from raft_ray.config.settings import configs_dir
 from raft_ray.data.chats.messages import Messages
-from raft_ray.models.templates import asking, fill
+from raft_ray.models.templates import fill
 
 
 @cache
 def load_examples() -> str:
     """Returns the text of `rewrite_examples.yaml`: the prompt templates and few-shot examples for rewriting."""
     return (configs_dir() / "prompts" / "rewrite_examples.yaml").read_text(encoding="utf-8")
-
-
-def rewording_chat(question: str, language: str | None = None) -> Messages:
-    """Returns the chat that asks for `question` in other words, in the named `language` if that is not English."""
-    kind = parse_examples(load_examples())["foreign_questions" if language else "questions"]
-    chat = with_examples(kind, [{"role": "user", "content": question}])
-    return asking(kind["template"], chat, language=language or "")
 
 
 def with_examples(kind: dict[str, Any], messages: Messages) -> Messages:

@@ -64,7 +64,7 @@ class _MeanPooled:
         import torch
 
         by_length = sorted(set(texts), key=lambda text: (len(text), text))
-        vectors = {}
+        vectors: dict[str, np.ndarray] = {}
         for start in range(0, len(by_length), BATCH):
             batch = by_length[start : start + BATCH]
             inputs = self._tokenizer(batch, padding=True, truncation=True, max_length=MAX_TOKENS, return_tensors="pt")

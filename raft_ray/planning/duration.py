@@ -135,6 +135,8 @@ def _step_tokens(config: Config, workload: Workload) -> float:
 def _preparation_tokens(config: Config, workload: Workload) -> float:
     distill = config.distill
     written = (workload.rows - workload.contexts) * distill.rewordings * float(QUESTION_TOKENS)
+    if distill.pool.rows:
+        written += distill.pool.count * QUESTION_TOKENS
     if config.refine.enabled:
         written += workload.rows * config.refine.attempts * (workload.prompt_tokens + 2 * workload.answer_tokens)
     if distill.rehearsal.rows:

@@ -58,3 +58,7 @@ class InputProfile:
     """The number of rows with a text that only the teacher reads."""
     is_documents: bool = False
     """Whether most rows are questions about passages, each of which has several."""
+    has_own_domain: bool = False
+    """Whether the rows are about their owner's product or service (`raft_ray.data.own_domain`)."""
+    system: str | None = None
+    """The system prompt of most rows."""

@@ -41,6 +41,8 @@ _PREAMBLE = re.compile(
     re.IGNORECASE,
 )
 _FENCE_OR_TAG = re.compile(r"```|</\w+>")
+_FIRST_PERSON = re.compile(r"\b(?:[Ww]e|[Oo]urs?|us|[Mm]y|me)\b|(?<![A-Z][a-z]{2} )\bI(?=['’]| [a-z])")
+_PERSON_AND_WORD = re.compile(r"\b(?:[Yy]our?|[Mm]y|I) (?!can\b|have\b|need\b)[a-z]+")
 _LEAK_AT_START = 3
 _LEAK_ANYWHERE = 4
 _MIN_PAIR_REPEATS = 3
@@ -208,6 +210,22 @@ def changed_form(case: Case, config: RefineConfig) -> bool:
     return lists_same_items(case.candidate, case.gold, is_ordered=True) is False
 
 
+def speaker(case: Case, config: RefineConfig) -> bool:
+    """With `refine.by_kind`, rejects an English candidate that changes who speaks to whom.
+
+    It must keep the gold answer's "we" or "I", and must not take over the question's "your hours" or "my order".
+    """
+    if not config.by_kind:
+        return False
+    if _FIRST_PERSON.search(case.gold) and not _FIRST_PERSON.search(case.candidate):
+        return True
+    asked, gold, said = (
+        {phrase.lower() for phrase in _PERSON_AND_WORD.findall(text)}
+        for text in (case.question, case.gold, case.candidate)
+    )
+    return bool(asked & said - gold)
+
+
 def graded_wrong(case: Case, config: RefineConfig) -> bool:
     """With `refine.by_kind`, rejects a sentence for a terse answer that the evaluation would grade as wrong."""
     if not (config.require_key_facts and config.by_kind) or answer_kind(case.gold) is not AnswerKind.facts:
@@ -217,7 +235,7 @@ def graded_wrong(case: Case, config: RefineConfig) -> bool:
 
 
 _OF_FORM = (tags, empty, leak, echo, unchanged, repetition, language, length)
-_IN_ORDER = (*_OF_FORM, key_facts, opposite, invented, marks, formulas, choice, changed_form, graded_wrong)
+_IN_ORDER = (*_OF_FORM, key_facts, opposite, invented, marks, formulas, choice, changed_form, speaker, graded_wrong)
 GUARDS: dict[str, Callable[[Case, RefineConfig], bool]] = {guard.__name__: guard for guard in _IN_ORDER}
 """The guards by name, in the order in which they run. The first that fires is the rejection reason."""
 

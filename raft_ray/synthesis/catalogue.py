@@ -18,11 +18,12 @@ from raft_ray.synthesis.earlier_rows import EARLIER_ROWS
 from raft_ray.synthesis.example_lines import encode_example, read_examples
 from raft_ray.synthesis.interface import StreamSource, Synthesis, TextSource
 from raft_ray.synthesis.neighbours import NEIGHBOURS
+from raft_ray.synthesis.pool import POOL
 from raft_ray.synthesis.rehearsal_writer import REHEARSAL
 from raft_ray.synthesis.rewording import REWORDINGS
 
 FILE = "streams.json"
-STREAM_SOURCES: list[StreamSource] = [REHEARSAL, NEIGHBOURS, EARLIER_ROWS]
+STREAM_SOURCES: list[StreamSource] = [REHEARSAL, NEIGHBOURS, EARLIER_ROWS, POOL]
 """The streams are written and numbered in this order. A program may append its own before it starts a run."""
 
 _STREAMS = TypeAdapter(list[Stream])

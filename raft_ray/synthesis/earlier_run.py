@@ -32,10 +32,11 @@ from raft_ray.generation.embed import make_embedder, unit_vectors
 from raft_ray.storage.files import home, write_whole
 from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.rewording import FILE as REWORDINGS_FILE
-from raft_ray.synthesis.rewording import MIN_SIMILARITY
-from raft_ray.synthesis.rewording_guards import changed_question, named_things
+from raft_ray.synthesis.same_question import changed_question, named_things
 from raft_ray.synthesis.subjects import can_reword
 
+MIN_SIMILARITY = 0.7
+"""The least cosine between two wordings of one question."""
 SHOWN_REPLACEMENTS = 5
 SHOWN_CHARACTERS = 80
 

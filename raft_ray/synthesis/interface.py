@@ -86,14 +86,22 @@ class Synthesis:
         return [{"role": "system", "content": system}] if system else []
 
     def ask(
-        self, requests: Sequence[Request], phase: str | None, *, temperature: float, limit: int, shared: bool = False
+        self,
+        requests: Sequence[Request],
+        phase: str | None,
+        *,
+        temperature: float,
+        limit: int,
+        shared: bool = False,
+        model: str = SELF,
     ) -> list[Completion]:
-        """Returns the original model's completions, which it writes in batches of `refine.batch`.
+        """Returns a model's completions, which it writes in batches of `refine.batch`.
 
         Args:
             phase: the name of the progress bar, or None for no bar.
             limit: the most tokens of a completion.
             shared: the requests do not depend on the table, so other runs may reuse them from the user's cache.
+            model: the original model, or a name in `refine.models`.
         """
         seed = self.config.run.seed if temperature else 0
         sampling = Sampling(temperature=temperature, max_new_tokens=limit, seed=seed)
@@ -102,7 +110,7 @@ class Synthesis:
         for start in range(0, len(requests), self.config.refine.batch):
             progress(start, len(requests))
             batch = requests[start : start + self.config.refine.batch]
-            generate = partial(self.model(SELF), batch, **sampling)
+            generate = partial(self.model(model), batch, **sampling)
             if shared and self.cache_key is not None:
                 key = ["synthesis", self.cache_key, sampling, [asdict(request) for request in batch]]
                 completions += reused(key, list[Completion], generate)

@@ -4,8 +4,10 @@ A student that learns "What is the capital of Iowa?" tends to give that row's an
 model lists things like each question's subject, and answers the question about them. Training holds the student to
 these answers. A hash of the new subject holds a share of all neighbours out for the evaluation's near facts.
 
-Most of a small model's answers are guesses, and only a few forms of question reach what it knows. A second round
-therefore asks more questions of those forms, and a neighbour whose answer the model is sure of is rehearsed more often.
+Most of a small model's answers are guesses, which are not held, and only a few forms of question reach what it knows.
+A second round therefore asks more questions of those forms.
+
+Within an FAQ's domain, the model can only guess. There, a neighbour is a row's question about another company.
 
 A small model often answers a question of another language in English. For such a table, the model that writes and
 scores the neighbours' answers is told to use the table's language, which the student thereby learns to do unasked.
@@ -17,8 +19,8 @@ the table has a system prompt, every second one is asked under it.
 from __future__ import annotations
 
 import math
+import random
 from collections.abc import Iterable, Sequence
-from dataclasses import replace
 from itertools import chain, cycle, islice, zip_longest
 from pathlib import Path
 from typing import NamedTuple
@@ -33,7 +35,7 @@ from raft_ray.data.table_language import language_sample
 from raft_ray.distill.streams import Response, Stream
 from raft_ray.generation.embed import make_embedder, unit_vectors
 from raft_ray.generation.requests import Completion, Request
-from raft_ray.matching.key_facts import content_words, invented_facts
+from raft_ray.matching.key_facts import content_words, invented_facts, states
 from raft_ray.matching.languages import language_name, may_be_english
 from raft_ray.models.templates import asking
 from raft_ray.storage.files import home
@@ -41,16 +43,15 @@ from raft_ray.storage.hashing import text_seed
 from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.example_lines import Line
 from raft_ray.synthesis.interface import StreamSource, Synthesis, WrittenTexts
+from raft_ray.synthesis.message_writer import askable_rows, is_faq
 from raft_ray.synthesis.stated_facts import SHORT_ANSWER_TOKENS, short_answer_request, sure_fact
-from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects, mentioned, taught_questions
+from raft_ray.synthesis.subjects import Subject, can_reword, find_subjects, mentioned, split_at_names, taught_questions
 
 FILE = "neighbours.jsonl"
 ANSWER_TOKENS = 16
 """The token limit of an answer to a general-knowledge question. The fact stands in the first sentence."""
 NEIGHBOUR_TOKENS = 20
 """The token limit of a neighbour's answer, which is rehearsed up to the end of its fact."""
-GUESS_WORDS = 9
-"""Of an answer without a sure fact, only this many words are rehearsed."""
 SECOND_ROUND = 0.75
 """The most questions of the second round, as a share of the first."""
 QUESTIONS_PER_FACT = 10
@@ -67,6 +68,13 @@ NAMES_PER_LIST = 1.5
 """About how many usable names a list gives to training, and as many to the evaluation."""
 SAME_THING = 0.7
 """Names with this cosine may mean the same thing, as "UK" and "Britain" do."""
+OTHER_PRODUCTS = (
+    *("Adobe", "Airbnb", "Amazon", "Costco", "Dropbox", "eBay", "FedEx", "Gmail", "IKEA", "Instagram", "LinkedIn"),
+    *("Netflix", "Nike", "Ryanair", "Samsung", "Shopify", "Spotify", "Starbucks", "Tesla", "Uber", "WhatsApp"),
+    *("Xbox", "YouTube"),
+)
+SMALL_TALK = ("hello", "Hi there", "good morning", "thanks", "Thank you, that helped!", "ok bye", "how are you?")
+"""These messages are held beside an FAQ, whose pool would otherwise teach the student to decline them."""
 _LISTS = """Lists of similar things
 - Danube, Rhine, Thames, Nile, Volga, Amazon
 - Jane Austen, Mark Twain, Charles Dickens, Leo Tolstoy, Virginia Woolf
@@ -97,8 +105,6 @@ class AnsweredNeighbour(NamedTuple):
     neighbour: Neighbour
     answer: Completion
     fact: regex.Match[str] | None
-    is_follow_up: bool
-    """It was asked in the second round."""
 
 
 def is_held_out(name: str) -> bool:
@@ -143,14 +149,14 @@ def answered_neighbours(
         language: the language in which the model is told to answer, if any.
     """
 
-    def answered(neighbours: list[Neighbour], is_follow_up: bool) -> list[AnsweredNeighbour]:
+    def answered(neighbours: list[Neighbour]) -> list[AnsweredNeighbour]:
         requests = [Request(_in_language(each.messages, language), scored=True) for each in neighbours]
         answers = synthesis.ask(requests, phase, temperature=0.0, limit=limit)
         facts = _sure_facts(synthesis, [each.question for each in neighbours], answers)
-        return [AnsweredNeighbour(*each, is_follow_up) for each in zip(neighbours, answers, facts, strict=True)]
+        return [AnsweredNeighbour(*each) for each in zip(neighbours, answers, facts, strict=True)]
 
     first = write_neighbours(synthesis, count, held_out=held_out)
-    found = answered(first, is_follow_up=False)
+    found = answered(first)
     sources = [(each.neighbour.row, each.neighbour.subject) for each in found if each.fact]
     more = min(int(SECOND_ROUND * count), QUESTIONS_PER_FACT * len(sources))
     if most is not None:
@@ -158,7 +164,7 @@ def answered_neighbours(
     if more <= 0:
         return found
     second = _swap_subjects(synthesis, sources, more, held_out=held_out, earlier=first, first_list=count)
-    return found + answered(second[:more], is_follow_up=True)
+    return found + answered(second[:more])
 
 
 def _in_language(messages: Messages, language: str | None) -> Messages:
@@ -253,9 +259,12 @@ def _without_far_facts(neighbours: Iterable[Neighbour]) -> list[Neighbour]:
 def _write(synthesis: Synthesis) -> WrittenTexts:
     count = synthesis.config.distill.neighbours.count
     language = language_name(language_sample(synthesis.rows))
-    phase = "neighbours' answers"
-    found = answered_neighbours(synthesis, count, phase, held_out=False, limit=NEIGHBOUR_TOKENS, language=language)
-    near = [_near_line(each) for each in found if each.fact or not each.is_follow_up]
+    if synthesis.once(is_faq):
+        near = _other_product_lines(synthesis, count, language)
+    else:
+        phase = "neighbours' answers"
+        found = answered_neighbours(synthesis, count, phase, held_out=False, limit=NEIGHBOUR_TOKENS, language=language)
+        near = _near_lines(found)
     if language:
         near = [line | {"teacher": _in_language(line["messages"], language)} for line in near]
         near = [line for line in near if not may_be_english(line["answer"])]
@@ -264,10 +273,33 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
     general = sum(line["row"] is None for line in lines)
     summary = f"{len(lines) - general:,} questions like the table's, and {general:,} of general knowledge"
     if count and general == len(lines):
-        summary += (
-            "; the model wrote no usable question or answer like the rows, so facts near the rows are not protected"
-        )
+        summary += "; the model had no usable answer to a question like the rows, so none is rehearsed"
     return WrittenTexts(lines, summary)
+
+
+def _other_product_lines(synthesis: Synthesis, count: int, language: str | None) -> list[Line]:
+    """Returns up to `count` of an FAQ's questions about well-known companies, with the original model's answers."""
+    system = "\n".join(turn["content"] for turn in synthesis.system_turns())
+    entries = (f"{system}\n{row.prompt}\n{row.answer}" for row in synthesis.taught_rows())
+    companies = sorted(set(OTHER_PRODUCTS) - mentioned(OTHER_PRODUCTS, entries))
+    own_names = invented_facts("", system)
+    rows = askable_rows(synthesis)
+    random.Random(synthesis.config.run.seed).shuffle(rows)
+    pairs = list(islice(zip(cycle(rows), cycle(companies)), min(count, len(rows) * len(companies))))
+    chats = []
+    for row, company in pairs:
+        question = f"{company}: {row.prompt}" if language else f"{row.prompt.rstrip('?. ')} at {company}?"
+        if subjects := split_at_names(row.prompt, own_names):
+            question = subjects[0].question(company)
+        chats.append([*row.messages[:-1], {"role": "user", "content": question}])
+    requests = [Request(_in_language(chat, language)) for chat in chats]
+    answers = synthesis.ask(requests, "other companies", temperature=0.0, limit=ANSWER_TOKENS)
+    return [
+        _line(chat, answer, row.index)
+        for (row, company), chat, answer in zip(pairs, chats, answers, strict=True)
+        # Under the table's system prompt, the model may guess about the table's own product instead.
+        if states(answer.text, company) and not mentioned(own_names, [answer.text])
+    ]
 
 
 def _lines_of_earlier_run(synthesis: Synthesis, own: Sequence[Line]) -> list[Line]:
@@ -295,13 +327,17 @@ def perhaps_taught(synthesis: Synthesis, questions: Sequence[str]) -> set[str]:
     return {question for question, name in names.items() if taught & {question, name}}
 
 
-def _near_line(answered: AnsweredNeighbour) -> Line:
-    """Returns a neighbour's line of the file. Its answer ends with a sure fact, or else after a few words."""
-    neighbour, answer, fact, _ = answered
-    words = list(regex.finditer(r"\S+", answer.text))
-    if last := fact or (words[GUESS_WORDS - 1] if len(words) > GUESS_WORDS else None):
-        answer = replace(answer, text=answer.text[: last.end()], truncated=True)
-    return _line(neighbour.messages, answer, neighbour.row.index) | ({"fact": fact[0]} if fact else {})
+def _near_lines(found: Sequence[AnsweredNeighbour]) -> list[Line]:
+    """Returns the lines of the neighbours whose answer has a sure fact, with which it then ends.
+
+    Any other answer is a guess, and may be one about the user's own product.
+    """
+    return [
+        _line(neighbour.messages, Completion(answer.text[: fact.end()], truncated=True), neighbour.row.index)
+        | {"fact": fact[0]}
+        for neighbour, answer, fact in found
+        if fact
+    ]
 
 
 def general_questions() -> list[str]:
@@ -312,6 +348,9 @@ def general_questions() -> list[str]:
 def _general_lines(synthesis: Synthesis) -> list[Line]:
     questions = sorted(general_questions(), key=text_seed)[: synthesis.config.distill.neighbours.general]
     system = synthesis.system_turns()
+    is_beside_faq = synthesis.once(is_faq)
+    if questions and is_beside_faq:
+        questions += SMALL_TALK
     requests = [
         Request([*opening, {"role": "user", "content": question}])
         for question, opening in zip(questions, cycle([[], system]))
@@ -344,7 +383,7 @@ def _select(config: Config, lines: list[Line]) -> list[Line]:
 
 NEIGHBOURS = StreamSource(
     "neighbours",
-    "Questions that no row answers. The model is held to its original answers, whether right or wrong.",
+    "Questions that no row answers. The model is held to its original answers.",
     _write,
     _settings,
     _select,

@@ -6,7 +6,7 @@ Shapes: N rows, M messages, D dimensions.
 from __future__ import annotations
 
 from collections.abc import Sequence
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 
 import numpy as np
 
@@ -24,6 +24,7 @@ class RowSearch:
 
     embed: Embed
     entries_ND: np.ndarray
+    _known: dict[str, np.ndarray] = field(default_factory=dict)
 
     @classmethod
     def of(cls, config: Config, rows: Sequence[Row]) -> RowSearch:
@@ -32,8 +33,10 @@ class RowSearch:
         return cls(embed, unit_vectors(embed, [f"{row.prompt} {row.answer}" for row in rows]))
 
     def vectors(self, texts: list[str]) -> np.ndarray:
-        """Returns the embeddings of `texts` at length 1, [M, D]."""
-        return unit_vectors(self.embed, texts) if texts else self.entries_ND[:0]
+        """Returns the embeddings of `texts` at length 1, [M, D]. Each text is embedded only once."""
+        if new := [text for text in dict.fromkeys(texts) if text not in self._known]:
+            self._known.update(zip(new, unit_vectors(self.embed, new), strict=True))
+        return np.stack([self._known[text] for text in texts]) if texts else self.entries_ND[:0]
 
     def nearest(self, texts: list[str]) -> list[int]:
         """Returns the place of the nearest row for each text."""

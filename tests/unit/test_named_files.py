@@ -67,7 +67,7 @@ NAMES = {
     ),
     *(f"data.columns.{name}" for name in ("prompt", "input", "answer", "answers", "choices", "messages", "reasoning")),
     *("distill.reworder", "refine.rewriter", "refine.fuser", "refine.models.big.base_url", "refine.models.big.model"),
-    *("data.documents.writer", "data.columns.teacher_context"),
+    *("data.documents.writer", "data.columns.teacher_context", "distill.refusal"),
     "refine.fallback_model",  # It is opened only if it is needed, and the run goes on without it.
     *("refine.models.big.api_key_env", "learner.lora.target_modules", "compare.source"),
     "refine.entailment_model",

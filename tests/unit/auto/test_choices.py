@@ -57,12 +57,30 @@ def test_the_kind_of_answers_decides_target_and_rewording_and_the_method_stays_r
     assert (config.target, config.distill.rewordings > 0) == (target, rewords)
     assert (config.refine.fallback_model is not None) == (answers is FACTS)
     assert config.learner.measure_lr
-    assert config.shows_reference
-    assert config.samples
+    assert (config.distill.method, config.samples, config.uses_teachers) == ("raft", False, True)
     assert config.distill.rehearsal.rows > 0
     assert config.learner.schedule == "linear"
     assert f"learner.epochs={config.learner.epochs}" in told
     assert config.run.auto == []
+
+
+@pytest.mark.parametrize("key", ["distill.balance=ema", "rollout.actors=2", "sync.max_staleness=2"])
+def test_a_user_who_sets_up_rollouts_gets_them(key):
+    config, _ = chosen(FACTS, key)
+
+    assert config.samples
+    assert config.shows_reference
+
+
+def test_an_faq_keeps_its_own_words_and_gets_a_refusal_that_no_baseline_has():
+    config, _ = chosen(PROSE[:2], "data.system=Send people to help@lamps.example.")
+
+    assert config.distill.refusal.endswith("Please contact help@lamps.example.")
+    assert (config.target, config.distill.pool.rows > 0) == ("gold", True)
+    assert settings.for_method(config, "sft").distill.pool.rows == 0
+    assert settings.for_method(config, "opd").samples
+    assert chosen(FACTS)[0].distill.pool.rows == 0
+    assert chosen(FACTS, "distill.refusal=Ask Ada.")[0].distill.pool.rows > 0
 
 
 def test_a_baseline_takes_the_same_steps_without_rehearsal_and_rewordings():
@@ -134,7 +152,7 @@ def test_a_training_alone_takes_the_gold_answers_of_unrefined_rows():
 
 
 def test_the_evaluation_has_room_for_the_longest_answer(three_billion):
-    config, told = chosen([*PROSE, "We add one more roll. " * 150 + "\n#### 150"], three_billion)
+    config, told = chosen([*PROSE, "We add one more roll. " * 150 + "\n#### 150"], three_billion, "distill.balance=ema")
     longest = int(told.partition("the longest has ")[2].partition(":")[0])
 
     assert 1024 < longest < config.eval.domain_max_new_tokens < config.model.context
@@ -175,7 +193,7 @@ def test_a_resumed_run_keeps_its_values_on_another_machine():
         (48, [], 0, 1, 16, False),
         (256, [24], 0.6, 1, 16, False),
         (256, [141], 0.6, 1, 0, False),
-        (512, [80] * 8, 1, 4, 0, False),
+        (512, [80] * 8, 1, 8, 0, False),
     ],
 )
 def test_placement_and_rate_follow_machine_and_model(
@@ -216,7 +234,7 @@ def test_the_first_line_gives_the_decision_which_the_user_can_overrule():
     assert (distill.rewordings, distill.neighbours.count) == (0, 0)
 
     config, _ = chosen(LABELS, "data.teaches=knowledge")
-    assert (config.learner.epochs, config.distill.rewordings, config.target) == (10, 6, "fused")
+    assert (config.learner.epochs, config.distill.rewordings, config.target) == (10, 18, "fused")
 
 
 @pytest.mark.parametrize(("copies", "epochs", "held_out"), [(5, 3, 30), (40, 2, 50)])

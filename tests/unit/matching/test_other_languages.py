@@ -11,7 +11,6 @@ from raft_ray.matching.segmentation import find_phrase, split_words
 from raft_ray.matching.sentences import split_sentences
 from raft_ray.refine.judges import Case
 from raft_ray.refine.screening import refusals
-from raft_ray.synthesis.rewording import fixed_variants
 from raft_ray.synthesis.subjects import split_at_names
 
 GRADES = [
@@ -96,10 +95,6 @@ def test_a_rewording_borrows_no_word_from_the_languages_of_the_examples():
     assert (
         check_rewording("Was kostet ein Stadtrad pro Tag?", "11 Euro", "Was kostet un Stadtrad pro Tag?") == "language"
     )
-
-
-def test_no_english_lead_in_is_put_before_a_question_of_another_table():
-    assert fixed_variants("Was kostet es?", None, in_english_table=False) == [*["Was kostet es?"] * 2, "Was kostet es"]
 
 
 def test_sentences_end_in_every_script():

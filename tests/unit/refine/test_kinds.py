@@ -55,31 +55,6 @@ def test_a_reversed_statement_is_neither_a_rewrite_nor_a_fused_answer():
     assert refined(given, harmless, reversed_, candidate_rewrite=False, entailment_model=None)["fused"] == reversed_
 
 
-@pytest.mark.parametrize(
-    ("text", "passes"),
-    [
-        ("On which day does the pool in hall 2 open?", True),
-        ("When does the pool in hall 2 open?", False),
-        ("When does the pool in hall 3 open?", False),
-        ("When does the pool in hall 2 not open?", False),
-        ("Does the pool in hall 2 open on monday?", False),
-        ("When does the pool in hall 2 open in Oslo?", False),
-        ("The pool in hall 2 opens.", False),
-        ("On which day does the pool in hall 2 close?", False),
-        ("Why are 2 bananas yellow?", False),
-    ],
-)
-def test_a_rewording_must_ask_the_same_question(text, passes):
-    rows = [
-        row("When does the pool in hall 2 open?", "Monday", 5),
-        row("When does the pool in hall 2 close?", "Friday", 6),
-    ]
-    options = {"count": 2, "max_new_tokens": 20, "batch": 3, "seed": 0}
-    found = rewording.reword_questions(rows, FakeModel(lambda _: text), make_embedder("wordllama"), **options)
-
-    assert found.get(5) == ([text] if passes else None)
-
-
 def test_a_question_with_a_passage_is_not_reworded():
     assert rewording.can_reword(row("Who signs?", "Ada"))
     assert not rewording.can_reword(row("Ada signs.\n\nWho signs?", "Ada"))
@@ -89,7 +64,7 @@ def test_a_question_with_a_passage_is_not_reworded():
 def test_stored_rewordings_are_read_back_or_refused(tmp_path):
     with pytest.raises(RaftError, match="is missing"):
         rewording.read_rewordings(tmp_path, 4)
-    rewording.write_rewordings(tmp_path, {3: ["Why?"]})
+    (tmp_path / rewording.FILE).write_text('{"row": 3, "questions": ["Why?"]}\n')
     assert rewording.read_rewordings(tmp_path, 4) == {3: ["Why?"]}
     with pytest.raises(RaftError, match="one of the 3 training rows"):
         rewording.read_rewordings(tmp_path, 3)

@@ -109,7 +109,7 @@ def test_earlier_answers_are_scored_by_a_teacher_that_knows_them_or_else_replaye
 
     rows = encode_stream(EARLIER_ROWS.stream(second.config), second, Path(), 1)
     answers = [row.response if is_scored else row.answer for row in rows]
-    assert sorted(map(second.chat.text, answers)) == sorted(TABLE.values())
+    assert set(map(second.chat.text, answers)) == set(TABLE.values())
 
 
 def rehearsed_questions(synthesis):

@@ -9,13 +9,13 @@ from scripted_writer import scripted, stating
 
 from raft_ray.storage.json_files import write_lines
 from raft_ray.synthesis.catalogue import encode_stream
-from raft_ray.synthesis.neighbours import FILE, GUESS_WORDS, NEIGHBOURS, SURE_REPEATS
+from raft_ray.synthesis.neighbours import FILE, NEIGHBOURS, SURE_REPEATS
 
 TABLE = {"What is the capital of Iowa?": "Des Moines", "Who taught Ada Byron?": "Mary Somerville"}
 
 
 @pytest.mark.usefixtures("workspace")
-def test_a_second_round_follows_the_sure_answers():
+def test_a_second_round_follows_the_sure_answers_and_no_guess_is_held():
     numbers = count()
 
     def reply(text):
@@ -27,14 +27,12 @@ def test_a_second_round_follows_the_sure_answers():
 
     synthesis = scripted(TABLE, reply, "distill.neighbours.count=8", "distill.neighbours.general=0")
     lines = NEIGHBOURS.write(synthesis).lines
-    sure = [line for line in lines if "fact" in line]
 
-    assert [line["row"] for line in lines[8:]] == [0] * 6
-    assert {(line["answer"], line["truncated"]) for line in sure} == {("It is Springfield", True)}
-    assert {len(line["answer"].split()) for line in lines if line not in sure} == {GUESS_WORDS}
+    assert [line["row"] for line in lines] == [0] * 10
+    assert {(line["answer"], line["truncated"]) for line in lines} == {("It is Springfield", True)}
 
     write_lines(Path(FILE), lines)
     rows = list(encode_stream(NEIGHBOURS.stream(synthesis.config), synthesis, Path(), 2))
     assert [row.row for row in rows] == list(range(2, 2 + len(rows)))
     uses = Counter(tuple(row.prompt) for row in rows)
-    assert list(uses.values()) == [SURE_REPEATS if line in sure else 1 for line in lines]
+    assert list(uses.values()) == [SURE_REPEATS] * len(lines)

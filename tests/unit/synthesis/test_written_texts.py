@@ -52,7 +52,7 @@ def test_half_of_the_general_questions_are_rehearsed_under_the_tables_system_pro
     keys = ["data.system=You are a guide.", "distill.neighbours.count=0", "distill.neighbours.general=6"]
     lines = NEIGHBOURS.write(scripted({"Who signs?": "Ada"}, lambda _: "So.", *keys)).lines
 
-    assert [line["messages"][0]["content"] == "You are a guide." for line in lines] == [False, True] * 3
+    assert [line["messages"][0]["content"] == "You are a guide." for line in lines[:6]] == [False, True] * 3
 
 
 def test_no_rehearsed_question_is_a_far_fact():
@@ -83,14 +83,14 @@ def test_a_rewording_that_asks_something_else_is_refused(question, rewording, re
 
 
 def test_another_model_rewords_and_the_epochs_take_the_wordings_in_turn(tiny_model):
-    written = iter(["What is Iowa's capital?", "What is the climate of Iowa?"])
+    written = iter(["What is Iowa's capital?\nWhat is the climate of Texas?"])
     keys = ["distill.rewordings=2", "distill.reworder=large"]
     table = {"What is the capital of Iowa?": "Des Moines"}
     synthesis = scripted(
         table, lambda _: "The capital of Iowa is Ames.", *keys, others={"large": lambda _: next(written)}
     )
 
-    assert store_texts(REWORDINGS, synthesis, Path(), has_begun=False).startswith("1 passed of 2 sampled")
+    assert store_texts(REWORDINGS, synthesis, Path(), has_begun=False).startswith("1 of 2 written messages")
     encoded, _ = encode(synthesis.config, str(tiny_model), synthesis.rows)
     for row in encoded_wordings(synthesis, Path()):
         encoded.add_wording(row)

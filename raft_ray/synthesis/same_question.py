@@ -1,9 +1,8 @@
-"""Decides whether a rewording asks the same as its question. A row's answer to another question would be false."""
+"""Decides whether two wordings ask the same question, so that a new row can take the place of an earlier run's."""
 
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
 
 from raft_ray.data.chats.messages import checked
 from raft_ray.matching.key_facts import content_words, invented_facts
@@ -15,8 +14,8 @@ from raft_ray.storage.json_files import Unusable
 
 MIN_ENTAILMENT = 0.9
 """The least probability with which each wording must entail the other."""
-_PROMPT_LANGUAGES = ("en", "fr", "it", "es", "de")
-"""The languages of the prompt's examples, from which a small model borrows words."""
+_LANGUAGES = ("en", "fr", "it", "es", "de")
+"""The languages whose words are looked for in a question of another language."""
 _STEM = 4
 """Words that share this many first letters count as forms of one word."""
 _ASKS = re.compile(r"(?i)\b(who|when|where|why|how many|how much)m?\b")
@@ -32,37 +31,22 @@ _ASKS_FOR = re.compile(r"(?i)^(?:\w+ )??(?:what|which) (?:(?:kind|type|sort) of 
 
 
 def changed_question(question: str, answer: str, text: str, entailment_model: str | None) -> str | None:
-    """Returns the reason for which `text` is refused as a rewording of `question`, or None if it is accepted.
+    """Returns the reason for which `text` does not ask the same as `question`, or None if it does.
 
     Without an NLI model that reads the language, only case and punctuation may differ.
     """
-    return changed_questions([(question, answer, text)], entailment_model)[0]
+    if reason := _broken_rule(question, answer, text):
+        return reason
+    if token_keys(question) == token_keys(text):
+        return None
+    if entailment_model is None or not reads(entailment_model, question):
+        return "unchecked"
+    # The model takes a lower-case name and a capitalised one for different things.
+    pair = question.lower(), text.lower()
+    return "meaning" if min(nli_model(entailment_model).entailments([pair, pair[::-1]])) < MIN_ENTAILMENT else None
 
 
-def changed_questions(cases: Sequence[tuple[str, str, str]], entailment_model: str | None) -> list[str | None]:
-    """Returns the result of `changed_question` for each (question, answer, text), with batched NLI calls."""
-    reasons = [broken_rule(*case) for case in cases]
-    pairs = {}
-    for index, (question, _, text) in enumerate(cases):
-        if reasons[index] or token_keys(question) == token_keys(text):
-            continue
-        if not reads(entailment_model, question):
-            reasons[index] = "unchecked"
-        else:  # The model takes a lower-case name and a capitalised one for different things.
-            pairs[index] = question.lower(), text.lower()
-    if entailment_model is None or not pairs:
-        return reasons
-    for _direction in range(2):
-        for index, probability in zip(
-            pairs, nli_model(entailment_model).entailments(list(pairs.values())), strict=True
-        ):
-            if probability < MIN_ENTAILMENT:
-                reasons[index] = "meaning"
-        pairs = {index: (second, first) for index, (first, second) in pairs.items() if not reasons[index]}
-    return reasons
-
-
-def broken_rule(question: str, answer: str, text: str) -> str | None:
+def _broken_rule(question: str, answer: str, text: str) -> str | None:
     """Checks by rules that `text` is a faithful paraphrase of `question`, and returns the first failure or None.
 
     Examples are `numbers` or `negation` if those changed, and `gives_answer` if the paraphrase reveals `answer`.
@@ -73,7 +57,7 @@ def broken_rule(question: str, answer: str, text: str) -> str | None:
         return "unreadable"
     if "\n" in text.strip():
         return "unreadable"
-    if mixed_in_words(text, question, answer, languages=_PROMPT_LANGUAGES):
+    if mixed_in_words(text, question, answer, languages=_LANGUAGES):
         return "language"
     if _numbers(text) != _numbers(question):
         return "numbers"
@@ -101,8 +85,8 @@ def _asks_for_another_thing(question: str, text: str) -> bool:
     asked, reworded = (_ASKS.search(each) for each in (question, text))
     if asked and reworded:
         return asked[1].lower() != reworded[1].lower()
-    noun, new_noun = (stems(" ".join(_ASKS_FOR.findall(each))) for each in (question, text))
-    return bool(noun and new_noun) and noun[0] not in stems(text) and new_noun[0] not in stems(question)
+    noun, new_noun = (_stems(" ".join(_ASKS_FOR.findall(each))) for each in (question, text))
+    return bool(noun and new_noun) and noun[0] not in _stems(text) and new_noun[0] not in _stems(question)
 
 
 def _swaps_roles(question: str, text: str) -> bool:
@@ -114,7 +98,7 @@ def _swaps_roles(question: str, text: str) -> bool:
     """
     if not re.search(r"(?i)\bwhom?\b", question):
         return False
-    before, after = stems(question), stems(text)
+    before, after = _stems(question), _stems(text)
     if len(set(before) & set(after)) < 2:
         return False
     keeps_order = [stem for stem in before if stem in after] == [stem for stem in after if stem in before]
@@ -132,7 +116,7 @@ def named_things(question: str) -> set[str]:
     return set(content_words(_ASKS_KIND.sub("", question)))
 
 
-def stems(text: str) -> list[str]:
+def _stems(text: str) -> list[str]:
     """Returns crude word stems of `text`: the first `_STEM` letters of each content word, in order, without repeats."""
     return list(dict.fromkeys(word[:_STEM] for word in content_words(text)))
 

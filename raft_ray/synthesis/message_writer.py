@@ -1,0 +1,150 @@
+"""The one writer of messages: a model writes what people type, several messages in one reply.
+
+    row ──> write_messages("faq" or "fact") ──> MessageCheck ──> rewordings.jsonl, pool.jsonl
+    a few rows' questions ──> write_messages("free") ──> pool.jsonl
+    row ──> write_messages("test") ──> test_wordings.jsonl
+
+`message_prompts.yaml` has the prompts, and `distill.reworder` names the model.
+"""
+
+from __future__ import annotations
+
+import math
+import re
+from collections.abc import Mapping, Sequence
+from functools import cache
+from pathlib import Path
+from typing import Any
+
+import yaml
+
+from raft_ray.config.refine import SELF
+from raft_ray.data import Row
+from raft_ray.data.answer_kinds import KIND_SAMPLE
+from raft_ray.data.chats.messages import Messages, checked
+from raft_ray.data.own_domain import has_own_domain
+from raft_ray.data.table_language import language_sample
+from raft_ray.data.taught_rows import as_rows
+from raft_ray.distill.encoding import target_answer
+from raft_ray.generation.requests import Completion, Request
+from raft_ray.matching.languages import language_name
+from raft_ray.matching.mixed_language import mixed_in_words
+from raft_ray.matching.normalise import count_words
+from raft_ray.models.templates import fill
+from raft_ray.storage.json_files import Unusable
+from raft_ray.synthesis.interface import Synthesis
+from raft_ray.synthesis.message_check import MessageCheck
+from raft_ray.synthesis.subjects import MAX_WORDS, can_reword
+
+TEMPERATURE = 0.9
+REPLY_TOKENS = 80
+"""The token limit of a reply. Outside English it is doubled, since a word has more tokens there."""
+MESSAGES_PER_REPLY = 6
+ANSWER_CHARACTERS = 300
+"""The writer reads this much of an answer. Messages about its later details would not lead back to the row."""
+_PROMPT_LANGUAGES = ("en", "fr", "it", "es", "de")
+"""The languages of the prompts' examples, from which a small model borrows words."""
+_DECORATION = re.compile(r"^\s*(?:\d+[.)]\s|[-*•]\s|Q:)|[\"*“”]")
+_NO_MESSAGE = re.compile(r"^A:|:$|chat messages?\b")
+
+
+def is_faq(synthesis: Synthesis) -> bool:
+    """Returns whether the table, with the rows of earlier runs, has a domain of its own."""
+    if synthesis.config.distill.refusal is not None:
+        return True
+    return has_own_domain([*synthesis.rows.sample(KIND_SAMPLE), *as_rows(synthesis.earlier_rows[:KIND_SAMPLE])])
+
+
+def askable_rows(synthesis: Synthesis) -> list[Row]:
+    """Returns the table's rows for which messages are written. Rows about passages have their own wordings."""
+    return [row for row in synthesis.rows if can_reword(row) and not row.teacher_context]
+
+
+def message_check(synthesis: Synthesis) -> MessageCheck:
+    """Returns the check against the table's rows, whose places are their indices, and then the earlier runs' rows."""
+    return MessageCheck(synthesis.config, list(synthesis.taught_rows()), is_faq=synthesis.once(is_faq))
+
+
+def row_messages(synthesis: Synthesis) -> list[tuple[int, str]]:
+    """Returns about `distill.rewordings` unchecked messages for each row, each with the row's index."""
+    rows, config = askable_rows(synthesis), synthesis.config
+    entries = [
+        {"question": row.prompt.strip(), "answer": target_answer(row, config.target)[:ANSWER_CHARACTERS]}
+        for row in rows
+    ]
+    prompt = "faq" if synthesis.once(is_faq) else "fact"
+    replies = math.ceil(config.distill.rewordings / MESSAGES_PER_REPLY)
+    written = write_messages(synthesis, prompt, entries, replies, phase="messages") if replies else [[] for _ in rows]
+    return [(row.index, text) for row, texts in zip(rows, written, strict=True) for text in texts]
+
+
+def write_messages(
+    synthesis: Synthesis, prompt: str, entries: Sequence[Mapping[str, str]], replies: int = 1, *, phase: str
+) -> list[list[str]]:
+    """Returns the distinct messages, in the table's language, that the writer gives for each entry.
+
+    Args:
+        prompt: a key of `message_prompts.yaml`.
+        entries: the values of that prompt's placeholders.
+        replies: how many replies are sampled for each entry.
+        phase: the name of the progress bar.
+    """
+    config, table_text = synthesis.config, language_sample(synthesis.rows)
+    language = language_name(table_text)
+    limit = REPLY_TOKENS * (2 if language else 1)
+    if config.distill.reworder != SELF:  # Another model may think, or need more tokens for the same words.
+        limit += config.refine.max_new_tokens
+    elif config.model.thinking:
+        limit += config.rollout.max_new_tokens
+    # Equal entries get different samples, since a request's seed follows from its chat and its number.
+    requests = [
+        Request(_chat(prompt, entry, language), place * replies + reply)
+        for place, entry in enumerate(entries)
+        for reply in range(replies)
+    ]
+    completions = synthesis.ask(requests, phase, temperature=TEMPERATURE, limit=limit, model=config.distill.reworder)
+    written = []
+    for start in range(0, len(completions), replies):
+        messages = dict.fromkeys(text for each in completions[start : start + replies] for text in messages_in(each))
+        written.append(
+            [
+                text
+                for text in messages
+                if not (language and mixed_in_words(text, table_text, languages=_PROMPT_LANGUAGES))
+            ]
+        )
+    return written
+
+
+def messages_in(reply: Completion) -> list[str]:
+    """Returns the lines of a reply without list marks and quotes. A line that the token limit has cut is left out.
+
+    Example:
+        >>> messages_in(Completion('Here are some:\\n1. "late fee?"\\n- what do i owe\\nhow mu', truncated=True))
+        ['late fee?', 'what do i owe']
+    """
+    lines = reply.text.splitlines()
+    texts = (_DECORATION.sub("", line).strip() for line in (lines[:-1] if reply.truncated else lines))
+    return [text for text in texts if _is_message(text)]
+
+
+def _is_message(text: str) -> bool:
+    try:
+        checked(text, "")
+    except Unusable:
+        return False
+    return any(map(str.isalpha, text)) and count_words(text) <= MAX_WORDS and not _NO_MESSAGE.search(text)
+
+
+def _chat(prompt: str, entry: Mapping[str, str], language: str | None) -> Messages:
+    kind = (_prompts()["foreign"] if language else _prompts())[prompt]
+    chat = []
+    for example in kind["examples"]:
+        chat.append({"role": "user", "content": fill(kind["template"], **example)})
+        chat.append({"role": "assistant", "content": example["reply"]})
+    return [*chat, {"role": "user", "content": fill(kind["template"], language=language or "", **entry)}]
+
+
+@cache
+def _prompts() -> dict[str, Any]:
+    return dict(yaml.safe_load(Path(__file__).with_name("message_prompts.yaml").read_text(encoding="utf-8")))
