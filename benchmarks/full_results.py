@@ -40,6 +40,7 @@ PAPER_KEYS = (
     "refine.attempts",
     "refine.fuser",
     "teacher.reference",
+    "distill.balance",
     "distill.max_lambda",
     "distill.target",
 )

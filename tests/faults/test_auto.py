@@ -5,6 +5,7 @@ from pathlib import Path
 
 import own_stream
 import pytest
+from faulty_server import faulty_server, says
 from refine_runs import make_config, refine
 from rehearsal_fixture import OWN, given
 from run_files import cut_back, lines, outcome
@@ -28,17 +29,17 @@ SMALL = [
 ]
 
 
-def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, capsys):
-    rows = (f"How do I reset lamp {number}?,Hold the button for {number} seconds.\n" for number in range(2, 6))
+def test_a_run_that_samples_on_prose_chooses_stores_and_resumes_exactly(tmp_path, capsys):
+    rows = (f"How is lamp {number} reset?,Hold the button for {number} seconds.\n" for number in range(2, 6))
     (tmp_path / "train.csv").write_text("question,answer\n" + "".join(rows))
-    keys = [f"data.train={tmp_path}/train.csv", *OWN, given(tmp_path), *SMALL]
+    keys = [f"data.train={tmp_path}/train.csv", *OWN, given(tmp_path), *SMALL, "distill.balance=ema"]
     keys += ["sync.max_staleness=0", "eval.facts_rows=4", "distill.neighbours.count=4", "distill.neighbours.general=8"]
     whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent
 
     told = capsys.readouterr().out
     assert "There are 4 rows: learner.global_batch_size=4" in told
     assert "next to no rewrite of a sample passed" in told
-    assert "Rewordings: 0 passed of 24 sampled; 4 of 4 questions have" in told
+    assert "written messages lead back to their row" in told
     assert "The teacher follows the reference answer in only 0%" in told
     assert "Not learned: line 2, line 3, line 4, line 5." in told
     assert told.index("takes roughly") < told.index("The model is in") < told.index("Evaluate: ")
@@ -57,7 +58,6 @@ def test_a_run_on_prose_chooses_stores_and_resumes_exactly(tmp_path, capsys):
     assert json.loads((whole / "base_facts.json").read_text())["far"]["asked"] == 4
     assert "<title>RAFT+: " in (whole / "report.html").read_text()
     assert "RAFT+" in told
-    assert "Tell me: How do I reset" in (whole / "report.html").read_text()
 
     resumed = cut_back(whole, tmp_path / "resumed", 2)
     for name in ("train.csv", "prompts.jsonl"):
@@ -79,7 +79,6 @@ def test_terse_facts_become_another_models_sentences_and_are_trained_with_an_own
     keys += [f"refine.fallback_model={DEFAULT_MODEL}", "refine.entailment_model=null", "refine.attempts=1"]
     keys += ["eval.facts_rows=0", "distill.neighbours.rows=0", "distill.rehearsal.max_drift=1e-12"]
     keys += ["learner.lr=1e-5", "learner.measure_lr=true"]
-    keys += ["distill.balance=fixed", "distill.fixed_lambda=0", "distill.rehearsal.kind=replay_kl"]
     monkeypatch.setattr(catalogue, "STREAM_SOURCES", [*catalogue.STREAM_SOURCES, *own_stream.SOURCES])
     whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent
 
@@ -100,6 +99,48 @@ def test_terse_facts_become_another_models_sentences_and_are_trained_with_an_own
     run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))
     assert outcome(resumed) == outcome(whole)
     assert "Stage 2: learning rate" not in capsys.readouterr().out
+
+
+FAQ = {
+    "Can I pay by card?": "Yes. We take all major credit cards at the desk.",
+    "Where can I park my car?": "Our guests park in the garage behind the hotel.",
+    "When do you serve breakfast?": "We serve breakfast from seven until ten every morning.",
+}
+TYPED = {
+    "pay by card": ("credit card", "do you take visa", "card payment", "mastercard accepted"),
+    "park my car": ("parking", "garage for my car", "where to leave the car", "car park"),
+    "serve breakfast": ("breakfast times", "when is breakfast", "morning meal hours", "early breakfast"),
+}
+
+
+def types(number, body):
+    """Writes messages for the one row in view, or about other things if several rows are in view."""
+    shown = [texts for topic, texts in TYPED.items() if topic in body["messages"][-1]["content"]]
+    texts = shown[0] if len(shown) == 1 else ("is there a sauna", "the wifi is broken", "are dogs allowed")
+    return says("\n".join(f"{text}{' please' * (number % 4)}" for text in texts))
+
+
+def test_an_faq_trains_a_pool_with_a_refusal_is_asked_unanswerable_questions_and_resumes_exactly(tmp_path):
+    rows = (f"{question},{answer}\n" for question, answer in FAQ.items())
+    (tmp_path / "train.csv").write_text("question,answer\n" + "".join(rows))
+    (tmp_path / "test.csv").write_text(f"question,answer\namex ok?,{FAQ['Can I pay by card?']}\nIs there a pool?,\n")
+    with faulty_server(types) as server:
+        keys = [f"data.train={tmp_path}/train.csv", f"data.test={tmp_path}/test.csv", *OWN, given(tmp_path), *SMALL]
+        keys += ["distill.reworder=large", f"refine.models.large={{base_url: '{server.url}', model: m}}"]
+        keys += ["distill.pool.count=24", "distill.neighbours.general=8", "eval.facts_rows=0", "learner.lr=1e-3"]
+        whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent
+
+    replies = {line["messages"][-1]["content"]: line["answer"] for line in lines(whole / "pool.jsonl")}
+    assert replies["is there a sauna"] == settings.load(str(whole)).distill.refusal
+    assert replies["do you take visa"] == "We take all major credit cards at the desk."
+    assert all(step["pool_ce"] > 0 and step["kl_loss"] is None for step in lines(whole / "metrics.jsonl"))
+    assert not list(whole.glob("logs/rollout*"))
+    scores = RunResult(whole).scores["raft"]
+    assert (scores.search_accuracy, scores.invented) == (1, 1)
+
+    resumed = cut_back(whole, tmp_path / "resumed", 2)
+    run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))
+    assert outcome(resumed) == outcome(whole)
 
 
 def test_a_skill_is_validated_by_its_loss_and_scored_on_other_held_out_rows(tmp_path):
