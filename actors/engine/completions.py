@@ -43,6 +43,7 @@ class Completer:
             list(fitting.values()),
             max_new_tokens=sampling["max_new_tokens"],
             temperature=sampling["temperature"],
+            top_p=sampling.get("top_p", 1.0),
             seed=0 if self.own_seeds else seeds[0],
             seeds=seeds if self.own_seeds else None,
             schema=sampling.get("schema"),

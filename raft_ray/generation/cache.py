@@ -150,6 +150,8 @@ class CachedGenerate:
         """Returns one completion per request, from the cache if possible. `seed` is the run's seed."""
         options = (sampling["temperature"], sampling["max_new_tokens"], sampling["seed"], sampling.get("schema"))
         common = [self.identity, self.scope, *options]
+        if (top_p := sampling.get("top_p", 1.0)) < 1:
+            common.append(top_p)
 
         def key_of(request: Request) -> bytes:
             return _key([*common, *request.key])

@@ -81,6 +81,8 @@ class Sampling(TypedDict):
     seed: int
     schema: NotRequired[dict[str, Any]]
     """A JSON schema that each text must follow; a model that cannot promise it may ignore it."""
+    top_p: NotRequired[float]
+    """The probability mass that an engine samples from. An endpoint keeps its own default."""
 
 
 class Generate(Protocol):

@@ -94,6 +94,7 @@ class Synthesis:
         limit: int,
         shared: bool = False,
         model: str = SELF,
+        top_p: float = 1.0,
     ) -> list[Completion]:
         """Returns a model's completions, which it writes in batches of `refine.batch`.
 
@@ -104,7 +105,7 @@ class Synthesis:
             model: the original model, or a name in `refine.models`.
         """
         seed = self.config.run.seed if temperature else 0
-        sampling = Sampling(temperature=temperature, max_new_tokens=limit, seed=seed)
+        sampling = Sampling(temperature=temperature, max_new_tokens=limit, seed=seed, top_p=top_p)
         progress = self.track(phase) if phase else _no_progress("")
         completions: list[Completion] = []
         for start in range(0, len(requests), self.config.refine.batch):

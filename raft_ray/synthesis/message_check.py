@@ -11,6 +11,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Sequence
 from functools import cache
+from itertools import compress
 
 import numpy as np
 
@@ -60,6 +61,8 @@ class MessageCheck:
             among: the row, or one with its answer, must be among this many nearest rows.
         """
         messages = [(place, text) for place, text in messages if self.names_its_row(place, text)]
+        if not self._is_faq:
+            messages = self._asking_for_the_same(messages)
         kept = []
         for (place, text), vector_D in zip(messages, self.search.vectors([text for _, text in messages]), strict=True):
             cosines_N = self._directions_ND @ vector_D
@@ -92,6 +95,19 @@ class MessageCheck:
     def reply(self, place: int) -> str:
         """Returns the row's answer to a message. Its opening Yes or No is true only of the row's own question."""
         return split_yes_or_no(self._targets[place])[1]
+
+    def _asking_for_the_same(self, messages: list[tuple[int, str]]) -> list[tuple[int, str]]:
+        """Returns the messages that resemble their row's question even without its names and its answer.
+
+        A name dominates an embedding, so "Which language do they speak in Peru?" would lead back to Peru's currency.
+        """
+        messages_MD = self.search.vectors([self._without_names(place, text) for place, text in messages])
+        asked_MD = self.search.vectors([self._without_names(place, self.rows[place].prompt) for place, _ in messages])
+        return list(compress(messages, np.einsum("md,md->m", messages_MD, asked_MD) >= MIN_COSINE))
+
+    def _without_names(self, place: int, text: str) -> str:
+        names = self._names[place] | (self._said[place] - self._asked[place] if self._is_terse[place] else set())
+        return " ".join(word for word in text.split() if names.isdisjoint(content_words(word))) or text
 
     def _asks_the_same(self, place: int, text: str) -> bool:
         question = self.rows[place].prompt

@@ -37,6 +37,8 @@ from raft_ray.synthesis.message_check import MessageCheck
 from raft_ray.synthesis.subjects import MAX_WORDS, can_reword
 
 TEMPERATURE = 0.9
+TOP_P = 0.9
+"""The unlikeliest tokens of a small model garble about one message in six."""
 REPLY_TOKENS = 80
 """The token limit of a reply. Outside English it is doubled, since a word has more tokens there."""
 MESSAGES_PER_REPLY = 6
@@ -102,7 +104,9 @@ def write_messages(
         for place, entry in enumerate(entries)
         for reply in range(replies)
     ]
-    completions = synthesis.ask(requests, phase, temperature=TEMPERATURE, limit=limit, model=config.distill.reworder)
+    completions = synthesis.ask(
+        requests, phase, temperature=TEMPERATURE, top_p=TOP_P, limit=limit, model=config.distill.reworder
+    )
     written = []
     for start in range(0, len(completions), replies):
         messages = dict.fromkeys(text for each in completions[start : start + replies] for text in messages_in(each))

@@ -59,7 +59,8 @@ OTHER_NAMES = (
     *("Lite", "Max", "Mini", "Nova", "Platinum", "Plus", "Premium", "Pro", "Signature", "Starter", "Ultra", "Vega"),
 )
 OTHER_NAMES_PER_ROW = 12
-SMALL_TALK_COSINE = 0.6
+NEVER_DECLINED_COSINE = 0.6
+"""A message this near to a greeting or to a question is not declined, even if it does not tell two rows apart."""
 
 
 def row_classifier(synthesis: Synthesis, messages: Iterable[tuple[int, str]]) -> RowClassifier:
@@ -91,8 +92,8 @@ def unanswerable(synthesis: Synthesis, classifier: RowClassifier, texts: list[st
         for text, (_, score) in zip(texts, classifier.best(texts), strict=True)
         if score < DECLINED_BELOW * classifier.threshold and text not in quoted and content_words(text)
     ]
-    cosines = search.vectors(far) @ search.vectors(list(SMALL_TALK)).T
-    return [text for text, own in zip(far, cosines, strict=True) if own.max() < SMALL_TALK_COSINE]
+    cosines = search.vectors(far) @ search.vectors([*SMALL_TALK, *(row.prompt for row in check.rows)]).T
+    return [text for text, own in zip(far, cosines, strict=True) if own.max() < NEVER_DECLINED_COSINE]
 
 
 def _write(synthesis: Synthesis) -> WrittenTexts:

@@ -81,6 +81,7 @@ def test_a_message_must_lead_back_to_its_row_and_tell_it_from_its_siblings(row, 
     ("text", "bare", "as_sentence"),
     [
         ("flying to peru soon, whats the capital called", True, True),
+        ("Which language do they speak in Peru?", False, False),
         ("what is the capital city", False, False),
         ("What is the capital of Chile?", False, False),
         ("Lima is the capital of which country?", False, True),
