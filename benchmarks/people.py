@@ -49,7 +49,10 @@ def measure(model: str, table: Table, folder: Path, overrides: list[str]) -> dic
         "eval.domain_max_new_tokens": config.eval.domain_max_new_tokens,
         "eval.batch": config.eval.batch,
         "rollout.kv_cache_gib": config.rollout.kv_cache_gib,
-        **dict.fromkeys(("eval.ifeval_rows", "eval.general_rows", "eval.facts_rows"), 0),
+        "eval.ifeval_rows": 0,
+        "eval.facts_rows": 0,
+        "eval.general_rows": 1,
+        "eval.general_max_new_tokens": 1,
     }
     asked = api.evaluate(folder / "model", keys, test=table.people, run_dir=f"{folder}-people", resume=True)
     own, people = run.scores[run.evaluation["main"]], asked.scores["model"]
