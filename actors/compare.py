@@ -276,12 +276,12 @@ def _measured_before(trainings: list[Training], base: str, run_dir: Path) -> dic
 
     Deletes derived models that have no valid result, since they may come from another source model or sparsity.
     """
-    there = {each.name: each.given or str(each.model) for each in trainings if each.given or each.model.exists()}
-    blocks = measured_before(run_dir, {BASE: base, **there})
-    if has_frames(blocks) and len(there) < len(trainings):
+    folders = {each.name: each.given or str(each.model) for each in trainings if each.given or each.model.exists()}
+    blocks = measured_before(run_dir, {BASE: base, **folders})
+    if has_frames(blocks) and len(folders) < len(trainings):
         return {}  # The models that are still to be trained will be asked other questions.
     for training in trainings:
-        if training.name not in there:
+        if training.name not in folders:
             blocks.pop(training.name, None)
         if training.config and training.name not in blocks:
             # Also drop the results of models derived from this one, even if this comparison leaves them out.

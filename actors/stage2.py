@@ -27,7 +27,7 @@ from actors.runtime.forecast import Forecast
 from actors.runtime.freed_memory import release_freed_memory
 from actors.runtime.nodes import cluster_machine
 from actors.runtime.progress import Bars
-from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
+from actors.runtime.remote import ActorLost, across_restarts, as_raft_error, last_line, root_cause
 from actors.runtime.terminal import console, tell
 from actors.runtime.watch import Watch
 from actors.synthesis.written_texts import synthesise
@@ -253,7 +253,7 @@ class _Training:
                 reason = across_restarts(pipeline.progress.remote, 60)["error"]
                 return f"{reason or f'no model of step {self.order.steps} in {self.model}'}; {see_logs}"
         except (ActorLost, ray.exceptions.RayError, TrainingFailedError) as error:
-            cause = str(understood(error) or last_line(root_cause(error)))
+            cause = str(as_raft_error(error) or last_line(root_cause(error)))
             with suppress(ray.exceptions.RayError):  # A learner may have said why it ended the run.
                 cause = ray.get(pipeline.stopped.remote(), timeout=30) or cause
             reason = "; ".join([*watch.trouble, cause, see_logs])

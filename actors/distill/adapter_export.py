@@ -16,7 +16,7 @@ import torch
 from torch import Tensor
 
 from actors.distill.checkpoint import TAG, TrainingState, newest_kept, weights_only
-from actors.distill.model_export import adapter_beside, settle_config, write_chat
+from actors.distill.model_export import adapter_folder_of, settle_config, write_chat
 from raft_ray import models
 from raft_ray.config import Config
 from raft_ray.config.settings import flatten
@@ -52,7 +52,7 @@ def export_adapter(config: Config, out: Path, *, merged: bool, step: int | None)
     if out.exists():
         raise ConfigError(f"{out}: exists already; name a new folder for the export")
     source = models.settled(models.source(config.model))
-    finished = adapter_beside(run / "model")
+    finished = adapter_folder_of(run / "model")
     if step is None and finished.is_dir():
         check_links(finished.iterdir())
         files = {path.name: path.read_bytes() for path in finished.iterdir() if path.is_file()}

@@ -25,7 +25,7 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from actors.distill.model_export import adapter_beside, move_model
+from actors.distill.model_export import adapter_folder_of, move_model
 from raft_ray.config import Config, Keep
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.evaluate.answers import Answer
@@ -215,7 +215,7 @@ class Validation:
         assert trained.weights_of is not None
         where = best_model(self._run_dir, trained.weights_of)
         with writing(target):
-            for folder in filter(Path.exists, (adapter_beside(where), where)):
+            for folder in filter(Path.exists, (adapter_folder_of(where), where)):
                 trained.write(folder)
             if where != target:
                 move_model(where, target)

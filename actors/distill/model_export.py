@@ -56,7 +56,7 @@ def export_model(
         weights: saved as safetensors in `model.dtype`, with any adapter already merged. If none are packed, `adapter`
             is merged into the original weights.
         trained: the provenance to save with the model.
-        adapter: the files from `raft_ray.models.adapters.adapter_files`, written to `adapter_beside(folder)`.
+        adapter: the files from `raft_ray.models.adapters.adapter_files`, written to `adapter_folder_of(folder)`.
         shards_before: the number of files that `export_shard` has already written.
 
     Raises:
@@ -69,11 +69,11 @@ def export_model(
 
         partial = _partial(folder, shards_before)
         for name, content in (adapter or {}).items():
-            adapter_beside(partial).mkdir(exist_ok=True)
-            (adapter_beside(partial) / name).write_bytes(content)
+            adapter_folder_of(partial).mkdir(exist_ok=True)
+            (adapter_folder_of(partial) / name).write_bytes(content)
         if weights.packed is None:
             base = models.weights_folder(models.split(original)[0], config)
-            learned = models.adapted_model(base, str(adapter_beside(partial)), config)
+            learned = models.adapted_model(base, str(adapter_folder_of(partial)), config)
             tensors = full_tensors(learned, 0, dtype=getattr(torch, config.dtype.value))
             for index, shard in enumerate(host_parts(tensors, PACKED_BYTES, whole_layers=True)):
                 _write_shard(config, original, shard, partial, index)
@@ -88,8 +88,10 @@ def export_model(
         settle_config(partial, base, config, config.dtype.value)
         write_chat(original, config, partial)
         if adapter:
-            copy_own_tokenizer(original, adapter_beside(partial))
-            trained.write(adapter_beside(partial))  # Users delete the large folder, and merge again when they need it.
+            copy_own_tokenizer(original, adapter_folder_of(partial))
+            trained.write(
+                adapter_folder_of(partial)
+            )  # Users delete the large folder, and merge again when they need it.
         finish_weights(partial)
         trained.write(partial)
         move_model(partial, Path(folder))
@@ -99,7 +101,7 @@ def _partial(folder: str, shard: int) -> Path:
     """Returns the folder in which the model is written. The first shard removes what an earlier attempt has left."""
     partial = Path(folder + ".partial")
     if shard == 0:
-        for part in (partial, adapter_beside(partial)):
+        for part in (partial, adapter_folder_of(partial)):
             shutil.rmtree(part, ignore_errors=True)
         partial.mkdir(parents=True)
     return partial
@@ -137,7 +139,7 @@ def write_chat(original: str, config: ModelConfig, folder: Path) -> None:
     generation.write_text(json.dumps(said, indent=2) + "\n")
 
 
-def adapter_beside(model: Path) -> Path:
+def adapter_folder_of(model: Path) -> Path:
     """Where the adapter of the model in a folder is: `adapter` beside `model`, `step-3_adapter` beside `step-3`."""
     return model.with_name(f"{model.name}_adapter".removeprefix("model_"))
 
@@ -148,12 +150,12 @@ def move_model(source: Path, target: Path) -> None:
     The old model is removed first and the new one moved last, so a model is always complete and beside its own adapter.
     After a crash, repeating the call completes the move.
     """
-    adapter, replaces = adapter_beside(source), target.exists()
+    adapter, replaces = adapter_folder_of(source), target.exists()
     _remove(target)
     if replaces or adapter.exists():  # Else the one that is there may be the new one.
-        _remove(adapter_beside(target))
+        _remove(adapter_folder_of(target))
     if adapter.exists():
-        adapter.rename(adapter_beside(target))
+        adapter.rename(adapter_folder_of(target))
     source.rename(target)
 
 

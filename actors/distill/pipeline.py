@@ -408,7 +408,7 @@ class PipelineActor:
             raise RaftError("rollout.sleep_mode=true: engines take turns with the learners, and their number stays")
         if rollouts < 1:
             raise RaftError(f"--rollouts {rollouts}: at least one rollout actor must stay")
-        if self._config.sync.backend is SyncBackend.ipc and rollouts > (most := self._config.beside_learners):
+        if self._config.sync.backend is SyncBackend.ipc and rollouts > (most := self._config.max_colocated_rollouts):
             raise RaftError(f"--rollouts {rollouts}: with sync.backend=ipc at most {most} fit on the learners' GPUs")
         before = self._rollouts.wanted
         attach.note_scale(self._run_dir, rollouts)

@@ -39,7 +39,7 @@ from actors.generation.engines import identity, single_model
 from actors.generation.shared_cache import cache_actor
 from actors.runtime.cluster import actor_options, enter_folder, sized_by, use_threads
 from actors.runtime.progress import Bars
-from actors.runtime.remote import Died, Limits, last_line, root_cause, run_task, timeout_of, understood
+from actors.runtime.remote import Died, Limits, as_raft_error, last_line, root_cause, run_task, timeout_of
 from raft_ray import models as sources
 from raft_ray.config import Config, ModelConfig, Teaches
 from raft_ray.data import Row, RowTable
@@ -144,7 +144,7 @@ def recorded(name: str, failed: dict[str, str], bars: Bars, *fatal: type[Excepti
     except Exception as error:
         if interrupts.received is not None or isinstance(error, fatal):
             raise
-        why = str(understood(error) or last_line(root_cause(error)))
+        why = str(as_raft_error(error) or last_line(root_cause(error)))
         failed[name] = printable(why.removeprefix(f"Stage 2: {name}: "))  # The name stands before it everywhere.
         bars.console.print(f"[red]{plain(name)} failed[/]: {plain(failed[name])}", highlight=False, soft_wrap=True)
 

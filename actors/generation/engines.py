@@ -25,7 +25,7 @@ from typing import Any, Unpack
 import ray
 
 from actors.engine.completions import Completer
-from actors.runtime.cluster import actor_options, here, log_to_file, on_node, sized_by, use_threads
+from actors.runtime.cluster import here, log_to_file, no_cpu_options, on_node, sized_by, use_threads
 from actors.runtime.remote import MAX_FAILED_STARTS, ActorLost, Hung, Limits, Timeout, failed_twice, patiently, within
 from raft_ray.config import Config, ModelConfig, RolloutConfig
 from raft_ray.config.refine import SELF
@@ -100,11 +100,6 @@ def plan_pool(config: Config, name: str) -> PoolPlan:
     return PoolPlan(name, model, folder, section.actors, own)
 
 
-def light() -> dict[str, Any]:
-    """Returns Ray options for an actor or task without a model. It reserves no CPU, since vLLM engines may hold all."""
-    return actor_options(num_cpus=0, num_gpus=0, threads=1)
-
-
 @contextmanager
 def engine_pools(plans: Sequence[PoolPlan], run_dir: str) -> Iterator[dict[str, Any]]:
     """Starts an `EnginePool` per plan and yields the handles by model name. Pools and vLLM engines end with the
@@ -112,7 +107,7 @@ def engine_pools(plans: Sequence[PoolPlan], run_dir: str) -> Iterator[dict[str, 
     overlapped = sum(plan.engines for plan in plans) > 1
     pools = {}
     for plan in plans:
-        actor: Any = ray.remote(EnginePool).options(**light(), **on_node(), **plan.restarts)
+        actor: Any = ray.remote(EnginePool).options(**no_cpu_options(), **on_node(), **plan.restarts)
         pools[plan.name] = actor.remote(plan, sized_by(plan.resources, overlapped=overlapped), run_dir)
     try:
         yield pools

@@ -19,8 +19,7 @@ from uuid import uuid4
 
 import ray
 
-from actors.generation.engines import light
-from actors.runtime.cluster import here, log_to_file, on_node
+from actors.runtime.cluster import here, log_to_file, no_cpu_options, on_node
 from actors.runtime.remote import Hung, get
 from actors.runtime.watch import repeated
 from raft_ray.errors import RaftError
@@ -107,7 +106,7 @@ def cache_actor(run_dir: Path, role: str) -> Iterator[RemoteStore]:
     It reserves no CPU, since its clients may hold all. Raises `RaftError` for a damaged cache file.
     """
     who = f"{role}-cache on {here()}"
-    actor: Any = ray.remote(CacheActor).options(max_restarts=-1, max_task_retries=-1, **light(), **on_node())
+    actor: Any = ray.remote(CacheActor).options(max_restarts=-1, max_task_retries=-1, **no_cpu_options(), **on_node())
     handle = actor.remote(str(run_dir), role)
     try:
         get(handle.counts.remote(), _TIMEOUT, who)

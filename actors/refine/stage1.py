@@ -30,10 +30,10 @@ import ray
 from ray.data import ActorPoolStrategy, DataContext
 from ray.data.exceptions import ExecutionTimeoutError, UserCodeException
 
-from actors.generation.engines import engine_pools, identity, light, model_of, plan_pool
+from actors.generation.engines import engine_pools, identity, model_of, plan_pool
 from actors.generation.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating, texts_counted
-from actors.runtime.cluster import here, log_to_file
-from actors.runtime.remote import last_line, run_task, timeout_of, understood, written
+from actors.runtime.cluster import here, log_to_file, no_cpu_options
+from actors.runtime.remote import as_raft_error, last_line, run_task, timeout_of, written
 from raft_ray.config import Config, Teaches
 from raft_ray.config.references import shown
 from raft_ray.config.settings import load
@@ -112,9 +112,9 @@ def refine_rows(
     settings = fingerprint(config, hashes, names)
     out.mkdir(parents=True, exist_ok=True)
     progress(0, len(rows))  # Checking the existing files takes a while.
-    there = part_files(out)
+    stored = part_files(out)
     pending = sort_out(out, rows.slices(config.refine.batch), settings, used=_trained_on(out))
-    if part_files(out) != there:
+    if part_files(out) != stored:
         changed = "data.train, refine.*, a prompt file, a model or model.context has changed"
         logging.getLogger(__name__).warning("%s: %s, so rows are refined again", out, changed)
     if not pending and (out / SUMMARY).exists():
@@ -204,7 +204,7 @@ def _try_sample(rows: RowTable, setup: Setup) -> Counter[str]:
     work = partial(_rewrite_sample, once, [unrefined(row) for row in rows.sample(TRIAL_ROWS)])
     # The engine starts and loads its model twice, then writes; the guards take their time as well.
     limit = timeout_of(config, "rollout") * (4 + config.refine.max_new_tokens / config.rollout.max_new_tokens)
-    return Counter(run_task(work, light(), limit, "stage 1's trial (a Ray task)", own_process=True))
+    return Counter(run_task(work, no_cpu_options(), limit, "stage 1's trial (a Ray task)", own_process=True))
 
 
 def _rewrite_sample(setup: Setup, sample: list[RefinedRow]) -> list[str]:
@@ -250,7 +250,7 @@ def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str,
                 compute=ActorPoolStrategy(min_size=least, max_size=most),
                 max_restarts=config.rollout.max_restarts,  # Ray Data's default is without end.
                 **whole,
-                **light(),
+                **no_cpu_options(),
             )
         # With prefetching, each slice would wait for the next.
         for refined in data.iter_batches(prefetch_batches=0, **whole):
@@ -288,7 +288,7 @@ def quiet_data(what: str, logs: str, *, start_timeout: float) -> Iterator[DataCo
     except ExecutionTimeoutError as error:  # Its own advice is for programmers.
         raise RaftError(f"{what}: no progress for {context.execution_no_progress_timeout_s} s; see {logs}") from error
     except (UserCodeException, ray.exceptions.RayError, TimeoutError) as error:
-        reason = understood(error) or last_line(error)
+        reason = as_raft_error(error) or last_line(error)
         raise written(str(error)) or RaftError(f"{what}: {reason}; see {logs}") from error
     finally:
         logger.setLevel(level)
@@ -383,5 +383,5 @@ def read_here(read: Callable[[Any], pa.Table], parts: Sequence[Any], workers: in
         concurrency=workers + 1,
         max_retries=3,
         label_selector={"ray.io/node-id": ray.get_runtime_context().get_node_id()},
-        **light(),
+        **no_cpu_options(),
     )

@@ -345,6 +345,11 @@ def actor_options(
     return {"num_cpus": num_cpus, "num_gpus": num_gpus, "runtime_env": {"env_vars": env}}
 
 
+def no_cpu_options() -> dict[str, Any]:
+    """Returns Ray options for an actor or task without a model. It reserves no CPU, since vLLM engines may hold all."""
+    return actor_options(num_cpus=0, num_gpus=0, threads=1)
+
+
 def sized_by(section: Any, **how: bool) -> dict[str, Any]:
     """Returns Ray actor options with the CPUs, GPUs and threads of a config section (`rollout`, `teacher`,
     `learner`)."""

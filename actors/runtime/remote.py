@@ -11,7 +11,7 @@ Errors of `within`, whose caller can start another actor:
 
 Errors of `get`, whose caller cannot: a `RaftError`, or a defect as the actor raised it.
 
-`understood` summarises an uncaught Ray error in one line.
+`as_raft_error` summarises an uncaught Ray error in one line.
 """
 
 from __future__ import annotations
@@ -294,7 +294,7 @@ def written(text: str) -> RaftError | None:
     return getattr(errors, found.group(1), RaftError)(found.group(2)) if found else None
 
 
-def understood(error: BaseException) -> RaftError | None:
+def as_raft_error(error: BaseException) -> RaftError | None:
     """Converts an error of Ray or Ray Train into a one-line `RaftError`. Returns None for a bug in an actor's code."""
     cause = root_cause(error)
     if isinstance(cause, RaftError):

@@ -16,9 +16,9 @@ def user_error(error: BaseException) -> RaftError | None:
     """Converts `error` to a user-facing `RaftError`, or returns None if it indicates a bug."""
     if type(error).__module__.partition(".")[0] == "ray":
         # Ray is already imported if it raised the error.
-        from actors.runtime.remote import understood
+        from actors.runtime.remote import as_raft_error
 
-        return understood(error)
+        return as_raft_error(error)
     if isinstance(error, OSError) and error.errno in _FILE_SYSTEM_ERRNOS:
         return RaftError(f"{error.filename or 'a file'}: {error.strerror}; fix that, then run this again")
     return error if isinstance(error, RaftError) else None

@@ -178,7 +178,7 @@ class Config:
         return self.learner.num_gpus > 0 or self.learner.num_workers > 1
 
     @property
-    def beside_learners(self) -> int:
+    def max_colocated_rollouts(self) -> int:
         """The number of rollout actors that fit into the GPU shares which the training workers leave free."""
         return self.learner.num_workers * int(round((1 - self.learner.num_gpus) / (self.rollout.num_gpus or 1), 6))
 

@@ -276,7 +276,7 @@ def _engines(config: Config) -> Iterator[str]:
     least, most = rollout.min_actors or 0, rollout.max_actors or 0
     gpus = {"learner.num_gpus": config.learner.num_gpus, "rollout.num_gpus": rollout.num_gpus}
     pushes, staleness, turns = backend is not SyncBackend.object_store, config.sync.max_staleness, config.takes_turns
-    beside = config.beside_learners
+    colocated = config.max_colocated_rollouts
     if rollout.tensor_parallel > max(1, rollout.num_gpus):
         yield f"$rollout.tensor_parallel: needs as many GPUs per actor; set rollout.num_gpus={rollout.tensor_parallel}"
     if least > 0 and most == 0:
@@ -333,8 +333,8 @@ def _engines(config: Config) -> Iterator[str]:
             "$sync.backend: $learner.num_gpus and $rollout.num_gpus do not fit on one GPU, which engine and "
             "learner must share; lower them, or set sync.backend=nccl"
         )
-    if _is_set(config, "sync.backend") and backend is SyncBackend.ipc and max(rollout.actors, most) > beside:
+    if _is_set(config, "sync.backend") and backend is SyncBackend.ipc and max(rollout.actors, most) > colocated:
         yield (
-            f"$sync.backend: every rollout actor must be on a learner's GPU, and {beside} have room there; lower "
+            f"$sync.backend: every rollout actor must be on a learner's GPU, and {colocated} have room there; lower "
             "rollout.actors and max_actors, or $reset"
         )

@@ -151,7 +151,7 @@ def load_templates(refine: RefineConfig) -> dict[str, str]:
 def _check_names(key: str, names: Sequence[str], known: list[str]) -> None:
     for name in names:
         if name not in known:
-            there = f"there are {', '.join(known)}; a model of your own is named in refine.models"
-            raise ConfigError(f"{key}={name}: unknown name ({there}){nearest(name, known)}")
+            hint = f"there are {', '.join(known)}; a model of your own is named in refine.models"
+            raise ConfigError(f"{key}={name}: unknown name ({hint}){nearest(name, known)}")
     if len(set(names)) < len(names):
         raise ConfigError(f"{key}={list(names)}: a judge is named twice; each name counts once")

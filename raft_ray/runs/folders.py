@@ -133,9 +133,9 @@ def check_kind(folder: Path, *, compares: bool) -> None:
     compared = is_comparison(folder)
     trained = (path.exists() for path in (folder / "metrics.jsonl", *folder.glob("methods/*/metrics.jsonl")))
     if compared != compares and (compared or any(trained)):
-        there = "compare" if compared else "run"
+        command = "compare" if compared else "run"
         raise ConfigError(
-            f"run.dir={folder}: was made by `raft-ray {there}`; go on with `raft-ray {there} {folder} --resume`, or "
+            f"run.dir={folder}: was made by `raft-ray {command}`; go on with `raft-ray {command} {folder} --resume`, or "
             "choose another folder with --run-dir"
         )
 

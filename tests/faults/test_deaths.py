@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import ray
 
-from actors.runtime.remote import across_restarts, failure, run_task, understood
+from actors.runtime.remote import across_restarts, as_raft_error, failure, run_task
 from raft_ray.errors import RaftError
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
@@ -72,7 +72,7 @@ def test_a_dead_actor_is_named_with_the_reason_alone(death: Callable[[Any], Any]
     actor = start()
     with pytest.raises(ray.exceptions.ActorDiedError) as caught:
         ray.get(death(actor), timeout=300)
-    assert re.fullmatch(rf"Mortal on \S+ \(pid \d+\) died: {reason}", str(understood(caught.value)))
+    assert re.fullmatch(rf"Mortal on \S+ \(pid \d+\) died: {reason}", str(as_raft_error(caught.value)))
     assert re.fullmatch(f"a died while generating: {reason}", str(failure(caught.value, "a", "generating")))
 
 

@@ -29,7 +29,7 @@ from actors.generation.shared_cache import RemoteStore
 from actors.refine.stage1 import quiet_data
 from actors.runtime import cluster, remote
 from actors.runtime.process_group import ProcessGroupConfig
-from actors.runtime.remote import ActorLost, DataLost, failure, get, root_cause, understood
+from actors.runtime.remote import ActorLost, DataLost, as_raft_error, failure, get, root_cause
 from raft_ray.errors import ConfigError, DataError, RaftError
 from raft_ray.generation.cache import CompletionStore
 
@@ -204,7 +204,7 @@ Refer to the documentation on how to address the out of memory issue."""
     ],
 )
 def test_what_ray_tells_in_a_page_is_one_line(error: Exception, line: str) -> None:
-    found = str(understood(error))
+    found = str(as_raft_error(error))
     assert found.startswith(line)
     assert "\n" not in found
 
@@ -238,8 +238,8 @@ def test_a_group_of_learners_is_left_also_where_one_was_killed_for_memory(monkey
 
 
 def test_a_defect_in_an_actor_stays_a_defect() -> None:
-    assert understood(wrapped(ZeroDivisionError("a defect"))) is None
-    assert understood(WorkerGroupError("page", {0: wrapped(ZeroDivisionError("a defect"))})) is None
+    assert as_raft_error(wrapped(ZeroDivisionError("a defect"))) is None
+    assert as_raft_error(WorkerGroupError("page", {0: wrapped(ZeroDivisionError("a defect"))})) is None
 
 
 def test_an_actor_that_hangs_is_killed_and_asked_again(monkeypatch: pytest.MonkeyPatch) -> None:
