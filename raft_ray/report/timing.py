@@ -1,7 +1,7 @@
 """Builds the sections on time: seconds per step by phase, a timeline of the actors, and the run's bottleneck.
 
 A learner's step is `wait`, `forward_backward`, `optimizer`, `sync`, `checkpoint`. Rollout, teacher and the loading of
-new weights (`BESIDE`) happen on other actors: while the learner waits, or hidden behind its work. With
+new weights (`REMOTE_PHASES`) happen on other actors: while the learner waits, or hidden behind its work. With
 `teacher.place=learner` the teacher's work is part of the learner's step.
 """
 
@@ -21,8 +21,8 @@ from raft_ray.report.parts import Bar, Figure, Part, Table, TableRow, empty_sect
 from raft_ray.report.words import ABSENT, format_duration, format_number, format_percent, labelled, method_label
 from raft_ray.runs.spans import Span, loads, read_spans, step_starts, training_window
 
-BESIDE = ("rollout", "teacher", "load")
-PHASES = (*BESIDE, "wait", "forward_backward", "optimizer", "sync", "checkpoint")
+REMOTE_PHASES = ("rollout", "teacher", "load")
+PHASES = (*REMOTE_PHASES, "wait", "forward_backward", "optimizer", "sync", "checkpoint")
 """The phases of a step. `dispatch` is omitted, since the pipeline actor's milliseconds overlap other phases."""
 OTHER = "other"
 """The name for a step's time that belongs to no phase, apart from rounding errors."""
@@ -47,10 +47,10 @@ def phase(name: str) -> tuple[str, str]:
     return LABELS.get(name, name.replace("_", " ")), f"p-{same if same in PHASES else OTHER}"
 
 
-def beside(run: Run, method: str) -> list[str]:
+def remote_phases(run: Run, method: str) -> list[str]:
     """Returns the names of the timed phases of a training step that `method` runs outside the learner processes."""
     place = run.setting(f"run.overrides.{method}.teacher.place") or run.setting("teacher.place")
-    return [name for name in BESIDE if name != "teacher" or place != "learner"]
+    return [name for name in REMOTE_PHASES if name != "teacher" or place != "learner"]
 
 
 def times(run: Run, method: str) -> tuple[pd.DataFrame, pd.DataFrame]:
@@ -59,7 +59,7 @@ def times(run: Run, method: str) -> tuple[pd.DataFrame, pd.DataFrame]:
     If the recorded phases exceed the wall time, the learner's wait overlaps the work of other actors. The wait is then
     divided among their phases in proportion, and any remainder stays `wait`.
     """
-    rows, others = run.metrics[method], beside(run, method)
+    rows, others = run.metrics[method], remote_phases(run, method)
     steps, seconds = [row["step"] for row in rows], [row.get("seconds") or {} for row in rows]
     recorded = pd.DataFrame(seconds, steps, [*PHASES, "total"], float).fillna(0)
     total = recorded.pop("total")
@@ -94,13 +94,13 @@ def time_parts(run: Run) -> list[Part]:
         for own in recorded[phases].sum():
             cells.append([format_duration(own), format_percent(own / seconds, 0)] if own else ABSENT)
         lines.append(TableRow(*labelled(name), cells))
-        waited, worked = (table[beside(run, name)].to_numpy().sum() for table in (wall, recorded))
+        waited, worked = (table[remote_phases(run, name)].to_numpy().sum() for table in (wall, recorded))
         if worked > waited:
             hidden.append(f"{method_label(name)} {format_percent(1 - waited / worked)}")
     columns = ["Method", "Steps", "Wall time", "A step", "Tokens per second", *(phase(part)[0] for part in phases)]
     parts: list[Part] = [("figures", figures), ("table", Table(columns, lines))]
     if hidden:
-        whose = "Rollout, teacher and" if "teacher" in beside(run, run.main) else "Rollout and"
+        whose = "Rollout, teacher and" if "teacher" in remote_phases(run, run.main) else "Rollout and"
         said = (
             f"{whose} loading weights run beside the learner. The bars split the wall time and count them as far as "
             "the learner waited; the table has the whole time of each role's busiest actor. "

@@ -91,9 +91,9 @@ def test_the_teachers_work_in_the_learners_is_no_part_of_their_wait() -> None:
     said = timing.time_parts(run)[-1][1]
     assert said.startswith("Rollout and loading weights run beside the learner.")
     assert said.endswith("Hidden behind other work: RAFT 33%.")
-    assert timing.beside(run, "opd") == timing.beside(run, "raft") == ["rollout", "load"]
+    assert timing.remote_phases(run, "opd") == timing.remote_phases(run, "raft") == ["rollout", "load"]
     run.config["run"]["overrides"]["opd"] = {"teacher": {"place": "own"}}
-    assert timing.beside(run, "opd") == [*timing.BESIDE]
+    assert timing.remote_phases(run, "opd") == [*timing.REMOTE_PHASES]
 
 
 def test_wall_time_without_overlap_is_what_was_recorded() -> None:
