@@ -111,7 +111,7 @@ def compare(config: Config, *, tables: RunTables | None = None) -> Path:
         split(len(load_questions(config, prepared.test).domain))
     with running(config, prepared, what, [*own.values()]) as (bars, run_dir):
         known = _measured_before(trainings, prepared.folder, run_dir)
-        if rest := left_out(config):
+        if rest := left_out(config.compare):
             console.print(f"not in compare.methods, so not trained: {plain(', '.join(rest))}", highlight=False)
         if lost := not_inherited(config, configs):
             console.print(plain(lost), highlight=False)

@@ -73,7 +73,7 @@ def running(
     if generates and not (planned or on_cluster):
         check_engine_memory(running_now, prepared.folder, this_machine())
     if trainings:
-        check_storage(config)
+        check_storage(config.run)
     with locked(run_dir, console.print):
         # Check again under the lock: another driver may have used the folder since the first check.
         check_run_dir(config)

@@ -90,7 +90,7 @@ def train_student(
     phase = f"Stage 2: {name}"
     made = encode_rows_and_texts(prepared, texts, bars, root, run_dir, phase)
     decisive = what_decides(config)
-    selecting = what_selects(config, prepared.validation)
+    selecting = what_selects(config.eval, prepared.validation)
     goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(decisive | selecting))
     training = _Training(
         config, prepared.folder, prepared.counts, run_dir, made.order, decisive, goal, bars, phase, config
@@ -211,7 +211,7 @@ class _Training:
             make_key(self.run_dir)
         start, step = check_resumable(storage, read_key(self.run_dir), self.config, self.order, self.goal.rows)
         if questions is not None:
-            check_continues(config, self.run_dir, questions, step)
+            check_continues(config.eval, self.run_dir, questions, step)
         settings.save(self.config, self.run_dir / "config.yaml")
         return LearnerTask(
             config=config,

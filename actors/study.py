@@ -22,7 +22,7 @@ from raft_ray import models
 from raft_ray.auto import choose_settings
 from raft_ray.auto.recipe import THINKING_TOKENS
 from raft_ray.checks import check_values
-from raft_ray.config import Config, settings
+from raft_ray.config import Config, RefineConfig, settings
 from raft_ray.config.refine import SELF
 from raft_ray.config.scope import Scope
 from raft_ray.data.run_tables import DOCUMENTS_TEST, RunTables
@@ -115,7 +115,7 @@ def _writer_config(config: Config, machine: Machine | None) -> Config:
 def _write(config: Config, collection: Collection, folder: Path) -> None:
     name = config.data.documents.writer
     thinks = config.model.thinking if name == SELF else config.refine.models[name].thinking
-    checker = _checker(config, collection)
+    checker = _checker(config.refine, collection)
     with Bars(console) as bars, cluster(config, scope=Scope.REFINE), own_tmp(folder.parent):
         if is_local_model(config.refine, name):
             fetch_weights([(models.source(model := model_config(config, name)), model)], bars)
@@ -131,11 +131,11 @@ def _write(config: Config, collection: Collection, folder: Path) -> None:
     store.write_rows(folder, collection, rows, writer.refused)
 
 
-def _checker(config: Config, collection: Collection) -> str | None:
+def _checker(refine: RefineConfig, collection: Collection) -> str | None:
     """Returns the NLI model that checks the answers against their passages, or None with a notice."""
     step = max(1, len(collection.passages) // 32)
     sample = "\n".join(passage.body[:500] for passage in collection.passages[::step])
-    name = config.refine.entailment_model
+    name = refine.entailment_model
     if name is not None and not reads(name, sample):
         name = model_for(sample, name)
     try:

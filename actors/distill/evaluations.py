@@ -26,7 +26,7 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
 from actors.distill.model_export import adapter_folder_of, move_model
-from raft_ray.config import Config, Keep
+from raft_ray.config import Config, EvalConfig, Keep
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.evaluate.answers import Answer
 from raft_ray.evaluate.validation import (
@@ -222,7 +222,7 @@ class Validation:
             shutil.rmtree(self._run_dir / BEST, ignore_errors=True)
 
 
-def check_continues(config: Config, run_dir: Path, questions: ValidationSet, step: int) -> None:
+def check_continues(config: EvalConfig, run_dir: Path, questions: ValidationSet, step: int) -> None:
     """Checks that evaluations can resume at `step`. At step 0, deletes the earlier evaluations instead.
 
     Raises:
@@ -246,7 +246,7 @@ def check_continues(config: Config, run_dir: Path, questions: ValidationSet, ste
             "model's template, or the context); resume with the old ones, or start anew with another --run-dir"
         )
     # The checkpoint's own weights can be exported again.
-    if config.eval.keep is Keep.best and (chosen := best(lines, config.eval.max_drift)) and chosen["step"] < step:
+    if config.keep is Keep.best and (chosen := best(lines, config.max_drift)) and chosen["step"] < step:
         best_model(run_dir, chosen["step"])
 
 

@@ -16,7 +16,7 @@ from ray.util.metrics import Gauge
 
 from actors.distill.actor_group import Activity, ActorState
 from actors.runtime.remote import Limits
-from raft_ray.config import Config
+from raft_ray.config import Config, LearnerConfig
 from raft_ray.distill.elastic import Load, bottleneck
 from raft_ray.runs.records import RunRecords
 from raft_ray.runs.spans import Span, loads
@@ -67,9 +67,9 @@ class Metrics:
             self.limits.took("train", now - since)
         self.ranks[rank] = what, now
 
-    def overdue(self, config: Config) -> str | None:
+    def overdue(self, learner: LearnerConfig) -> str | None:
         """Returns a warning about a learner whose step takes too long, or None. Adding learners would not help then."""
-        limit = self.limits.of("train", config.learner.timeout)
+        limit = self.limits.of("train", learner.timeout)
         for rank, (what, since) in sorted(self.ranks.items()):
             if what.startswith(WORK) and (silent := self.now() - since) > limit:
                 return (

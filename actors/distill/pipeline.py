@@ -385,7 +385,7 @@ class PipelineActor:
                 "quarantined": len(self._flow.ledger.quarantined),
             },
             "rates": self._metrics.rates(),
-            "advice": self._metrics.overdue(self._config) or self._metrics.advice(self._config),
+            "advice": self._metrics.overdue(self._config.learner) or self._metrics.advice(self._config),
         }
 
     async def scale(self, rollouts: int) -> dict[str, Any]:

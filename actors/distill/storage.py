@@ -39,7 +39,7 @@ from typing import Any, BinaryIO
 
 from pyarrow.fs import FileSelector, FileSystem, SubTreeFileSystem
 
-from raft_ray.config import Config
+from raft_ray.config import Config, RunConfig
 from raft_ray.errors import RaftError, ResumeError, first_line
 from raft_ray.runs.folders import copied_from, local_storage
 from raft_ray.storage.files import write_whole, writing
@@ -334,10 +334,10 @@ class Storage:
                 self._files.delete_dir(name)
 
 
-def check_storage(config: Config) -> None:
+def check_storage(run: RunConfig) -> None:
     """Refuse a `run.storage` that cannot be reached from here, before anything is made. Raises `RaftError`."""
-    if config.run.storage is not None:
-        Storage(_path(config.run.storage), "").has_any()
+    if run.storage is not None:
+        Storage(_path(run.storage), "").has_any()
 
 
 def locate(config: Config, run_dir: Path) -> Storage:

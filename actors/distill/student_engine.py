@@ -33,7 +33,7 @@ def load_student(config: Config, folder: str, checked: bool = True) -> Any:
         ModelError: if the model cannot be loaded or fails a check.
     """
     learner, dtype, adapter = config.learner, training_dtype(config), models.split(folder)[1]
-    name = beneath_adapter(config, folder)
+    name = beneath_adapter(config.learner, folder)
     model = models.load_model(
         name,
         config.model,

@@ -72,7 +72,7 @@ class FrozenWeights:
     """
 
     def __init__(self, config: Config, folder: str) -> None:
-        self._model = mapped_model(beneath_adapter(config, folder), config.model)
+        self._model = mapped_model(beneath_adapter(config.learner, folder), config.model)
         self._trained_dtype = training_dtype(config)
         self._dtype = getattr(torch, config.model.dtype.value)
 

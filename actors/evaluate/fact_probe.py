@@ -14,7 +14,7 @@ from pydantic import TypeAdapter
 from actors.evaluate.process import Process
 from actors.synthesis.written_texts import with_written_texts
 from raft_ray import models
-from raft_ray.config import Config
+from raft_ray.config import Config, RunConfig
 from raft_ray.data import RowTable
 from raft_ray.data.taught_rows import TaughtRow
 from raft_ray.errors import RaftError
@@ -29,9 +29,9 @@ _STORED = TypeAdapter(dict[str, FactSet])
 _log = logging.getLogger(__name__)
 
 
-def earlier_near_facts(config: Config) -> list[KnownFact]:
+def earlier_near_facts(run: RunConfig) -> list[KnownFact]:
     """Returns the near facts on which `run.earlier` was measured, or an empty list if it has stored none."""
-    if config.run.earlier is None or not (file := home(config.run.earlier) / FILE).exists():
+    if run.earlier is None or not (file := home(run.earlier) / FILE).exists():
         return []
     try:
         return _STORED.validate_json(file.read_bytes()).get("near", FactSet(0, [])).known
@@ -59,7 +59,7 @@ class FactProbe:
         """
         model = self._loaded(actor, name, folder)
         if name == "base":
-            self.facts = find_known_facts(model, earlier_near_facts(self.config))
+            self.facts = find_known_facts(model, earlier_near_facts(self.config.run))
             if self.file:
                 write_whole(self.file, _STORED.dump_json(self.facts))
         self.facts = self.facts or self._stored()

@@ -27,7 +27,7 @@ import ray
 from actors.engine.completions import Completer
 from actors.runtime.cluster import here, log_to_file, no_cpu_options, on_node, sized_by, use_threads
 from actors.runtime.remote import MAX_FAILED_STARTS, ActorLost, Hung, Limits, Timeout, failed_twice, patiently, within
-from raft_ray.config import Config, ModelConfig, RolloutConfig
+from raft_ray.config import Config, ModelConfig, RefineConfig, RolloutConfig
 from raft_ray.config.refine import SELF
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.generation.named_models import is_local_model, model_config
@@ -273,13 +273,13 @@ async def _ready(handle: Any, limit: float, who: str) -> str:
     raise failed_twice(failures[0])
 
 
-def model_of(config: Config, name: str, pools: dict[str, Any]) -> Generate:
+def model_of(refine: RefineConfig, name: str, pools: dict[str, Any]) -> Generate:
     """Returns the generate function of a model (`self`, or a key of `refine.models`), using its pool or its
     endpoint."""
     if name not in pools:
         from raft_ray.generation.endpoint import Endpoint
 
-        return Endpoint(name, config.refine.models[name])
+        return Endpoint(name, refine.models[name])
     pool = pools[name]
 
     def generate(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
@@ -295,7 +295,7 @@ def single_model(config: Config, name: str, run_dir: str) -> Iterator[Generate]:
     """Yields the generate function of the model `name`. A local model runs on one vLLM engine until the block ends."""
     plans = [replace(plan_pool(config, name), engines=1)] if is_local_model(config.refine, name) else []
     with engine_pools(plans, run_dir) as pools:
-        yield model_of(config, name, pools)
+        yield model_of(config.refine, name, pools)
 
 
 def identity(config: Config, name: str) -> str:

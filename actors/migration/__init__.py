@@ -8,7 +8,7 @@ from typing import TYPE_CHECKING
 
 from raft_ray.compat.formats import FORMAT, config_format, named_format, originals, write_format
 from raft_ray.compat.notices import warn_once
-from raft_ray.config import Config, settings
+from raft_ray.config import Config, RunConfig, settings
 from raft_ray.config.resume import keep_earlier_values, stored_settings
 from raft_ray.runs.lock import locked
 from raft_ray.storage.files import is_written_table
@@ -37,9 +37,9 @@ def folder_format(folder: Path) -> int:
     return FORMAT
 
 
-def needs_migration(config: Config) -> bool:
-    """Returns whether `config` resumes a run of an earlier format. Raises `ConfigError` for a newer format."""
-    return config.run.resume and folder_format(Path(config.run.dir).absolute()) != FORMAT
+def needs_migration(run: RunConfig) -> bool:
+    """Returns whether a run of an earlier format is resumed. Raises `ConfigError` for a newer format."""
+    return run.resume and folder_format(Path(run.dir).absolute()) != FORMAT
 
 
 def migrate(config: Config, overrides: list[str] | None = None) -> None:
@@ -47,7 +47,7 @@ def migrate(config: Config, overrides: list[str] | None = None) -> None:
 
     Keys whose defaults have changed get that run's values in `config`, unless `overrides` set them. Raises `RaftError`.
     """
-    if not needs_migration(config):
+    if not needs_migration(config.run):
         return
     folder = Path(config.run.dir).absolute()
     with locked(folder, print):

@@ -34,7 +34,7 @@ from actors.generation.engines import engine_pools, identity, model_of, plan_poo
 from actors.generation.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating, texts_counted
 from actors.runtime.cluster import here, log_to_file, no_cpu_options
 from actors.runtime.remote import as_raft_error, last_line, run_task, timeout_of, written
-from raft_ray.config import Config, Teaches
+from raft_ray.config import Config, DataConfig, Teaches
 from raft_ray.config.references import shown
 from raft_ray.config.settings import load
 from raft_ray.data import RowTable, Slice
@@ -125,7 +125,7 @@ def refine_rows(
     started = time.monotonic()
     done = len(rows) - sum(part.count for part in pending)
     by_kind = config.refine.enabled and config.refine.by_kind
-    has_labels = by_kind and _has_labels(rows, config)
+    has_labels = by_kind and _has_labels(rows, config.data)
     with cache_actor(out.parent, "refine") as store, ExitStack() as engines:
 
         def set_up(config: Config) -> Setup:
@@ -178,10 +178,10 @@ def refine_rows(
     return out
 
 
-def _has_labels(rows: RowTable, config: Config) -> bool:
+def _has_labels(rows: RowTable, data: DataConfig) -> bool:
     """Returns whether the answers are labels. Recurring answers are facts in a table that teaches knowledge."""
     kind = table_kind([row.answer for row in rows.sample(KIND_SAMPLE)])
-    return kind is AnswerKind.labels and config.data.teaches is not Teaches.knowledge
+    return kind is AnswerKind.labels and data.teaches is not Teaches.knowledge
 
 
 def _trained_on(out: Path) -> bool:
@@ -209,7 +209,7 @@ def _try_sample(rows: RowTable, setup: Setup) -> Counter[str]:
 
 def _rewrite_sample(setup: Setup, sample: list[RefinedRow]) -> list[str]:
     log_to_file(Path(setup.run_dir), "refine-trial")
-    model = partial(model_of, setup.config, pools=setup.pools)
+    model = partial(model_of, setup.config.refine, pools=setup.pools)
     # With the cache scope of the first batch, a small table's texts are not written twice.
     setup.refiner(make_embedder(setup.config.refine.embedder), model, first=0).rewrite(sample)
     return [row["refused"] or ACCEPTED for row in sample if row["refused"] != VERBATIM]
@@ -331,7 +331,7 @@ class _Worker:
         self._setup = setup
         self._embed = make_embedder(setup.config.refine.embedder)
         # Cached, since an endpoint remembers which options its server rejects.
-        self._model = cache(lambda name: model_of(setup.config, name, setup.pools))
+        self._model = cache(lambda name: model_of(setup.config.refine, name, setup.pools))
         keep_beating(setup.store.actor, f"{type(self).__name__} {actor} on {here()}")
 
     def __call__(self, table: pa.Table) -> pa.Table:

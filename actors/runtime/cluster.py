@@ -30,7 +30,7 @@ from actors.runtime.cpu_settings import cpu_environment, takes_all_cores
 from actors.runtime.forks import fork_server
 from actors.runtime.ray_internals import ray_constants, ray_worker
 from actors.runtime.room import check_room, take_room
-from raft_ray.config import Config
+from raft_ray.config import Config, RunConfig
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.planning.resources import gpus_needed, required_resources, stages
@@ -91,16 +91,16 @@ def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL, store_byt
             latest.unlink()
 
 
-def address_of(config: Config) -> str | None:
+def address_of(run: RunConfig) -> str | None:
     """The address of the cluster that a run joins; none where it starts a local Ray."""
-    named = config.run.ray_address
+    named = run.ray_address
     # As in Ray, the variable takes precedence over `auto`.
     return (os.environ.get("RAY_ADDRESS") or named) if named in (None, "auto") else named
 
 
 def is_on_cluster(config: Config) -> bool:
     """Returns whether the run joins a cluster, or its caller has joined one with several nodes."""
-    return bool(address_of(config)) or (ray.is_initialized() and len(ray.nodes()) > 1)
+    return bool(address_of(config.run)) or (ray.is_initialized() and len(ray.nodes()) > 1)
 
 
 def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes: int = 0) -> PlacementGroup | None:
@@ -108,7 +108,7 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes
 
     On a shared cluster, returns the placement group that tells other runs what this one needs; otherwise None.
     """
-    address = address_of(config)
+    address = address_of(config.run)
     key = "run.ray_address" if address == config.run.ray_address else "RAY_ADDRESS"
     if address and address.startswith("ray://"):
         raise ConfigError(

@@ -129,7 +129,7 @@ def plan(config: Config, run_dir: Path) -> list[Training]:
             if not _NAME.fullmatch(str(name)) or name == BASE:
                 why = "the base is a row already" if name == BASE else "it names a folder: letters, digits, . _ - only"
                 raise ConfigError(f"compare.{key}: {name!r} cannot be the name of a row ({why}); choose another")
-    for name in left_out(config):
+    for name in left_out(config.compare):
         if name not in _METHODS and at(wanted.overrides[name], "distill.method") is None:
             raise ConfigError(f"compare.overrides.{name}: no such row in compare.methods={rows}")
         _row_config(config, name, {})
@@ -214,9 +214,9 @@ def at_points(trainings: list[Training], chosen: Mapping[str, str]) -> list[Trai
     return [one for one in trainings if one in wanted or any(one == each.source for each in wanted)]
 
 
-def left_out(config: Config) -> list[str]:
+def left_out(compare: CompareConfig) -> list[str]:
     """Returns the method names that have settings in `compare.overrides` but are not listed in `compare.methods`."""
-    return [name for name in config.compare.overrides if name not in config.compare.methods]
+    return [name for name in compare.overrides if name not in compare.methods]
 
 
 def not_inherited(config: Config, rows: Sequence[Config]) -> str | None:

@@ -18,7 +18,7 @@ from typing import Any
 
 import numpy as np
 
-from raft_ray.config import Config
+from raft_ray.config import Config, DistillConfig
 from raft_ray.distill.teacher import TopK, score, teacher_prompt
 from raft_ray.distill.trajectory import Trajectory
 from raft_ray.models.prompts import EncodedRow, row_in_epoch
@@ -50,7 +50,7 @@ class ReusingTeacher:
         self._score = partial(score, model, top_k=config.distill.top_k, tokens=config.teacher.tokens)
         self._known: dict[_Key, TopK] = {}
         self._groups = {(row.row, row.response): group for group in stored_groups(config, table) for row in group}
-        self._free_tokens = _room(config) - sum(len(response) for _, response in self._groups)
+        self._free_tokens = _room(config.distill) - sum(len(response) for _, response in self._groups)
 
     def __call__(self, trajectories: Sequence[Trajectory]) -> list[TopK]:
         """Returns the targets of each trajectory, in order."""
@@ -100,7 +100,7 @@ def stored_groups(config: Config, table: Mapping[int, EncodedRow]) -> list[list[
     scores_answers = config.distill.off_policy and not config.shows_reference
     groups: list[list[EncodedRow]] = []
     by_prompt: dict[tuple[int, ...], list[EncodedRow]] = {}
-    free_tokens, last = _room(config), None
+    free_tokens, last = _room(config.distill), None
     for row in table.values():
         if scores_answers and row.teacher_prompt and not row.response:
             row = replace(row, response=tuple(row.answer))
@@ -132,6 +132,6 @@ def group_targets(model: Any, config: Config, identity: Any, rows: Sequence[Enco
     )
 
 
-def _room(config: Config) -> int:
+def _room(distill: DistillConfig) -> int:
     """Returns the number of response tokens whose targets a teacher may keep."""
-    return MAX_BYTES // (BYTES_PER_TARGET * config.distill.top_k)
+    return MAX_BYTES // (BYTES_PER_TARGET * distill.top_k)

@@ -35,7 +35,7 @@ from torch import Tensor, nn
 from torch.autograd.graph import save_on_cpu
 from torch.utils._pytree import tree_map_only
 
-from raft_ray.config import Config, Dtype, Loss
+from raft_ray.config import Config, Dtype, LearnerConfig, Loss
 from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.losses import front_loaded, measured_kl, sft_loss
 from raft_ray.distill.streams import TABLE, Stream
@@ -60,9 +60,9 @@ def training_dtype(config: Config) -> torch.dtype:
     return torch.float32 if config.model.dtype is Dtype.float32 else torch.bfloat16
 
 
-def beneath_adapter(config: Config, folder: str) -> str:
+def beneath_adapter(learner: LearnerConfig, folder: str) -> str:
     """Returns the name of the weights that the learners load. LoRA continues an adapter instead of merging it."""
-    return split(folder)[0] if config.learner.lora.rank else folder
+    return split(folder)[0] if learner.lora.rank else folder
 
 
 def as_trained(model: Any, config: Config, adapter: str | None) -> Any:

@@ -338,11 +338,11 @@ def _held_out(config: Config, train: RowTable) -> tuple[list[Row], set[int]]:
     return [train[index] for index in sorted(chosen)], {index for chat in repeating for index in turns(chat)}
 
 
-def what_selects(config: Config, validation: list[Row]) -> dict[str, Any]:
+def what_selects(config: EvalConfig, validation: list[Row]) -> dict[str, Any]:
     """Returns the questions and answers of `eval.validation` if they affect which weights become the final model.
 
     They do with `eval.keep=best` or `eval.patience`. Otherwise the returned dict is empty.
     """
-    if config.eval.validation and (config.eval.keep is Keep.best or config.eval.patience):
+    if config.validation and (config.keep is Keep.best or config.patience):
         return {"files of eval.validation": [(row.messages, row.answers) for row in validation]}
     return {}

@@ -84,7 +84,7 @@ def test_no_engine_of_a_pool_writes_for_a_model_that_vllm_computes_otherwise(
     """vLLM's window for Cohere 2 is one token longer. Stage 1, replay and judges all write through such pools."""
     config = make_config(tmp_path, f"model.path={write_model('cohere2', tmp_path / 'model')}", "refine.actors=2")
     with engine_pools([plan_pool(config, "self")], str(tmp_path)) as pools:
-        generate = model_of(config, "self", pools)
+        generate = model_of(config.refine, "self", pools)
         for _ in range(3):  # Each engine has its turn.
             with pytest.raises(ModelError, match=r"^model\.path=.* differently, by .* so refine-self-0 on .* the two$"):
                 generate([Request([{"role": "user", "content": "a"}])], temperature=1.0, max_new_tokens=2, seed=0)

@@ -451,7 +451,9 @@ def test_scores_of_two_versions_are_not_mixed_without_a_word() -> None:
 @pytest.mark.parametrize(("key", "selects"), [("keep=best", True), ("patience=2", True), ("keep=last", False)])
 def test_a_model_that_other_questions_selected_is_not_kept(tmp_path: Path, key: str, selects: bool) -> None:
     config = settings.load("smoke", ["eval.every=1", "eval.validation=rows.jsonl", f"eval.{key}"])
-    old, new = (Trained(1, "rows", stage2.hashed(stage2.what_selects(config, [Row(0, 1, [], a, [a])]))) for a in "ab")
+    old, new = (
+        Trained(1, "rows", stage2.hashed(stage2.what_selects(config.eval, [Row(0, 1, [], a, [a])]))) for a in "ab"
+    )
     old.write(tmp_path)
     assert old.is_finished(tmp_path)
     with pytest.raises(ResumeError, match=r"files of eval\.validation") if selects else nullcontext():

@@ -177,7 +177,17 @@ def test_the_preset_of_baselines_makes_the_rows_that_its_comments_name() -> None
 def test_a_described_row_may_be_left_out_and_is_named() -> None:
     config = settings.load("ablations", ["compare.methods=[sft,raft,refined]"])
     assert [training.row for training in plan(config, RUN)] == ["sft", "raft", "refined"]
-    assert left_out(config) == ["fixed_0_1", "fixed_1", "capped", "tau_0", "tau_1", "t_1", "t_1_8", "k_64", "k_256"]
+    assert left_out(config.compare) == [
+        "fixed_0_1",
+        "fixed_1",
+        "capped",
+        "tau_0",
+        "tau_1",
+        "t_1",
+        "t_1_8",
+        "k_64",
+        "k_256",
+    ]
 
 
 def test_the_ablations_differ_from_raft_in_what_their_names_say() -> None:

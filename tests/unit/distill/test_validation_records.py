@@ -91,7 +91,7 @@ def test_a_best_model_goes_with_the_last_checkpoint_that_needs_it_at_whatever_st
         keep_model(made.decision(step).keeps)
     made.prune(30, [13, 27])
     for step in (13, 27, 30):
-        check_continues(best, tmp_path, ASKED, step)
+        check_continues(best.eval, tmp_path, ASKED, step)
     made.prune(30, [27])
     assert {path.name for path in (tmp_path / "best").iterdir()} == {"step-20", "step-30"}
 
@@ -121,22 +121,22 @@ def test_last_weights_beyond_the_drift_limit_say_so(tmp_path: Path, drift: float
 def test_a_resumed_run_must_find_the_originals_answers_the_same_questions_and_its_best_model(tmp_path: Path) -> None:
     best = config("eval.keep=best")
     with pytest.raises(RaftError, match=r"evaluations\.jsonl or evaluations_base\.json lacks what the original model"):
-        check_continues(best, tmp_path, ASKED, 20)
+        check_continues(best.eval, tmp_path, ASKED, 20)
     made = validation(best, tmp_path)
     evaluated(made, 0, "no", 0.0)
     evaluated(made, 10, "no", 0.1)
     assert made.base_pairs() == [([1, 2], [7])]
-    check_continues(config(), tmp_path, ASKED, 20)
-    check_continues(best, tmp_path, ASKED, 10)  # The checkpoint has these weights.
+    check_continues(config().eval, tmp_path, ASKED, 20)
+    check_continues(best.eval, tmp_path, ASKED, 10)  # The checkpoint has these weights.
     with pytest.raises(RaftError, match=r"best/step-10: the best model so far is not there"):
-        check_continues(best, tmp_path, ASKED, 20)
+        check_continues(best.eval, tmp_path, ASKED, 20)
     keep_model(made.decision(10).keeps)
-    check_continues(best, tmp_path, ASKED, 20)
+    check_continues(best.eval, tmp_path, ASKED, 20)
     other = ValidationSet(ASKED.questions[:1], DomainMetric.contains, 10)
     with pytest.raises(RaftError, match=r"evaluations_base\.json: the questions asked while it trains are others"):
-        check_continues(best, tmp_path, other, 20)
+        check_continues(best.eval, tmp_path, other, 20)
     # Without a checkpoint it begins anew.
-    check_continues(best, tmp_path, other, 0)
+    check_continues(best.eval, tmp_path, other, 0)
     assert not any((tmp_path / name).exists() for name in ("evaluations.jsonl", BASE, "best"))
     assert made.base_pairs() is None
 

@@ -134,16 +134,16 @@ def test_a_fact_that_an_earlier_run_taught_is_not_counted_and_its_row_is_named_w
 
 def test_an_earlier_run_without_readable_facts_gives_none(caplog):
     config = scripted(CAPITALS, base, "run.earlier=first").config
-    assert earlier_near_facts(config) == []
+    assert earlier_near_facts(config.run) == []
 
     Path("first").mkdir()
     Path("first/base_facts.json").write_text('{"near": {"asked": 1, "known": [')
-    assert earlier_near_facts(config) == []
+    assert earlier_near_facts(config.run) == []
     assert "base_facts.json: cannot be read" in caplog.text
 
     stored = '{"messages": [{"role": "user", "content": "Where is Fiji?"}], "base": "Oceania", "facts": ["Oceania"]}'
     Path("first/base_facts.json").write_text(f'{{"near": {{"asked": 1, "known": [{stored}]}}}}')
-    assert earlier_near_facts(config) == [KnownFact(asking("Where is Fiji?"), "Oceania", ["Oceania"])]
+    assert earlier_near_facts(config.run) == [KnownFact(asking("Where is Fiji?"), "Oceania", ["Oceania"])]
 
 
 def test_labels_have_no_near_facts():

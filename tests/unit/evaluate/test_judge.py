@@ -167,7 +167,7 @@ def test_a_judge_that_answers_nothing_ends_the_evaluation_with_its_name(
     with faulty_server(fails(status)) as down:
         config.refine.models["far"] = RefineModelConfig(base_url=down.url, model="m", retries=0)
         with pytest.raises(kind, match=words):
-            _judged(config, store, model_of(config, "far", {}), [Case("q", "a", "c"), Case("q", "a", "d")])
+            _judged(config, store, model_of(config.refine, "far", {}), [Case("q", "a", "c"), Case("q", "a", "d")])
 
 
 def test_a_local_judge_has_its_engines_resources(config: Config) -> None:
