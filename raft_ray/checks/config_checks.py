@@ -45,7 +45,7 @@ def check(config: Config, scope: Scope = Scope.ALL) -> None:
 
     config, trains = scope.of(config), Scope.TRAIN in scope
     if config.refine.enabled:
-        check_refine(config)
+        check_refine(config.refine)
     if config.eval.enabled:
         check_judges(config)
         if config.eval.domain_metric is DomainMetric.math and find_spec("math_verify") is None:

@@ -34,12 +34,11 @@ FALLBACK_CONTEXT = 2048
 """The context of `refine.fallback_model`. A row that does not fit keeps its gold answer."""
 
 
-def check_refine(config: Config) -> None:
+def check_refine(refine: RefineConfig) -> None:
     """Validates the rewriter, fuser, judges, models and prompt files configured for answer refinement (stage 1).
 
     Raises `ConfigError`.
     """
-    refine = config.refine
     check_models(refine, models_used(refine))
     models = [SELF, *refine.models]
     _check_names("refine.rewriter", [refine.rewriter], models)

@@ -295,7 +295,7 @@ def test_refined_rows_survive_parquet_and_come_back_in_order(tmp_path: Path) -> 
 )
 def test_settings_that_cannot_work_are_named_before_anything_starts(changes: dict[str, Any], key: str) -> None:
     with pytest.raises(ConfigError, match=key):
-        check_refine(Config(refine=RefineConfig(**changes)))
+        check_refine(RefineConfig(**changes))
 
 
 @pytest.mark.parametrize(
@@ -317,14 +317,14 @@ def test_settings_that_cannot_work_are_named_before_anything_starts(changes: dic
 def test_a_model_that_is_unclear_is_named_with_the_fix(name: str, model: dict[str, Any], message: str) -> None:
     refine = RefineConfig(rewriter=name, models={name: RefineModelConfig(**model)})
     with pytest.raises(ConfigError, match=rf"refine\.models\.{name}{message}"):
-        check_refine(Config(refine=refine))
+        check_refine(refine)
 
 
 def test_models_in_use_are_those_with_a_role_and_others_need_no_key() -> None:
     idle = RefineModelConfig(base_url="http://x", model="m", api_key_env="NO_KEY")
     models = {"big": REMOTE, "small": RefineModelConfig(path="p"), "idle": idle}
     refine = RefineConfig(rewriter="small", fuser="big", judges=["exact", "self", "big"], models=models)
-    check_refine(Config(refine=RefineConfig(rewriter="small", fuser="big", models=models)))
+    check_refine(RefineConfig(rewriter="small", fuser="big", models=models))
     assert models_used(refine) == ["small", "big", "self"]
     assert local_models(refine) == ["small", "self"]
     refine.fuser = "none"  # nobody fuses, so nobody judges
