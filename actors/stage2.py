@@ -40,7 +40,7 @@ from raft_ray.config.usage import unused
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
-from raft_ray.evaluate.validation import ValidationSet, make_validation_set, what_selects
+from raft_ray.evaluate.validation import ValidationSet, make_validation_set
 from raft_ray.models import load_chat, split
 from raft_ray.models.entailment import unload_nli_models
 from raft_ray.models.prompts import rows_digest
@@ -49,8 +49,10 @@ from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.report.details import chosen_weights
 from raft_ray.report.model_card import write_card
 from raft_ray.runs.records import missing_steps, write_event
-from raft_ray.runs.trained import Trained, hashed, what_decides
+from raft_ray.runs.stage_inputs import selection_inputs, training_inputs
+from raft_ray.runs.trained import Trained
 from raft_ray.storage.files import writing
+from raft_ray.storage.hashing import hashed
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.system.machine import this_machine
 from raft_ray.system.printable import plain
@@ -89,11 +91,11 @@ def train_student(
     name = name or config.distill.method.value
     phase = f"Stage 2: {name}"
     made = encode_rows_and_texts(prepared, texts, bars, root, run_dir, phase)
-    decisive = what_decides(config)
-    selecting = what_selects(config.eval, prepared.validation)
-    goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(decisive | selecting))
+    inputs = training_inputs(config)
+    selection = selection_inputs(config.eval, prepared.validation)
+    goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(inputs | selection))
     training = _Training(
-        config, prepared.folder, prepared.counts, run_dir, made.order, decisive, goal, bars, phase, config
+        config, prepared.folder, prepared.counts, run_dir, made.order, inputs, goal, bars, phase, config
     )
     if config.run.resume and training.is_finished():
         training.write_cards()  # The run may have ended right after the export.
@@ -136,7 +138,7 @@ class _Training:
     counts: KnownCounts
     run_dir: Path
     order: RowOrder
-    decisive: dict[str, Any]
+    inputs: dict[str, Any]
     goal: Trained
     bars: Bars
     phase: str
@@ -219,7 +221,7 @@ class _Training:
             table=table,
             pipeline=pipeline,
             order=self.order,
-            settings=self.decisive,
+            settings=self.inputs,
             run_dir=str(self.run_dir),
             node=ray.get_runtime_context().get_node_id(),
             storage=storage,

@@ -36,8 +36,9 @@ from raft_ray.models.entailment import model_for, nli_model, reads
 from raft_ray.refine.roles import check_model_judges
 from raft_ray.runs.folders import check_run_dir
 from raft_ray.runs.lock import locked
+from raft_ray.runs.stage_inputs import document_inputs
 from raft_ray.storage.files import ROWS_FOLDER, home
-from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.hashing import joint_hash, text_hash
 from raft_ray.storage.json_files import read_json
 from raft_ray.system.machine import Machine
 
@@ -65,7 +66,7 @@ def study_documents(config: Config, sources: Sources, tables: RunTables, machine
     print_lines([f"Documents: {collection.describe()}"])
     tell(collection.notices)
     cache = _cache_folder(config)
-    folder = cache / _rows_name(config, collection)
+    folder = cache / joint_hash(document_inputs(config, collection.passages))[:16]
     with locked(cache, console.print):
         if not (folder / store.SUMMARY).exists():
             _write(_writer_config(config, machine()), collection, folder)
@@ -85,17 +86,6 @@ def _cache_folder(config: Config) -> Path:
     """Returns the folder beside the run folder that caches the texts about these sources, whatever they contain."""
     name = text_hash(json.dumps([os.path.abspath(home(source)) for source in config.data.sources]))
     return Path(os.path.abspath(config.run.dir)).parent / ROWS_FOLDER / f"documents-{name[:16]}"
-
-
-def _rows_name(config: Config, collection: Collection) -> str:
-    """Returns the name of the cache's subfolder for the rows of these passages and this writer."""
-    documents = config.data.documents
-    if is_local_model(config.refine, documents.writer):
-        writer = models.model_identity(models.source(model_config(config, documents.writer)))
-    else:
-        writer = str(config.refine.models[documents.writer].model)
-    passages = [(passage.where, passage.text) for passage in collection.passages]
-    return text_hash(json.dumps([passages, writer, documents.questions, config.refine.entailment_model is None]))[:16]
 
 
 def _writer_config(config: Config, machine: Machine | None) -> Config:

@@ -44,7 +44,7 @@ from raft_ray.config.resume import changes
 from raft_ray.distill.order import RowOrder
 from raft_ray.distill.step import random_state, set_random_state
 from raft_ray.errors import RaftError, ResumeError
-from raft_ray.runs.trained import what_decides
+from raft_ray.runs.stage_inputs import training_inputs
 from raft_ray.storage.files import writing
 from raft_ray.storage.hashing import text_hash
 
@@ -72,7 +72,7 @@ class TrainingState:
     digest: str
     """`rows_digest` of the training set."""
     settings: dict[str, Any]
-    """The settings that affect the trained model, from `what_decides`."""
+    """The settings that affect the trained model, from `training_inputs`."""
     learned: dict[str, Any] = field(default_factory=dict)
     """The state of `raft_ray.distill.learned_rows`."""
 
@@ -82,7 +82,7 @@ class TrainingState:
         Raises:
             ResumeError: if there are changes and `run.allow_changes` is off.
         """
-        changed = "; ".join(changes(self.settings, what_decides(config), config))
+        changed = "; ".join(changes(self.settings, training_inputs(config), config))
         if not changed:
             return None
         if not config.run.allow_changes:

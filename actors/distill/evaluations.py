@@ -41,8 +41,10 @@ from raft_ray.evaluate.validation import (
     stops,
 )
 from raft_ray.runs.records import EVALUATIONS, RunRecords, read_evaluations
+from raft_ray.runs.stage_inputs import validation_inputs
 from raft_ray.runs.trained import Trained, read_trained
 from raft_ray.storage.files import write_whole, writing
+from raft_ray.storage.hashing import joint_hash
 from raft_ray.storage.json_files import read_json
 
 if TYPE_CHECKING:
@@ -150,7 +152,7 @@ class Validation:
             return [(prompt, response) for prompt, response in read_json(file)["answers"]] if file.exists() else None
         if not (pairs := going.asked.general_pairs(going.answers)):
             raise RaftError("eval.general: the original model answers none of its prompts; name others")
-        write_whole(file, json.dumps({"questions": going.asked.digest(), "answers": pairs}))
+        write_whole(file, json.dumps({"questions": _questions_hash(going.asked), "answers": pairs}))
         return pairs
 
     def record(self, drift: Drift, loss: float | None = None) -> None:
@@ -240,7 +242,7 @@ def check_continues(config: EvalConfig, run_dir: Path, questions: ValidationSet,
             f"{run_dir}: {EVALUATIONS} or {base.name} lacks what the original model answered; put them back, or start "
             "anew with another --run-dir"
         )
-    if read_json(base).get("questions") != questions.digest():
+    if read_json(base).get("questions") != _questions_hash(questions):
         raise ResumeError(
             f"{base}: the questions asked while it trains are others than at step 0 (rows of eval.*, their limits, the "
             "model's template, or the context); resume with the old ones, or start anew with another --run-dir"
@@ -262,6 +264,10 @@ def best_model(run_dir: Path, step: int) -> Path:
         f"{folder}: the best model so far is not there; put it back, or go on with eval.keep=last and "
         "run.allow_changes=true"
     )
+
+
+def _questions_hash(asked: ValidationSet) -> str:
+    return joint_hash(validation_inputs(asked))[:16]
 
 
 def _folder(run_dir: Path, step: int) -> str:

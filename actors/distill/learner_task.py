@@ -35,7 +35,7 @@ class LearnerTask:
     pipeline: Any
     order: RowOrder
     settings: dict[str, Any]
-    """The settings that affect the trained model, from `what_decides`."""
+    """The settings that affect the trained model, from `training_inputs`."""
     run_dir: str
     node: str
     """Id of the node that holds the run folder; the finished model is written there."""

@@ -89,9 +89,8 @@ def export_model(
         write_chat(original, config, partial)
         if adapter:
             copy_own_tokenizer(original, adapter_folder_of(partial))
-            trained.write(
-                adapter_folder_of(partial)
-            )  # Users delete the large folder, and merge again when they need it.
+            # Users delete the large folder, and merge again when they need it.
+            trained.write(adapter_folder_of(partial))
         finish_weights(partial)
         trained.write(partial)
         move_model(partial, Path(folder))

@@ -35,7 +35,7 @@ from actors.evaluate.fact_probe import FactProbe
 from actors.evaluate.process import Process, process
 from actors.evaluate.results import described
 from actors.evaluate.score_actor import ScoreActor
-from actors.generation.engines import identity, single_model
+from actors.generation.engines import single_model
 from actors.generation.shared_cache import cache_actor
 from actors.runtime.cluster import actor_options, enter_folder, sized_by, use_threads
 from actors.runtime.progress import Bars
@@ -53,6 +53,7 @@ from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, ear
 from raft_ray.evaluate.questions import Questions, load_questions
 from raft_ray.evaluate.subset import subset
 from raft_ray.generation.cache import CachedGenerate, Store
+from raft_ray.generation.named_models import generator_identity
 from raft_ray.models.architectures import computes_alike
 from raft_ray.models.head import Pair
 from raft_ray.models.probe import Probe
@@ -389,7 +390,7 @@ class Evaluation:
         """Runs one judge, and returns its grades by model and kind of question."""
         config, found = self.config, {}
         with single_model(config, judge, str(Path(config.run.dir).absolute())) as model:
-            who = identity(config, judge)
+            who = generator_identity(config, judge)
             for name, answers in answered.items():
                 cached = partial(CachedGenerate, model, who, store, f"judge {judge}", scope=name)
                 with _timed(self.measured[name], f"judge {judge}"):

@@ -6,7 +6,6 @@ import json
 from pathlib import Path
 from typing import Any
 
-from actors.generation.engines import identity
 from raft_ray import models as sources
 from raft_ray.config import Config
 from raft_ray.config.references import shown
@@ -14,13 +13,12 @@ from raft_ray.data import Row
 from raft_ray.errors import ConfigError, ResumeError
 from raft_ray.evaluate.answers import answers_file, remove_answers
 from raft_ray.evaluate.ifeval import measure_against_base
-from raft_ray.evaluate.judged import load_judge_prompts
-from raft_ray.evaluate.questions import load_questions
 from raft_ray.evaluate.versions import SCORER
 from raft_ray.report.inputs import Blocks, read_evaluation
+from raft_ray.runs.stage_inputs import evaluation_inputs
 from raft_ray.runs.trained import read_trained
 from raft_ray.storage.files import write_whole
-from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.hashing import hashed
 
 
 def measured_before(run_dir: Path, folders: dict[str, str]) -> Blocks:
@@ -62,29 +60,15 @@ def write_evaluation(
     Deletes these models' saved answers. Those of interrupted or failed evaluations are kept.
     """
     measure_against_base(methods)
-    result = {**facts, "inputs": inputs(config, test_rows), "methods": methods}
+    result = {**facts, "inputs": input_hashes(config, test_rows), "methods": methods}
     write_whole(run_dir / "eval.json", json.dumps(result, indent=1, ensure_ascii=False), errors="replace")
     remove_answers(run_dir, [name for name, block in methods.items() if "failed" not in block])
     return result
 
 
-def inputs(config: Config, test_rows: list[Row] | None) -> dict[str, str]:
-    """Hashes the evaluation's questions, judge prompts and judges, by the config key that names them.
-
-    A resumed run compares the hashes to decide whether `eval.json` is still valid.
-    """
-    asked = load_questions(config, test_rows)
-    found: dict[str, Any] = {
-        "data.test": [(row.messages, row.answers, row.choices) for row in (*asked.domain, *asked.unanswerable)],
-        "eval.general": asked.general,
-        "eval.mmlu": asked.mmlu,
-        "eval.open": asked.open,
-    }
-    if config.eval.judges:
-        prompts = load_judge_prompts(config.eval)
-        found |= {"eval.judge_prompt": prompts["domain"], "eval.open_prompt": prompts["open"]}
-        found["eval.judges"] = [identity(config, name) for name in config.eval.judges]
-    return {key: text_hash(repr(value))[:12] for key, value in found.items()}
+def input_hashes(config: Config, test_rows: list[Row] | None) -> dict[str, str]:
+    """Returns the `inputs` of `eval.json`, by which a resumed run tells whether that file is still valid."""
+    return hashed(evaluation_inputs(config, test_rows), repr)
 
 
 def check_same_models(run_dir: Path, folders: dict[str, str]) -> None:
@@ -110,7 +94,7 @@ def check_inputs(config: Config, test_rows: list[Row] | None) -> None:
     path = Path(config.run.dir) / "eval.json"
     if not (config.run.resume and path.exists()):
         return
-    stored, ours = read_evaluation(path), inputs(config, test_rows)
+    stored, ours = read_evaluation(path), input_hashes(config, test_rows)
     known = stored.get("inputs", {})
     if has_frames(stored["methods"]):
         known.pop("data.test", None)

@@ -32,7 +32,7 @@ from raft_ray.config.refine import SELF
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
-from raft_ray.models import load_chat, model_context, model_identity, settled, source
+from raft_ray.models import load_chat, model_context, settled, source
 from raft_ray.models.probe import reference_probe
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.system.announce import announce
@@ -296,21 +296,3 @@ def single_model(config: Config, name: str, run_dir: str) -> Iterator[Generate]:
     plans = [replace(plan_pool(config, name), engines=1)] if is_local_model(config.refine, name) else []
     with engine_pools(plans, run_dir) as pools:
         yield model_of(config.refine, name, pools)
-
-
-def identity(config: Config, name: str) -> str:
-    """Returns a string that identifies a model (`self`, or a key of `refine.models`) and its settings in cache keys.
-
-    It includes an endpoint's address, since two servers may use one name for different models.
-    """
-    if is_local_model(config.refine, name):
-        model = model_config(config, name)
-        return local_identity(source(model), model)
-    remote = config.refine.models[name]
-    return f"{str(remote.base_url).rstrip('/')} {remote.model}"
-
-
-def local_identity(folder: str, model: ModelConfig) -> str:
-    """Returns the `identity` of the model in `folder`, when a vLLM engine runs it with the settings `model`."""
-    thinks = " thinking" if model.thinking else ""
-    return f"{model_identity(folder)} {model.dtype.value} {model_context(folder, model)}{thinks}"

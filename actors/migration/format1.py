@@ -20,11 +20,9 @@ import pyarrow as pa
 import pyarrow.parquet as pq
 
 from actors.distill.storage import locate, make_key, read_key
-from actors.generation.engines import identity
 from actors.migration.backups import copy_whole, kept_original
 from actors.migration.format1_checkpoints import newest_checkpoint, seal_checkpoint
 from actors.migration.old_readers import old_reader
-from actors.refine.gap_actor import gap_fingerprint
 from raft_ray import models
 from raft_ray.checks.preflight import preflight
 from raft_ray.compare.plan import Training, grid_points, plan
@@ -39,12 +37,10 @@ from raft_ray.data.run_tables import RunTables
 from raft_ray.distill.encoding import encode
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import ResumeError
-from raft_ray.models.prompts import EncodedRow, load_teacher_template, rows_digest
+from raft_ray.models.prompts import EncodedRow, rows_digest
 from raft_ray.refine.gap import GAP
-from raft_ray.refine.roles import load_templates, models_used
 from raft_ray.refine.schema import (
     SUMMARY,
-    fingerprint,
     part_files,
     part_name,
     read_refined,
@@ -54,9 +50,10 @@ from raft_ray.refine.schema import (
 from raft_ray.report.inputs import read_evaluation
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, steps_done
-from raft_ray.runs.trained import Trained, hashed, what_decides
+from raft_ray.runs.stage_inputs import gap_inputs, refine_inputs, training_inputs
+from raft_ray.runs.trained import Trained
 from raft_ray.storage.files import write_whole, writing
-from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.hashing import hashed, joint_hash
 from raft_ray.storage.json_files import read_json
 
 RELEASE = "a090f6c"
@@ -170,8 +167,7 @@ class _Migration:
         """
         if not (files := part_files(refined)):
             return
-        prompts = {name: text_hash(text) for name, text in load_templates(config.refine).items()}
-        stamp = fingerprint(config, prompts, {name: identity(config, name) for name in models_used(config.refine)})
+        stamp = joint_hash(refine_inputs(config))
         slices = {part_name(part): part for part in rows.slices(config.refine.batch)}
         for file in files:
             part, kept = slices.get(file.name), self.original(file)
@@ -181,8 +177,7 @@ class _Migration:
             table: pa.Table = pq.ParquetFile(kept).read()
             write_part(table, part, stamp, refined)
         if (refined / GAP).exists():
-            template = load_teacher_template(config.teacher) if config.teacher.path is None else None
-            gap = read_json(self.original(refined / GAP)) | {"fingerprint": gap_fingerprint(config, files, template)}
+            gap = read_json(self.original(refined / GAP)) | {"fingerprint": joint_hash(gap_inputs(config, files))}
             write_whole(refined / GAP, json.dumps(gap, indent=2) + "\n")
 
     def training(self, place: Path, config: Config, rows: RowTable) -> None:
@@ -197,7 +192,7 @@ class _Migration:
         steps = RowOrder(len(rows), learner.global_batch_size, learner.epochs, config.run.seed, learner.max_steps).steps
         is_finished = (place / "model").exists() and steps_done(place) == steps
         encoded, _ = encode(config, models.settled(config.model.path), rows)
-        digest, decisive = rows_digest(encoded), what_decides(config)
+        digest, decisive = rows_digest(encoded), training_inputs(config)
         storage = locate(config, place)
         for snapshot in place.glob("checkpoints/checkpoint_manager*"):  # A resumed run begins Ray Train's list anew.
             self.original(snapshot)

@@ -27,12 +27,12 @@ from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.errors import DataError, RaftError
 from raft_ray.models import load_chat, load_frozen, model_context, settled, source
-from raft_ray.models.locations import model_identity
-from raft_ray.models.prompts import PromptEncoder, load_teacher_template
-from raft_ray.refine.gap import COLUMNS, GAP, VALUES, VALUES_SCHEMA, measure_rows, read_gap, summarise_gap
+from raft_ray.models.prompts import PromptEncoder
+from raft_ray.refine.gap import COLUMNS, GAP, VALUES, VALUES_SCHEMA, gap_template, measure_rows, read_gap, summarise_gap
 from raft_ray.refine.schema import part_files
+from raft_ray.runs.stage_inputs import gap_inputs
 from raft_ray.storage.files import replacing, write_whole
-from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.hashing import joint_hash
 
 
 def measure_gap(config: Config, folder: Path, progress: Progress = lambda done, rows: None) -> dict[str, Any]:
@@ -48,9 +48,8 @@ def measure_gap(config: Config, folder: Path, progress: Progress = lambda done, 
     files = part_files(folder)
     if not files:
         raise DataError(f"{folder}: no refined rows there (part-*.parquet); run `raft-ray refine` first")
-    # A teacher that is another model uses the reference in its own way, which says nothing of the original's.
-    template = load_teacher_template(config.teacher) if config.teacher.path is None else None
-    fingerprint = gap_fingerprint(config, files, template)
+    template = gap_template(config.teacher)
+    fingerprint = joint_hash(gap_inputs(config, files))
     known = read_gap(folder)
     if known is not None and known.get("fingerprint") == fingerprint and (folder / VALUES).exists():
         return known
@@ -131,15 +130,3 @@ def _values(config: Config, folder: Path, files: list[Path], most: int, template
         for values in data.iter_batches(batch_size=None, batch_format="pyarrow"):
             assert isinstance(values, pa.Table)
             yield values.select(VALUES_SCHEMA.names).cast(VALUES_SCHEMA)
-
-
-def gap_fingerprint(config: Config, files: list[Path], template: str | None) -> str:
-    """Hashes the refined data files' names, sizes and times, the model, and the teacher's prompt template.
-
-    The answer likelihoods saved in `_gap.json` are reused only while this hash stays the same.
-    """
-    facts = [(file.name, file.stat().st_size, file.stat().st_mtime_ns) for file in files]
-    own = config.model
-    model = (model_identity(source(own)), own.dtype.value, own.context, own.thinking)
-    reads = (template, config.teacher.on_long_reference.value)
-    return text_hash(json.dumps([model, reads, facts]))

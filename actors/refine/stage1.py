@@ -30,7 +30,7 @@ import ray
 from ray.data import ActorPoolStrategy, DataContext
 from ray.data.exceptions import ExecutionTimeoutError, UserCodeException
 
-from actors.generation.engines import engine_pools, identity, model_of, plan_pool
+from actors.generation.engines import engine_pools, model_of, plan_pool
 from actors.generation.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating, texts_counted
 from actors.runtime.cluster import here, log_to_file, no_cpu_options
 from actors.runtime.remote import as_raft_error, last_line, run_task, timeout_of, written
@@ -42,6 +42,7 @@ from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.generation.cache import CachedGenerate, Counts, spending
 from raft_ray.generation.embed import Embed, make_embedder
+from raft_ray.generation.named_models import generator_identity
 from raft_ray.generation.requests import Generate
 from raft_ray.refine.gap import GAP, VALUES
 from raft_ray.refine.refiner import Refiner, unrefined
@@ -53,7 +54,6 @@ from raft_ray.refine.schema import (
     TRIAL,
     VERBATIM,
     RefinedRow,
-    fingerprint,
     part_files,
     read_refined,
     refined_table,
@@ -63,7 +63,8 @@ from raft_ray.refine.schema import (
     write_summary,
 )
 from raft_ray.runs.records import steps_done
-from raft_ray.storage.hashing import text_hash
+from raft_ray.runs.stage_inputs import refine_inputs
+from raft_ray.storage.hashing import joint_hash, text_hash
 from raft_ray.system.announce import announce
 
 Progress = Callable[[int, int], None]
@@ -107,9 +108,7 @@ def refine_rows(
             "or name a new folder"
         )
     prompts = load_templates(config.refine)
-    names = {name: identity(config, name) for name in models_used(config.refine)}
-    hashes = {name: text_hash(text) for name, text in prompts.items()}
-    settings = fingerprint(config, hashes, names)
+    settings = joint_hash(refine_inputs(config))
     out.mkdir(parents=True, exist_ok=True)
     progress(0, len(rows))  # Checking the existing files takes a while.
     stored = part_files(out)
@@ -133,7 +132,7 @@ def refine_rows(
             engines.close()
             plans = [plan_pool(config, name) for name in local_models(config.refine)]
             pools = engines.enter_context(engine_pools(plans, str(out.parent)))
-            identities = {name: identity(config, name) for name in models_used(config.refine)}
+            identities = {name: generator_identity(config, name) for name in models_used(config.refine)}
             return Setup(config, prompts, identities, pools, store, str(out.parent))
 
         before: Counts = store.counts()
@@ -168,7 +167,7 @@ def refine_rows(
     result |= {
         **spending(counts, before, config.refine),
         "seconds": round(time.monotonic() - started, 3),
-        "prompts": hashes,
+        "prompts": {name: text_hash(text) for name, text in prompts.items()},
     }
     if trial:
         result["trial"] = dict(trial.most_common())

@@ -14,7 +14,7 @@ from functools import cache, lru_cache
 from pathlib import Path
 from typing import Unpack
 
-from actors.generation.engines import identity, local_identity, single_model
+from actors.generation.engines import single_model
 from actors.generation.shared_cache import cache_actor
 from actors.runtime.cluster import here
 from actors.runtime.progress import Bars
@@ -26,6 +26,7 @@ from raft_ray.data import RowTable
 from raft_ray.errors import ResumeError
 from raft_ray.evaluate.versions import VLLM
 from raft_ray.generation.cache import CachedGenerate, CompletionStore, Counts
+from raft_ray.generation.named_models import generator_identity, local_identity
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.models import load_chat
 from raft_ray.models.chat import Chat
@@ -79,7 +80,7 @@ def writing_models(config: Config, root: Path) -> Iterator[Callable[[str], Gener
         def model(name: str) -> Generate:
             running.close()
             generate = running.enter_context(single_model(config, name, str(root)))
-            return CachedGenerate(generate, identity(config, name), store(), _SCOPE, scope=_SCOPE)
+            return CachedGenerate(generate, generator_identity(config, name), store(), _SCOPE, scope=_SCOPE)
 
         yield model
 
@@ -111,7 +112,12 @@ def writer_key(config: Config, chat: Chat) -> list[object]:
 
     It consists of the model's identity, its chat format, vLLM's version and whether a GPU is used.
     """
-    return [identity(config, SELF), chat.prompt([{"role": "user", "content": "?"}]), VLLM, config.rollout.num_gpus > 0]
+    return [
+        generator_identity(config, SELF),
+        chat.prompt([{"role": "user", "content": "?"}]),
+        VLLM,
+        config.rollout.num_gpus > 0,
+    ]
 
 
 def provide_texts(source: TextSource, synthesis: Synthesis, root: Path, run_dir: Path) -> str:

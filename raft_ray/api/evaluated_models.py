@@ -45,7 +45,8 @@ def ready_evaluation(
     check_run_dir(config)
     check_repeated(config, overrides)
     from raft_ray import models
-    from raft_ray.runs.trained import check_same_base, read_trained
+    from raft_ray.runs.stage_inputs import check_same_base
+    from raft_ray.runs.trained import read_trained
 
     original = measured = models.source(config.model)
     if named:

@@ -45,5 +45,5 @@ CHANGED_IN_PRESETS = CHANGED_IN_GPU_PRESETS | {
 """The earlier and the present value of each key that has changed in any preset."""
 
 RELEASED_EXAMPLES_HASH = "2ce72338a0a496c830e5044d39ac36d08a096d1b97f29cae415b37157ad803aa"
-"""Stands for the shipped `rewrite_examples.yaml` in the fingerprint of refined rows. It is the hash of the file's first
+"""Stands for the shipped `rewrite_examples.yaml` among the inputs of refined rows. It is the hash of the file's first
 version, so that stored rows stay valid when the examples are improved."""

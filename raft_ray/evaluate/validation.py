@@ -12,7 +12,6 @@ Scores are those of the evaluation at the end (`domain`, `ifeval`, `answers`, `d
 
 from __future__ import annotations
 
-import json
 import random
 from bisect import bisect
 from collections.abc import Iterable, Mapping, Sequence
@@ -33,7 +32,6 @@ from raft_ray.evaluate.grading import Grader, matched_literally, written_metric
 from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.table_questions import hold_out
 from raft_ray.matching.options import Options, options_of
-from raft_ray.storage.hashing import text_hash
 
 if TYPE_CHECKING:
     from raft_ray.evaluate.drift import Drift
@@ -93,11 +91,6 @@ class ValidationSet:
         """Returns the indices of the questions that fit the context, in one batch per engine call."""
         asked = [index for index, question in enumerate(self.questions) if len(question.prompt) < self.context]
         return [asked[start : start + BATCH_SIZE] for start in range(0, len(asked), BATCH_SIZE)]
-
-    def digest(self) -> str:
-        """A hash of the validation questions, their limits and right answers, the metric and the context length."""
-        said = [[q.kind, q.prompt, q.limit, q.answers, q.ifeval and q.ifeval.key] for q in self.questions]
-        return text_hash(json.dumps([said, self.gold or self.metric, self.context]))[:16]
 
     def general_pairs(self, answers: Mapping[int, Answer]) -> list[tuple[list[int], list[int]]]:
         """Prompt ids and response ids of the general questions that were answered."""
@@ -336,13 +329,3 @@ def _held_out(config: Config, train: RowTable) -> tuple[list[Row], set[int]]:
             whole_chats.add(str(train[chosen[-1]].messages))
     repeating = {bisect(starts, index) - 1 for index, chat in enumerate(train.chats()) if str(chat) in whole_chats}
     return [train[index] for index in sorted(chosen)], {index for chat in repeating for index in turns(chat)}
-
-
-def what_selects(config: EvalConfig, validation: list[Row]) -> dict[str, Any]:
-    """Returns the questions and answers of `eval.validation` if they affect which weights become the final model.
-
-    They do with `eval.keep=best` or `eval.patience`. Otherwise the returned dict is empty.
-    """
-    if config.validation and (config.keep is Keep.best or config.patience):
-        return {"files of eval.validation": [(row.messages, row.answers) for row in validation]}
-    return {}

@@ -8,6 +8,7 @@ from socket import gethostname
 from raft_ray.config import Config, ModelConfig, RefineConfig, RefineModelConfig
 from raft_ray.config.refine import SELF
 from raft_ray.errors import ConfigError
+from raft_ray.models import model_context, model_identity, source
 
 
 def is_local_model(refine: RefineConfig, name: str) -> bool:
@@ -31,6 +32,24 @@ def model_config(config: Config, name: str) -> ModelConfig:
         thinking=model.thinking,
         date=config.model.date,
     )
+
+
+def generator_identity(config: Config, name: str) -> str:
+    """Returns a string that identifies a model (`self`, or a key of `refine.models`) and its settings in cache keys.
+
+    It includes an endpoint's address, since two servers may use one name for different models.
+    """
+    if config.refine.is_local(name):
+        model = model_config(config, name)
+        return local_identity(source(model), model)
+    remote = config.refine.models[name]
+    return f"{str(remote.base_url).rstrip('/')} {remote.model}"
+
+
+def local_identity(folder: str, model: ModelConfig) -> str:
+    """Returns the `generator_identity` of the model in `folder`, which vLLM runs with the settings `model`."""
+    thinks = " thinking" if model.thinking else ""
+    return f"{model_identity(folder)} {model.dtype.value} {model_context(folder, model)}{thinks}"
 
 
 def api_key(key: str, config: RefineModelConfig) -> str:

@@ -19,12 +19,13 @@ from typing import TYPE_CHECKING, Any
 
 import pyarrow as pa
 
+from raft_ray.config import TeacherConfig
 from raft_ray.errors import DataError
 from raft_ray.maths.stats import mean_of
+from raft_ray.models.prompts import PromptEncoder, load_teacher_template
 
 if TYPE_CHECKING:
     from raft_ray.models.head import Pair
-    from raft_ray.models.prompts import PromptEncoder
 
 COLUMNS = ["row", "messages", "answer", "rewrite", "accepted", "fused"]
 """The columns of a refined row that are needed to measure the gap."""
@@ -45,6 +46,14 @@ VALUES = "_gap.pq"
 When the folder is read as Parquet, the underscore hides it from pyarrow, and the extension from `datasets` and Ray
 Data.
 """
+
+
+def gap_template(teacher: TeacherConfig) -> str | None:
+    """Returns the template in which the original model is shown a fused answer.
+
+    It is None if the teacher is another model, whose use of the reference says nothing about the original's.
+    """
+    return load_teacher_template(teacher) if teacher.path is None else None
 
 
 def measure_rows(

@@ -1,6 +1,6 @@
 """The refined rows of a run: their columns, and the files that hold a slice of the training set each.
 
-    part-<first row>.parquet   rows, and in the metadata: settings (a fingerprint), digest (of the gold rows),
+    part-<first row>.parquet   rows, and in the metadata: settings (the inputs' hash), digest (of the gold rows),
                                content (digest of the refined rows)
 
 `docs/files.md` ("A refined row") says what each column means.
@@ -11,24 +11,19 @@ from __future__ import annotations
 import hashlib
 import json
 from collections import Counter
-from collections.abc import Iterable, Iterator, Mapping
-from dataclasses import asdict, replace
+from collections.abc import Iterable, Iterator
+from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypedDict
 
 import pyarrow as pa
 import pyarrow.parquet as pq
 
-from raft_ray.compat.added_keys import ADDED_KEYS, RELEASED_EXAMPLES_HASH
-from raft_ray.config import Config
 from raft_ray.data import RowTable, Slice
 from raft_ray.data.files.sources import SUMMARY
 from raft_ray.errors import DataError, ResumeError, first_line
 from raft_ray.generation.requests import Message
-from raft_ray.models.locations import model_identity
-from raft_ray.refine.rewrite_prompts import EXAMPLES
 from raft_ray.storage.files import replacing, write_whole, writing
-from raft_ray.storage.hashing import text_hash
 
 OFF = "off"
 """The `refused` reason of rows that were never refined (`refine.enabled=false`)."""
@@ -67,9 +62,6 @@ REFINED_SCHEMA = pa.schema(
 )
 
 _SETTINGS, _DIGEST, _CONTENT = b"raft_ray.config.settings", b"raft_ray.digest", b"raft_ray.content"
-_PROMPTS = ("rewrite_prompt", "fuse_prompt", "judge_prompt")
-_NOT_IN_THE_ROWS = ("actors", "workers", "max_workers", "gap", "models", *_PROMPTS)
-"""Keys of `refine` left out of the fingerprint, since they affect no row or are hashed in another form."""
 
 
 class Score(TypedDict):
@@ -126,22 +118,6 @@ def part_files(folder: Path) -> list[Path]:
     return sorted(folder.glob("part-*.parquet"))
 
 
-def fingerprint(config: Config, prompts: Mapping[str, str], identities: Mapping[str, str]) -> str:
-    """Returns a hash of everything, apart from the input rows, that determines the refined rows.
-
-    Args:
-        prompts: the hashes of the prompt files.
-        identities: the identity of each model that stage 1 uses, by name.
-    """
-    refine = {name: value for name, value in asdict(config.refine).items() if name not in _NOT_IN_THE_ROWS}
-    # Rows that were refined before a key existed keep their fingerprint.
-    refine = {name: value for name, value in refine.items() if (f"refine.{name}", value) not in ADDED_KEYS.items()}
-    embedder = model_identity(config.refine.embedder)
-    hashes = {name: RELEASED_EXAMPLES_HASH if name == EXAMPLES else value for name, value in prompts.items()}
-    text = json.dumps([refine, embedder, config.run.seed, hashes, dict(identities)], sort_keys=True, default=str)
-    return text_hash(text)
-
-
 def part_name(part: Slice) -> str:
     """Returns the Parquet file name for a range of rows, such as `part-00000064.parquet` if it starts at row 64.
 
@@ -174,7 +150,7 @@ def sort_out(folder: Path, slices: Iterable[Slice], settings: str, *, used: bool
     Texts generated with the same model and context stay in the cache.
 
     Args:
-        settings: the current `fingerprint`.
+        settings: the hash of the current `refine_inputs`.
         used: whether training has already started on these files.
 
     Raises:

@@ -135,8 +135,8 @@ def check_kind(folder: Path, *, compares: bool) -> None:
     if compared != compares and (compared or any(trained)):
         command = "compare" if compared else "run"
         raise ConfigError(
-            f"run.dir={folder}: was made by `raft-ray {command}`; go on with `raft-ray {command} {folder} --resume`, or "
-            "choose another folder with --run-dir"
+            f"run.dir={folder}: was made by `raft-ray {command}`; go on with `raft-ray {command} {folder} --resume`, "
+            "or choose another folder with --run-dir"
         )
 
 

@@ -9,18 +9,14 @@ from __future__ import annotations
 import json
 from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass
-from operator import attrgetter
 from pathlib import Path
 from typing import Any
 
 from raft_ray import __version__
-from raft_ray.config import Config
-from raft_ray.config.resume import changed, implied_values, model_settings
-from raft_ray.errors import ConfigError, RaftError, ResumeError
-from raft_ray.models.loading import stretched_context
-from raft_ray.models.locations import files_identity, model_identity
-from raft_ray.storage.files import home, write_whole
-from raft_ray.storage.hashing import text_hash
+from raft_ray.config.resume import changed, implied_values
+from raft_ray.errors import RaftError, ResumeError
+from raft_ray.storage.files import write_whole
+from raft_ray.storage.hashing import hashed
 from raft_ray.storage.json_files import read_json
 
 FILE = "raft_ray.json"
@@ -72,43 +68,6 @@ class Trained:
                 f"{self.steps}; {anew}"
             )
         return found.steps == self.steps
-
-
-def what_decides(config: Config) -> dict[str, Any]:
-    """Returns the settings and file hashes that determine the trained model.
-
-    These are the values of `model_settings`, a hash of each local model folder (whose content may change), and
-    `model.context` if it selects the rotary factors (`raft_ray.models.rope`).
-    """
-    named = {key: attrgetter(key)(config) for key in ("model.path", "model.adapter", "teacher.path")}
-    folders = {key: home(name) for key, name in named.items() if name and home(name).is_dir()}
-    # An adapter that is named as a model stands on the base that it names.
-    hashes = {
-        f"files of {key}": (files_identity(folder) if key == "model.adapter" else model_identity(str(folder)))[:12]
-        for key, folder in folders.items()
-    }
-    return model_settings(config) | hashes | {"model.context": stretched_context(config.model)}
-
-
-def check_same_base(settings: Mapping[str, str], config: Config, instead: str) -> None:
-    """Raises `ConfigError` if the folder `model.path` holds a different model than when training began.
-
-    Args:
-        settings: the training's `Trained.settings`.
-        instead: the alternative to restoring the model, for the message.
-    """
-    key = "files of model.path"
-    if key in settings and settings[key] != hashed(what_decides(config)).get(key):
-        raise ConfigError(
-            f"model.path={config.model.path}: holds another model than the one that the run was trained on; put that "
-            f"back, or {instead}"
-        )
-
-
-def hashed(values: Mapping[str, Any]) -> dict[str, str]:
-    """Replaces each setting's value with a 12-character hash, so that it can be compared without being revealed."""
-    texts = {key: json.dumps(value, sort_keys=True) for key, value in values.items()}
-    return {key: text_hash(text)[:12] for key, text in texts.items()}
 
 
 def read_trained(model: Path) -> Trained | None:

@@ -25,7 +25,9 @@ from raft_ray.data import Row, RowTable
 from raft_ray.errors import ConfigError, ModelError, RaftError, ResumeError
 from raft_ray.models import model_identity
 from raft_ray.report import write_report
+from raft_ray.runs.stage_inputs import selection_inputs
 from raft_ray.runs.trained import Trained
+from raft_ray.storage.hashing import hashed
 
 
 @pytest.fixture
@@ -451,9 +453,7 @@ def test_scores_of_two_versions_are_not_mixed_without_a_word() -> None:
 @pytest.mark.parametrize(("key", "selects"), [("keep=best", True), ("patience=2", True), ("keep=last", False)])
 def test_a_model_that_other_questions_selected_is_not_kept(tmp_path: Path, key: str, selects: bool) -> None:
     config = settings.load("smoke", ["eval.every=1", "eval.validation=rows.jsonl", f"eval.{key}"])
-    old, new = (
-        Trained(1, "rows", stage2.hashed(stage2.what_selects(config.eval, [Row(0, 1, [], a, [a])]))) for a in "ab"
-    )
+    old, new = (Trained(1, "rows", hashed(selection_inputs(config.eval, [Row(0, 1, [], a, [a])]))) for a in "ab")
     old.write(tmp_path)
     assert old.is_finished(tmp_path)
     with pytest.raises(ResumeError, match=r"files of eval\.validation") if selects else nullcontext():

@@ -27,8 +27,8 @@ from raft_ray.errors import RaftError, first_line
 from raft_ray.runs.folders import copied_from
 from raft_ray.runs.trackers.clients import CLIENTS, Outcome, TrackedRun, TrackerClient, scalars_of
 from raft_ray.runs.trackers.prerequisites import SECRETS
-from raft_ray.runs.trained import hashed
 from raft_ray.storage.files import write_whole
+from raft_ray.storage.hashing import hashed
 from raft_ray.storage.json_files import read_json
 from raft_ray.system.printable import hide, printable
 

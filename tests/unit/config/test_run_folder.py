@@ -15,7 +15,9 @@ from raft_ray.config.resume import check_same_run, settle_names
 from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError
 from raft_ray.runs.folders import check_kind, check_run_dir
-from raft_ray.runs.trained import Trained, hashed, what_decides
+from raft_ray.runs.stage_inputs import training_inputs
+from raft_ray.runs.trained import Trained
+from raft_ray.storage.hashing import hashed
 
 
 def started(folder: Path, *overrides: str) -> Config:
@@ -190,9 +192,9 @@ def test_a_model_that_is_there_is_kept_unless_its_method_has_a_use_for_what_has_
     now = fine(f"run.dir={folder}", *f"distill.method={method}".split(), key)
     with pytest.raises(ConfigError, match=f"^{key}: the model in") if decides else nullcontext():
         check_same_run(now, folder, longer=False)
-    Trained(1, "rows", hashed(what_decides(before))).write(folder)
+    Trained(1, "rows", hashed(training_inputs(before))).write(folder)
     with pytest.raises(ConfigError, match=rf"{key.partition('=')[0]}\b.*: the model in") if decides else nullcontext():
-        assert Trained(1, "rows", hashed(what_decides(now))).is_finished(folder, unused(now))
+        assert Trained(1, "rows", hashed(training_inputs(now))).is_finished(folder, unused(now))
 
 
 def test_a_comparison_goes_on_with_another_main_method_since_its_rows_are_looked_at_one_by_one(tmp_path: Path) -> None:

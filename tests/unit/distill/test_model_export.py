@@ -34,7 +34,9 @@ from raft_ray.evaluate.drift import weight_distance
 from raft_ray.models import empty_model, load_model
 from raft_ray.models.adapters import adapter_files, add_adapter
 from raft_ray.models.weight_files import passed_over
-from raft_ray.runs.trained import Trained, hashed, read_trained, what_decides
+from raft_ray.runs.stage_inputs import training_inputs
+from raft_ray.runs.trained import Trained, read_trained
+from raft_ray.storage.hashing import hashed
 
 MODEL = ModelConfig(dtype=Dtype.float32)
 OF = Trained(3, "rows", {"learner.lr": "5f2c"})
@@ -148,7 +150,7 @@ def test_an_adapter_whose_model_was_deleted_is_not_merged_into_another_base(
 ) -> None:
     asked = Config(model=replace(MODEL, path=str(original)), learner=LearnerConfig(lora=LoraConfig(rank=4)))
     asked.run.dir = str(tmp_path)
-    monkeypatch.setitem(vars(OF), "settings", hashed(what_decides(asked)))
+    monkeypatch.setitem(vars(OF), "settings", hashed(training_inputs(asked)))
     files = {path.name: path.read_bytes() for path in save_adapter(original, tmp_path / "made").iterdir()}
     shutil.rmtree(exported(original, tmp_path / "model", monkeypatch, adapter=files))
     export_adapter(asked, tmp_path / "merged", merged=True, step=None)
@@ -173,7 +175,7 @@ def test_rows_of_any_length_are_computed_as_in_the_context_that_was_trained(
     export_adapter(asked, merged, merged=True, step=None)
     # So a resumed run may not change it, where it is above the length of the short factors.
     for context, decides in ((128, 128), (64, None), (None, None)):
-        assert what_decides(replace(asked, model=replace(asked.model, context=context)))["model.context"] == decides
+        assert training_inputs(replace(asked, model=replace(asked.model, context=context)))["model.context"] == decides
     for made, name in ((folder, str(original)), (merged, f"{original} + {adapter}")):
         trained: Any = load_model(name, MODEL)
         with torch.no_grad():

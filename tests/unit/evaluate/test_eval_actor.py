@@ -15,7 +15,7 @@ import pytest
 
 from actors.evaluate import eval_actor, evaluation
 from actors.evaluate.eval_actor import EvalActor
-from actors.evaluate.results import check_inputs, inputs
+from actors.evaluate.results import check_inputs, input_hashes
 from raft_ray import models
 from raft_ray.config import Config, DomainMetric, settings
 from raft_ray.data import Row
@@ -326,7 +326,7 @@ def test_other_questions_prompts_and_judges_behind_the_same_keys_are_refused_by_
     )
     config.run.resume = True
     check_inputs(config, [_question("iron")])  # nothing is there yet
-    measured = {"main": "raft", "inputs": inputs(config, [_question("iron")]), "methods": {"base": {}}}
+    measured = {"main": "raft", "inputs": input_hashes(config, [_question("iron")]), "methods": {"base": {}}}
     (tmp_path / "eval.json").write_text(json.dumps(measured))
     check_inputs(config, [_question("iron")])
     for name in ("general.jsonl", "open.jsonl"):

@@ -6,7 +6,7 @@ from statistics import fmean
 
 import pytest
 
-from actors.evaluate.results import check_inputs, described, inputs, measured_before
+from actors.evaluate.results import check_inputs, described, input_hashes, measured_before
 from raft_ray import models
 from raft_ray.checks.preflight import preflight
 from raft_ray.config import EvalConfig, settings
@@ -131,7 +131,7 @@ def test_stored_scores_of_framed_questions_still_resume_but_are_not_extended(by_
     config = configured("data.teaches=knowledge", "run.dir=.", "run.resume=true")
     prepared = preflight(config)
     base = described(prepared.folder) | {"questions": {"source": "reworded", "n": 6, "by_model": by_model}}
-    stored = inputs(config, prepared.test if is_reused else [])
+    stored = input_hashes(config, prepared.test if is_reused else [])
     Path("eval.json").write_text(json.dumps({"main": "base", "inputs": stored, "methods": {"base": base}}))
 
     check_inputs(config, prepared.test)

@@ -26,6 +26,7 @@ from raft_ray.evaluate.validation import (
     validation_rows,
 )
 from raft_ray.models import TINY, load_chat, resolve
+from raft_ray.runs.stage_inputs import validation_inputs
 
 
 def config_of(*keys: str) -> Config:
@@ -123,7 +124,7 @@ def test_calls_of_engines_are_cut_alike_however_many_engines_there_are(source: s
     assert {len(part) for part in asked.parts()[:-1]} == {BATCH_SIZE}
     limits = [one.limit for one in asked.questions]
     assert limits == sorted(limits, reverse=True)
-    assert asked.digest() != make_validation_set(config, chat, 10**6, rows[1:]).digest()
+    assert validation_inputs(asked) != validation_inputs(make_validation_set(config, chat, 10**6, rows[1:]))
     with pytest.raises(DataError, match=r"^eval\.general: no prompt leaves room for an answer in a context of 1;"):
         make_validation_set(config, chat, 1, rows)
 

@@ -13,12 +13,12 @@ import pytest
 from fake_models import ask
 from faulty_server import FaultyServer, Reply, fails, faulty_server, says
 
-from actors.generation.engines import identity
 from raft_ray.config import Config, RefineConfig, RefineModelConfig
 from raft_ray.config.references import Reference
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.generation.cache import CachedGenerate, CompletionStore
 from raft_ray.generation.endpoint import Endpoint
+from raft_ray.generation.named_models import generator_identity
 from raft_ray.generation.requests import Completion, Generate
 
 KEY = "sk-very-secret-0123456789"
@@ -336,7 +336,9 @@ def test_the_key_is_in_neither_identity_nor_pickle_and_without_a_named_one_a_pla
     with faulty_server(echo) as server:
         model = endpoint(server)
         call(model)
-    assert identity(Config(refine=RefineConfig(models={"judge": config(server)})), "judge") == f"{server.url} m"
+    assert (
+        generator_identity(Config(refine=RefineConfig(models={"judge": config(server)})), "judge") == f"{server.url} m"
+    )
     assert KEY.encode() not in pickle.dumps(model)
     with faulty_server(echo) as server:
         call(endpoint(server, api_key_env=None))

@@ -15,7 +15,6 @@ import pytest
 import torch
 from transformers import AutoModelForCausalLM
 
-from actors.refine.gap_actor import gap_fingerprint
 from raft_ray.config import Config, ModelConfig, OnLongReference
 from raft_ray.errors import DataError
 from raft_ray.models import load_chat
@@ -33,6 +32,7 @@ from raft_ray.refine.gap import (
     read_gap,
     summarise_gap,
 )
+from raft_ray.runs.stage_inputs import gap_inputs
 
 
 def row(number: int, question: str, gold: str, rewrite: str | None, fused: str) -> dict[str, Any]:
@@ -229,10 +229,10 @@ def test_the_words_say_whether_the_teacher_uses_what_it_is_shown() -> None:
 def test_a_gap_is_of_the_files_in_the_models_folder(tmp_path: Path) -> None:
     (tmp_path / "model.safetensors").write_bytes(b"one")
     config = Config(model=ModelConfig(path=str(tmp_path)))
-    before = gap_fingerprint(config, [], None)
-    assert gap_fingerprint(config, [], None) == before
+    before = gap_inputs(config, [])
+    assert gap_inputs(config, []) == before
     (tmp_path / "model.safetensors").write_bytes(b"two")
-    assert gap_fingerprint(config, [], None) != before
+    assert gap_inputs(config, []) != before
 
 
 def test_a_broken_record_is_named(tmp_path: Path) -> None:

@@ -12,8 +12,9 @@ from raft_ray.config import settings
 from raft_ray.data import read_table
 from raft_ray.refine.gap import GAP, VALUES
 from raft_ray.refine.refiner import unrefined
-from raft_ray.refine.schema import SUMMARY, fingerprint, refined_table, write_part, write_summary
-from raft_ray.storage.hashing import text_hash
+from raft_ray.refine.schema import SUMMARY, refined_table, write_part, write_summary
+from raft_ray.runs.stage_inputs import refine_inputs
+from raft_ray.storage.hashing import joint_hash
 
 
 def test_a_finished_stage_1_keeps_its_records_until_its_rows_change(
@@ -24,8 +25,7 @@ def test_a_finished_stage_1_keeps_its_records_until_its_rows_change(
     rows, out = read_table(config.data.train, config.data, split="train"), tmp_path / "refined"
     out.mkdir()
     (part,) = rows.slices(config.refine.batch)
-    hashes = {name: text_hash(text) for name, text in stage1.load_templates(config.refine).items()}
-    write_part(refined_table([unrefined(row) for row in rows]), part, fingerprint(config, hashes, {}), out)
+    write_part(refined_table([unrefined(row) for row in rows]), part, joint_hash(refine_inputs(config)), out)
     write_summary(out, {"seconds": 3600.0})
     seen: list[tuple[int, int]] = []
     assert stage1.refine_rows(rows, config, out, lambda *done: seen.append(done)) == out

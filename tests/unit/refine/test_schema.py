@@ -9,7 +9,7 @@ import pyarrow.parquet as pq
 import pytest
 from refine_fixture import read_refined
 
-from raft_ray.config import Config, RefineConfig, RefineModelConfig, RunConfig
+from raft_ray.config import RefineConfig, RefineModelConfig
 from raft_ray.data import Row, Slice
 from raft_ray.errors import DataError, ResumeError
 from raft_ray.generation.cache import spending
@@ -19,7 +19,6 @@ from raft_ray.refine.schema import (
     REFINED_SCHEMA,
     SUMMARY,
     describe_summary,
-    fingerprint,
     part_files,
     part_name,
     refined_table,
@@ -28,7 +27,6 @@ from raft_ray.refine.schema import (
     write_part,
 )
 
-PROMPTS = {"rewrite": "1a", "fuse": "2b"}
 SLICES = [Slice(0, 3, digest=11), Slice(3, 3, digest=22), Slice(6, 1, digest=33)]
 
 
@@ -102,34 +100,6 @@ def test_other_rows_than_the_slice_has_are_not_written(tmp_path: Path) -> None:
     with pytest.raises(ValueError, match="came for the slice of 3 rows from 3 on"):
         write_part(table(SLICES[0]), SLICES[1], "s", tmp_path)
     assert list(tmp_path.iterdir()) == []
-
-
-def test_the_fingerprint_is_of_what_decides_the_rows() -> None:
-    def of(prompts: dict[str, str] = PROMPTS, model: str = "m", seed: int = 0, **changes: Any) -> str:
-        config = Config(run=RunConfig(seed=seed), refine=RefineConfig(**changes))
-        return fingerprint(config, prompts, {"self": model})
-
-    remote = {"x": RefineModelConfig(base_url="http://localhost", model="m", concurrency=3)}
-    assert of() == of(actors=2, workers=5, max_workers=9, models=remote)
-    others = [
-        of(tau=0.9),
-        of(judges=["exact"]),
-        of(temperature=0.1),
-        of(batch=32),
-        of(embedder="other"),
-        of(seed=1),
-        of(model="n"),
-        of(PROMPTS | {"rewrite": "3c"}),
-        of(PROMPTS | {"fuse": "3c"}),
-    ]
-    assert len({of(), *others}) == len(others) + 1
-
-
-def test_rows_are_filtered_anew_once_the_embedders_folder_has_other_files(tmp_path: Path) -> None:
-    config = Config(refine=RefineConfig(embedder=str(tmp_path)))
-    before = fingerprint(config, PROMPTS, {})
-    (tmp_path / "model.safetensors").write_bytes(b"others")
-    assert fingerprint(config, PROMPTS, {}) != before
 
 
 def test_the_summary_has_reasons_by_frequency(tmp_path: Path) -> None:

@@ -15,13 +15,15 @@ from raft_ray import __version__
 from raft_ray.cli import app
 from raft_ray.config import settings
 from raft_ray.errors import ConfigError
-from raft_ray.runs.trained import FILE, Trained, hashed, read_trained, what_decides
+from raft_ray.runs.stage_inputs import training_inputs
+from raft_ray.runs.trained import FILE, Trained, read_trained
+from raft_ray.storage.hashing import hashed
 
 LIKE_BEFORE = ["data.train=private/train.jsonl", "model.date=2026-01-31"]
 
 
 def goal(*overrides: str, steps: int = 6, rows: str = "same") -> Trained:
-    return Trained(steps, rows, hashed(what_decides(settings.load("raft", [*LIKE_BEFORE, *overrides]))))
+    return Trained(steps, rows, hashed(training_inputs(settings.load("raft", [*LIKE_BEFORE, *overrides]))))
 
 
 @pytest.fixture
@@ -61,7 +63,7 @@ def test_a_model_that_is_passed_on_tells_nothing_of_its_users_paths(model: Path)
     assert "private" not in text
     said = json.loads(text)
     assert (said["steps"], said["rows"], said["version"]) == (6, "same", __version__)
-    assert said["settings"].keys() == what_decides(settings.load("raft", LIKE_BEFORE)).keys()
+    assert said["settings"].keys() == training_inputs(settings.load("raft", LIKE_BEFORE)).keys()
 
 
 @pytest.mark.parametrize("key", ["model.path", "teacher.path"])

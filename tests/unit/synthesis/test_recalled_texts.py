@@ -2,10 +2,10 @@
 
 from contextlib import closing
 
-from actors.generation.engines import identity
 from actors.synthesis.written_texts import with_written_texts
 from raft_ray.config import settings
 from raft_ray.generation.cache import CachedGenerate, CompletionStore
+from raft_ray.generation.named_models import generator_identity
 from raft_ray.generation.requests import Completion, Request
 
 SAMPLING = {"temperature": 0.9, "max_new_tokens": 8, "seed": 0}
@@ -26,7 +26,9 @@ def test_known_plain_texts_are_recalled_and_nothing_is_added(tiny_model, tmp_pat
     assert asked([known], "first") == ["first"]
     assert not list(tmp_path.iterdir())
     with closing(CompletionStore(tmp_path / "refine_cache.sqlite")) as store:
-        CachedGenerate(saying("stored"), identity(config, "self"), store, "x", "rehearsal")([known, chat], **SAMPLING)
+        CachedGenerate(saying("stored"), generator_identity(config, "self"), store, "x", "rehearsal")(
+            [known, chat], **SAMPLING
+        )
 
     assert asked([known, new], "second") == ["stored", "second"]
     assert asked([new], "third") == asked([chat], "third") == ["third"]
