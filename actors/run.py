@@ -2,7 +2,7 @@
 
     settle ──> refine ──> synthesise ──> train ──> evaluate ──> report
 
-Documents become rows while the run is settled (`actors.study`). The driver holds rows, settings and progress; models,
+Documents become rows while the run is settled (`actors.synthesis.document_rows`). The driver holds rows, settings and progress; models,
 trajectories, targets and weights never come here. Each stage leaves its result in the run folder, and a resumed run
 takes up a finished stage's result instead of doing it again.
 """
@@ -22,7 +22,7 @@ from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.new_wordings import has_wordings, with_new_wordings, with_stored_wordings
 from actors.evaluate.results import check_inputs, check_same_models, described, measured_before, write_evaluation
 from actors.refine.fallback import fetch_fallback
-from actors.refine.gap_actor import measure_gap
+from actors.refine.gap_stage import measure_gap
 from actors.refine.stage1 import refine_rows
 from actors.run_context import running
 from actors.runtime.downloads import fetch_weights

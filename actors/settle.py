@@ -98,7 +98,7 @@ def _study(config: Config, tables: RunTables, cluster: Callable[[], Machine | No
         if config.data.test is None and stored_settings(Path(config.run.dir)).data.test == DOCUMENTS_TEST:
             config.data.test = DOCUMENTS_TEST
     elif (sources := sort_sources(config.data)).has_documents:
-        from actors.study import study_documents
+        from actors.synthesis.document_rows import study_documents
 
         study_documents(config, sources, tables, cluster)
 

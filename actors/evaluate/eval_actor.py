@@ -1,6 +1,6 @@
 """Generates the evaluation's answers with one vLLM engine, which loads each model's weights in turn.
 
-Measures computed from probabilities are in `actors.evaluate.score_actor`.
+Measures computed from probabilities are in `actors.generation.score_actor`.
 """
 
 from __future__ import annotations

@@ -32,12 +32,12 @@ from typing import Any
 from actors.evaluate.eval_actor import EvalActor
 from actors.evaluate.fact_probe import FILE as FACTS_FILE
 from actors.evaluate.fact_probe import FactProbe
-from actors.evaluate.process import Process, process
 from actors.evaluate.results import described
-from actors.evaluate.score_actor import ScoreActor
 from actors.generation.engines import single_model
+from actors.generation.score_actor import ScoreActor
 from actors.generation.shared_cache import cache_actor
 from actors.runtime.cluster import actor_options, enter_folder, sized_by, use_threads
+from actors.runtime.process import Process, process
 from actors.runtime.progress import Bars
 from actors.runtime.remote import Died, Limits, as_raft_error, last_line, root_cause, run_task, timeout_of
 from raft_ray import models as sources

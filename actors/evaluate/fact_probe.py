@@ -11,7 +11,7 @@ from typing import Any, Unpack
 
 from pydantic import TypeAdapter
 
-from actors.evaluate.process import Process
+from actors.runtime.process import Process
 from actors.synthesis.written_texts import with_written_texts
 from raft_ray import models
 from raft_ray.config import Config, RunConfig

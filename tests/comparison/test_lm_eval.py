@@ -14,7 +14,7 @@ from typing import Any
 import pytest
 import torch
 
-from actors.evaluate.score_actor import encode_mmlu
+from actors.generation.score_actor import encode_mmlu
 from raft_ray import models
 from raft_ray.config import DEFAULT_MODEL, Dtype, ModelConfig
 from raft_ray.evaluate.ifeval import IfevalPrompt, accuracies, load_prompts

@@ -176,7 +176,7 @@ def test_every_model_is_measured_against_the_base(whole: Evaluated) -> None:
 
 
 def test_samples_differ_are_reproducible_and_depend_on_no_other_prompt(tmp_path: Path) -> None:
-    from actors.evaluate.process import process
+    from actors.runtime.process import process
 
     class Telling(EvalActor):
         def reseed(self, seed: int) -> None:
@@ -351,7 +351,7 @@ def test_a_model_that_its_engine_computes_otherwise_is_not_measured(
 
 
 def test_a_dead_engine_is_reported_with_actor_and_node(tmp_path: Path) -> None:
-    from actors.evaluate.process import process
+    from actors.runtime.process import process
 
     class Dying(EvalActor):
         def start(self) -> list[int]:

@@ -30,7 +30,7 @@ def config(run_dir: Path) -> Config:
 def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from actors.refine.gap_actor import measure_gap
+    from actors.refine.gap_stage import measure_gap
 
     rows = [refined_row(number) for number in range(21)]
     folder = tmp_path / "refined"
@@ -86,7 +86,7 @@ def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(
 
 
 def test_what_cannot_be_measured_is_said(tmp_path: Path) -> None:
-    from actors.refine.gap_actor import measure_gap
+    from actors.refine.gap_stage import measure_gap
 
     folder = tmp_path / "refined"
     folder.mkdir()

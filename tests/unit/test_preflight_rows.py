@@ -13,7 +13,7 @@ from architectures.tokenizers import TOKENIZERS
 from own_config import on_rows
 from transformers import PreTrainedTokenizerBase as Base
 
-from actors.evaluate.score_actor import ScoreActor
+from actors.generation.score_actor import ScoreActor
 from raft_ray import models
 from raft_ray.checks.preflight import check_targets, preflight
 from raft_ray.config import Config, DomainMetric, ModelConfig, settings
