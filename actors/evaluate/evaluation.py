@@ -338,9 +338,9 @@ class Evaluation:
             _log.warning("rollout.tensor_parallel: vLLM is not compared with transformers, which has one GPU only")
             return
         options, models = sized_by(self.config.teacher), self.models
-        arguments = (next(iter(models.values())), self.config, self.asked)
+        arguments = (next(iter(models.values())), self.config, Path(self.config.run.dir), "evaluate")
         with process("ScoreActor", ScoreActor, arguments, options, timeout_of(self.config, "teacher")) as actor:
-            sizes, limits = actor.call("start"), Limits()
+            sizes, limits = actor.call("start", self.asked), Limits()
             # Drift is one call, however many general prompts there are.
             actor.timeout *= max(1.0, len(pairs or ()) / self.config.eval.batch)
             # An already evaluated base is loaded only as the reference for drift.

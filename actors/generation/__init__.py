@@ -1,1 +1,1 @@
-"""The pools of engines and the cache that stage 1, synthesis and the evaluation share."""
+"""The pools of engines, the cache and the actor for likelihoods that stage 1, synthesis and the evaluation share."""

@@ -28,7 +28,7 @@ from typing import Any
 import pyarrow as pa
 import ray
 from ray.data import ActorPoolStrategy, DataContext
-from ray.data.exceptions import ExecutionTimeoutError, UserCodeException
+from ray.data.exceptions import UserCodeException
 
 from actors.generation.engines import engine_pools, model_of, plan_pool
 from actors.generation.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating, texts_counted
@@ -236,11 +236,11 @@ def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str,
     whole: dict[str, Any] = {"batch_size": None, "batch_format": "pyarrow"}
     slices = {part.first: part for part in pending}
     logs = f"{out.parent / 'logs'}/refine-*.log"
-    with quiet_data("stage 1 failed", logs, start_timeout=config.rollout.timeout) as context:
+    with quiet_data(logs, start_timeout=config.rollout.timeout) as context:
         context.target_max_block_size = None  # slices stay whole
         # A slice may take hours; each call of a model has its own time limit.
         context.execution_no_progress_timeout_s = -1
-        data = read_here(partial(read_slice, table), pending, most)
+        data = _read_here(partial(read_slice, table), pending, most)
         stages = [RewriteWorker] if config.refine.fuser == NONE else [RewriteWorker, FuseWorker]
         for stage in stages if config.refine.enabled else ():
             data = data.map_batches(
@@ -259,12 +259,11 @@ def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str,
 
 
 @contextmanager
-def quiet_data(what: str, logs: str, *, start_timeout: float) -> Iterator[DataContext]:
+def quiet_data(logs: str, *, start_timeout: float) -> Iterator[DataContext]:
     """Silences Ray Data's progress bars and notices in the block, and yields its `DataContext` for further settings.
 
     Args:
-        what: the beginning of a failure's message.
-        logs: the location of the workers' logs, named in that message.
+        logs: the location of the workers' logs, named in a failure's message.
         start_timeout: seconds to wait for the first workers.
 
     Raises:
@@ -284,11 +283,9 @@ def quiet_data(what: str, logs: str, *, start_timeout: float) -> Iterator[DataCo
             # Ray Data has no other way yet to limit restarts and retries.
             warnings.filterwarnings("ignore", "`ray_remote_args` is deprecated", DeprecationWarning)
             yield context
-    except ExecutionTimeoutError as error:  # Its own advice is for programmers.
-        raise RaftError(f"{what}: no progress for {context.execution_no_progress_timeout_s} s; see {logs}") from error
     except (UserCodeException, ray.exceptions.RayError, TimeoutError) as error:
         reason = as_raft_error(error) or last_line(error)
-        raise written(str(error)) or RaftError(f"{what}: {reason}; see {logs}") from error
+        raise written(str(error)) or RaftError(f"stage 1 failed: {reason}; see {logs}") from error
     finally:
         logger.setLevel(level)
 
@@ -365,7 +362,7 @@ def read_slice(rows: RowTable, part: Slice, reason: str = OFF) -> pa.Table:
     return refined_table([unrefined(row, reason) for row in rows.rows(part.first, part.count)])
 
 
-def read_here(read: Callable[[Any], pa.Table], parts: Sequence[Any], workers: int) -> Any:
+def _read_here(read: Callable[[Any], pa.Table], parts: Sequence[Any], workers: int) -> Any:
     """Returns a Ray dataset of the tables that `read` returns for each of `parts`, such as files or row ranges.
 
     Each table is one Ray Data block. They are read on this node, which has the files.

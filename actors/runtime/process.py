@@ -1,4 +1,4 @@
-"""One way of starting, naming, timing out and ending the evaluation's actors, each a process of its own.
+"""Starts, names, times out and ends the actors that measure models, each in a process of its own.
 
 with process("EvalActor", EvalActor, (folder, config, asked), options, timeout) as actor:
     sizes = actor.call("start")

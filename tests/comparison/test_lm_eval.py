@@ -14,9 +14,9 @@ from typing import Any
 import pytest
 import torch
 
-from actors.generation.score_actor import encode_mmlu
 from raft_ray import models
 from raft_ray.config import DEFAULT_MODEL, Dtype, ModelConfig
+from raft_ray.evaluate.choice_questions import encode_mmlu
 from raft_ray.evaluate.ifeval import IfevalPrompt, accuracies, load_prompts
 from raft_ray.evaluate.mmlu import load_mmlu, scores
 from raft_ray.models.likelihood import choose

@@ -45,7 +45,7 @@ def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(
     settings.model.path = "~/tiny"
     before = actors()
     gap = measure_gap(settings, folder, lambda *now: done.append(now))
-    assert len(actors()) - len(before) < 8  # Ray Data has a few of its own; its Parquet reader starts 32.
+    assert len(actors()) - len(before) == 1
 
     chat = load_chat(resolve(TINY), settings.model)
     model: Any = load_model(resolve(TINY), settings.model).eval()

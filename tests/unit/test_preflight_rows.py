@@ -13,13 +13,13 @@ from architectures.tokenizers import TOKENIZERS
 from own_config import on_rows
 from transformers import PreTrainedTokenizerBase as Base
 
-from actors.generation.score_actor import ScoreActor
 from raft_ray import models
 from raft_ray.checks.preflight import check_targets, preflight
 from raft_ray.config import Config, DomainMetric, ModelConfig, settings
 from raft_ray.config.scope import Scope
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, DataError
+from raft_ray.evaluate.choice_questions import choice_scores, encode_domain
 from raft_ray.evaluate.ifeval import load_prompts
 from raft_ray.evaluate.questions import Questions
 from raft_ray.generation.embed import make_embedder
@@ -81,28 +81,25 @@ def test_letters_are_measured_only_where_every_choice_has_one(tiny_model: Path) 
         return Row(0, 1, [{"role": "user", "content": "Which?"}], names[-1], [names[-1]], names)
 
     for choices, measures in ((10, ["choice", "letter"]), (11, ["choice"])):
-        actor = ScoreActor(str(tiny_model), Config(), Questions([row(choices), row(2)], [], []))
-        actor.chat = models.load_chat(str(tiny_model), ModelConfig())
-        assert list(actor._domain()) == measures
+        chat = models.load_chat(str(tiny_model), ModelConfig())
+        assert list(encode_domain([row(choices), row(2)], chat)) == measures
 
 
 def test_every_choice_that_is_among_the_answers_is_right_to_a_question_that_was_read_whole() -> None:
     row = Row(0, 1, [{"role": "user", "content": "Which?"}], "red", ["red", "crimson"], ["blue", "crimson", "red"])
-    actor = ScoreActor("", Config(), Questions([row] * 4, [], []))
-    actor.parts = {"choice": [], "letter": []}
+    asked = Questions([row] * 4, [], [])
     cut = Chosen([], 1, 1, shortened=True)
-    actor.chosen = {
+    chosen = {
         "choice": [Chosen([], 0, 1), Chosen([], 1, 0), Chosen([], 2, 0), cut],
         "letter": [Chosen([], 2, 0), Chosen([], 0, 0), cut, cut],
     }
-    assert actor.measure()["domain"] == {
+    assert choice_scores(asked, chosen, DomainMetric.auto)["domain"] == {
         "choice": [False, True, True, False],
         "choice_norm": [True, False, False, False],
         "letter": [True, False, False, False],
     }
     for metric, told in (("auto", {"domain": 1}), ("letter", {"domain": 2}), ("contains", {})):
-        actor.config.eval.domain_metric = DomainMetric(metric)
-        assert actor.measure()["too_long"] == told
+        assert choice_scores(asked, chosen, DomainMetric(metric))["too_long"] == told
 
 
 @pytest.mark.parametrize(
@@ -110,18 +107,16 @@ def test_every_choice_that_is_among_the_answers_is_right_to_a_question_that_was_
 )
 def test_a_choice_that_begins_with_another_can_be_the_most_likely(choices: list[str], ended: bool) -> None:
     row = Row(0, 1, [{"role": "user", "content": "Which?"}], choices[0], choices[:1], choices)
-    actor = ScoreActor("", Config(), Questions([row], [], []))
-    actor.chat = Chat(TOKENIZERS["zephyr"]())
-    (question,) = actor._domain()["choice"]
-    assert [ids[-1] == actor.chat.end_id for ids in question.continuations] == [ended] * len(choices)
+    chat = Chat(TOKENIZERS["zephyr"]())
+    (question,) = encode_domain([row], chat)["choice"]
+    assert [ids[-1] == chat.end_id for ids in question.continuations] == [ended] * len(choices)
 
 
 def test_a_choice_is_read_as_the_template_writes_an_answer() -> None:
     row = Row(0, 1, [{"role": "user", "content": "Which?"}], "green", ["green"], ["green", "red"])
-    actor = ScoreActor("", Config(), Questions([row], [], []))
-    actor.chat = Chat(TOKENIZERS["zephyr"]())
-    (question,) = actor._domain()["choice"]
-    read = actor.chat.tokenizer.decode([*question.context, *question.continuations[0]])
+    chat = Chat(TOKENIZERS["zephyr"]())
+    (question,) = encode_domain([row], chat)["choice"]
+    read = chat.tokenizer.decode([*question.context, *question.continuations[0]])
     assert read == "<|user|>\nWhich?</s>\n<|assistant|>\ngreen"
 
 

@@ -12,7 +12,7 @@ from unittest.mock import MagicMock
 
 import pytest
 from ray.core.generated.common_pb2 import ActorDiedErrorContext
-from ray.data.exceptions import ExecutionTimeoutError, UserCodeException
+from ray.data.exceptions import UserCodeException
 from ray.exceptions import (
     ActorDiedError,
     GetTimeoutError,
@@ -160,17 +160,9 @@ def test_a_failure_of_ray_data_is_the_workers_own_error_or_one_line(
 ) -> None:
     with (
         pytest.raises(kind, match=f"^{re.escape(message)}$"),
-        quiet_data("stage 1 failed", "logs/refine-*.log", start_timeout=9),
+        quiet_data("logs/refine-*.log", start_timeout=9),
     ):
         raise error
-
-
-def test_a_stall_of_ray_data_is_one_line() -> None:
-    with (
-        pytest.raises(RaftError, match=r"^gap: no progress for \S+ s; see logs$"),
-        quiet_data("gap", "logs", start_timeout=9),
-    ):
-        raise ExecutionTimeoutError("Dataset execution made no progress\nRaise the timeout in DataContext")
 
 
 NODE_DIED = f"The actor is dead because its node has died. Node Id: {'1f' * 28}\nThe node missed heartbeats."
