@@ -25,6 +25,7 @@ from actors.distill.trackers import track_evaluations
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.new_wordings import with_new_wordings, with_stored_wordings
 from actors.evaluate.results import check_inputs, has_frames, measured_before, write_evaluation
+from actors.question_stage import write_questions
 from actors.run import refined_rows
 from actors.run_context import running
 from actors.runtime.cluster import actor_options, use_threads
@@ -84,7 +85,7 @@ def compare(config: Config, *, tables: RunTables | None = None) -> Path:
     """
     run_dir = Path(config.run.dir).absolute()
     scope = Scope.ALL if config.compare.methods else Scope.EVALUATE
-    tables = tables or RunTables()
+    config, tables = write_questions(config, scope, tables)
     config = final_config(config, scope, tables=tables, compares=True)
     tell(drop_missing_nli([config], scope))  # Before the rows copy the config.
     trainings = plan(config, run_dir)

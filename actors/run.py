@@ -1,10 +1,10 @@
-"""The driver of a run, whose six stages read from top to bottom in `run`.
+"""The driver of a run, whose seven stages read from top to bottom in `run`.
 
-    settle ──> refine ──> synthesise ──> train ──> evaluate ──> report
+    write questions ──> settle ──> refine ──> synthesise ──> train ──> evaluate ──> report
 
-Documents become rows while the run is settled (`actors.synthesis.document_rows`). The driver holds rows, settings and progress; models,
-trajectories, targets and weights never come here. Each stage leaves its result in the run folder, and a resumed run
-takes up a finished stage's result instead of doing it again.
+The driver holds rows, settings and progress; models, trajectories, targets and weights never come here. Each stage
+leaves its result in the run folder. A resumed run takes up that result instead of doing the stage again, as long as its
+inputs (`raft_ray.runs.stage_inputs`) are the same.
 """
 
 from __future__ import annotations
@@ -21,6 +21,7 @@ from actors.distill.trial import try_model
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.new_wordings import has_wordings, with_new_wordings, with_stored_wordings
 from actors.evaluate.results import check_inputs, check_same_models, described, measured_before, write_evaluation
+from actors.question_stage import write_questions
 from actors.refine.fallback import fetch_fallback
 from actors.refine.gap_stage import measure_gap
 from actors.refine.stage1 import refine_rows
@@ -66,6 +67,7 @@ def run(config: Config, *, tables: RunTables | None = None) -> Path:
         config: is not changed. The run folder's `config.yaml` has the values that were chosen.
         tables: the tables that were read to choose those values, if that has happened already.
     """
+    config, tables = write_questions(config, Scope.ALL, tables)
     plan = settle(config, Scope.ALL, tables)
     if plan.config.eval.enabled:
         check_inputs(plan.config, with_stored_wordings(plan, Path(plan.config.run.dir)).test)
@@ -221,6 +223,7 @@ def _show(evaluation: dict[str, Any]) -> None:
 
 def refine(config: Config, *, tables: RunTables | None = None) -> Path:
     """Runs only stage 1 (answer refinement), and returns the folder of refined rows."""
+    config, tables = write_questions(config, Scope.REFINE, tables)
     plan = settle(config, Scope.REFINE, tables)
     with running(plan.config, plan) as (bars, run_dir):
         _refine(plan.config, plan, bars, run_dir / "refined")
@@ -232,6 +235,7 @@ def refine(config: Config, *, tables: RunTables | None = None) -> Path:
 
 def train(config: Config, *, tables: RunTables | None = None) -> Path:
     """Runs only stage 2 (training), and returns the model's folder. For RAFT the rows must be refined already."""
+    config, tables = write_questions(config, Scope.TRAIN, tables)
     plan = settle(config, Scope.TRAIN, tables)
     with running(plan.config, plan, trainings=[(plan.config, Path())]) as (bars, run_dir):
         is_due = resumes_refined(plan.config) and not plan.refined

@@ -1,4 +1,4 @@
-"""The first stage of a run, which turns a config into a frozen plan with the final config and the checked rows.
+"""The stage that turns a config into a frozen plan, with the final config and the checked rows. It runs no model.
 
 The commands import this module before they start the workers' fork server, so it loads neither Ray nor torch.
 """
@@ -7,10 +7,8 @@ from __future__ import annotations
 
 import os
 import sys
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from copy import deepcopy
-from functools import cache, partial
-from pathlib import Path
 from typing import TYPE_CHECKING
 
 from actors.migration import migrate, read_as_before
@@ -19,7 +17,7 @@ from raft_ray.auto import chooses_recipe, print_choices
 from raft_ray.checks import check_values, needs_stage1
 from raft_ray.config import Config, settings
 from raft_ray.config.choices import Chooser
-from raft_ray.config.resume import settle_names, stored_settings
+from raft_ray.config.resume import settle_names
 from raft_ray.config.scope import Scope
 from raft_ray.system.machine import Machine
 
@@ -38,6 +36,21 @@ def settle(config: Config, scope: Scope, tables: RunTables | None = None) -> Pre
     return checked_plan(config, scope, baselines, tables)
 
 
+def pinned_config(config: Config, scope: Scope, overrides: list[str] | None, tables: RunTables) -> Config:
+    """Returns a copy of `config` with the values that do not depend on the rows, such as its model.
+
+    It migrates an old run folder that is resumed. The arguments are those of `final_config`.
+    """
+    config = deepcopy(config)
+    migrate(config, overrides)
+    read_as_before(config, tables)
+    if "model.path" in config.run.auto and scope is not Scope.EVALUATE:
+        _choose_model(config)
+    if overrides is not None:
+        settle_names(config, overrides)
+    return config
+
+
 def final_config(
     config: Config,
     scope: Scope,
@@ -48,8 +61,8 @@ def final_config(
 ) -> Config:
     """Returns a copy of `config` with its final values. A config that is settled already comes back equal.
 
-    It migrates an old run folder that is resumed, has a model write the rows of any documents, and chooses and prints
-    the keys of `run.auto`.
+    It pins the config, and chooses and prints the keys of `run.auto`. Any documents must have become rows before
+    (`actors.question_stage`).
 
     Args:
         overrides: those of a command, whose names of the hub are then pinned to commits.
@@ -57,20 +70,12 @@ def final_config(
     """
     from raft_ray.data.run_tables import RunTables
 
-    config, tables = deepcopy(config), tables or RunTables()
-    migrate(config, overrides)
-    read_as_before(config, tables)
-    cluster = cache(partial(joined_machine, config))
-    if "model.path" in config.run.auto and scope is not Scope.EVALUATE:
-        _choose_model(config, cluster)
-    if overrides is not None:
-        settle_names(config, overrides)
+    tables = tables or RunTables()
+    config = pinned_config(config, scope, overrides, tables)
     if overrides is not None and scope is Scope.ALL and not (compares or chooses_recipe(config)):
         check_values(config)  # Before the model and the rows are read for their limits.
-    if scope.reads_rows and not (tables.written or tables.old_reader):
-        _study(config, tables, cluster)
     suggests = not settings.names(overrides or [], "model.path")
-    print_choices(config, scope, cluster(), compares=compares, suggests_model=suggests, tables=tables)
+    print_choices(config, scope, joined_machine(config), compares=compares, suggests_model=suggests, tables=tables)
     if scope is Scope.ALL and not compares:  # A stage 1 that will not run needs no models and no API keys.
         if overrides is not None:
             check_values(config)
@@ -78,29 +83,15 @@ def final_config(
     return config
 
 
-def _choose_model(config: Config, cluster: Callable[[], Machine | None]) -> None:
+def _choose_model(config: Config) -> None:
     """Chooses `model.path` before the other keys, since it is pinned to a commit and may write the documents' rows."""
     from raft_ray.auto.default_model import choose_model
     from raft_ray.planning.placement import usable_machine
 
     chooser = Chooser(config)
-    choose_model(chooser, lambda: cluster() or usable_machine())
+    choose_model(chooser, lambda: joined_machine(config) or usable_machine())
     for line in chooser.lines:
         print(line, flush=True)
-
-
-def _study(config: Config, tables: RunTables, cluster: Callable[[], Machine | None]) -> None:
-    """Has a model write the rows of the documents among `data.train`, unless the run has stored them."""
-    from raft_ray.data.run_tables import DOCUMENTS_TEST
-    from raft_ray.documents.finding import sort_sources
-
-    if tables.copy_of(config, "train"):
-        if config.data.test is None and stored_settings(Path(config.run.dir)).data.test == DOCUMENTS_TEST:
-            config.data.test = DOCUMENTS_TEST
-    elif (sources := sort_sources(config.data)).has_documents:
-        from actors.synthesis.document_rows import study_documents
-
-        study_documents(config, sources, tables, cluster)
 
 
 def joined_machine(config: Config) -> Machine | None:

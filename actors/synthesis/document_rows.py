@@ -1,6 +1,6 @@
-"""The stage before a run on documents is settled, in which a model writes the rows (`raft_ray.documents`).
+"""Has a model write the rows about a run's documents (`raft_ray.documents`), for `actors.question_stage`.
 
-The number and the lengths of the rows decide the run's settings, so this stage has a cluster and an engine of its own.
+The run's devices are not planned yet, so the writer has a cluster and an engine of its own.
 The run folder does not exist yet, so the texts and the rows are cached beside it. The same command continues after an
 interruption, and an edited passage renews only its own rows. Once the run has stored the rows, it needs no cache.
 """
@@ -46,7 +46,9 @@ WRITER_CONTEXT = 2048
 """The longest passage, the examples and an answer fit into this many tokens."""
 
 
-def study_documents(config: Config, sources: Sources, tables: RunTables, machine: Callable[[], Machine | None]) -> None:
+def write_document_rows(
+    config: Config, sources: Sources, tables: RunTables, machine: Callable[[], Machine | None]
+) -> None:
     """Has the rows of the documents written, unless they are, and names their files to `tables`.
 
     If questions are held out, `data.test` is set to say so.

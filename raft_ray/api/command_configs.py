@@ -117,10 +117,10 @@ def ready(
     run_dir: str | None,
     tables: RunTables | None = None,
 ) -> Config:
-    """Loads a command's config, has `actors.settle` give it its final values, and checks those.
+    """Loads a command's config, has any documents' rows written, gives the config its final values, and checks those.
 
-    Ray is not started, but except for a comparison the workers' fork server may be. The model and the rows are checked
-    afterwards, by `raft_ray.checks.preflight`.
+    Ray is started only for documents, but except for a comparison the workers' fork server may be. The model and the
+    rows are checked afterwards, by `raft_ray.checks.preflight`.
 
     Args:
         tables: receives the tables that were read to choose the keys of `run.auto`.
@@ -128,6 +128,7 @@ def ready(
     Raises:
         RaftError: if the config, or an input that settling reads, cannot be used.
     """
+    from actors.question_stage import write_questions
     from actors.settle import final_config
 
     overrides = overrides or []
@@ -142,6 +143,7 @@ def ready(
     if Scope.TRAIN in scope:
         check_trackers(loaded.run.trackers)
 
+    loaded, tables = write_questions(loaded, scope, tables, overrides)
     loaded = final_config(loaded, scope, overrides, tables=tables, compares=command == "compare")
     _check_settled(command, config, loaded, scope, overrides)
     if lost:

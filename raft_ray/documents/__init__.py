@@ -8,5 +8,5 @@
     question_writer.py  a model's questions and answers, which `question_guards.py` checks
     store.py            the files of those rows
 
-`actors.synthesis.document_rows` runs the model. From there on a run reads the rows like any table.
+`actors.question_stage` runs the model. From there on a run reads the rows like any table.
 """

@@ -47,10 +47,11 @@ BELOW: dict[str, str] = {
 CLUSTER: dict[str, str] = {
     # Of actors; each may import all of raft_ray but the command line.
     "self_test": "run distill runtime",
-    "compare": "run run_context settle stage2 distill evaluate runtime",
-    "run": "run_context settle stage2 refine synthesis distill evaluate runtime",
+    "compare": "run run_context question_stage settle stage2 distill evaluate runtime",
+    "run": "run_context question_stage settle stage2 refine synthesis distill evaluate runtime",
     "run_context": "distill engine runtime",
-    "settle": "synthesis migration runtime",
+    "question_stage": "settle synthesis",
+    "settle": "migration runtime",
     "migration": "distill",
     "stage2": "training_rows synthesis distill evaluate runtime",
     "training_rows": "distill runtime",
@@ -202,7 +203,7 @@ def test_the_name_of_a_type_or_public_function_has_one_meaning() -> None:
     "heavy",
     [
         {
-            "raft_ray.cli, actors.settle": "torch ray vllm deepspeed transformers",
+            "raft_ray.cli, actors.settle, actors.question_stage": "torch ray vllm deepspeed transformers",
             "raft_ray.distill.losses": "ray vllm deepspeed",
         },
         # The pipeline actor's process imports the classes of the actors that it makes.

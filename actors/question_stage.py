@@ -1,0 +1,45 @@
+"""The first stage of a run, in which a model writes questions and answers about the documents among `data.train`.
+
+It comes before the run is settled, since the number and the lengths of the rows decide the run's settings. Only a run
+with documents imports Ray here.
+"""
+
+from __future__ import annotations
+
+from functools import partial
+from pathlib import Path
+
+from actors.settle import joined_machine, pinned_config
+from raft_ray.config import Config
+from raft_ray.config.resume import stored_settings
+from raft_ray.config.scope import Scope
+from raft_ray.data.run_tables import DOCUMENTS_TEST, RunTables
+from raft_ray.documents.finding import sort_sources
+
+
+def write_questions(
+    config: Config, scope: Scope, tables: RunTables | None = None, overrides: list[str] | None = None
+) -> tuple[Config, RunTables]:
+    """Has the documents' rows written, unless the run has stored them or has no documents.
+
+    Args:
+        overrides: those of a command, as for `final_config`.
+
+    Returns:
+        A pinned copy of `config`, whose `data.test` says whether questions are held out, and the tables with the rows.
+
+    Raises:
+        RaftError: if the documents cannot be read, or the model writes no usable question.
+    """
+    tables = tables or RunTables()
+    config = pinned_config(config, scope, overrides, tables)
+    if not scope.reads_rows or tables.written or tables.old_reader:
+        return config, tables
+    if tables.copy_of(config, "train"):
+        if config.data.test is None and stored_settings(Path(config.run.dir)).data.test == DOCUMENTS_TEST:
+            config.data.test = DOCUMENTS_TEST
+    elif (sources := sort_sources(config.data)).has_documents:
+        from actors.synthesis.document_rows import write_document_rows
+
+        write_document_rows(config, sources, tables, partial(joined_machine, config))
+    return config, tables
