@@ -22,6 +22,7 @@ from raft_ray.config import Config
 from raft_ray.config.resume import keep_choices
 from raft_ray.config.scope import Scope
 from raft_ray.errors import RaftError
+from raft_ray.system.hub import COMMIT
 from raft_ray.system.machine import Machine
 from raft_ray.system.printable import printable
 
@@ -30,8 +31,6 @@ if TYPE_CHECKING:
 
 ROW_LIMITS = frozenset({"model.context", "refine.max_new_tokens", "rollout.kv_cache_gib"})
 """The keys that every preset leaves to be fitted to the rows."""
-_MARKS_OF_AUTO = frozenset({"model.path", "learner.measure_lr", "learner.timeout"})
-"""Keys in the list of the preset `auto` that release 0.2.0 did not choose, so that no program for it lists them."""
 
 
 def chooses_recipe(config: Config) -> bool:
@@ -64,8 +63,7 @@ def choose_settings(
     Raises:
         RaftError: if the rows or the model cannot be read.
     """
-    if _has_list_of_preset(config):
-        config.run.auto = [key for key in config.run.auto if not _is_changed(config, key)]
+    config.run.auto = [key for key in config.run.auto if not _is_changed(config, key)]
     keep_choices(config)
     if not config.run.auto:
         return []
@@ -115,14 +113,15 @@ def choose_settings(
     return chooser.lines
 
 
-def _has_list_of_preset(config: Config) -> bool:
-    """Returns whether `run.auto` came with a preset. Keys that a program lists are chosen whatever their values."""
-    return not chooses_recipe(config) or not _MARKS_OF_AUTO.isdisjoint(config.run.auto)
-
-
 def _is_changed(config: Config, key: str) -> bool:
-    """Returns whether a program has set `key` after it loaded a preset. Loading itself resolves the precision."""
-    return key != "model.dtype" and attrgetter(key)(config) != attrgetter(key)(Config())
+    """Returns whether a program has set `key` after it loaded a preset.
+
+    Resolving the precision and pinning a default model to its commit are no such changes.
+    """
+    value = attrgetter(key)(config)
+    if isinstance(value, str):
+        value = COMMIT.sub("", value)
+    return key != "model.dtype" and value != attrgetter(key)(Config())
 
 
 def print_choices(config: Config, scope: Scope, machine: Machine | None = None, **options: Any) -> None:

@@ -11,8 +11,10 @@ from released import FOLDER
 from raft_ray.auto import choose_settings
 from raft_ray.checks import check_values
 from raft_ray.config import settings
+from raft_ray.config.common import DEFAULT_NLI_MODEL
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
+from raft_ray.models.entailment import MULTILINGUAL_MODEL
 from raft_ray.system.machine import GIB, Machine
 
 pytestmark = pytest.mark.usefixtures("workspace")
@@ -62,6 +64,20 @@ def test_the_kind_of_answers_decides_target_and_rewording_and_the_method_stays_r
     assert config.learner.schedule == "linear"
     assert f"learner.epochs={config.learner.epochs}" in told
     assert config.run.auto == []
+
+
+@pytest.mark.parametrize(
+    ("name", "is_kept"), [(f"{DEFAULT_NLI_MODEL}@{'a' * 40}", False), ("own/model", True)], ids=["pinned", "named"]
+)
+def test_a_default_that_is_pinned_to_its_commit_is_still_chosen(name, is_kept):
+    answers = [f"Halten Sie die Taste {number} Sekunden lang, und warten Sie auf das Licht." for number in range(40)]
+    rows = [{"question": f"Wie starte ich das Gerät {n} neu?", "answer": answer} for n, answer in enumerate(answers)]
+    Path("train.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    config = settings.load("auto", ["model.path=random:tiny", "data.train=train.jsonl", "data.teaches=knowledge"])
+    config.eval.entailment_model = name
+    choose_settings(config, Scope.ALL, CPU)
+
+    assert config.eval.entailment_model == (name if is_kept else MULTILINGUAL_MODEL)
 
 
 @pytest.mark.parametrize("key", ["distill.balance=ema", "rollout.actors=2", "sync.max_staleness=2"])

@@ -133,6 +133,7 @@ def test_a_row_that_the_checks_skip_makes_room_for_the_next_within_the_limit(sta
 def test_an_entry_point_settles_a_copy_of_a_programs_config(entry_point: str, started: list[Prepared]) -> None:
     config = settings.load("smoke", ["distill.target=gold", "eval.entailment_model=./absent"])
     config.run.auto = ["learner.global_batch_size"]
+    config.learner.global_batch_size = Config().learner.global_batch_size
     before = deepcopy(config)
 
     with pytest.raises(RaftError, match="started"):
