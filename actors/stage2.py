@@ -40,6 +40,7 @@ from raft_ray.config.usage import unused
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
+from raft_ray.evaluate.questions import taught_table
 from raft_ray.evaluate.validation import ValidationSet, make_validation_set
 from raft_ray.models import load_chat, split
 from raft_ray.models.entailment import unload_nli_models
@@ -119,7 +120,8 @@ def train_student(
     questions = None
     if config.eval.every:
         chat = load_chat(prepared.folder, config.model)
-        questions = make_validation_set(config, chat, prepared.context, prepared.validation)
+        table = taught_table(config.data, texts.rows, prepared.earlier.rows)
+        questions = make_validation_set(config, chat, prepared.context, prepared.validation, table)
     training.train(rows_ref, questions)
     training.write_cards()
     tell(chosen_weights({name: described(str(training.model))}))

@@ -41,7 +41,7 @@ from actors.runtime.process import Process, process
 from actors.runtime.progress import Bars
 from actors.runtime.remote import Died, Limits, as_raft_error, last_line, root_cause, run_task, timeout_of
 from raft_ray import models as sources
-from raft_ray.config import Config, ModelConfig, Teaches
+from raft_ray.config import Config, ModelConfig
 from raft_ray.data import Row, RowTable
 from raft_ray.data.taught_rows import Taught, as_rows
 from raft_ray.errors import ModelError, RaftError
@@ -50,7 +50,7 @@ from raft_ray.evaluate.answers import keep, read_kept
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_answers, load_judge_prompts, open_part
 from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, earlier_part, outcomes_part
-from raft_ray.evaluate.questions import Questions, load_questions
+from raft_ray.evaluate.questions import Questions, load_questions, taught_table
 from raft_ray.evaluate.subset import subset
 from raft_ray.generation.cache import CachedGenerate, Store
 from raft_ray.generation.named_models import generator_identity
@@ -68,8 +68,6 @@ StageProgress = Callable[[str, int, int], None]
 
 EARLIER_QUESTIONS = 100
 """The most questions of `run.earlier` that are asked."""
-MAX_TABLE_ROWS = 10_000
-"""A larger table is not searched for the nearest row, since embedding it would take too long."""
 
 _log = logging.getLogger(__name__)
 
@@ -180,8 +178,7 @@ def evaluate_models(
     """
     earlier = earlier or read_earlier_run(config, train or RowTable()).kept
     asked = replace(load_questions(config, test_rows), earlier=as_rows(subset(earlier.questions, EARLIER_QUESTIONS, 0)))
-    if config.data.teaches is Teaches.knowledge and train and len(train) + len(earlier.rows) <= MAX_TABLE_ROWS:
-        asked = replace(asked, table=[*train, *as_rows(earlier.rows)])
+    asked = replace(asked, table=taught_table(config.data, train, earlier.rows))
     if asked.unanswerable and not (config.eval.entailment_model or config.distill.refusal):
         _log.warning("unanswerable questions are not asked, since only eval.entailment_model can tell a refusal")
         asked = replace(asked, unanswerable=[])
@@ -371,7 +368,7 @@ class Evaluation:
     def judge(self, answered: dict[str, Answered]) -> None:
         """Has the judges grade every model's answers to the open-ended and the domain questions."""
         prompts, asked = load_judge_prompts(self.config.eval), self.config.eval
-        with cache_actor(Path(self.config.run.dir).absolute(), "judge") as cache:
+        with cache_actor(Path(self.config.run.dir).absolute()) as cache:
             said = {judge: self.judged_by(judge, cache, answered) for judge in asked.judges}
         for name, answers in answered.items():
             block = self.measured[name]
@@ -392,7 +389,8 @@ class Evaluation:
         with single_model(config, judge, str(Path(config.run.dir).absolute())) as model:
             who = generator_identity(config, judge)
             for name, answers in answered.items():
-                cached = partial(CachedGenerate, model, who, store, f"judge {judge}", scope=name)
+                # An owner of one word is no role, so stage 1's summary does not count these requests.
+                cached = partial(CachedGenerate, model, who, store, "grades", scope=name)
                 with _timed(self.measured[name], f"judge {judge}"):
                     report = partial(self.report, f"{judge} on answers of {name}")
                     found[name] = judge_answers(config, judge, cached, answers, report)

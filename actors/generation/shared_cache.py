@@ -2,8 +2,7 @@
 
     worker ── get, put, beat ──> CacheActor <── heard? ── driver ── kill ──> worker, which Ray Data starts again
 
-Stage 1's texts are in `refine_cache.sqlite`, the grades of the evaluation's judges in `judge_cache.sqlite`. The actor
-also hears from stage 1's workers that they live: Ray Data would wait without end for one that hangs.
+The actor also hears from stage 1's workers that they live: Ray Data would wait without end for one that hangs.
 """
 
 from __future__ import annotations
@@ -23,7 +22,7 @@ from actors.runtime.cluster import here, log_to_file, no_cpu_options, on_node
 from actors.runtime.remote import Hung, get
 from actors.runtime.watch import repeated
 from raft_ray.errors import RaftError
-from raft_ray.generation.cache import CompletionStore, Counts
+from raft_ray.generation.cache import CACHE_FILE, CompletionStore, Counts
 from raft_ray.generation.requests import Completion
 from raft_ray.system.announce import announce
 
@@ -33,6 +32,7 @@ BEAT = 5.0
 """Seconds between a worker's heartbeats."""
 SILENCE = 60.0
 """A worker counts as hung after this many seconds without a heartbeat."""
+_NAME = "refine-cache"
 _TIMEOUT = 300.0
 """The timeout in seconds for starting the cache actor, and for flushing SQLite's log when it closes."""
 
@@ -40,20 +40,15 @@ _log = logging.getLogger(__name__)
 
 
 class CacheActor(CompletionStore):
-    """Serves the completion cache from the run folder's node. A damaged file is reported by the first call.
+    """Serves the completion cache from the run folder's node. A damaged file is reported by the first call."""
 
-    Args:
-        role: `refine` or `judge`; names the cache file and the log.
-    """
-
-    def __init__(self, run_dir: str, role: str) -> None:
-        super().__init__(Path(run_dir) / f"{role}_cache.sqlite")
-        self._name = f"{role}-cache"
-        log_to_file(Path(run_dir), self._name)
+    def __init__(self, run_dir: str) -> None:
+        super().__init__(Path(run_dir) / CACHE_FILE)
+        log_to_file(Path(run_dir), _NAME)
         self._beats: dict[str, list[Any]] = {}
 
     def put(self, completions: Mapping[bytes, Completion], counts: Counts, call: bytes | None = None) -> None:
-        announce(self._name, "writing", completions=len(completions))
+        announce(_NAME, "writing", completions=len(completions))
         super().put(completions, counts, call)
 
     def beat(self, name: str, worker: list[Any]) -> None:
@@ -100,14 +95,14 @@ class RemoteStore:
 
 
 @contextmanager
-def cache_actor(run_dir: Path, role: str) -> Iterator[RemoteStore]:
+def cache_actor(run_dir: Path) -> Iterator[RemoteStore]:
     """Runs a `CacheActor` on this node, which has the run folder, for the duration of the block.
 
     It reserves no CPU, since its clients may hold all. Raises `RaftError` for a damaged cache file.
     """
-    who = f"{role}-cache on {here()}"
+    who = f"{_NAME} on {here()}"
     actor: Any = ray.remote(CacheActor).options(max_restarts=-1, max_task_retries=-1, **no_cpu_options(), **on_node())
-    handle = actor.remote(str(run_dir), role)
+    handle = actor.remote(str(run_dir))
     try:
         get(handle.counts.remote(), _TIMEOUT, who)
         yield RemoteStore(handle, who)

@@ -6,17 +6,25 @@ It reads them by the rules that the original `config.yaml` names (`actors.migrat
 
 from __future__ import annotations
 
+from contextlib import closing
 from pathlib import Path
 
 from actors.migration.backups import kept_original
 from actors.migration.format2_streams import store_streams
 from raft_ray.config import Config
+from raft_ray.generation.cache import CACHE_FILE, CompletionStore
 
 
 def migrate_format_2(folder: Path, command: Config) -> None:
     """Keeps the configs of the run and of its trainings, whose removed keys a resumed run does not write again.
 
-    Each training that has begun gets the table of streams that its config describes.
+    Each training that has begun gets the table of streams that its config describes. The judges' grades, which may
+    have been paid for, join the run's other texts.
     """
     for path in [*folder.glob("config.yaml"), *folder.glob("methods/**/config.yaml")]:
         store_streams(path.parent, kept_original(folder, 2, path))
+    if (path := folder / "judge_cache.sqlite").exists():
+        with closing(CompletionStore(path)) as grades, closing(CompletionStore(folder / CACHE_FILE)) as texts:
+            texts.put(grades.get(grades.stored_keys()), {})
+        kept_original(folder, 2, path)
+        path.unlink()

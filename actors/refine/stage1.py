@@ -125,7 +125,7 @@ def refine_rows(
     done = len(rows) - sum(part.count for part in pending)
     by_kind = config.refine.enabled and config.refine.by_kind
     has_labels = by_kind and _has_labels(rows, config.data)
-    with cache_actor(out.parent, "refine") as store, ExitStack() as engines:
+    with cache_actor(out.parent) as store, ExitStack() as engines:
 
         def set_up(config: Config) -> Setup:
             """Ends the engines so far, since the next rewriter may need their GPU."""

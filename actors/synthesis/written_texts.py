@@ -25,7 +25,7 @@ from raft_ray.config.refine import SELF
 from raft_ray.data import RowTable
 from raft_ray.errors import ResumeError
 from raft_ray.evaluate.versions import VLLM
-from raft_ray.generation.cache import CachedGenerate, CompletionStore, Counts
+from raft_ray.generation.cache import CACHE_FILE, CachedGenerate, CompletionStore, Counts
 from raft_ray.generation.named_models import generator_identity, local_identity
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.models import load_chat
@@ -74,7 +74,7 @@ def writing_models(config: Config, root: Path) -> Iterator[Callable[[str], Gener
     holds the cache.
     """
     with ExitStack() as stack, ExitStack() as running:
-        store = cache(lambda: stack.enter_context(cache_actor(root, "refine")))
+        store = cache(lambda: stack.enter_context(cache_actor(root)))
 
         @lru_cache(maxsize=1)
         def model(name: str) -> Generate:
@@ -90,7 +90,7 @@ def with_written_texts(generate: Generate, config: Config, folder: str) -> Gener
 
     Those are the questions' subjects and the lists of similar things, from which the evaluation takes its own half.
     """
-    path = Path(config.run.dir, "refine_cache.sqlite")
+    path = Path(config.run.dir, CACHE_FILE)
     who = local_identity(folder, config.model)
 
     def recalled(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import logging
 from collections.abc import Sequence
+from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import NamedTuple
 
@@ -32,19 +33,45 @@ class Marks(NamedTuple):
     """Its partial credit from 0 to 1, if the test has a text score."""
 
 
+@dataclass(frozen=True)
+class ResponseGrader:
+    """Says whether a response to a row's question is right, during a training as well as after it."""
+
+    rules: Grader = field(default_factory=Grader)
+    """Grades a response that is neither a recited row nor the refusal."""
+    recitals: Recitals = field(default_factory=lambda: Recitals([]))
+    refusal: str | None = None
+
+    @classmethod
+    def of(cls, config: Config, asked: Questions) -> ResponseGrader:
+        """Returns the grader with the measure that suits the domain's questions."""
+        rules = Grader(written_metric(config.eval, asked.domain), config.eval.entailment_model)
+        return cls(rules, Recitals(asked.table), config.distill.refusal)
+
+    def __call__(self, response: Answer, answers: Sequence[str], options: Options | None) -> bool:
+        if self.rules.metric is not DomainMetric.exact and (known := self.by_table(response, answers)) is not None:
+            return known
+        return self.rules(response.text, answers, options)
+
+    def by_table(self, response: Answer, answers: Sequence[str]) -> bool | None:
+        """Grades a response that recites a row or the refusal, and returns None for any other."""
+        known = self.recitals.grade(response.text, answers, is_cut=response.truncated)
+        return False if known is None and response.text.strip() == self.refusal else known
+
+
 class DomainGrader:
     """Holds the measures that suit an evaluation's test questions, and applies them to responses."""
 
     def __init__(self, config: Config, asked: Questions) -> None:
         self.config, self.asked, self.model = config, asked, config.eval.entailment_model
-        self.metric = written_metric(config.eval, asked.domain)
+        self._grader = ResponseGrader.of(config, asked)
+        self.metric = self._grader.rules.metric
         self.metrics = list(dict.fromkeys((DomainMetric.contains, DomainMetric.exact, self.metric)))
         self.text_score = None
         if config.eval.domain_metric is DomainMetric.auto:  # A measure that the user names stands alone.
             self.text_score = choose_text_score(asked.recall or asked.domain, can_entail=self.model is not None)
         may_decline = bool(asked.unanswerable) or (config.data.teaches is Teaches.knowledge and not asked.choices)
         self.finds_declines = may_decline and bool(self.model or config.distill.refusal)
-        self._recitals = Recitals(asked.table)
         self._options = options_of(asked.domain)
 
     def mark(self, question: int, response: Answer) -> Marks:
@@ -56,16 +83,14 @@ class DomainGrader:
 
     def is_right(self, response: Answer, row: Row, options: Options, metric: DomainMetric | None = None) -> bool:
         """Returns whether `response` answers `row`, by `metric` or else by the measure that suits the test."""
-        metric = metric or self.metric
-        if metric is not DomainMetric.exact and (known := self._by_table(response, row)) is not None:
-            return known
-        return Grader(metric, self.model)(response.text, row.answers, options)
+        grader = replace(self._grader, rules=Grader(metric or self.metric, self.model))
+        return grader(response, row.answers, options)
 
     def declines(self, response: Answer) -> bool:
         """Returns whether `response` says that it lacks the information or cannot answer."""
         if repeats_refusal(response.text, self.config.distill.refusal):
             return True
-        is_recited = self._recitals.recited_rows(response.text, is_cut=response.truncated)
+        is_recited = self._grader.recitals.recited_rows(response.text, is_cut=response.truncated)
         return not is_recited and admits_ignorance(response.text, self.model)
 
     @cached_property
@@ -85,15 +110,10 @@ class DomainGrader:
         """Returns whether each response is right, for the test questions from the index `first` on."""
         return list(map(self.is_right, responses, self.asked.domain[first:], self._options[first:]))
 
-    def _by_table(self, response: Answer, row: Row) -> bool | None:
-        """Grades a response that recites a row or the refusal, and returns None for any other."""
-        known = self._recitals.grade(response.text, row.answers, is_cut=response.truncated)
-        refusal = self.config.distill.refusal
-        return False if known is None and response.text.strip() == refusal else known
-
     def _text_value(self, response: Answer, row: Row) -> float:
         if self.text_score is None:
             return 0.0
-        if self.text_score is TextScore.entailed and (known := self._by_table(response, row)) is not None:
+        known = self._grader.by_table(response, row.answers) if self.text_score is TextScore.entailed else None
+        if known is not None:
             return float(known)
         return score_responses(self.text_score, [response.text], [row.answers], entailment_model=self.model)[0]

@@ -16,11 +16,12 @@ from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
-from raft_ray.config import Config, EvalConfig
-from raft_ray.data import Row
+from raft_ray.config import Config, DataConfig, EvalConfig, Teaches
+from raft_ray.data import Row, RowTable
 from raft_ray.data.chats.messages import Messages, checked
 from raft_ray.data.files.readers import read_all
 from raft_ray.data.general import general_prompts
+from raft_ray.data.taught_rows import TaughtRow, as_rows
 from raft_ray.errors import DataError
 from raft_ray.evaluate.ifeval import IfevalPrompt, load_prompts
 from raft_ray.evaluate.mmlu import Mmlu, load_mmlu
@@ -41,6 +42,8 @@ UNANSWERABLE_TOKENS = 64
 ROW_KINDS = ("domain", RECALL, UNANSWERABLE)
 """The kinds of questions that are rows of the user's data."""
 MOST_TURNS = 2
+MAX_TABLE_ROWS = 10_000
+"""A larger table is not searched for the nearest row, since embedding it would take too long."""
 
 
 @dataclass(frozen=True)
@@ -158,6 +161,13 @@ def load_questions(config: Config, test_rows: list[Row] | None) -> Questions:
         recall=subset(original_rows(answerable), asked.domain_rows, seed) if reworded else [],
         unanswerable=subset(unanswerable, asked.domain_rows, seed),
     )
+
+
+def taught_table(config: DataConfig, train: RowTable | None, earlier: Sequence[TaughtRow]) -> list[Row]:
+    """Returns the rows for `Questions.table`, which is empty for a skill and beyond `MAX_TABLE_ROWS`."""
+    if config.teaches is Teaches.knowledge and train and len(train) + len(earlier) <= MAX_TABLE_ROWS:
+        return [*train, *as_rows(earlier)]
+    return []
 
 
 def asked_questions(config: Config, questions: Questions) -> dict[str, set[str]]:

@@ -28,7 +28,9 @@ from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answer_loss import answer_pairs
 from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
-from raft_ray.evaluate.grading import Grader, matched_literally, written_metric
+from raft_ray.evaluate.domain_grader import ResponseGrader
+from raft_ray.evaluate.grading import matched_literally
+from raft_ray.evaluate.questions import Questions
 from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.table_questions import hold_out
 from raft_ray.matching.options import Options, options_of
@@ -62,19 +64,15 @@ class Question:
     """Tokens of the answer at most."""
     answers: list[str] = field(default_factory=list)
     """The accepted answers of a domain question."""
-    exact: bool = False
-    """Whether the response must equal an accepted answer, rather than contain one."""
     options: Options | None = None
     ifeval: ifeval.IfevalPrompt | None = None
-    grader: Grader = field(default_factory=Grader)
-    """Grades a domain question that is not `exact`."""
+    grader: ResponseGrader = field(default_factory=ResponseGrader)
 
-    def correct(self, text: str) -> bool:
+    def correct(self, text: str, *, is_cut: bool = False) -> bool:
         """Whether a domain question is answered right, or IFEval's prompt followed strictly."""
         if self.ifeval:
             return ifeval.accuracies([self.ifeval], [text])["correct"][0]
-        grader = Grader(DomainMetric.exact) if self.exact else self.grader
-        return bool(self.answers) and grader(text, self.answers, self.options)
+        return bool(self.answers) and self.grader(Answer(text, truncated=is_cut), self.answers, self.options)
 
 
 @dataclass(frozen=True)
@@ -112,7 +110,7 @@ class ValidationSet:
         return {
             "accuracy": fmean(one.correct for one in given["domain"]),
             # No other measure is taken while a method trains.
-            "metric": "exact" if self.metric is DomainMetric.exact else self._of("domain")[0][1].grader.metric.value,
+            "metric": self._of("domain")[0][1].grader.rules.metric.value,
             "ifeval": fmean(one.correct for one in given["ifeval"]) if given["ifeval"] else None,
             "words": answer_lengths(given["general"])["words_mean"],
             "truncated": truncated_shares(given),
@@ -198,10 +196,13 @@ def kept_steps(lines: Iterable[ValidationRecord], asked: EvalConfig, checkpoints
     return {line["step"] for line in found if line is not None}
 
 
-def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence[Row]) -> ValidationSet:
+def make_validation_set(
+    config: Config, chat: Chat, context: int, rows: Sequence[Row], table: Sequence[Row] = ()
+) -> ValidationSet:
     """Tokenizes the questions for evaluations during training: `rows`, IFEval prompts and general prompts.
 
-    Raises `ConfigError` or `DataError` if they cannot be loaded.
+    `table` holds the rows that a response may recite (`taught_table`). Raises `ConfigError` or `DataError` if the
+    questions cannot be loaded.
     """
     asked, seed = config.eval, config.run.seed
 
@@ -227,10 +228,9 @@ def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence
         for one in ifeval.load_prompts(asked.validation_ifeval_rows, seed, IFEVAL)
     ]
     questions += general
-    exact, limit = asked.domain_metric is DomainMetric.exact, asked.domain_max_new_tokens
-    grader = Grader(written_metric(asked, rows), asked.entailment_model)
+    grader = ResponseGrader.of(config, Questions(list(rows), [], [], table=list(table)))
     questions += [
-        Question("domain", chat.prompt(row.messages), limit, row.answers, exact, options, grader=grader)
+        Question("domain", chat.prompt(row.messages), asked.domain_max_new_tokens, row.answers, options, grader=grader)
         for row, options in zip(rows, options_of(rows), strict=True)
     ]
     questions.sort(key=lambda question: -question.limit)

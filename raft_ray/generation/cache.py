@@ -28,6 +28,9 @@ from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.storage.files import not_linked
 from raft_ray.storage.hashing import text_hash
 
+CACHE_FILE = "refine_cache.sqlite"
+"""The file of a run folder that keeps the texts of stage 1, of the synthesis and of the evaluation's judges."""
+
 Counts = dict[tuple[str, str], float]
 """Usage counters by `(owner, name)`, such as `("rewriter self", "misses")`."""
 
@@ -82,6 +85,11 @@ class CompletionStore:
         with self._named():
             rows = {key: self._base.execute(query, [key]).fetchone() for key in keys}
             return {key: Completion(**json.loads(row[0])) for key, row in rows.items() if row}
+
+    def stored_keys(self) -> list[bytes]:
+        """Returns the keys of all completions."""
+        with self._named():
+            return [key for (key,) in self._base.execute("SELECT key FROM generations")]
 
     def put(self, completions: Mapping[bytes, Completion], counts: Counts, call: bytes | None = None) -> None:
         """Stores the completions and increments the usage counters, in one atomic transaction.

@@ -3,6 +3,7 @@
 import json
 import pickle
 import shutil
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -23,6 +24,8 @@ from raft_ray.compat.formats import FORMAT, write_format
 from raft_ray.config import settings
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ResumeError
+from raft_ray.generation.cache import CACHE_FILE, CompletionStore
+from raft_ray.generation.requests import Completion
 from raft_ray.runs.trained import Trained
 
 
@@ -104,6 +107,18 @@ def test_a_released_run_is_evaluated_on_the_test_rows_that_it_had(workspace, mon
         config, _, _, tables = ready_evaluation("run", keys, "random:tiny", None, None, False)
         assert [row.answer for row in settle(config, Scope.EVALUATE, tables).test] == answers
     assert contents(Path("run")) == before
+
+
+def test_the_grades_of_a_released_runs_judges_join_its_other_texts(workspace):
+    run = unpack("5d9d6efd", "finished", workspace)
+    with closing(CompletionStore(run / "judge_cache.sqlite")) as grades:
+        grades.put({b"key": Completion("7")}, {("judge large", "misses"): 1})
+    ready("run", str(run), [], True, None)
+
+    assert not (run / "judge_cache.sqlite").exists()
+    with closing(CompletionStore(run / CACHE_FILE)) as texts:
+        assert texts.get([b"key"]) == {b"key": Completion("7")}
+        assert ("judge large", "misses") not in texts.counts()
 
 
 def test_rows_that_were_set_aside_stay_so(workspace):

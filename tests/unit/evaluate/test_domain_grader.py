@@ -4,12 +4,14 @@ from dataclasses import replace
 
 import pytest
 
-from raft_ray.config import Config, Teaches
+from raft_ray.config import BestBy, Config, Teaches
 from raft_ray.data import Row
 from raft_ray.evaluate.answers import Answer
 from raft_ray.evaluate.domain_grader import DomainGrader
 from raft_ray.evaluate.learning_scores import outcomes_part
 from raft_ray.evaluate.questions import Questions
+from raft_ray.evaluate.validation import make_validation_set
+from raft_ray.models import load_chat
 from raft_ray.models.entailment import NliModel
 
 REFUSAL = "Sorry, I have no information about that. Please write to our support team."
@@ -117,3 +119,16 @@ def test_search_is_right_where_the_nearest_row_has_the_answer():
     questions = table({"send back a pillow": rows[1].answer, "where is my order": rows[0].answer})
 
     assert grader(rows, questions).search_grades == [True, False]
+
+
+@pytest.mark.usefixtures("without_nli")
+def test_a_validation_grades_recited_rows_and_the_refusal_as_the_final_evaluation_does(tiny_model):
+    rows = table(FAQ)
+    final = grader(rows)
+    final.config.eval.validation_ifeval_rows, final.config.eval.best_by = 0, BestBy.accuracy
+    asked = make_validation_set(final.config, load_chat(str(tiny_model), final.config.model), 1000, rows, rows)
+    first = next(question for question in asked.questions if question.kind == "domain")
+    responses = [RETURNS, FAQ["What does the trial include?"], REFUSAL]
+
+    assert [first.correct(text) for text in responses] == [True, False, False]
+    assert [final.mark(0, Answer(text)).correct["entailment"] for text in responses] == [True, False, False]
