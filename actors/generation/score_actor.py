@@ -65,7 +65,8 @@ class ScoreActor:
                 teacher_template=gap_template(teacher),
                 on_long_reference=teacher.on_long_reference,
             )
-            self._load_weights(self.folder)
+            # In a prefix tree, the teacher's template would affect the rounding of the other answers.
+            self._load_weights(self.folder, trees=False)
         return measure_rows(rows, self.encoder, self._mean_log_likelihoods)
 
     def start(self, asked: Questions) -> list[int]:
@@ -81,7 +82,7 @@ class ScoreActor:
 
     def load(self, folder: str, probe: Probe | None = None) -> None:
         """Loads the model in `folder`. Raises `ModelError` if its log-probabilities differ from vLLM's in `probe`."""
-        self._load_weights(folder)
+        self._load_weights(folder, trees=self.config.learner.share_prompt is not False)
         self.identity = output_identity(self.model, folder)
         if probe and (by := probe.difference(model_logprobs(self.model, probe.prompt, probe.answer))):
             raise ModelError(
@@ -119,10 +120,9 @@ class ScoreActor:
         """Returns the loaded model's `choice_scores`, once it has chosen in every batch."""
         return choice_scores(self.asked, self.chosen, self.config.eval.domain_metric)
 
-    def _load_weights(self, folder: str) -> None:
+    def _load_weights(self, folder: str, *, trees: bool) -> None:
         self.model = None  # Two models need not fit at a time.
         gpus = self.config.teacher.num_gpus if torch.cuda.is_available() else 0
-        trees = self.config.learner.share_prompt is not False
         self.model = models.load_frozen(folder, self.config.model, gpus, trees=trees)
 
     def _encode(self, chat: Chat) -> None:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -68,9 +70,17 @@ def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(
     assert measure_gap(settings, folder) == gap
     assert (folder / GAP).stat().st_mtime_ns == stamp
 
+    def kill_actors(done: int, total: int) -> None:
+        for actor in actors().values():
+            if done == 8 and (actor["ActorClassName"], actor["State"]) == ("ScoreActor", "ALIVE"):
+                killed.append(actor["Pid"])
+                os.kill(actor["Pid"], signal.SIGKILL)
+
     (folder / GAP).unlink()
     settings.teacher.actors = 2
-    again = measure_gap(settings, folder)
+    killed: list[int] = []
+    again = measure_gap(settings, folder, kill_actors)
+    assert len(killed) == 2
     assert pq.read_table(folder / VALUES).to_pylist() == values
     assert again | {"seconds": 0} == gap | {"seconds": 0}
 
