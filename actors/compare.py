@@ -25,6 +25,7 @@ from actors.distill.trackers import track_evaluations
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.new_wordings import with_new_wordings, with_stored_wordings
 from actors.evaluate.results import check_inputs, has_frames, measured_before, write_evaluation
+from actors.question_stage import write_questions
 from actors.run import refined_rows
 from actors.run_context import running
 from actors.runtime.cluster import actor_options, use_threads
@@ -84,7 +85,7 @@ def compare(config: Config, *, tables: RunTables | None = None) -> Path:
     """
     run_dir = Path(config.run.dir).absolute()
     scope = Scope.ALL if config.compare.methods else Scope.EVALUATE
-    tables = tables or RunTables()
+    config, tables = write_questions(config, scope, tables)
     config = final_config(config, scope, tables=tables, compares=True)
     tell(drop_missing_nli([config], scope))  # Before the rows copy the config.
     trainings = plan(config, run_dir)
@@ -111,7 +112,7 @@ def compare(config: Config, *, tables: RunTables | None = None) -> Path:
         split(len(load_questions(config, prepared.test).domain))
     with running(config, prepared, what, [*own.values()]) as (bars, run_dir):
         known = _measured_before(trainings, prepared.folder, run_dir)
-        if rest := left_out(config):
+        if rest := left_out(config.compare):
             console.print(f"not in compare.methods, so not trained: {plain(', '.join(rest))}", highlight=False)
         if lost := not_inherited(config, configs):
             console.print(plain(lost), highlight=False)
@@ -276,12 +277,12 @@ def _measured_before(trainings: list[Training], base: str, run_dir: Path) -> dic
 
     Deletes derived models that have no valid result, since they may come from another source model or sparsity.
     """
-    there = {each.name: each.given or str(each.model) for each in trainings if each.given or each.model.exists()}
-    blocks = measured_before(run_dir, {BASE: base, **there})
-    if has_frames(blocks) and len(there) < len(trainings):
+    folders = {each.name: each.given or str(each.model) for each in trainings if each.given or each.model.exists()}
+    blocks = measured_before(run_dir, {BASE: base, **folders})
+    if has_frames(blocks) and len(folders) < len(trainings):
         return {}  # The models that are still to be trained will be asked other questions.
     for training in trainings:
-        if training.name not in there:
+        if training.name not in folders:
             blocks.pop(training.name, None)
         if training.config and training.name not in blocks:
             # Also drop the results of models derived from this one, even if this comparison leaves them out.

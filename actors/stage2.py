@@ -27,7 +27,7 @@ from actors.runtime.forecast import Forecast
 from actors.runtime.freed_memory import release_freed_memory
 from actors.runtime.nodes import cluster_machine
 from actors.runtime.progress import Bars
-from actors.runtime.remote import ActorLost, across_restarts, last_line, root_cause, understood
+from actors.runtime.remote import ActorLost, across_restarts, as_raft_error, last_line, root_cause
 from actors.runtime.terminal import console, tell
 from actors.runtime.watch import Watch
 from actors.synthesis.written_texts import synthesise
@@ -40,7 +40,8 @@ from raft_ray.config.usage import unused
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.order import RowOrder
 from raft_ray.errors import RaftError
-from raft_ray.evaluate.validation import ValidationSet, make_validation_set, what_selects
+from raft_ray.evaluate.questions import taught_table
+from raft_ray.evaluate.validation import ValidationSet, make_validation_set
 from raft_ray.models import load_chat, split
 from raft_ray.models.entailment import unload_nli_models
 from raft_ray.models.prompts import rows_digest
@@ -49,8 +50,10 @@ from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.report.details import chosen_weights
 from raft_ray.report.model_card import write_card
 from raft_ray.runs.records import missing_steps, write_event
-from raft_ray.runs.trained import Trained, hashed, what_decides
+from raft_ray.runs.stage_inputs import selection_inputs, training_inputs
+from raft_ray.runs.trained import Trained
 from raft_ray.storage.files import writing
+from raft_ray.storage.hashing import hashed
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.system.machine import this_machine
 from raft_ray.system.printable import plain
@@ -89,11 +92,11 @@ def train_student(
     name = name or config.distill.method.value
     phase = f"Stage 2: {name}"
     made = encode_rows_and_texts(prepared, texts, bars, root, run_dir, phase)
-    decisive = what_decides(config)
-    selecting = what_selects(config, prepared.validation)
-    goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(decisive | selecting))
+    inputs = training_inputs(config)
+    selection = selection_inputs(config.eval, prepared.validation)
+    goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(inputs | selection))
     training = _Training(
-        config, prepared.folder, prepared.counts, run_dir, made.order, decisive, goal, bars, phase, config
+        config, prepared.folder, prepared.counts, run_dir, made.order, inputs, goal, bars, phase, config
     )
     if config.run.resume and training.is_finished():
         training.write_cards()  # The run may have ended right after the export.
@@ -117,7 +120,8 @@ def train_student(
     questions = None
     if config.eval.every:
         chat = load_chat(prepared.folder, config.model)
-        questions = make_validation_set(config, chat, prepared.context, prepared.validation)
+        table = taught_table(config.data, texts.rows, prepared.earlier.rows)
+        questions = make_validation_set(config, chat, prepared.context, prepared.validation, table)
     training.train(rows_ref, questions)
     training.write_cards()
     tell(chosen_weights({name: described(str(training.model))}))
@@ -136,7 +140,7 @@ class _Training:
     counts: KnownCounts
     run_dir: Path
     order: RowOrder
-    decisive: dict[str, Any]
+    inputs: dict[str, Any]
     goal: Trained
     bars: Bars
     phase: str
@@ -211,7 +215,7 @@ class _Training:
             make_key(self.run_dir)
         start, step = check_resumable(storage, read_key(self.run_dir), self.config, self.order, self.goal.rows)
         if questions is not None:
-            check_continues(config, self.run_dir, questions, step)
+            check_continues(config.eval, self.run_dir, questions, step)
         settings.save(self.config, self.run_dir / "config.yaml")
         return LearnerTask(
             config=config,
@@ -219,7 +223,7 @@ class _Training:
             table=table,
             pipeline=pipeline,
             order=self.order,
-            settings=self.decisive,
+            settings=self.inputs,
             run_dir=str(self.run_dir),
             node=ray.get_runtime_context().get_node_id(),
             storage=storage,
@@ -253,7 +257,7 @@ class _Training:
                 reason = across_restarts(pipeline.progress.remote, 60)["error"]
                 return f"{reason or f'no model of step {self.order.steps} in {self.model}'}; {see_logs}"
         except (ActorLost, ray.exceptions.RayError, TrainingFailedError) as error:
-            cause = str(understood(error) or last_line(root_cause(error)))
+            cause = str(as_raft_error(error) or last_line(root_cause(error)))
             with suppress(ray.exceptions.RayError):  # A learner may have said why it ended the run.
                 cause = ray.get(pipeline.stopped.remote(), timeout=30) or cause
             reason = "; ".join([*watch.trouble, cause, see_logs])

@@ -385,7 +385,7 @@ class PipelineActor:
                 "quarantined": len(self._flow.ledger.quarantined),
             },
             "rates": self._metrics.rates(),
-            "advice": self._metrics.overdue(self._config) or self._metrics.advice(self._config),
+            "advice": self._metrics.overdue(self._config.learner) or self._metrics.advice(self._config),
         }
 
     async def scale(self, rollouts: int) -> dict[str, Any]:
@@ -408,7 +408,7 @@ class PipelineActor:
             raise RaftError("rollout.sleep_mode=true: engines take turns with the learners, and their number stays")
         if rollouts < 1:
             raise RaftError(f"--rollouts {rollouts}: at least one rollout actor must stay")
-        if self._config.sync.backend is SyncBackend.ipc and rollouts > (most := self._config.beside_learners):
+        if self._config.sync.backend is SyncBackend.ipc and rollouts > (most := self._config.max_colocated_rollouts):
             raise RaftError(f"--rollouts {rollouts}: with sync.backend=ipc at most {most} fit on the learners' GPUs")
         before = self._rollouts.wanted
         attach.note_scale(self._run_dir, rollouts)

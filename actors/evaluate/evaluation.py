@@ -32,16 +32,16 @@ from typing import Any
 from actors.evaluate.eval_actor import EvalActor
 from actors.evaluate.fact_probe import FILE as FACTS_FILE
 from actors.evaluate.fact_probe import FactProbe
-from actors.evaluate.process import Process, process
 from actors.evaluate.results import described
-from actors.evaluate.score_actor import ScoreActor
-from actors.generation.engines import identity, single_model
+from actors.generation.engines import single_model
+from actors.generation.score_actor import ScoreActor
 from actors.generation.shared_cache import cache_actor
 from actors.runtime.cluster import actor_options, enter_folder, sized_by, use_threads
+from actors.runtime.process import Process, process
 from actors.runtime.progress import Bars
-from actors.runtime.remote import Died, Limits, last_line, root_cause, run_task, timeout_of, understood
+from actors.runtime.remote import Died, Limits, as_raft_error, last_line, root_cause, run_task, timeout_of
 from raft_ray import models as sources
-from raft_ray.config import Config, ModelConfig, Teaches
+from raft_ray.config import Config, ModelConfig
 from raft_ray.data import Row, RowTable
 from raft_ray.data.taught_rows import Taught, as_rows
 from raft_ray.errors import ModelError, RaftError
@@ -50,9 +50,10 @@ from raft_ray.evaluate.answers import keep, read_kept
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_answers, load_judge_prompts, open_part
 from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, earlier_part, outcomes_part
-from raft_ray.evaluate.questions import Questions, load_questions
+from raft_ray.evaluate.questions import Questions, load_questions, taught_table
 from raft_ray.evaluate.subset import subset
 from raft_ray.generation.cache import CachedGenerate, Store
+from raft_ray.generation.named_models import generator_identity
 from raft_ray.models.architectures import computes_alike
 from raft_ray.models.head import Pair
 from raft_ray.models.probe import Probe
@@ -67,8 +68,6 @@ StageProgress = Callable[[str, int, int], None]
 
 EARLIER_QUESTIONS = 100
 """The most questions of `run.earlier` that are asked."""
-MAX_TABLE_ROWS = 10_000
-"""A larger table is not searched for the nearest row, since embedding it would take too long."""
 
 _log = logging.getLogger(__name__)
 
@@ -144,7 +143,7 @@ def recorded(name: str, failed: dict[str, str], bars: Bars, *fatal: type[Excepti
     except Exception as error:
         if interrupts.received is not None or isinstance(error, fatal):
             raise
-        why = str(understood(error) or last_line(root_cause(error)))
+        why = str(as_raft_error(error) or last_line(root_cause(error)))
         failed[name] = printable(why.removeprefix(f"Stage 2: {name}: "))  # The name stands before it everywhere.
         bars.console.print(f"[red]{plain(name)} failed[/]: {plain(failed[name])}", highlight=False, soft_wrap=True)
 
@@ -179,8 +178,7 @@ def evaluate_models(
     """
     earlier = earlier or read_earlier_run(config, train or RowTable()).kept
     asked = replace(load_questions(config, test_rows), earlier=as_rows(subset(earlier.questions, EARLIER_QUESTIONS, 0)))
-    if config.data.teaches is Teaches.knowledge and train and len(train) + len(earlier.rows) <= MAX_TABLE_ROWS:
-        asked = replace(asked, table=[*train, *as_rows(earlier.rows)])
+    asked = replace(asked, table=taught_table(config.data, train, earlier.rows))
     if asked.unanswerable and not (config.eval.entailment_model or config.distill.refusal):
         _log.warning("unanswerable questions are not asked, since only eval.entailment_model can tell a refusal")
         asked = replace(asked, unanswerable=[])
@@ -337,9 +335,9 @@ class Evaluation:
             _log.warning("rollout.tensor_parallel: vLLM is not compared with transformers, which has one GPU only")
             return
         options, models = sized_by(self.config.teacher), self.models
-        arguments = (next(iter(models.values())), self.config, self.asked)
+        arguments = (next(iter(models.values())), self.config, Path(self.config.run.dir), "evaluate")
         with process("ScoreActor", ScoreActor, arguments, options, timeout_of(self.config, "teacher")) as actor:
-            sizes, limits = actor.call("start"), Limits()
+            sizes, limits = actor.call("start", self.asked), Limits()
             # Drift is one call, however many general prompts there are.
             actor.timeout *= max(1.0, len(pairs or ()) / self.config.eval.batch)
             # An already evaluated base is loaded only as the reference for drift.
@@ -370,7 +368,7 @@ class Evaluation:
     def judge(self, answered: dict[str, Answered]) -> None:
         """Has the judges grade every model's answers to the open-ended and the domain questions."""
         prompts, asked = load_judge_prompts(self.config.eval), self.config.eval
-        with cache_actor(Path(self.config.run.dir).absolute(), "judge") as cache:
+        with cache_actor(Path(self.config.run.dir).absolute()) as cache:
             said = {judge: self.judged_by(judge, cache, answered) for judge in asked.judges}
         for name, answers in answered.items():
             block = self.measured[name]
@@ -389,9 +387,10 @@ class Evaluation:
         """Runs one judge, and returns its grades by model and kind of question."""
         config, found = self.config, {}
         with single_model(config, judge, str(Path(config.run.dir).absolute())) as model:
-            who = identity(config, judge)
+            who = generator_identity(config, judge)
             for name, answers in answered.items():
-                cached = partial(CachedGenerate, model, who, store, f"judge {judge}", scope=name)
+                # An owner of one word is no role, so stage 1's summary does not count these requests.
+                cached = partial(CachedGenerate, model, who, store, "grades", scope=name)
                 with _timed(self.measured[name], f"judge {judge}"):
                     report = partial(self.report, f"{judge} on answers of {name}")
                     found[name] = judge_answers(config, judge, cached, answers, report)

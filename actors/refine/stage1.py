@@ -28,13 +28,13 @@ from typing import Any
 import pyarrow as pa
 import ray
 from ray.data import ActorPoolStrategy, DataContext
-from ray.data.exceptions import ExecutionTimeoutError, UserCodeException
+from ray.data.exceptions import UserCodeException
 
-from actors.generation.engines import engine_pools, identity, light, model_of, plan_pool
+from actors.generation.engines import engine_pools, model_of, plan_pool
 from actors.generation.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating, texts_counted
-from actors.runtime.cluster import here, log_to_file
-from actors.runtime.remote import last_line, run_task, timeout_of, understood, written
-from raft_ray.config import Config, Teaches
+from actors.runtime.cluster import here, log_to_file, no_cpu_options
+from actors.runtime.remote import as_raft_error, last_line, run_task, timeout_of, written
+from raft_ray.config import Config, DataConfig, Teaches
 from raft_ray.config.references import shown
 from raft_ray.config.settings import load
 from raft_ray.data import RowTable, Slice
@@ -42,6 +42,7 @@ from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.generation.cache import CachedGenerate, Counts, spending
 from raft_ray.generation.embed import Embed, make_embedder
+from raft_ray.generation.named_models import generator_identity
 from raft_ray.generation.requests import Generate
 from raft_ray.refine.gap import GAP, VALUES
 from raft_ray.refine.refiner import Refiner, unrefined
@@ -53,7 +54,6 @@ from raft_ray.refine.schema import (
     TRIAL,
     VERBATIM,
     RefinedRow,
-    fingerprint,
     part_files,
     read_refined,
     refined_table,
@@ -63,7 +63,8 @@ from raft_ray.refine.schema import (
     write_summary,
 )
 from raft_ray.runs.records import steps_done
-from raft_ray.storage.hashing import text_hash
+from raft_ray.runs.stage_inputs import refine_inputs
+from raft_ray.storage.hashing import joint_hash, text_hash
 from raft_ray.system.announce import announce
 
 Progress = Callable[[int, int], None]
@@ -107,14 +108,12 @@ def refine_rows(
             "or name a new folder"
         )
     prompts = load_templates(config.refine)
-    names = {name: identity(config, name) for name in models_used(config.refine)}
-    hashes = {name: text_hash(text) for name, text in prompts.items()}
-    settings = fingerprint(config, hashes, names)
+    settings = joint_hash(refine_inputs(config))
     out.mkdir(parents=True, exist_ok=True)
     progress(0, len(rows))  # Checking the existing files takes a while.
-    there = part_files(out)
+    stored = part_files(out)
     pending = sort_out(out, rows.slices(config.refine.batch), settings, used=_trained_on(out))
-    if part_files(out) != there:
+    if part_files(out) != stored:
         changed = "data.train, refine.*, a prompt file, a model or model.context has changed"
         logging.getLogger(__name__).warning("%s: %s, so rows are refined again", out, changed)
     if not pending and (out / SUMMARY).exists():
@@ -125,15 +124,15 @@ def refine_rows(
     started = time.monotonic()
     done = len(rows) - sum(part.count for part in pending)
     by_kind = config.refine.enabled and config.refine.by_kind
-    has_labels = by_kind and _has_labels(rows, config)
-    with cache_actor(out.parent, "refine") as store, ExitStack() as engines:
+    has_labels = by_kind and _has_labels(rows, config.data)
+    with cache_actor(out.parent) as store, ExitStack() as engines:
 
         def set_up(config: Config) -> Setup:
             """Ends the engines so far, since the next rewriter may need their GPU."""
             engines.close()
             plans = [plan_pool(config, name) for name in local_models(config.refine)]
             pools = engines.enter_context(engine_pools(plans, str(out.parent)))
-            identities = {name: identity(config, name) for name in models_used(config.refine)}
+            identities = {name: generator_identity(config, name) for name in models_used(config.refine)}
             return Setup(config, prompts, identities, pools, store, str(out.parent))
 
         before: Counts = store.counts()
@@ -168,7 +167,7 @@ def refine_rows(
     result |= {
         **spending(counts, before, config.refine),
         "seconds": round(time.monotonic() - started, 3),
-        "prompts": hashes,
+        "prompts": {name: text_hash(text) for name, text in prompts.items()},
     }
     if trial:
         result["trial"] = dict(trial.most_common())
@@ -178,10 +177,10 @@ def refine_rows(
     return out
 
 
-def _has_labels(rows: RowTable, config: Config) -> bool:
+def _has_labels(rows: RowTable, data: DataConfig) -> bool:
     """Returns whether the answers are labels. Recurring answers are facts in a table that teaches knowledge."""
     kind = table_kind([row.answer for row in rows.sample(KIND_SAMPLE)])
-    return kind is AnswerKind.labels and config.data.teaches is not Teaches.knowledge
+    return kind is AnswerKind.labels and data.teaches is not Teaches.knowledge
 
 
 def _trained_on(out: Path) -> bool:
@@ -204,12 +203,12 @@ def _try_sample(rows: RowTable, setup: Setup) -> Counter[str]:
     work = partial(_rewrite_sample, once, [unrefined(row) for row in rows.sample(TRIAL_ROWS)])
     # The engine starts and loads its model twice, then writes; the guards take their time as well.
     limit = timeout_of(config, "rollout") * (4 + config.refine.max_new_tokens / config.rollout.max_new_tokens)
-    return Counter(run_task(work, light(), limit, "stage 1's trial (a Ray task)", own_process=True))
+    return Counter(run_task(work, no_cpu_options(), limit, "stage 1's trial (a Ray task)", own_process=True))
 
 
 def _rewrite_sample(setup: Setup, sample: list[RefinedRow]) -> list[str]:
     log_to_file(Path(setup.run_dir), "refine-trial")
-    model = partial(model_of, setup.config, pools=setup.pools)
+    model = partial(model_of, setup.config.refine, pools=setup.pools)
     # With the cache scope of the first batch, a small table's texts are not written twice.
     setup.refiner(make_embedder(setup.config.refine.embedder), model, first=0).rewrite(sample)
     return [row["refused"] or ACCEPTED for row in sample if row["refused"] != VERBATIM]
@@ -237,11 +236,11 @@ def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str,
     whole: dict[str, Any] = {"batch_size": None, "batch_format": "pyarrow"}
     slices = {part.first: part for part in pending}
     logs = f"{out.parent / 'logs'}/refine-*.log"
-    with quiet_data("stage 1 failed", logs, start_timeout=config.rollout.timeout) as context:
+    with quiet_data(logs, start_timeout=config.rollout.timeout) as context:
         context.target_max_block_size = None  # slices stay whole
         # A slice may take hours; each call of a model has its own time limit.
         context.execution_no_progress_timeout_s = -1
-        data = read_here(partial(read_slice, table), pending, most)
+        data = _read_here(partial(read_slice, table), pending, most)
         stages = [RewriteWorker] if config.refine.fuser == NONE else [RewriteWorker, FuseWorker]
         for stage in stages if config.refine.enabled else ():
             data = data.map_batches(
@@ -250,7 +249,7 @@ def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str,
                 compute=ActorPoolStrategy(min_size=least, max_size=most),
                 max_restarts=config.rollout.max_restarts,  # Ray Data's default is without end.
                 **whole,
-                **light(),
+                **no_cpu_options(),
             )
         # With prefetching, each slice would wait for the next.
         for refined in data.iter_batches(prefetch_batches=0, **whole):
@@ -260,12 +259,11 @@ def _refined(table: RowTable, pending: list[Slice], setup: Setup, settings: str,
 
 
 @contextmanager
-def quiet_data(what: str, logs: str, *, start_timeout: float) -> Iterator[DataContext]:
+def quiet_data(logs: str, *, start_timeout: float) -> Iterator[DataContext]:
     """Silences Ray Data's progress bars and notices in the block, and yields its `DataContext` for further settings.
 
     Args:
-        what: the beginning of a failure's message.
-        logs: the location of the workers' logs, named in that message.
+        logs: the location of the workers' logs, named in a failure's message.
         start_timeout: seconds to wait for the first workers.
 
     Raises:
@@ -285,11 +283,9 @@ def quiet_data(what: str, logs: str, *, start_timeout: float) -> Iterator[DataCo
             # Ray Data has no other way yet to limit restarts and retries.
             warnings.filterwarnings("ignore", "`ray_remote_args` is deprecated", DeprecationWarning)
             yield context
-    except ExecutionTimeoutError as error:  # Its own advice is for programmers.
-        raise RaftError(f"{what}: no progress for {context.execution_no_progress_timeout_s} s; see {logs}") from error
     except (UserCodeException, ray.exceptions.RayError, TimeoutError) as error:
-        reason = understood(error) or last_line(error)
-        raise written(str(error)) or RaftError(f"{what}: {reason}; see {logs}") from error
+        reason = as_raft_error(error) or last_line(error)
+        raise written(str(error)) or RaftError(f"stage 1 failed: {reason}; see {logs}") from error
     finally:
         logger.setLevel(level)
 
@@ -331,7 +327,7 @@ class _Worker:
         self._setup = setup
         self._embed = make_embedder(setup.config.refine.embedder)
         # Cached, since an endpoint remembers which options its server rejects.
-        self._model = cache(lambda name: model_of(setup.config, name, setup.pools))
+        self._model = cache(lambda name: model_of(setup.config.refine, name, setup.pools))
         keep_beating(setup.store.actor, f"{type(self).__name__} {actor} on {here()}")
 
     def __call__(self, table: pa.Table) -> pa.Table:
@@ -366,7 +362,7 @@ def read_slice(rows: RowTable, part: Slice, reason: str = OFF) -> pa.Table:
     return refined_table([unrefined(row, reason) for row in rows.rows(part.first, part.count)])
 
 
-def read_here(read: Callable[[Any], pa.Table], parts: Sequence[Any], workers: int) -> Any:
+def _read_here(read: Callable[[Any], pa.Table], parts: Sequence[Any], workers: int) -> Any:
     """Returns a Ray dataset of the tables that `read` returns for each of `parts`, such as files or row ranges.
 
     Each table is one Ray Data block. They are read on this node, which has the files.
@@ -383,5 +379,5 @@ def read_here(read: Callable[[Any], pa.Table], parts: Sequence[Any], workers: in
         concurrency=workers + 1,
         max_retries=3,
         label_selector={"ray.io/node-id": ray.get_runtime_context().get_node_id()},
-        **light(),
+        **no_cpu_options(),
     )

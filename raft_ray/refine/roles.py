@@ -34,12 +34,11 @@ FALLBACK_CONTEXT = 2048
 """The context of `refine.fallback_model`. A row that does not fit keeps its gold answer."""
 
 
-def check_refine(config: Config) -> None:
+def check_refine(refine: RefineConfig) -> None:
     """Validates the rewriter, fuser, judges, models and prompt files configured for answer refinement (stage 1).
 
     Raises `ConfigError`.
     """
-    refine = config.refine
     check_models(refine, models_used(refine))
     models = [SELF, *refine.models]
     _check_names("refine.rewriter", [refine.rewriter], models)
@@ -151,7 +150,7 @@ def load_templates(refine: RefineConfig) -> dict[str, str]:
 def _check_names(key: str, names: Sequence[str], known: list[str]) -> None:
     for name in names:
         if name not in known:
-            there = f"there are {', '.join(known)}; a model of your own is named in refine.models"
-            raise ConfigError(f"{key}={name}: unknown name ({there}){nearest(name, known)}")
+            hint = f"there are {', '.join(known)}; a model of your own is named in refine.models"
+            raise ConfigError(f"{key}={name}: unknown name ({hint}){nearest(name, known)}")
     if len(set(names)) < len(names):
         raise ConfigError(f"{key}={list(names)}: a judge is named twice; each name counts once")

@@ -12,7 +12,7 @@ from unittest.mock import MagicMock
 
 import pytest
 from ray.core.generated.common_pb2 import ActorDiedErrorContext
-from ray.data.exceptions import ExecutionTimeoutError, UserCodeException
+from ray.data.exceptions import UserCodeException
 from ray.exceptions import (
     ActorDiedError,
     GetTimeoutError,
@@ -29,7 +29,7 @@ from actors.generation.shared_cache import RemoteStore
 from actors.refine.stage1 import quiet_data
 from actors.runtime import cluster, remote
 from actors.runtime.process_group import ProcessGroupConfig
-from actors.runtime.remote import ActorLost, DataLost, failure, get, root_cause, understood
+from actors.runtime.remote import ActorLost, DataLost, as_raft_error, failure, get, root_cause
 from raft_ray.errors import ConfigError, DataError, RaftError
 from raft_ray.generation.cache import CompletionStore
 
@@ -160,17 +160,9 @@ def test_a_failure_of_ray_data_is_the_workers_own_error_or_one_line(
 ) -> None:
     with (
         pytest.raises(kind, match=f"^{re.escape(message)}$"),
-        quiet_data("stage 1 failed", "logs/refine-*.log", start_timeout=9),
+        quiet_data("logs/refine-*.log", start_timeout=9),
     ):
         raise error
-
-
-def test_a_stall_of_ray_data_is_one_line() -> None:
-    with (
-        pytest.raises(RaftError, match=r"^gap: no progress for \S+ s; see logs$"),
-        quiet_data("gap", "logs", start_timeout=9),
-    ):
-        raise ExecutionTimeoutError("Dataset execution made no progress\nRaise the timeout in DataContext")
 
 
 NODE_DIED = f"The actor is dead because its node has died. Node Id: {'1f' * 28}\nThe node missed heartbeats."
@@ -204,7 +196,7 @@ Refer to the documentation on how to address the out of memory issue."""
     ],
 )
 def test_what_ray_tells_in_a_page_is_one_line(error: Exception, line: str) -> None:
-    found = str(understood(error))
+    found = str(as_raft_error(error))
     assert found.startswith(line)
     assert "\n" not in found
 
@@ -238,8 +230,8 @@ def test_a_group_of_learners_is_left_also_where_one_was_killed_for_memory(monkey
 
 
 def test_a_defect_in_an_actor_stays_a_defect() -> None:
-    assert understood(wrapped(ZeroDivisionError("a defect"))) is None
-    assert understood(WorkerGroupError("page", {0: wrapped(ZeroDivisionError("a defect"))})) is None
+    assert as_raft_error(wrapped(ZeroDivisionError("a defect"))) is None
+    assert as_raft_error(WorkerGroupError("page", {0: wrapped(ZeroDivisionError("a defect"))})) is None
 
 
 def test_an_actor_that_hangs_is_killed_and_asked_again(monkeypatch: pytest.MonkeyPatch) -> None:
