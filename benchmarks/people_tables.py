@@ -84,7 +84,7 @@ def _unknown_facts(rows: Rows) -> Rows:
     from transformers import AutoModelForCausalLM, AutoTokenizer
 
     tokenizer = AutoTokenizer.from_pretrained(SMALL_MODEL, padding_side="left")
-    model = AutoModelForCausalLM.from_pretrained(SMALL_MODEL, dtype="float32")
+    model: Any = AutoModelForCausalLM.from_pretrained(SMALL_MODEL, dtype="float32")
     plain = [row for row in rows if len(row["entity"]) < 16 and not re.search("[,(]", row["answer"] + row["entity"])]
     unknown = []
     for relation in CASUAL_WORDINGS:
