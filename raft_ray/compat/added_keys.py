@@ -10,6 +10,7 @@ from typing import Any
 
 ADDED_KEYS: dict[str, Any] = {
     "data.turns": "last",
+    "data.train_every_label": False,
     "distill.rewordings": 0,
     "refine.by_kind": False,
     "refine.guarded": True,

@@ -218,6 +218,11 @@ class DataConfig:
     """The encoding of text files that are not in UTF-8, such as `cp1251`; null recognises tables in Windows-1252."""
     teaches: Teaches = Teaches.auto
     documents: DocumentsConfig = field(default_factory=DocumentsConfig)
+    language: str | None = None
+    """The language of the training rows as an ISO 639 code, such as `en` or `de`. Null decides it from the words that
+    are not names."""
+    train_every_label: bool = True
+    """Where answers recur, as labels do, the last row with each answer is never held out for a test or a validation."""
 
     @property
     def sources(self) -> list[str]:
