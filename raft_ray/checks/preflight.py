@@ -42,6 +42,7 @@ from raft_ray.data.chats.messages import Messages
 from raft_ray.data.chats.tools import without_tools
 from raft_ray.data.general import general_prompts
 from raft_ray.data.run_tables import RunTables
+from raft_ray.data.table_language import table_language
 from raft_ray.data.tally import Tally
 from raft_ray.data.taught_rows import Taught
 from raft_ray.distill.encoding import make_encoder, target_answer, teacher_folder
@@ -132,6 +133,7 @@ def preflight(
     missing = drop_missing_nli(whole, scope)
     methods, trains = [scope.of(each) for each in whole], Scope.TRAIN in scope
     config = methods[0]
+    table_language([], config.data.language)  # Refuses an unknown code.
     name = models.source(config.model)
     models.check_weights(name, config.model)
     if Scope.TRAIN in scope:

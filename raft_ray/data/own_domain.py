@@ -13,9 +13,8 @@ from statistics import fmean
 
 from raft_ray.data.answer_kinds import AnswerKind, table_kind
 from raft_ray.data.rows import Row
-from raft_ray.data.table_language import sample_text
 from raft_ray.data.taught_rows import shared_system_prompt
-from raft_ray.matching.languages import may_be_english
+from raft_ray.matching.languages import ENGLISH
 from raft_ray.matching.normalise import token_keys
 
 PERSONAL_SHARE = 0.25
@@ -25,7 +24,7 @@ _PERSONAL = re.compile(r"\b(?:[Ww]e|[Oo]ur|[Mm]y|[Yy]our?)\b|(?<!War )\bI [a-z]|
 _REQUEST = re.compile(r"(?i)^\W*(?:(?:can|could|would) you (?:please )?(?:tell|name|give|explain|list)|do you know)\b")
 
 
-def has_own_domain(rows: Sequence[Row]) -> bool:
+def has_own_domain(rows: Sequence[Row], language: str) -> bool:
     """Returns whether a sample of a table's rows is about its owner's product or service.
 
     The signs are questions about the asker or the owner, and a system prompt above freely worded questions. Outside
@@ -39,7 +38,7 @@ def has_own_domain(rows: Sequence[Row]) -> bool:
         return False
     if shared_system_prompt(rows):
         return True
-    return not may_be_english(sample_text(rows)) and table_kind([row.answer for row in rows]) is AnswerKind.prose
+    return language != ENGLISH and table_kind([row.answer for row in rows]) is AnswerKind.prose
 
 
 def _are_templated(rows: Sequence[Row]) -> bool:

@@ -26,7 +26,7 @@ from raft_ray.documents.question_guards import (
 )
 from raft_ray.generation.requests import Completion, Generate, Request
 from raft_ray.matching.key_facts import canonical, states
-from raft_ray.matching.languages import language_name
+from raft_ray.matching.languages import language_name, language_of
 from raft_ray.models.templates import with_context
 
 QUESTION_TOKENS = 36
@@ -145,7 +145,7 @@ def question_chat(passage: DocumentPassage, aim: Aim) -> Messages:
 
     def request(text: str, aim: Aim) -> dict[str, str]:
         task = f'Write one self-contained question about this sentence. Its answer is: "{aim.part}"'
-        language = f"\nWrite it in {name}." if (name := language_name(text)) else ""
+        language = f"\nWrite it in {name}." if (name := language_name(language_of(text))) else ""
         return {"role": "user", "content": f"Text: {text}\n\nSentence: {aim.sentence}\n{task}{language}"}
 
     chat: Messages = []

@@ -45,21 +45,33 @@ def reader_of(*texts: str) -> Callable[[str], str]:
 def language_of(text: str) -> str:
     """Returns the ISO 639 code of the language of `text`, which is English unless that can be ruled out.
 
-    English texts with foreign names get little probability for English, and so do most texts of a few words.
+    Most texts of a few words get little probability for English. A text is also English if its words without a capital
+    are, since foreign names outweigh them.
 
     Example:
         >>> [language_of(text) for text in ("¿Cuándo abre la tienda?", "Capital of Peru?")]
         ['es', 'en']
+        >>> language_of("Łukasz Zieliński was born in Gdańsk.")
+        'en'
     """
     shares = language_shares(text)
     language = max(shares, key=shares.__getitem__)
     is_told = bool(likelihoods(text)) or shares[language] >= 0.5
-    return language if is_told and shares[ENGLISH] < 0.02 else ENGLISH
+    if not is_told or shares[ENGLISH] >= 0.02:
+        return ENGLISH
+    words = split_words(text[:MAX_CHARACTERS])
+    others = [word for word in words if word[0].isalpha() and not word[0].isupper()]
+    shares = language_shares(" ".join(others))
+    return ENGLISH if len(others) > 1 and shares[ENGLISH] == max(shares.values()) else language
 
 
-def language_name(text: str) -> str | None:
-    """Returns the words by which a prompt names the language of `text`, or None for English."""
-    language = language_of(text)
+def known_languages() -> set[str]:
+    """Returns the ISO 639 codes that `language_of` can return."""
+    return set(language_shares(""))
+
+
+def language_name(language: str) -> str | None:
+    """Returns the words by which a prompt names the language with this ISO 639 code, or None for English."""
     return None if language == ENGLISH else LANGUAGE_NAMES.get(language, "the same language")
 
 

@@ -5,6 +5,7 @@ import pytest
 from raft_ray.auto.people import default_refusal
 from raft_ray.data import Row
 from raft_ray.data.own_domain import has_own_domain
+from raft_ray.data.table_language import table_language
 
 STATES = ("Iowa", "Ohio", "Utah", "Maine")
 SHOP = ("Opening hours?", "Is parking free?", "Which cards are accepted?", "Where is the cafe?")
@@ -27,7 +28,7 @@ def test_an_faq_is_told_from_public_facts(questions, system, is_own):
     answer = "Das steht auf der Tafel am Eingang." if "Wann" in questions[0] else "That is written on the board."
     rows = [Row(0, 1, [*opening, {"role": "user", "content": text}], answer, [answer]) for text in questions]
 
-    assert has_own_domain(rows) == is_own
+    assert has_own_domain(rows, table_language(rows, None)) == is_own
 
 
 @pytest.mark.parametrize(
