@@ -12,6 +12,7 @@ run:
     - eval.best_by
     - eval.validation_rows
     # From the table's language.
+    - data.language
     - refine.entailment_model
     - eval.entailment_model
     # From the answers' kind and the lengths of the rows.

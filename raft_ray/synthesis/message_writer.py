@@ -23,7 +23,7 @@ from raft_ray.data import Row
 from raft_ray.data.answer_kinds import KIND_SAMPLE
 from raft_ray.data.chats.messages import Messages, checked
 from raft_ray.data.own_domain import has_own_domain
-from raft_ray.data.table_language import language_sample
+from raft_ray.data.table_language import language_sample, table_language
 from raft_ray.data.taught_rows import as_rows
 from raft_ray.distill.encoding import target_answer
 from raft_ray.generation.requests import Completion, Request
@@ -52,7 +52,8 @@ def is_faq(synthesis: Synthesis) -> bool:
     """Returns whether the table, with the rows of earlier runs, has a domain of its own."""
     if synthesis.config.distill.refusal is not None:
         return True
-    return has_own_domain([*synthesis.rows.sample(KIND_SAMPLE), *as_rows(synthesis.earlier_rows[:KIND_SAMPLE])])
+    rows = [*synthesis.rows.sample(KIND_SAMPLE), *as_rows(synthesis.earlier_rows[:KIND_SAMPLE])]
+    return has_own_domain(rows, table_language(rows, synthesis.config.data.language))
 
 
 def askable_rows(synthesis: Synthesis) -> list[Row]:
@@ -90,7 +91,7 @@ def write_messages(
         phase: the name of the progress bar.
     """
     config, table_text = synthesis.config, language_sample(synthesis.rows)
-    language = language_name(table_text)
+    language = language_name(table_language(synthesis.rows, config.data.language))
     limit = REPLY_TOKENS * (2 if language else 1)
     if config.distill.reworder != SELF:  # Another model may think, or need more tokens for the same words.
         limit += config.refine.max_new_tokens

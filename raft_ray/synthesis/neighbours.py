@@ -31,7 +31,7 @@ from raft_ray.config import Config
 from raft_ray.data import Row
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.general import general_facts
-from raft_ray.data.table_language import language_sample
+from raft_ray.data.table_language import table_language
 from raft_ray.distill.streams import Response, Stream
 from raft_ray.generation.embed import make_embedder, unit_vectors
 from raft_ray.generation.requests import Completion, Request
@@ -258,7 +258,7 @@ def _without_far_facts(neighbours: Iterable[Neighbour]) -> list[Neighbour]:
 
 def _write(synthesis: Synthesis) -> WrittenTexts:
     count = synthesis.config.distill.neighbours.count
-    language = language_name(language_sample(synthesis.rows))
+    language = language_name(table_language(synthesis.rows, synthesis.config.data.language))
     if synthesis.once(is_faq):
         near = _other_product_lines(synthesis, count, language)
     else:

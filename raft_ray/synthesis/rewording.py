@@ -13,10 +13,10 @@ from collections.abc import Iterator
 from itertools import chain
 from pathlib import Path
 
-from raft_ray.data.table_language import language_sample
+from raft_ray.data.table_language import table_language
 from raft_ray.distill.encoding import encode_rewordings, target_answer
 from raft_ray.errors import RaftError
-from raft_ray.matching.languages import may_be_english
+from raft_ray.matching.languages import ENGLISH
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.example_lines import Line
@@ -62,7 +62,7 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
     kept = sum(map(len, wordings.values()))
     for texts in wordings.values():  # A reply begins with keywords, and a training may end before its last message.
         random.Random(config.run.seed).shuffle(texts)
-    is_english = may_be_english(language_sample(rows))
+    is_english = table_language(rows, config.data.language) == ENGLISH
     for row in rows if rows.contexts else ():
         if row.teacher_context and can_reword(row):
             loose = loose_wordings(row.prompt, row.teacher_context, config.distill.rewordings, english=is_english)

@@ -12,10 +12,10 @@ import numpy as np
 
 from raft_ray.config import Config
 from raft_ray.data import Row
-from raft_ray.data.table_language import sample_text
+from raft_ray.data.table_language import table_language
 from raft_ray.generation.embed import Embed, unit_vectors
 from raft_ray.generation.sentence_encoder import message_embedder
-from raft_ray.matching.languages import may_be_english
+from raft_ray.matching.languages import ENGLISH
 
 
 @dataclass(frozen=True)
@@ -29,7 +29,7 @@ class RowSearch:
     @classmethod
     def of(cls, config: Config, rows: Sequence[Row]) -> RowSearch:
         """Embeds at least one row with the model that suits the rows' language."""
-        embed = message_embedder(config.refine.embedder, english=may_be_english(sample_text(rows)))
+        embed = message_embedder(config.refine.embedder, english=table_language(rows, config.data.language) == ENGLISH)
         return cls(embed, unit_vectors(embed, [f"{row.prompt} {row.answer}" for row in rows]))
 
     def vectors(self, texts: list[str]) -> np.ndarray:
