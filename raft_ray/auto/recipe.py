@@ -58,6 +58,8 @@ DOCUMENT_EPOCHS = 4
 DOCUMENT_BATCH = 16
 CONTEXT_FRAME_TOKENS = 64
 """Room for the words that introduce a row's context to the teacher."""
+OTHER_PROMPT_TOKENS = 512
+"""Room for a general prompt in the chat template, or for the instruction and the examples of stage 1."""
 THINKING_TOKENS = 1024
 """Added to each token limit of a model that thinks before it answers."""
 ROLLOUT_KEYS = (
@@ -83,7 +85,9 @@ def choose_teaching(chooser: Chooser, profile: InputProfile) -> None:
 
 
 def choose_nli_models(chooser: Chooser, profile: InputProfile) -> None:
-    """Proposes the multilingual NLI model for a table in another language than English, or says what is left out."""
+    """Stores the table's language, and outside English proposes the multilingual NLI model or says what is left out."""
+    if profile.rows:
+        chooser.propose({"data.language": profile.language}, "The words that are not names show the language")
     if profile.is_english:
         return
     language = f"The table's language is '{profile.language}'"
@@ -223,8 +227,10 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
     needed = (config.teacher.reference_turns + 1) * (prompt + answer) + config.longest_rollout
     if context := max(profile.train.longest_context, profile.test.longest_context):
         needed = max(needed, CONTEXT_FRAME_TOKENS + context + prompt + config.eval.domain_max_new_tokens)
-    longest_general = max(config.eval.ifeval_max_new_tokens, config.eval.general_max_new_tokens)
-    needed = max(needed, prompt + config.eval.domain_max_new_tokens, longest_general + 512)
+    longest_general = max(config.eval.ifeval_max_new_tokens, config.eval.general_max_new_tokens, config.longest_rollout)
+    needed = max(needed, prompt + config.eval.domain_max_new_tokens, longest_general + OTHER_PROMPT_TOKENS)
+    if config.target is not Target.gold:
+        needed = max(needed, OTHER_PROMPT_TOKENS + prompt + usual + config.refine.max_new_tokens)
     if config.run.earlier:  # The earlier rows must fit as well.
         needed = max(needed, stored_settings(home(config.run.earlier)).model.context or profile.context)
     room = {"model.context": min(profile.context, 256 * math.ceil(needed / 256))}
@@ -258,9 +264,9 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
             chooser.propose({"distill.rewordings": PASSAGE_WORDINGS}, "Each epoch asks the questions in other words")
     elif not is_skill and profile.kind and (usual_epochs := MEMORISING_EPOCHS.get(profile.kind)):
         epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
-        chooser.propose({"learner.epochs": epochs}, "Knowledge is learned row by row")
-        is_reworded = learner.epochs > 1 and epochs > 3
-        if (is_reworded or config.distill.pool.rows) and config.distill.method.spec.teacher_reads_answer:
+        fewer = f", with fewer epochs than the {usual_epochs} of a small table" if epochs < usual_epochs else ""
+        chooser.propose({"learner.epochs": epochs}, f"Knowledge is learned row by row{fewer}")
+        if (learner.epochs > 1 or config.distill.pool.rows) and config.distill.method.spec.teacher_reads_answer:
             choose_messages(chooser, profile)
     else:
         epochs = max(_skill_epochs(profile), for_min_steps)
