@@ -24,9 +24,9 @@ import numpy as np
 
 from raft_ray.config import Teaches
 from raft_ray.data import Row
-from raft_ray.data.answer_kinds import AnswerKind
+from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.data.chats.tools import has_tools
-from raft_ray.matching.languages import likelihoods, may_be_english
+from raft_ray.matching.languages import language_of, likelihoods, may_be_english
 from raft_ray.matching.normalise import count_words, words
 from raft_ray.matching.options import offered
 from raft_ray.matching.sentences import closing_mark, split_sentences
@@ -68,6 +68,7 @@ _TASK = re.compile(
 _LEAD_IN = re.compile(r"[^\n]+?(?::\s|：|\n)\s*")
 _NUMBER = re.compile(r"\d+(?:[.,]\d+)*")
 _ARITHMETIC = re.compile(r"\d(?: ?[+*×÷=^] ?| (?:[-−/]|plus|minus|times|divided by) |% of )[$(]?\d")
+_ASKS_AMOUNT = re.compile(r"(?i)\bhow (?:many|much|long|far|old)\b")
 _COURTESY = re.compile(r"(?i)\b(?:sorry|apologi[sz]e|I understand|I(?:'ll| will|'ve| have)|let me)\b")
 
 
@@ -132,11 +133,29 @@ def _sign_in_answers(questions: list[str], answers: list[str], kind: AnswerKind)
         return None
     if _is_translation(questions, answers):
         return "the answers are translations"
-    if kind is AnswerKind.prose:
-        has_messages = len(questions) >= MIN_MESSAGES and fmean(map(_is_message, questions)) >= MOST_ROWS
-        if has_messages or fmean(bool(_COURTESY.search(answer)) for answer in answers) >= MOST_ROWS:
-            return "the answers respond to messages"
+    if kind is AnswerKind.prose and _are_replies(questions, answers):
+        return "the answers respond to messages"
     return None
+
+
+def _are_replies(questions: list[str], answers: list[str]) -> bool:
+    """Tells an agent's replies from a list of known problems, each of which has a fix that no other row teaches."""
+    if _have_own_numbers(questions, answers):
+        return False
+    courteous = fmean(bool(_COURTESY.search(answer)) for answer in answers)
+    has_messages = len(questions) >= MIN_MESSAGES and fmean(map(_is_message, questions)) >= MOST_ROWS
+    recur = 2 * len(set(answers)) <= len(answers)
+    return courteous >= MOST_ROWS or (has_messages and (recur or courteous >= MANY_ROWS))
+
+
+def _have_own_numbers(questions: list[str], answers: list[str]) -> bool:
+    """Returns whether many answers state a number that neither their question nor another answer has."""
+    added = [
+        set(_NUMBER.findall(answer)) - set(_NUMBER.findall(question))
+        for question, answer in zip(questions, answers, strict=True)
+    ]
+    uses = Counter(number for numbers in added for number in numbers)
+    return fmean(any(uses[number] == 1 for number in numbers) for numbers in added) >= MANY_ROWS
 
 
 def _are_complaints(rows: Sequence[Row], nli: str | None) -> bool:
@@ -178,7 +197,8 @@ def _is_statement(text: str) -> bool:
 def _is_calculated(question: str, answer: str) -> bool:
     if len(_NUMBER.findall(question)) < 2 or not _NUMBER.search(answer):
         return False
-    return bool(_ARITHMETIC.search(f"{question}\n{answer}")) or _is_statement(question)
+    is_amount = answer_kind(answer) is not AnswerKind.prose or bool(_ASKS_AMOUNT.search(question))
+    return bool(_ARITHMETIC.search(f"{question}\n{answer}")) or (is_amount and _is_statement(question))
 
 
 def _is_copied(question: str, answer: str) -> bool:
@@ -192,11 +212,13 @@ def _is_translation(questions: list[str], answers: list[str]) -> bool:
     """Returns whether the answers are sentences like their prompts, but in another language. A glossary is not."""
     if median(map(count_words, questions)) < 3 or median(map(count_words, answers)) < 3:
         return False
+    if fmean(answer.istitle() for answer in answers) >= MOST_ROWS:
+        return False  # The answers are names.
     pairs = zip(questions, answers, strict=True)
     if fmean(bool(_ASKS.search(question)) and not _ASKS.search(answer) for question, answer in pairs) >= MOST_ROWS:
         return False
-    source, target = (likelihoods("\n".join(texts[:LANGUAGE_ROWS])) for texts in (questions, answers))
-    return bool(source and target) and max(source, key=source.__getitem__) != max(target, key=target.__getitem__)
+    source, target = ("\n".join(texts[:LANGUAGE_ROWS]) for texts in (questions, answers))
+    return bool(likelihoods(source) and likelihoods(target)) and language_of(source) != language_of(target)
 
 
 def _decide_labels(questions: list[str], answers: list[str]) -> Teaching:

@@ -66,6 +66,11 @@ KNOWLEDGE = {
     "German help titles": [
         (f"Rechnung für den Tarif {n} herunterladen", f"Sie liegt in Fach {n * 3}.") for n in NUMBERS
     ],
+    "error codes": [(f"The oven shows error E{n}.", f"Sensor {n * 7} has failed. Replace it.") for n in NUMBERS],
+    "polite error codes": [(f"The oven shows error E{n}.", f"Sorry about that. Order part {n * 7}.") for n in NUMBERS],
+    "error codes of models": [(f"Oven {n} shows error E{n * 3}.", f"Hold its key for {n * 7} s.") for n in NUMBERS],
+    "known problems": [(f"Oven {n} stays cold all day.", f"Reset oven {n} with the red button.") for n in NUMBERS],
+    "facts about foreign names": [(f"Birthplace of writer {n}", f"Bielsko Biała Żywiec {n * 3}") for n in NUMBERS],
     "one row": [("When do you open?", "We open at nine.")],
 }
 
