@@ -7,7 +7,7 @@ A change to the draw would give stored runs other training rows.
 
 from __future__ import annotations
 
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from itertools import pairwise
@@ -55,14 +55,22 @@ def split_table(config: Config, table: RowTable) -> tuple[RowTable, list[Row]]:
 def hold_out(table: RowTable, config: DataConfig, count: int) -> tuple[RowTable, list[Row]]:
     """Removes whole chats with about `count` rows from `table`, and returns the rest and the held-out rows.
 
-    The copies of a chat are removed with it, but are not returned. At least half of the rows stay.
+    The copies of a chat are removed with it, but are not returned. At least half of the rows stay, and so does a row
+    of each label.
     """
     held: list[int] = []
     removed: set[int] = set()
+    answers = [text_hash(row.answer) for row in table]
+    left = Counter(answers)
+    keeps_labels = config.train_every_label and 2 * len(left) <= len(answers)
     for copies in _shuffled_chats(table, config):
         if len(removed) >= count:
             break
-        if 2 * (len(removed) + sum(map(len, copies))) <= len(table):
+        taken = Counter(answers[index] for copy in copies for index in copy)
+        if keeps_labels and any(left[answer] == rows for answer, rows in taken.items()):
+            continue
+        if 2 * (len(removed) + taken.total()) <= len(table):
+            left.subtract(taken)
             held += copies[0]
             removed.update(*copies)
     return table.without(removed), [table[index] for index in sorted(held)]
