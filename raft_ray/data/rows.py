@@ -142,7 +142,8 @@ def iterate(
     reader = ExampleReader(config, tally, is_test=split == "test", thinking=thinking)
     # Validation data is read as the test split, but need not have the test data's configured columns.
     absent = _named(config.columns, split) if source == getattr(config, split) else {}
-    for standard in standard_records(source, config, split, [] if notices is None else notices):
+    notices = [] if notices is None else notices
+    for standard in standard_records(source, config, split, notices, whole_lists=split == "train"):
         place, record, columns = standard.place, standard.fields, standard.columns
         try:
             if isinstance(record, Unusable):

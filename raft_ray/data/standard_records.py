@@ -49,8 +49,13 @@ class StandardRecord:
     """The conversions that were applied to it."""
 
 
-def standard_records(source: Source, config: DataConfig, split: Split, notices: list[str]) -> Iterator[StandardRecord]:
+def standard_records(
+    source: Source, config: DataConfig, split: Split, notices: list[str], *, whole_lists: bool = False
+) -> Iterator[StandardRecord]:
     """Yields the records of a source in the standard form, and adds a line to `notices` for each inferred layout.
+
+    Args:
+        whole_lists: a list in the field `answer` is one answer, and not a choice of accepted ones.
 
     Raises:
         DataError: if the source is missing, of an unknown kind or broken.
@@ -64,7 +69,7 @@ def standard_records(source: Source, config: DataConfig, split: Split, notices: 
             continue
         # Rows that were written about documents have the usual names, whatever the user's tables have.
         is_written = is_written_table(Path(name))
-        layout = _FileLayout(found, ColumnsConfig() if is_written else config.columns)
+        layout = _FileLayout(found, ColumnsConfig() if is_written else config.columns, whole_lists)
         for place, record in layout.records:
             standard = layout.convert(place, record)
             standard.is_built_in = is_written
@@ -77,7 +82,8 @@ def standard_records(source: Source, config: DataConfig, split: Split, notices: 
 class _FileLayout:
     """Decides from the first records of a file how all of them are read."""
 
-    def __init__(self, found: Records, columns: ColumnsConfig) -> None:
+    def __init__(self, found: Records, columns: ColumnsConfig, whole_lists: bool) -> None:
+        self._whole_lists = whole_lists
         top = list(islice(found, 1))
         sample = _sample(top, columns)
         if not sample or "context" in sample[0] or not has_usual_roles(sample[0], columns):
@@ -115,7 +121,7 @@ class _FileLayout:
         columns = self.columns
         fields = with_standard_chat(with_usual_names(record, columns), columns, tally)
         fields = with_parts(without_padding(fields, from_arrow=isinstance(record, ArrowRecord)))
-        fields = with_text_answer(with_text_question(fields, columns), columns, record, tally)
+        fields = with_text_answer(with_text_question(fields, columns), columns, record, tally, whole=self._whole_lists)
         if context_repeats_answer(fields, columns):
             tally[Tally.context_dropped if self._drops_context else Tally.context_is_answer] += 1
             if self._drops_context:

@@ -20,10 +20,11 @@ from raft_ray.data.tables.null_padding import without_nulls
 from raft_ray.data.tables.python_literals import parsed_cell
 from raft_ray.data.tables.record import JsonText, field_for, is_nothing, offered_choices, parsed_list
 from raft_ray.data.tally import Tally
+from raft_ray.matching.normalise import token_keys
 from raft_ray.storage.json_files import Unusable
 
-_ALTERNATIVES = re.compile(r"answer|.*\b(answers|aliases|references|alternatives|responses|ground truths?)\b.*")
-"""Matches the names of fields in which a list conventionally holds accepted answers, as in SQuAD and NQ-Open."""
+_ALTERNATIVES = re.compile(r".*\b(answers|aliases|references|alternatives|responses|ground truths?)\b.*")
+"""Matches the names of fields in which a list conventionally holds accepted answers, as in SQuAD."""
 _MAYBE_CHOICES = re.compile(r"(.* )?(endings|choices|options|candidates|alternatives)|(ending|sol|ans|answer) ?[12]")
 
 
@@ -55,13 +56,14 @@ def with_text_question(record: dict[str, Any], columns: ColumnsConfig) -> dict[s
 
 
 def with_text_answer(
-    record: dict[str, Any], columns: ColumnsConfig, original: dict[str, Any], tally: Counter[Tally]
+    record: dict[str, Any], columns: ColumnsConfig, original: dict[str, Any], tally: Counter[Tally], *, whole: bool
 ) -> dict[str, Any]:
     """Returns a copy of a record whose answer is a text, a list of accepted texts, a chat or the index of a choice.
 
     Args:
         original: the record as its file gave it, which may know the names of its classes.
         tally: updated with the conversions that the user is told of.
+        whole: a list of different things in the field `answer` is one answer. Otherwise each item is right.
 
     Raises:
         Unusable: if the answer is the number of no class.
@@ -89,7 +91,8 @@ def with_text_answer(
     if isinstance(original, ArrowRecord) and not choices:
         value = _from_arrow(value, field, original, tally)
     items = parsed_list(value) if isinstance(value, dict) else value
-    if field == others or (_ALTERNATIVES.fullmatch(plain_name(field)) and _is_flat_list(items)):
+    whole = whole and not others and isinstance(value, list)  # SQuAD's spans are a list inside an object.
+    if field == others or (_is_flat_list(items) and _are_alternatives(plain_name(field), items, whole=whole)):
         record[field] = _accepted_texts(value)
         tally[Tally.alternatives] += isinstance(record[field], list) and len(record[field]) > 1
     elif _is_flat_list(value):
@@ -103,6 +106,13 @@ def with_text_answer(
     elif type(value) is not int or not (choices or _has_unnamed_choices(record)):
         record[field] = scalar_text(value)
     return record
+
+
+def _are_alternatives(field: str, items: list[Any], *, whole: bool) -> bool:
+    """Returns whether each item of a list is right by itself. That holds for spellings, such as `two` and `2`."""
+    if field != "answer":
+        return bool(_ALTERNATIVES.fullmatch(field))
+    return not whole or len({tuple(token_keys(scalar_text(item))) for item in items} - {()}) <= 1
 
 
 def _is_plain_object(value: Any) -> bool:

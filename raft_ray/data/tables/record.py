@@ -431,6 +431,8 @@ def field_for(record: dict[str, Any], columns: ColumnsConfig, key: str) -> str |
     column = getattr(columns, key, None) or key
     if column != key:
         return None if record.get(column) is None else column
+    if key == columns.answers == "answer":  # The user has said that this field lists accepted answers.
+        return None if record.get(key) is None else key
     named = named_fields(columns)
     return next((name for name in _USUAL.get(key, (key,)) if record.get(name) is not None and name not in named), None)
 

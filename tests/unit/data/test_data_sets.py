@@ -71,7 +71,7 @@ DATA_SETS: list[tuple[str, dict[str, Any], str, str, dict[str, Any]]] = [
         "a",
         {},
     ),
-    ("Natural Questions", {"question": "u", "answer": ["a", "b"]}, "u", "a|b", {}),
+    ("Natural Questions", {"question": "u", "answer": ["a", "b"]}, "u", "a|b", {"answers": "answer"}),
     ("WebQuestions", {"url": "x", "question": "u", "answers": ["a", "b"]}, "u", "a|b", {}),
     ("TriviaQA", {"question": "u", "answer": {"aliases": ["b", "a"], "type": "x", "value": "a"}}, "u", "a|b", {}),
     ("LongBench", {"input": "u", "context": "c", "answers": ["a", "b"]}, "u\n\nc", "a|b", {}),

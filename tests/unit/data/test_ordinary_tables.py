@@ -135,6 +135,7 @@ def test_rows_are_found_in_json_objects(read, objects, indent):
         ({"label": False}, ["false"], None),
         ({"output": ["rye", "oat", 3]}, ["rye, oat, 3"], Tally.whole_list),
         ({"output": ["Mix, then rest", "Bake"]}, ["Mix, then rest\nBake"], Tally.whole_list),
+        ({"answer": ["Tuesday", "Sunday"]}, ["Tuesday, Sunday"], Tally.whole_list),
         ({"answer": ["two", 2]}, ["two", "2"], Tally.alternatives),
         ({"answers": {"text": ["two", "2"], "answer_start": [0, 9]}}, ["two", "2"], Tally.alternatives),
         ({"answer": {"value": 2, "unit": "µg"}}, ['{"value": 2, "unit": "µg"}'], Tally.json_answer),
@@ -148,8 +149,9 @@ def test_answers_of_any_type_become_text(read, fields, answers, counted):
     assert list(+table.tally) == ([counted] if counted else [])
 
 
-def test_a_list_holds_accepted_answers_if_the_config_says_so(read):
-    table = read([{"question": "Which?", "output": ["rye", "oat"]}], columns=ColumnsConfig(answers="output"))
+@pytest.mark.parametrize("field", ["output", "answer"])
+def test_a_list_holds_accepted_answers_if_the_config_says_so(read, field):
+    table = read([{"question": "Which?", field: ["rye", "oat"]}], columns=ColumnsConfig(answers=field))
     assert table[0].answers == ["rye", "oat"]
 
 
