@@ -13,7 +13,7 @@ from typing import Any
 
 from raft_ray.config import DataConfig
 from raft_ray.data.files.readers import has_known_ending
-from raft_ray.data.files.sources import records
+from raft_ray.data.files.sources import is_described, is_held_out, records
 from raft_ray.data.files.workbooks import is_workbook
 from raft_ray.data.rows import BadRow, iterate
 from raft_ray.data.tables.column_names import COMMON_NAMES, plain_name
@@ -27,7 +27,7 @@ from raft_ray.storage.files import home
 ARTICLE_WORDS = 80
 
 _OF_DATA_SET = re.compile(r"(?i)dataset_dict\.json|state\.json|part[-.]\w.*|(train|test|val(idation)?)(\W.*)?")
-_ABOUT_FOLDER = re.compile(r"(?i)readme|licen[cs]e|notice|changelog|citation")
+_ABOUT_FOLDER = re.compile(r"(?i)(readme|licen[cs]e)([-_.].*)?|notice|changelog|citation")
 
 
 @dataclass
@@ -51,11 +51,15 @@ def sort_sources(config: DataConfig) -> Sources:
     """Sorts the sources of `data.train`. A source without documents is handed on as it is, even if it is missing."""
     found = Sources()
     for source in config.sources:
-        files = _files(source)
+        files, is_data_set = _files(source)
         tables = [path for path in files if has_known_ending(path) or is_workbook(path)]
         documents = [path for path in files if path.suffix.lower() in READERS]
-        if tables:  # The files that describe a folder of tables are not its content.
+        if tables or is_data_set:  # The files that describe a folder of tables are not its content.
             documents = [path for path in documents if not _ABOUT_FOLDER.fullmatch(path.stem)]
+        if is_data_set:
+            found.files += documents
+            found.tables += [source] if tables or not documents else []
+            continue
         of_texts = [path for path in tables if _holds_texts(str(path), config)] if documents or len(tables) == 1 else []
         if not (documents or of_texts):
             found.tables.append(source)
@@ -68,18 +72,24 @@ def sort_sources(config: DataConfig) -> Sources:
     return found
 
 
-def _files(source: str) -> list[Path]:
-    """Returns the files of a file, folder or pattern. A data set with splits or part files gives none."""
+def _files(source: str) -> tuple[list[Path], bool]:
+    """Returns the files of a file, folder or pattern, and whether it is a data set with splits or part files.
+
+    The test and validation files of a data set are left out.
+    """
     with suppress(OSError, ValueError):
         path = home(source)
         if path.is_file():
-            return [path]
+            return [path], False
         if path.is_dir():
             names = (each.name for each in path.iterdir() if each.suffix.lower() not in READERS)
-            return [] if any(map(_OF_DATA_SET.fullmatch, names)) else list(_walk(path))
+            if not any(map(_OF_DATA_SET.fullmatch, names)):
+                return list(_walk(path)), False
+            files = () if is_described(path) else _walk(path)
+            return [file for file in files if not is_held_out(file.relative_to(path))], True
         if glob.has_magic(source):
-            return sorted(Path(name) for name in glob.glob(str(path), recursive=True) if Path(name).is_file())
-    return []
+            return sorted(filter(Path.is_file, map(Path, glob.glob(str(path), recursive=True)))), False
+    return [], False
 
 
 def _walk(folder: Path) -> Iterator[Path]:

@@ -24,8 +24,10 @@ from raft_ray.matching.sentences import LIST_ITEM
 from raft_ray.storage.json_files import Unusable
 
 MAX_BYTES = 100 * 2**20
-MAX_UNPACKED_BYTES = 200 * 2**20
-"""The limit for the content of a Word file, which is a ZIP archive."""
+"""The limit for a PDF or a Word file, most of which may be images."""
+MAX_TEXT_BYTES = 20 * 2**20
+"""The limit for text and its markup, all of which is parsed: a file of another type, or a Word file once unpacked."""
+_UNREAD_PARTS = ("word/media/", "word/embeddings/", "word/fonts/")
 
 _FRONT_MATTER = re.compile(r"\A---\n(?=[\w-]+:)(.{0,5000}?)\n---\n", re.DOTALL)
 _OLE = b"\xd0\xcf\x11\xe0"
@@ -34,14 +36,17 @@ _OLE = b"\xd0\xcf\x11\xe0"
 
 def check_size(path: Path) -> None:
     """Raises `TooLargeError` if a file, or the content of a Word file, is above its limit."""
-    if (size := path.stat().st_size) > MAX_BYTES:
-        raise TooLargeError(f"has {size >> 20:,} MiB, and the limit is {MAX_BYTES >> 20} MiB; split it")
+    limit = MAX_BYTES if path.suffix.lower() in (".pdf", ".docx") else MAX_TEXT_BYTES
+    if (size := path.stat().st_size) > limit:
+        raise TooLargeError(f"has {size / 2**20:,.1f} MiB, and the limit is {limit >> 20} MiB; split it")
     if path.suffix.lower() == ".docx" and zipfile.is_zipfile(path):
         with zipfile.ZipFile(path) as archive:
-            size = sum(member.file_size for member in archive.infolist())
-        if size > MAX_UNPACKED_BYTES:
+            size = sum(
+                member.file_size for member in archive.infolist() if not member.filename.startswith(_UNREAD_PARTS)
+            )
+        if size > MAX_TEXT_BYTES:
             raise TooLargeError(
-                f"unpacks to {size >> 20:,} MiB, and the limit is {MAX_UNPACKED_BYTES >> 20} MiB; split it"
+                f"unpacks to {size / 2**20:,.1f} MiB of text, and the limit is {MAX_TEXT_BYTES >> 20} MiB; split it"
             )
 
 

@@ -12,7 +12,7 @@ Endings may be in capitals.
 
 A table whose first line lacks its ending's separator has another, such as the semicolons of many spreadsheets. These
 may name it in a line of its own (`sep=;`). A space after every separator of the header is one after all of them.
-Holds no more than a batch of a file at a time, unless the file is one JSON object.
+Holds no more than a batch of a file at a time, unless the file is one JSON object. `limits` has the sizes.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ import io
 import itertools
 import json
 import re
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice, tee
@@ -36,6 +36,7 @@ import pyarrow.parquet as pq
 from raft_ray.compat.notices import warn_once
 from raft_ray.data.files.headers import HEADER_SEARCH_LINES, header_line
 from raft_ray.data.files.json_tables import wrapped_rows
+from raft_ray.data.files.limits import MAX_CELL, MAX_OBJECT, MAX_ROW, bounded_lines, first_lines, row_too_large
 from raft_ray.data.files.squad import squad_questions
 from raft_ray.data.files.text_encodings import UNDECODED, UTF8, UTF16_MARKS, file_encoding
 from raft_ray.data.tables.arrow_records import ArrowRecord, declared_classes
@@ -46,7 +47,6 @@ BATCH = 1024
 """Rows of a columnar file in memory at a time."""
 _CHUNK = 1 << 13
 _COMPRESSION = {".gz": "gzip", ".zst": "zstd"}
-_LONGEST_FIELD = 1 << 26
 _OTHER_ENCODING = f"{NOT_UTF8} (in Excel: CSV UTF-8)"
 T = TypeVar("T")
 
@@ -139,7 +139,7 @@ def read_text(
     known: Collection[str] = (),
 ) -> Records:
     """Yields the records of an open text file with the extension `kind`. Raises `Unusable` if the file is broken."""
-    return _TEXTS.get(kind, _json)(_in_utf8(file, compression, encoding), known)
+    return _TEXTS.get(kind, _TEXTS[".json"])(_in_utf8(file, compression, encoding), known)
 
 
 def with_labels(record: dict[str, Any], labels: dict[str, list[str]]) -> dict[str, Any]:
@@ -184,17 +184,18 @@ def _in_utf8(file: io.BufferedReader, compression: str | None, encoding: str | N
     return io.BufferedReader(pa.transcoding_input_stream(pa.PythonFile(text, "r"), encoding, "utf-8"))
 
 
-def _json(stream: io.BufferedReader, known: Collection[str]) -> Records:
+def _json(line_limit: int, stream: io.BufferedReader, known: Collection[str]) -> Records:
+    lines = _json_lines(stream, line_limit)
     begin = stream.peek(1).removeprefix(codecs.BOM_UTF8).lstrip()
     found: Records
     if known and begin.startswith(b"{"):
-        found = _objects(stream, known)
+        found = _objects(lines, known)
     elif begin.partition(b"\n")[0].rstrip() == b"{":
         if b'"paragraphs"' not in begin:  # SQuAD is a single object.
             raise Unusable("an object on several lines is no row; write each on a line of its own, or an array of them")
-        found = iter([(SourceOffset(1), parse_object(stream.read().removeprefix(codecs.BOM_UTF8)))])
+        found = iter([(SourceOffset(1), parse_object(_whole_object(lines).removeprefix(codecs.BOM_UTF8)))])
     else:
-        found = _array(stream) if begin.startswith(b"[") else _lines(stream)
+        found = _array(stream) if begin.startswith(b"[") else _lines(lines)
     numbers = itertools.count(1)
     for place, record in found:
         if (questions := squad_questions(record)) is None:
@@ -203,23 +204,42 @@ def _json(stream: io.BufferedReader, known: Collection[str]) -> Records:
             yield from ((SourceOffset(next(numbers), "question"), question) for question in questions)
 
 
-def _objects(stream: io.BufferedReader, known: Collection[str]) -> Records:
+def _json_lines(stream: io.BufferedReader, limit: int) -> Iterator[bytes]:
+    """Yields the lines of a JSON file. The first may have up to `limit` bytes, since it may hold all rows."""
+    for number, line in enumerate(bounded_lines(stream, limit), start=1):
+        if len(line) > (limit if number == 1 else MAX_ROW):
+            raise _object_too_large() if len(line) > MAX_OBJECT else row_too_large(SourceOffset(number, "line"))
+        yield line
+
+
+def _whole_object(lines: Iterable[bytes]) -> bytes:
+    content = io.BytesIO()
+    for line in lines:
+        if content.tell() + len(line) > MAX_OBJECT:
+            raise _object_too_large()
+        content.write(line)
+    return content.getvalue()
+
+
+def _object_too_large() -> Unusable:
+    return Unusable(f"is one JSON object above the limit of {MAX_OBJECT // 10**6} MB; write each row on its own line")
+
+
+def _objects(lines: Iterator[bytes], known: Collection[str]) -> Records:
     """Yields the records of a file that begins with an object: its lines, or the rows inside its only object."""
     top: list[bytes] = []
     filled: list[bytes] = []
-    while len(filled) < 2 and (line := stream.readline()):
+    while len(filled) < 2 and (line := next(lines, b"")):
         top.append(line.removeprefix(codecs.BOM_UTF8))
         filled += filter(None, [top[-1].strip()])
     is_open = filled[0].endswith((b"{", b"[")) or not filled[-1].startswith(b"{") or filled[0].endswith(b"},")
-    if len(filled) > 1 and is_open and isinstance(parse_object(filled[0]), Unusable):
-        top += stream
-    elif len(filled) > 1:
-        yield from _lines(chain(top, stream))
+    if len(filled) > 1 and not (is_open and isinstance(parse_object(filled[0]), Unusable)):
+        yield from _lines(chain(top, lines))
         return
-    content = b"".join(top)
+    content = _whole_object(chain(top, lines))
     document = parse_object(content)
     if isinstance(document, Unusable):
-        yield from _indented_objects(content) if filled[0] == b"{" else _lines(top)
+        yield from _indented_objects(content) if filled[0] == b"{" else _lines(io.BytesIO(content))
     elif squad_questions(document) is not None or (rows := wrapped_rows(document, known)) is None:
         yield SourceOffset(next(number for number, line in enumerate(top, start=1) if line.strip()), "line"), document
     else:
@@ -233,8 +253,8 @@ def _indented_objects(content: bytes) -> Records:
     return _array(io.BufferedReader(io.BytesIO(b"[" + elements + b"]")))
 
 
-def _lines(stream: Any) -> Records:
-    return ((SourceOffset(number, "line"), record) for number, _, record in read_objects(stream))
+def _lines(lines: Iterable[bytes]) -> Records:
+    return ((SourceOffset(number, "line"), record) for number, _, record in read_objects(lines))
 
 
 def _array(stream: io.BufferedReader) -> Records:
@@ -246,7 +266,9 @@ def _array(stream: io.BufferedReader) -> Records:
 
     def more() -> bool:
         nonlocal rest
-        chunk = text.read(max(_CHUNK, len(rest)))
+        if len(rest) > MAX_ROW:
+            raise row_too_large(SourceOffset(number))
+        chunk = text.read(min(max(_CHUNK, len(rest)), MAX_ROW + 1 - len(rest)))
         rest += chunk
         return bool(chunk)
 
@@ -293,21 +315,33 @@ def _array(stream: io.BufferedReader) -> Records:
 
 
 def _table(delimiter: str, stream: io.BufferedReader, known: Collection[str]) -> Records:
-    csv.field_size_limit(_LONGEST_FIELD)
+    csv.field_size_limit(MAX_ROW)
     text = io.TextIOWrapper(stream, encoding="utf-8-sig", errors="surrogateescape", newline="")
-    top = list(islice(text, HEADER_SEARCH_LINES))
+    later = bounded_lines(text, MAX_ROW)
+    top = first_lines(later, HEADER_SEARCH_LINES, MAX_CELL)
     if known:
         _blank_title(top, header_line(top, delimiter, known))
     first, header, *_ = [*re.split(r"\r\n?|\n", "".join(top).lstrip()), ""]
     separator = delimiter if delimiter in first else max(f"{delimiter},;\t|", key=first.count)
     header = header if first.startswith("sep=") else first
     spaced = 0 < header.count(separator) == header.count(f"{separator} ")
-    parsed, raw = tee(chain(top, text))
-    lines = csv.reader(parsed, delimiter=separator, skipinitialspace=spaced, strict=True)
+    parsed, raw = tee(chain(top, later))
+    size = 0
+
+    def counted(line: str) -> str:
+        """Passes a line on to the parser, unless the row to which it belongs has become too large."""
+        nonlocal size
+        size += len(line)
+        if size > MAX_ROW:
+            error = row_too_large(place)
+            raise error if size == len(line) else Unusable(f"{error}, or close a quotation mark that opens there")
+        return line
+
+    lines = csv.reader(map(counted, parsed), delimiter=separator, skipinitialspace=spaced, strict=True)
     names: list[str] = []
     while True:
         place = SourceOffset(lines.line_num + 1, "line")
-        fields, broken = [], ""
+        fields, broken, size = [], "", 0
         try:
             fields = next(lines)
         except StopIteration:
@@ -353,7 +387,7 @@ def _check_bounds(lines: list[str], broken: str, tabbed: int, place: SourceOffse
         tabbed: the number of columns of a tab-separated file, otherwise 0. Such files are often written without
             quoting.
     """
-    if "unexpected end" in broken or "field larger" in broken:
+    if "unexpected end" in broken:
         raise Unusable(f"{place}: a quotation mark opens there and is not closed")
     cells = (line.split("\t") for line in lines if line.strip())
     joined = len(lines) > 1 and tabbed > 1 and all(len(each) == tabbed and each[0].strip() for each in cells)
@@ -371,6 +405,9 @@ def check_distinct_columns(names: list[str]) -> None:
 def _parquet(path: Path) -> Iterator[Any]:
     # Disable pre-buffering of whole row groups, so that only the current batch is in memory.
     with pq.ParquetFile(path, pre_buffer=False, buffer_size=1 << 16) as file:
+        for group in map(file.metadata.row_group, range(file.num_row_groups)):
+            if group.total_byte_size > MAX_ROW * max(1, group.num_rows):
+                raise row_too_large("in a row group")
         yield from file.iter_batches(batch_size=BATCH, use_threads=False)
 
 
@@ -416,6 +453,6 @@ def _decoded(value: Any, kind: Any) -> Any:
 
 _COLUMNAR: dict[str, Callable[[Path], Iterator[Any]]] = {".parquet": _parquet, ".arrow": _arrow}
 _TEXTS: dict[str, Callable[[io.BufferedReader, Collection[str]], Records]]
-_TEXTS = dict.fromkeys((".jsonl", ".ndjson", ".json"), _json)
-_TEXTS |= {".csv": partial(_table, ","), ".tsv": partial(_table, "\t")}
+_TEXTS = dict.fromkeys((".jsonl", ".ndjson"), partial(_json, MAX_ROW))
+_TEXTS |= {".json": partial(_json, MAX_OBJECT), ".csv": partial(_table, ","), ".tsv": partial(_table, "\t")}
 _TEXTS |= {f"{kind}{packed}": read for kind, read in _TEXTS.items() for packed in _COMPRESSION}

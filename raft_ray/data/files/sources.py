@@ -19,6 +19,7 @@ from typing import Any
 from raft_ray.config import DataConfig
 from raft_ray.data.domains import Split, domain_records
 from raft_ray.data.files.data_sets import read_split, records_of
+from raft_ray.data.files.limits import checked_cells
 from raft_ray.data.files.readers import Records, SourceOffset, ending, has_known_ending, read_file
 from raft_ray.data.files.workbooks import is_workbook, read_workbook
 from raft_ray.data.tables.column_names import COMMON_NAMES
@@ -63,7 +64,7 @@ def records(source: Source, config: DataConfig, split: Split) -> Records:
         raise DataError(f"data.{split}={error.filename}: {error.strerror}; make it readable") from error
     for name, found in parts:
         for place, record in found:
-            yield place if len(parts) == 1 else replace(place, file=name), record
+            yield place if len(parts) == 1 else replace(place, file=name), checked_cells(record)
 
 
 def source_parts(source: str, config: DataConfig, split: Split) -> list[tuple[str, Records]]:
@@ -153,8 +154,7 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
         return [(str(path), _numbered(record for _, found in _files(refined, config, where) for _, record in found))]
     if any((path / "refined").glob("part-*.parquet")):
         raise DataError(f"{where}: this is a run folder; its rows are in {path / 'refined'}")
-    # The head of a data set card may say which files belong to which split.
-    has_card = (path / "README.md").is_file() and (path / "README.md").read_bytes().lstrip().startswith(b"---")
+    has_card = _has_card(path)
     visible = sorted(each for each in path.glob("[!._]*") if has_card or each.name != "README.md")
     if visible and all(_PART.match(each.name) and has_known_ending(each) for each in visible):
         _check_links(visible, where)
@@ -162,7 +162,7 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
     inside = (file.relative_to(path) for file in path.rglob("*") if file.is_symlink())
     links = (each for each in inside if not any(part.startswith((".", "__")) for part in each.parts))
     trains = getattr(config, f"{split}_split") == "train"
-    _check_links((path / each for each in links if not (trains and _is_held_out(each))), where)
+    _check_links((path / each for each in links if not (trains and is_held_out(each))), where)
     pattern = glob.escape(str(path.absolute()))
     if not has_card and not _is_saved(path):
         from datasets.data_files import DataFilesDict, get_data_patterns
@@ -188,6 +188,17 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
     return [(str(path), _data_set(str(path), None, config, split, where))]
 
 
+def is_described(folder: Path) -> bool:
+    """Returns whether a folder's own files say which of them make up its data set."""
+    return _has_card(folder) or _is_saved(folder)
+
+
+def _has_card(folder: Path) -> bool:
+    """Returns whether the folder has a data set card, whose head may say which files belong to which split."""
+    card = folder / "README.md"
+    return card.is_file() and card.read_bytes().lstrip().startswith(b"---")
+
+
 def _is_saved(folder: Path) -> bool:
     """Returns whether the folder was written by `save_to_disk` of `datasets`."""
     return any((folder / name).exists() for name in ("dataset_dict.json", "state.json"))
@@ -198,7 +209,7 @@ def _stem(file: Path) -> Path:
     return file.parent / file.name.removeprefix("~$").lower().removesuffix(ending(file))
 
 
-def _is_held_out(path: Path) -> bool:
+def is_held_out(path: Path) -> bool:
     """Returns whether a path, relative to its data folder, is named after a split other than `train`."""
     parts = [part.lower() for part in path.parts]
     return parts[0] != "train" and any(_SPLIT.match(part) and not part.startswith("train") for part in parts)
@@ -214,7 +225,7 @@ def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[
 
     names, paths = {each.name.lower() for each in files}, [Path(os.path.relpath(each, folder)) for each in files]
     own = paths[0].parts
-    mixed = split == "train" and any(map(_is_held_out, paths)) and not all(map(_is_held_out, paths))
+    mixed = split == "train" and any(map(is_held_out, paths)) and not all(map(is_held_out, paths))
     if mixed or any("train" in name and name.replace("train", "test") in names for name in names):
         raise DataError(f"{where}: its test or validation file would be read with its training file; name the file")
     all_files = map(Path, resolve_pattern(DEFAULT_PATTERNS_ALL["train"][0], glob.escape(str(folder.absolute()))))

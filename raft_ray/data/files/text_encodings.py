@@ -5,12 +5,13 @@ from __future__ import annotations
 import codecs
 import math
 import re
-from collections.abc import Iterable
-from itertools import islice
+from itertools import takewhile
+from typing import IO
 
 from charset_normalizer import from_bytes
 
 from raft_ray.compat.notices import warn_once
+from raft_ray.data.files.limits import MAX_CELL, MAX_ROW, bounded_lines, first_lines
 from raft_ray.storage.json_files import Unusable
 
 UTF8 = "utf-8-sig"
@@ -23,7 +24,7 @@ _MAX_CHAOS = 0.35
 """Above this score of the library's, a text that is read as Windows-1252 looks like one in another encoding."""
 
 
-def file_encoding(lines: Iterable[bytes], given: str | None, name: object) -> str:
+def file_encoding(file: IO[bytes], given: str | None, name: object) -> str:
     """Returns the encoding of the file `name`, by its first lines that are not ASCII.
 
     A file with a byte order mark, or in valid UTF-8, is read as such even if another `data.encoding` is `given`.
@@ -31,7 +32,8 @@ def file_encoding(lines: Iterable[bytes], given: str | None, name: object) -> st
     Raises:
         Unusable: if no encoding is given, and the file is no plausible text in Windows-1252 either.
     """
-    sample = b"".join(islice((line for line in lines if not line.isascii()), _SAMPLE_LINES))
+    lines = takewhile(lambda line: len(line) <= MAX_ROW, bounded_lines(file, MAX_ROW))
+    sample = b"".join(first_lines((line for line in lines if not line.isascii()), _SAMPLE_LINES, MAX_CELL))
     if sample.startswith((codecs.BOM_UTF8, *UTF16_MARKS)):
         return UTF8 if sample.startswith(codecs.BOM_UTF8) else "utf-16"
     if not sample:

@@ -127,10 +127,11 @@ def test_each_file_that_is_left_out_is_named_with_its_cause():
 def test_a_file_above_a_limit_is_refused(monkeypatch):
     with zipfile.ZipFile("packed.docx", "w", zipfile.ZIP_DEFLATED) as archive:
         archive.writestr("word/document.xml", " " * 2**21)
-    monkeypatch.setattr(reading, "MAX_UNPACKED_BYTES", 2**20)
+        archive.writestr("word/media/image1.bmp", " " * 2**21)
+    monkeypatch.setattr(reading, "MAX_TEXT_BYTES", 2**20)
     monkeypatch.setattr(pdf_lines, "MAX_PAGES", 1)
 
-    with pytest.raises(DataError, match="unpacks to 2 MiB, and the limit is 1 MiB"):
+    with pytest.raises(DataError, match=r"unpacks to 2\.0 MiB of text, and the limit is 1 MiB"):
         collect(HANDBOOK, "packed.docx")
     with pytest.raises(DataError, match="has 2 pages, and the limit is 1"):
         collect(FILES / "handbook.pdf")
@@ -149,7 +150,7 @@ def test_a_table_of_texts_is_documents(name, content):
 
 
 def test_tables_and_documents_are_told_apart():
-    folder({"a/faq.csv": TABLE, "a/README.md": "About.", "b/train.csv": TABLE, "b/notes.md": "Notes."})
+    folder({"a/faq.csv": TABLE, "a/README.md": "About.", "b/train.csv": TABLE, "b/README.md": "About."})
     folder({"c/faq.csv": TABLE, "c/guide.md": "A guide.", "c/.hidden/x.md": "x", "d.csv": "text,label\nGood,yes\n"})
     folder({"help.csv": f"title,text,label\nMill,{LONG},farming\n"})
     tables = ["docs/a", "docs/b", "docs/d.csv", "docs/help.csv", "owner/name", "missing.pdf"]
@@ -158,3 +159,10 @@ def test_tables_and_documents_are_told_apart():
     for source in ("docs/c", "docs/c/*"):
         found = sort_sources(DataConfig(train=source))
         assert (found.files, found.tables) == ([Path("docs/c/guide.md")], ["docs/c/faq.csv"])
+
+
+def test_documents_beside_the_splits_of_a_data_set_are_read_and_its_test_files_are_not():
+    folder({"train.csv": TABLE, "test.csv": TABLE, "handbook.md": "Oars.", "test.txt": "No.", "README.md": "About."})
+    found = sort_sources(DataConfig(train="docs"))
+
+    assert (found.files, found.tables) == ([Path("docs/handbook.md")], ["docs"])
