@@ -65,10 +65,11 @@ def study_documents(config: Config, sources: Sources, tables: RunTables, machine
     print_lines([f"Documents: {collection.describe()}"])
     tell(collection.notices)
     cache = _cache_folder(config)
-    folder = cache / _rows_name(config, collection)
+    checker = _checker(config, collection)
+    folder = cache / _rows_name(config, collection, checker)
     with locked(cache, console.print):
         if not (folder / store.SUMMARY).exists():
-            _write(_writer_config(config, machine()), collection, folder)
+            _write(_writer_config(config, machine()), collection, folder, checker)
     summary = read_json(folder / store.SUMMARY)
     print_lines([f"Documents: {store.describe_rows(summary)}"])
     is_wanted = config.data.test == DOCUMENTS_TEST or (config.data.test is None and config.eval.enabled)
@@ -87,15 +88,15 @@ def _cache_folder(config: Config) -> Path:
     return Path(os.path.abspath(config.run.dir)).parent / ROWS_FOLDER / f"documents-{name[:16]}"
 
 
-def _rows_name(config: Config, collection: Collection) -> str:
-    """Returns the name of the cache's subfolder for the rows of these passages and this writer."""
+def _rows_name(config: Config, collection: Collection, checker: str | None) -> str:
+    """Returns the name of the cache's subfolder for the rows of these passages, this writer and this NLI model."""
     documents = config.data.documents
     if is_local_model(config.refine, documents.writer):
         writer = models.model_identity(models.source(model_config(config, documents.writer)))
     else:
         writer = str(config.refine.models[documents.writer].model)
     passages = [(passage.where, passage.text) for passage in collection.passages]
-    return text_hash(json.dumps([passages, writer, documents.questions, config.refine.entailment_model is None]))[:16]
+    return text_hash(json.dumps([passages, writer, documents.questions, checker]))[:16]
 
 
 def _writer_config(config: Config, machine: Machine | None) -> Config:
@@ -104,7 +105,7 @@ def _writer_config(config: Config, machine: Machine | None) -> Config:
     writer.data.train, writer.data.test = settings.MISSING, None
     writer.run.resume = False
     writer.refine.enabled = True
-    writer.refine.rewriter, writer.refine.fuser, writer.refine.judges = config.data.documents.writer, SELF, []
+    writer.refine.rewriter, writer.refine.fuser, writer.refine.judges = config.data.documents.writer, "none", []
     writer.model.context = None
     needed = WRITER_CONTEXT + THINKING_TOKENS * config.model.thinking
     writer.model.context = min(needed, models.model_context(models.source(config.model), writer.model))
@@ -112,10 +113,9 @@ def _writer_config(config: Config, machine: Machine | None) -> Config:
     return writer
 
 
-def _write(config: Config, collection: Collection, folder: Path) -> None:
+def _write(config: Config, collection: Collection, folder: Path, checker: str | None) -> None:
     name = config.data.documents.writer
     thinks = config.model.thinking if name == SELF else config.refine.models[name].thinking
-    checker = _checker(config, collection)
     with Bars(console) as bars, cluster(config, scope=Scope.REFINE), own_tmp(folder.parent):
         if is_local_model(config.refine, name):
             fetch_weights([(models.source(model := model_config(config, name)), model)], bars)

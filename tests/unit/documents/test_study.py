@@ -1,0 +1,36 @@
+"""The stage that writes the rows of documents reserves only its writer, and keeps unchecked rows apart."""
+
+import pytest
+
+from actors import study
+from raft_ray.config import settings
+from raft_ray.config.scope import Scope
+from raft_ray.documents.collection import Collection
+from raft_ray.errors import ModelError
+from raft_ray.planning.resources import gpus_needed, stages
+from raft_ray.system.machine import GIB, Machine
+
+KEYS = ["model.path=random:tiny", "data.train=notes.md"]
+
+
+def test_a_local_writer_has_the_only_gpu_to_itself():
+    writer = ["data.documents.writer=large", "refine.models.large={path: 'random:tiny', num_gpus: 1}"]
+    config = study._writer_config(settings.load("auto", [*KEYS, *writer]), Machine(64 * GIB, [24 * GIB]))
+
+    assert max(map(gpus_needed, stages(config, Scope.REFINE))) == 1
+
+
+def test_rows_that_no_nli_model_could_check_are_not_cached_as_checked(monkeypatch: pytest.MonkeyPatch):
+    config, collection = settings.load("auto", KEYS), Collection()
+
+    def cached_as():
+        return study._rows_name(config, collection, study._checker(config, collection))
+
+    def unavailable(name):
+        raise ModelError(f"{name}: the hub does not answer")
+
+    monkeypatch.setattr(study, "nli_model", unavailable)
+    unchecked = cached_as()
+    monkeypatch.setattr(study, "nli_model", str)
+
+    assert cached_as() != unchecked
