@@ -11,7 +11,7 @@ from pathlib import Path
 from typing import Any
 
 from raft_ray.errors import DataError
-from raft_ray.storage.files import ROWS_FOLDER, writing
+from raft_ray.storage.files import ROWS_FOLDER, make_private_folder, writing
 
 RowsLike = str | os.PathLike[str] | Iterable[Any]
 """A source as `data.train` takes it, a list of sources, a list of dicts, a `datasets.Dataset` or a DataFrame."""
@@ -33,7 +33,7 @@ def rows_source(rows: RowsLike, split: str, run_dir: Callable[[], str]) -> str |
     folder = Path(os.path.abspath(run_dir())).parent / ROWS_FOLDER
     digest = hashlib.sha256()
     with writing(folder):
-        folder.mkdir(parents=True, exist_ok=True)
+        make_private_folder(folder)
         with tempfile.TemporaryDirectory(dir=folder) as scratch:
             path = Path(scratch, "rows")
             with path.open("wb") as file:

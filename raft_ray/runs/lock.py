@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import os
 import signal
+import socket
 import sys
 import threading
 import time
@@ -15,10 +16,11 @@ from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path
 
+import psutil
 from filelock import LeaseCompromise, SoftFileLease, Timeout
 
 from raft_ray.errors import RaftError
-from raft_ray.storage.files import writing
+from raft_ray.storage.files import make_private_folder, writing
 
 LOCK = "run.lock"
 BEAT = 3.0
@@ -41,7 +43,7 @@ def locked(run_dir: Path, say: Callable[[str], object]) -> Iterator[None]:
     """
     new = [path for path in (run_dir, *run_dir.parents) if not path.exists()]
     with writing(f"run.dir={run_dir}"):
-        run_dir.mkdir(parents=True, exist_ok=True)
+        make_private_folder(run_dir)
     path = run_dir / LOCK
     lock = SoftFileLease(path, lease_duration=LEASE, heartbeat_interval=BEAT, on_compromise=_stop)
     try:
@@ -55,6 +57,18 @@ def locked(run_dir: Path, say: Callable[[str], object]) -> Iterator[None]:
         with suppress(OSError):  # Not empty, as it should be after a run.
             for folder in new:
                 folder.rmdir()
+
+
+def is_held(run_dir: Path) -> bool:
+    """Returns whether a live driver holds the folder's lock. One on another machine counts for `LEASE` seconds."""
+    path = run_dir / LOCK
+    try:
+        holder = SoftFileLease(path, lease_duration=LEASE, heartbeat_interval=BEAT).owner
+        if holder and holder.hostname.partition("?")[0] == socket.gethostname():
+            return psutil.pid_exists(holder.pid)
+        return time.time() - path.stat().st_mtime < LEASE
+    except OSError:
+        return False
 
 
 def _acquire(lock: SoftFileLease, path: Path, say: Callable[[str], object]) -> None:

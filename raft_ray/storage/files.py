@@ -4,9 +4,10 @@ from __future__ import annotations
 
 import importlib.util
 import os
+import stat
 import tempfile
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from pathlib import Path
 from urllib.parse import SplitResult, urlsplit
 
@@ -19,6 +20,19 @@ ROWS_FOLDER = "raft-ray-rows"
 def is_written_table(path: Path) -> bool:
     """Returns whether `path` is named like the files of the rows that a model writes about documents."""
     return path.name in ("document_rows.jsonl", "document_train.jsonl", "document_test.jsonl")
+
+
+def make_private_folder(folder: Path) -> None:
+    """Creates a folder for users' rows, or closes an empty one. A folder that has files keeps its permissions.
+
+    Only its owner can enter it, and its group too if it has the set-group-ID bit, which it inherits from a team's
+    folder. Raises `OSError`.
+    """
+    folder.mkdir(parents=True, exist_ok=True)
+    with suppress(OSError):  # It may be another user's, and some file systems have no permissions.
+        if not any(folder.iterdir()):
+            mode = stat.S_IMODE(folder.stat().st_mode)
+            folder.chmod(mode & ~(stat.S_IRWXO if mode & stat.S_ISGID else stat.S_IRWXO | stat.S_IRWXG))
 
 
 @contextmanager
