@@ -35,7 +35,7 @@ def serve_command(config: Config, model: Path) -> list[str]:
         command += ["--max-model-len", str(config.model.context)]
     if config.model.trust_remote_code:
         command.append("--trust-remote-code")
-    return command
+    return ["env", "VLLM_NO_USAGE_STATS=1", *command]  # vLLM would report the model and the machine to its makers.
 
 
 def tool_flags(run_dir: Path) -> list[str]:
