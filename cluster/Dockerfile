@@ -21,6 +21,8 @@ FROM base-${VARIANT} AS image
 ARG VARIANT
 ARG TORCH_INDEX=https://download.pytorch.org/whl/cpu
 ENV PATH=/opt/venv/bin:$PATH PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 RAY_AUTH_MODE=token
+# Ray and vLLM would send usage statistics to their makers.
+ENV RAY_USAGE_STATS_ENABLED=0 VLLM_NO_USAGE_STATS=1
 # KubeRay 1.3 and Ray's launcher start login shells, which Debian gives a PATH of its own.
 RUN python3 -m venv /opt/venv && echo 'PATH=/opt/venv/bin:$PATH' > /etc/profile.d/raft-ray.sh
 WORKDIR /opt/raft-ray

@@ -1,7 +1,7 @@
 # A Ray cluster on machines in a cloud (here AWS), with Ray's own launcher:
 #
 #   ray get-auth-token --generate && chmod 600 ~/.ray/auth_token
-#   ray up cluster/ray-cluster-launcher.yaml
+#   ray up --disable-usage-stats cluster/ray-cluster-launcher.yaml
 #   ray dashboard cluster/ray-cluster-launcher.yaml &     # forwards port 8265 to this machine
 #   export RAY_AUTH_MODE=token RAY_ADDRESS=http://127.0.0.1:8265
 #   cluster/submit.sh cluster data.train=/mnt/shared/train.jsonl run.wait_for_nodes=true
@@ -38,6 +38,8 @@ docker:
     - --ulimit nofile=65536:65536
     - --shm-size=64g
     - --env RAY_AUTH_MODE=token
+    - --env RAY_USAGE_STATS_ENABLED=0
+    - --env VLLM_NO_USAGE_STATS=1
     # A file system that all nodes mount at this place, for data, models and the run folder.
     - --volume /mnt/shared:/mnt/shared
     - --env RAFT_RAY_CACHE=/mnt/shared/cache
@@ -70,7 +72,9 @@ setup_commands: []
 head_setup_commands: []
 head_start_ray_commands:
   - ray stop
-  - ulimit -n 65536; RAY_AUTH_MODE=token ray start --head --port=6379 --autoscaling-config=~/ray_bootstrap_config.yaml
+  - >-
+    ulimit -n 65536; RAY_AUTH_MODE=token ray start --head --port=6379 --disable-usage-stats
+    --autoscaling-config=~/ray_bootstrap_config.yaml
 worker_start_ray_commands:
   - ray stop
   - ulimit -n 65536; RAY_AUTH_MODE=token ray start --address=$RAY_HEAD_IP:6379

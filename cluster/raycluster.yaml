@@ -37,6 +37,8 @@ spec:
               # Converted models are kept where all nodes find them.
               - { name: RAFT_RAY_CACHE, value: /mnt/shared/cache }
               - { name: HF_HOME, value: /mnt/shared/huggingface }
+              - { name: RAY_USAGE_STATS_ENABLED, value: "0" }
+              - { name: VLLM_NO_USAGE_STATS, value: "1" }
             resources:
               # The driver runs here, and the finished model is written here.
               requests: { cpu: "4", memory: 32Gi, ephemeral-storage: 50Gi }
