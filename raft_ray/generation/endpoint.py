@@ -5,8 +5,10 @@
                                                                           └─ any other refusal ─> ConfigError, at once
 
 The client retries 408, 409, 429, 5xx, time-outs and lost connections, with growing pauses or after the pause that the
-server asks for, two minutes at most; `_HttpClient` makes answers that drip or are garbled look like these to it. The
+server asks for, half an hour at most; `_HttpClient` makes answers that drip or are garbled look like these to it. The
 key is read from the environment at every call: it is in no attribute, log line or error.
+
+A request's token limit is for the answer. A model that thinks first gets further tokens, and its thinking is removed.
 """
 
 from __future__ import annotations
@@ -14,7 +16,11 @@ from __future__ import annotations
 import asyncio
 import logging
 import re
+import time
 from collections.abc import Sequence
+from contextlib import suppress
+from dataclasses import replace
+from email.utils import parsedate_to_datetime
 from typing import Any, Unpack
 
 import httpx2
@@ -25,6 +31,7 @@ from raft_ray.config.references import shown
 from raft_ray.errors import ConfigError, RaftError
 from raft_ray.generation.named_models import api_key
 from raft_ray.generation.requests import Completion, Request, Sampling, request_seed
+from raft_ray.models.thinking import begins_with_thinking, without_thinking
 
 _log = logging.getLogger(__name__)
 
@@ -35,6 +42,11 @@ _OUTAGE_RETRIES, _OUTAGE_SECONDS = 80, 600.0
 """The maximum retries (with pauses of up to 8 s) and seconds to wait for a server that has answered before."""
 _OUTAGES = 3
 """The number of server outages that one call waits out. Limited, since one of its requests may be the cause."""
+_CLIENT_PAUSE, _LONGEST_PAUSE = 120.0, 1800.0
+"""The longest `Retry-After` in seconds that openai's client waits for, and the longest that `_HttpClient` does."""
+_THINKING_TOKENS = (0, 1024, 8192)
+"""Added to a request's token limit, one after the other, while the model's thinking leaves no room for its answer."""
+_CHARACTERS_PER_TOKEN = 3
 _REFUSALS = 32
 """The call fails after this many consecutive rejections by a healthy server, since they must share a cause."""
 _BROKEN_OFF = ("abort", "error", "insufficient_system_resource")
@@ -62,6 +74,7 @@ class Endpoint:
         self._refused: set[str] = set()
         self._spent: set[str] = set()
         self._has_answered = False
+        self._thinks = False
         self._in_a_row = 0  # chats refused since the last answer
         self.received: list[tuple[Request, Completion]] = []
         """The completions received in the last call. They are kept even if it raised, since they were paid for."""
@@ -118,42 +131,66 @@ class Endpoint:
         slots = asyncio.Semaphore(self._config.concurrency)
         try:
             async with asyncio.TaskGroup() as group:
-                tasks = [group.create_task(self._one(client, slots, request, sampling)) for request in asked]
+                tasks = [group.create_task(self._answer(client, slots, request, sampling)) for request in asked]
         except ExceptionGroup as errors:
             raise errors.exceptions[0] from None
         return [task.result() for task in tasks]
 
-    async def _one(
+    async def _answer(
         self, client: openai.AsyncOpenAI, slots: asyncio.Semaphore, request: Request, sampling: Sampling
     ) -> Completion:
-        """Sends one request. It holds its concurrency slot during backoff, so that a busy server gets fewer
-        requests.
+        """Sends a request, and again with a higher token limit if the model's thinking has used the limit up.
+
+        It holds its concurrency slot during backoff, so that a busy server gets fewer requests.
         """
+        limit = sampling["max_new_tokens"]
+        tries: list[Completion] = []
         async with slots:
-            if self._spent and not self._has_answered and request is not _HELLO:
-                return Completion("", failed=min(self._spent))  # Retried once the test request succeeds.
-            while True:
-                sent = self._parameters(request, sampling)
-                try:
-                    response = await client.chat.completions.with_raw_response.create(**sent)
-                    self._has_answered = True
-                    completion = _completion(response.http_response)
-                    if request is not _HELLO:
-                        self._in_a_row = 0
-                        self.received.append((request, completion))
-                    return completion
-                except openai.APIError as error:
-                    if self._drop_rejected_parameter(error, sent):
-                        continue
-                    if request is _HELLO or not _may_be_content_rejection(error):
-                        return self._unanswered(error)
-                    # Raises if the server rejects the harmless test request too.
-                    await self._one(client, asyncio.Semaphore(), _HELLO, sampling)
-                    self._in_a_row += 1
-                    if self._in_a_row >= _REFUSALS:
-                        return self._unanswered(error)
-                    _log.warning("%s: %s refuses a chat: %s", self._key, self._address, self._why(error))
-                    return Completion("", failed=self._why(error))
+            for extra in _THINKING_TOKENS[self._thinks :]:
+                found = await self._one(client, request, {**sampling, "max_new_tokens": limit + extra})
+                if found.too_long and extra:  # The server's context has no room for that much thinking.
+                    found = tries.pop() if tries else await self._one(client, request, sampling)
+                    break
+                is_short = len(found.text) < (_CHARACTERS_PER_TOKEN * limit if self._thinks else 1)
+                if not (found.truncated and is_short) or extra == _THINKING_TOKENS[-1] or request is _HELLO:
+                    break
+                self._thinks = True
+                tries.append(found)
+        found = replace(
+            found,
+            input_tokens=sum(each.input_tokens for each in (*tries, found)),
+            output_tokens=sum(each.output_tokens for each in (*tries, found)),
+        )
+        if request is not _HELLO and (found.input_tokens or not (found.failed or found.too_long)):
+            self.received.append((request, found))
+        return found
+
+    async def _one(self, client: openai.AsyncOpenAI, request: Request, sampling: Sampling) -> Completion:
+        """Sends one request, without the parameters that the server rejects."""
+        if self._spent and not self._has_answered and request is not _HELLO:
+            return Completion("", failed=min(self._spent))  # Retried once the test request succeeds.
+        while True:
+            sent = self._parameters(request, sampling)
+            try:
+                response = await client.chat.completions.with_raw_response.create(**sent)
+                self._has_answered = True
+                completion, has_thought = _completion(response.http_response)
+                self._thinks |= has_thought
+                if request is not _HELLO:
+                    self._in_a_row = 0
+                return completion
+            except openai.APIError as error:
+                if self._drop_rejected_parameter(error, sent):
+                    continue
+                if request is _HELLO or not _may_be_content_rejection(error):
+                    return self._unanswered(error)
+                # Raises if the server rejects the harmless test request too.
+                await self._one(client, _HELLO, sampling)
+                self._in_a_row += 1
+                if self._in_a_row >= _REFUSALS:
+                    return self._unanswered(error)
+                _log.warning("%s: %s refuses a chat: %s", self._key, self._address, self._why(error))
+                return Completion("", failed=self._why(error))
 
     def _parameters(self, request: Request, sampling: Sampling) -> dict[str, Any]:
         """Builds the API parameters of a request, omitting those that the server has rejected before."""
@@ -207,6 +244,8 @@ class Endpoint:
         """Describes `error` in one line, quoting the server's message if there is one, with the API key masked."""
         if isinstance(error, openai.APIStatusError):
             why = f"HTTP {error.status_code}: {_words(error)}"
+            if (pause := _asked_pause(error.response)) > _LONGEST_PAUSE:
+                why += f" (it asks for a pause of {pause / 60:,.0f} minutes; resume after that)"
         elif isinstance(error, openai.APITimeoutError):
             why = f"no answer within {self._config.timeout:g} s"
         elif isinstance(error.__cause__, httpx2.DecodingError):
@@ -242,11 +281,29 @@ class _HttpClient(openai.DefaultAsyncHttpxClient):
             _completion(response)
         elif "insufficient_quota" in response.text:
             response.headers["x-should-retry"] = "false"  # Retrying cannot fix an exhausted quota.
+        elif _CLIENT_PAUSE < (pause := _asked_pause(response)) <= _LONGEST_PAUSE:
+            _log.warning("HTTP %d: waits for %.0f s, as the server asks", response.status_code, pause)
+            await asyncio.sleep(pause)
+            response.headers["retry-after-ms"] = "1"  # It takes precedence.
         return response
 
 
-def _completion(response: httpx2.Response) -> Completion:
-    """The chat completion in a response. Raises `httpx2.DecodingError`, which the client retries, for anything else."""
+def _asked_pause(response: httpx2.Response) -> float:
+    """Returns the seconds of a response's `Retry-After`, which may be a date. Returns 0 without a valid one."""
+    asked = response.headers.get("retry-after", "")
+    with suppress(ValueError):
+        return float(asked)
+    with suppress(ValueError):
+        return parsedate_to_datetime(asked).timestamp() - time.time()
+    return 0.0
+
+
+def _completion(response: httpx2.Response) -> tuple[Completion, bool]:
+    """Returns the chat completion in a response without its thinking, and whether the model has thought.
+
+    Raises:
+        httpx2.DecodingError: for any other response. The client retries it.
+    """
     fault = "its body is not JSON"
     try:
         body = response.json()
@@ -255,6 +312,8 @@ def _completion(response: httpx2.Response) -> Completion:
         text, declined = choice["message"].get("content"), choice["message"].get("refusal")
         reason, usage = choice.get("finish_reason"), body.get("usage") or {}
         input_tokens, output_tokens = usage.get("prompt_tokens") or 0, usage.get("completion_tokens") or 0
+        thinking = choice["message"].get("reasoning_content") or choice["message"].get("reasoning")
+        thinking = thinking or (usage.get("completion_tokens_details") or {}).get("reasoning_tokens")
         if not isinstance(text, str | None):
             fault = "its text is no string"
             raise TypeError(type(text))
@@ -264,13 +323,18 @@ def _completion(response: httpx2.Response) -> Completion:
     except (AttributeError, LookupError, TypeError, ValueError) as error:
         raise httpx2.DecodingError(fault, request=response.request) from error
     declined = declined or ("content filter" if reason == "content_filter" else None)
-    return Completion(
-        "" if declined else text or "",
+    text = text or ""
+    # A chat template may have opened the block. Tags in a JSON object are quoted.
+    if begins_with_thinking(text) or ("</think>" in text and "<think>" not in text and not text.startswith("{")):
+        text, thinking = without_thinking(text), True
+    completion = Completion(
+        "" if declined else text,
         truncated=reason == "length",
         failed=f"the model declined: {declined}" if declined else None,
         input_tokens=input_tokens,
         output_tokens=output_tokens,
     )
+    return completion, bool(thinking)
 
 
 def _may_be_content_rejection(error: openai.APIError) -> bool:

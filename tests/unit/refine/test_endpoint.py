@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import logging
 import pickle
 from datetime import UTC, datetime, timedelta
@@ -136,7 +137,7 @@ def test_a_server_that_asks_for_an_hour_is_not_waited_for() -> None:
     hour = fails(429, "come back later", retry_after="3600")
     with faulty_server(lambda n, asked: hour if asked["messages"][0]["content"] == "a" else says("b")) as server:
         first, second = call(endpoint(server), "a", "b")
-    assert first.failed == "HTTP 429: come back later"
+    assert first.failed == "HTTP 429: come back later (it asks for a pause of 60 minutes; resume after that)"
     assert second.text == "b"
     assert len(server.requests) == 5  # Once more, between two greetings.
 
@@ -305,7 +306,7 @@ def test_an_answer_that_the_token_limit_ends_is_truncated() -> None:
     with faulty_server(says("half", finish_reason="length"), says(None, finish_reason="length")) as server:
         model = endpoint(server)
         assert call(model)[0] == Completion("half", truncated=True, input_tokens=7, output_tokens=3)
-        assert call(model)[0] == Completion("", truncated=True, input_tokens=7, output_tokens=3)
+        assert call(model)[0] == Completion("", truncated=True, input_tokens=21, output_tokens=9)
 
 
 @pytest.mark.parametrize(
@@ -348,3 +349,50 @@ def test_a_key_that_cannot_be_one_is_not_shown(monkeypatch: pytest.MonkeyPatch) 
     with pytest.raises(ConfigError, match=r"api_key_env: JUDGE_KEY holds characters") as caught:
         Endpoint("judge", config())
     assert KEY not in str(caught.value)
+
+
+@pytest.mark.parametrize("thinking", [500, 5000])
+@pytest.mark.parametrize(
+    ("cut_off", "whole"),
+    [
+        ({"content": None}, {"content": "Oslo"}),
+        ({"content": "O", "reasoning_content": "Hm."}, {"content": "Oslo", "reasoning_content": "Hm."}),
+        ({"content": "<think>Let me see"}, {"content": "<think>Hm.</think>\n\nOslo"}),
+        ({"content": "Hm.</think>"}, {"content": "Hm.</think>Oslo"}),
+    ],
+)
+def test_a_model_that_thinks_gets_room_for_it_and_only_its_answer_counts(
+    cut_off: dict[str, str], whole: dict[str, str], thinking: int
+) -> None:
+    def thinks(_: int, asked: dict[str, Any]) -> Reply:
+        if asked["max_tokens"] < thinking:
+            return says(None, message=cut_off, finish_reason="length")
+        return says(None, message=whole)
+
+    with faulty_server(thinks) as server:
+        model = endpoint(server, concurrency=1)
+        found = call(model, "a", "b")
+    assert [(one.text, one.trouble) for one in found] == [("Oslo", None)] * 2
+    assert [asked["max_tokens"] for asked in server.requests].count(9) == 1
+    assert sum(one.output_tokens for _, one in model.received) == 3 * len(server.requests)
+
+
+def test_a_model_that_thinks_answers_on_a_server_with_a_short_context() -> None:
+    def serves(_: int, asked: dict[str, Any]) -> Reply:
+        return fails(400, "maximum context length is 512") if asked["max_tokens"] > 512 else says("<think></think>Oslo")
+
+    with faulty_server(serves) as server:
+        assert [one.text for one in call(endpoint(server, concurrency=1), "a", "b")] == ["Oslo", "Oslo"]
+
+
+def test_a_pause_of_ten_minutes_is_waited_for(monkeypatch: pytest.MonkeyPatch) -> None:
+    pauses, sleep = [], asyncio.sleep
+
+    async def short_sleep(seconds: float) -> None:
+        pauses.append(seconds)
+        await sleep(0)
+
+    monkeypatch.setattr(asyncio, "sleep", short_sleep)
+    with faulty_server(fails(429, retry_after="600"), echo) as server:
+        assert call(endpoint(server))[0].text == "HI"
+    assert (pauses.count(600), len(server.requests)) == (1, 2)
