@@ -63,16 +63,24 @@ def noted_scale(run_dir: Path) -> int | None:
     return read_json(path).get("rollouts") if (path := run_dir / _FILE).exists() else None
 
 
+def trains(run: Path) -> bool:
+    """Returns whether a training in a run folder has said how to reach it. It may have been killed since."""
+    return bool(_records(run))
+
+
+def _records(run: Path) -> list[Path]:
+    return [path for path in (run / _FILE, *sorted(run.glob(f"methods/**/{_FILE}"))) if path.exists()]
+
+
 def find(run: Path) -> Path:
     """Returns the `cluster.json` of the active training in a run folder, which may be a baseline's or a comparison's.
 
     Raises:
         RaftError: if nothing is training there.
     """
-    found = next((path for path in (run / _FILE, *sorted(run.glob(f"methods/**/{_FILE}"))) if path.exists()), None)
-    if found is None:
+    if not (found := _records(run)):
         raise RaftError(f"{run}: nothing trains in this run folder at the moment; stage 2 alone can be asked")
-    return found
+    return found[0]
 
 
 def is_known(address: str) -> bool:

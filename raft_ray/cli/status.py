@@ -19,15 +19,25 @@ def status(
 ) -> None:
     """Show what a run is doing, and which role holds the others up.
 
-    Lists actors, versions of the weights, the queue, and rates.
+    Lists actors, versions of the weights, the queue, and rates. Outside a
+    training it says whether the run is running, interrupted or finished.
 
     [bold]Examples[/bold]
       raft-ray status runs/demo
       watch raft-ray status runs/demo
     """
-    from actors.runtime.attach import ask
+    from actors.runtime.attach import ask, trains
+    from raft_ray.cli.run_state import RunState, describe_state, run_state
+    from raft_ray.runs.records import steps_done
+    from raft_ray.system.printable import printable
 
-    found = ask(run.absolute(), "status", address=address)
+    run = run.absolute()
+    state = run_state(run)
+    if not (trains(run) and (state is RunState.running or address)):
+        steps = steps_done(run)
+        print(json.dumps({"state": state, "step": steps}) if as_json else printable(describe_state(run, state, steps)))
+        return
+    found = {"state": RunState.running} | ask(run, "status", address=address)
     if as_json:
         print(json.dumps(found))
         return

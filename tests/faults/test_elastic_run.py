@@ -61,5 +61,5 @@ def test_the_command_line_scales_a_run_up_and_down_and_shows_its_status(
         "50 -> 1 rollout actors",
     ]
     ended = raft_ray("status", str(folder))
-    assert ended.returncode == 1
-    assert "nothing trains in this run folder at the moment" in ended.stderr
+    assert ended.returncode == 0
+    assert "its model is in" in ended.stdout
