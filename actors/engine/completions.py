@@ -66,9 +66,7 @@ class Completer:
     def _prompt(self, request: Request) -> list[int]:
         if not request.text:
             return self.chat.prompt(request.chat)
-        tokenizer = self.chat.tokenizer
-        opening = [token for token in tokenizer("").input_ids[:1] if token == tokenizer.bos_token_id]
-        return [*opening, *self.chat.content(request.text)]
+        return [*self.chat.opening, *self.chat.content(request.text)]
 
     def _placed(self, ids: list[int], logprobs: list[float]) -> list[tuple[int, float]]:
         return [(len(self.chat.text(ids[:count])), logprob) for count, logprob in enumerate(logprobs, start=1)]

@@ -14,13 +14,13 @@ from raft_ray.data import Row, RowTable
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
 from raft_ray.data.own_domain import has_own_domain
 from raft_ray.data.run_tables import RunTables
-from raft_ray.data.table_language import language_sample
+from raft_ray.data.table_language import table_language
 from raft_ray.data.taught_rows import shared_system_prompt
 from raft_ray.errors import DataError
-from raft_ray.matching.languages import ENGLISH, language_of
-from raft_ray.models.adapters import mlp_outputs
+from raft_ray.matching.languages import ENGLISH, LANGUAGE_NAMES
+from raft_ray.models.adapters import mlp_output_layers, mlp_outputs
 from raft_ray.models.chat import Chat
-from raft_ray.models.entailment import model_for
+from raft_ray.models.entailment import MULTILINGUAL_MODEL
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.planning.workload import InputProfile, Lengths
 
@@ -39,19 +39,18 @@ def profile_inputs(config: Config, scope: Scope, tables: RunTables | None = None
     sample = train.sample(KIND_SAMPLE)
     answers = [row.answer for row in sample]
     kind = table_kind(answers) if answers else None
-    text = language_sample(train or test)
-    language = language_of(text)
+    language = table_language(sample or test.sample(KIND_SAMPLE), data.language)
+    nli_model = MULTILINGUAL_MODEL if language in LANGUAGE_NAMES else DEFAULT_NLI_MODEL
     teaching = Teaching(data.teaches, "you have said so")
     is_documents = _are_about_passages(train)
     if is_documents and data.teaches is Teaches.auto:
         teaching = Teaching(Teaches.knowledge, "its questions are about documents")
     elif kind and data.teaches is Teaches.auto:
-        teaching = decide_teaching(sample, kind, model_for(text, config.eval.entailment_model))
+        teaching = decide_teaching(sample, kind, nli_model if config.eval.entailment_model else None)
     if kind is AnswerKind.labels and teaching.teaches is Teaches.knowledge:
         kind = AnswerKind.facts
     chats = len(train.chat_starts(data))
     model = models.empty_model(folder, config.model)
-    outputs = tuple(mlp_outputs(model))
     return InputProfile(
         folder=folder,
         parameters=sum(parameter.numel() for parameter in model.parameters()),
@@ -63,11 +62,8 @@ def profile_inputs(config: Config, scope: Scope, tables: RunTables | None = None
         train=table_lengths(train, chat),
         test=table_lengths(test, chat),
         later_turns=len(train) - chats,
-        mlp_outputs=outputs,
-        mlp_width=max(
-            (getattr(layer, "in_features", 0) for name, layer in model.named_modules() if name.endswith(outputs)),
-            default=0,
-        ),
+        mlp_outputs=tuple(mlp_outputs(model)),
+        mlp_width=max((model.get_submodule(name).in_features for name in mlp_output_layers(model)), default=0),
         has_choices=any(row.choices for row in test.sample(LONGEST_ROWS)),
         teaches=teaching.teaches,
         teaches_reason=teaching.reason,
@@ -76,9 +72,9 @@ def profile_inputs(config: Config, scope: Scope, tables: RunTables | None = None
         language=language,
         contexts=train.contexts,
         is_documents=is_documents,
-        has_own_domain=has_own_domain(sample),
+        has_own_domain=has_own_domain(sample, language),
         system=shared_system_prompt(sample),
-        nli_model=model_for(text, DEFAULT_NLI_MODEL),
+        nli_model=nli_model,
     )
 
 

@@ -14,7 +14,7 @@ import json
 import warnings
 from collections import Counter
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, nullcontext
 from importlib.util import find_spec
 from typing import TYPE_CHECKING, Any
 
@@ -53,8 +53,12 @@ def packs_experts(model: Any) -> bool:
     return any(parameter.ndim == 3 and ".experts." in name for name, parameter in model.named_parameters())
 
 
-def adaptable_layers(model: Any) -> set[str]:
-    """Names of the linear layers of a model's decoder that an adapter can be added to, and merged into."""
+def adaptable_layers(model: Any, *, for_peft: bool = True) -> set[str]:
+    """Names of the linear layers of a model's decoder that an adapter can be added to, and merged into.
+
+    Args:
+        for_peft: the adapter is exported, so peft must find the layers again. Beside packed experts, it finds no MLPs.
+    """
     from torch import nn
 
     from raft_ray.models.head import decoder_of
@@ -65,7 +69,7 @@ def adaptable_layers(model: Any) -> set[str]:
         fit -= {id(getattr(mixer, name, None)) for name in _OF_MAMBA}
     linear = {name: module for name, module in model.named_modules() if isinstance(module, nn.Linear)}
     uses = Counter(id(module.weight) for module in linear.values())
-    barred: set[str] = _OF_EXPERTS if packs_experts(model) else set()
+    barred: set[str] = _OF_EXPERTS if for_peft and packs_experts(model) else set()
     return {
         name
         for name, module in linear.items()
@@ -82,12 +86,18 @@ def mlp_outputs(model: Any) -> list[str]:
     return [end for end in _MLP_OUTPUTS if any(_ends(name, [end]) for name in linear)]
 
 
+def mlp_output_layers(model: Any) -> list[str]:
+    """Returns the names of the MLPs' output layers in order, with those of shared experts and dense layers."""
+    linear = adaptable_layers(model, for_peft=False)
+    return [name for name, _ in model.named_modules() if name in linear and is_mlp_output(name)]
+
+
 def is_mlp_output(layer: str) -> bool:
     """Returns whether `layer` is the name of an MLP's output layer."""
     return _ends(layer, list(_MLP_OUTPUTS))
 
 
-def target_modules(model: Any, wanted: str | list[str]) -> tuple[list[str], list[str]]:
+def target_modules(model: Any, wanted: str | list[str], *, for_peft: bool = True) -> tuple[list[str], list[str]]:
     """Resolves `learner.lora.target_modules` (`wanted`) for a model that has no adapter yet.
 
     Returns:
@@ -97,7 +107,7 @@ def target_modules(model: Any, wanted: str | list[str]) -> tuple[list[str], list
     Raises:
         ModelError: if a name matches no adaptable linear layer.
     """
-    linear = adaptable_layers(model)
+    linear = adaptable_layers(model, for_peft=for_peft)
     there = sorted({name.rpartition(".")[2] for name in linear})
     if not there:
         raise ModelError(f"{_KEY}={wanted}: {type(model).__name__} has no linear layers; set learner.lora.rank=0")
@@ -116,7 +126,7 @@ def _ends(name: str, ends: list[str]) -> bool:
     return f".{name}".endswith(tuple(f".{end}" for end in ends))
 
 
-def add_adapter(model: Any, lora: LoraConfig, seed: int) -> None:
+def add_adapter(model: Any, lora: LoraConfig, seed: int, *, for_peft: bool = True) -> None:
     """Put a new adapter into a model on the CPU and freeze all else; what the model computes stays the same, bit for
     bit in float32. A is drawn from `seed` alone, so that all ranks draw the same. A model without values (on the meta
     device) gets its shapes. Raises `ModelError` without peft, and for layers that cannot be adapted."""
@@ -127,16 +137,29 @@ def add_adapter(model: Any, lora: LoraConfig, seed: int) -> None:
         )
     import peft
 
-    ends, others = target_modules(model, lora.target_modules)
+    ends, others = target_modules(model, lora.target_modules, for_peft=for_peft)
     settings = peft.LoraConfig(
         task_type="CAUSAL_LM",
         lora_dropout=lora.dropout,
         exclude_modules=others or None,
         **{name: getattr(lora, key) for key, name in FIELDS.items()} | {"target_modules": ends},
     )
-    _inject(settings, model, seed, f"{_KEY}={lora.target_modules}")
+    with nullcontext() if for_peft else _literal_targets(model):
+        _inject(settings, model, seed, f"{_KEY}={lora.target_modules}")
     if not next(model.parameters()).is_meta:
         _check_called(model, adapted_layers(model))
+
+
+@contextmanager
+def _literal_targets(model: Any) -> Iterator[None]:
+    """Hides the architecture from peft, which would take any `down_proj` of a mixture of experts for the experts'."""
+    kind, model.config.model_type = model.config.model_type, ""
+    try:
+        yield
+    finally:
+        del model.config.model_type  # It is usually the class's.
+        if model.config.model_type != kind:
+            model.config.model_type = kind
 
 
 def load_adapter(model: Any, folder: str, *, allow_pickle: bool, lora: LoraConfig | None = None) -> None:

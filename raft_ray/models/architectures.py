@@ -60,6 +60,16 @@ def computes_alike(one: Any, other: Any) -> bool:
     return all(computes_alike(one[key], other[key]) for key in common if not str(key).endswith(_METADATA_SUFFIXES))
 
 
+def layer_values(text: Any, key: str) -> list[Any]:
+    """Returns the values that a text config gives its layers for `key`, without unset ones.
+
+    Some configs list a value per layer. Others, such as Gemma 4's, have a config for each layer.
+    """
+    layers = text.per_layer_config if key in (getattr(text, "per_layer_attributes", None) or ()) else [text]
+    values = (getattr(layer, key, None) for layer in layers)
+    return [each for value in values for each in (value if isinstance(value, list | tuple) else [value]) if each]
+
+
 def longest_sequence(text: Any) -> int | None:
     """Returns the maximum sequence length in a text config, or None if it states none."""
     return min((int(length) for key in LENGTHS if (length := getattr(text, key, None))), default=None)
@@ -69,7 +79,7 @@ def attention_window(text: Any) -> int | None:
     """Returns the smallest attention window in a text config, or None if all layers use full attention."""
     if set(getattr(text, "layer_types", None) or ()) == {"full_attention"}:
         return None
-    windows = (getattr(text, key, None) for key in WINDOWS)
+    windows = (window for key in WINDOWS for window in layer_values(text, key))
     return min((window for window in windows if isinstance(window, int) and window > 0), default=None)
 
 

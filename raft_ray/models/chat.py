@@ -141,6 +141,15 @@ class Chat:
         self._check_read(tuple(each["role"] for each in without_tools(messages)))
         return self._encode(self._render(messages, generate=True))
 
+    @cached_property
+    def opening(self) -> list[int]:
+        """The BOS token with which a plain text must begin, if the tokenizer or the chat template adds one.
+
+        A token that opens every turn, which some tokenizers call their BOS, is none.
+        """
+        bos, ids = self.tokenizer.bos_token_id, self.prompt([{"role": "user", "content": _QUESTION}])
+        return [bos] if self.tokenizer("").input_ids[:1] == [bos] or (ids[0] == bos and bos not in ids[1:]) else []
+
     def turn(self, messages: Messages, answer: str) -> list[int]:
         """Returns the token ids of `answer` as an assistant turn, up to and including the first stop token.
 

@@ -20,7 +20,7 @@ from torch import Tensor, nn
 
 from raft_ray.config import Config, LoraConfig
 from raft_ray.errors import ModelError, RaftError, first_line
-from raft_ray.models.adapters import adapted_layers, add_adapter, mlp_outputs, target_modules
+from raft_ray.models.adapters import adapted_layers, add_adapter, mlp_output_layers
 
 FILE = "damping.safetensors"
 FROZEN_SHARE = 0.4
@@ -69,12 +69,12 @@ def add_damped_adapter(model: Any, config: Config) -> None:
     """
     rank, lora = config.distill.damping.rank, config.learner.lora
     if not lora.rank:
-        if not (layers := _upper_mlp_outputs(model)):
+        if not (layers := mlp_output_layers(model)):
             raise ModelError(
                 f"distill.damping.rank={rank}: {type(model).__name__} has no dense MLPs to train; set it to 0"
             )
-        lora = LoraConfig(rank=rank, alpha=rank, target_modules=layers)
-    add_adapter(model, lora, config.run.seed)
+        lora = LoraConfig(rank=rank, alpha=rank, target_modules=layers[int(FROZEN_SHARE * len(layers)) :])
+    add_adapter(model, lora, config.run.seed, for_peft=config.learner.lora.rank > 0)
     generator = torch.Generator().manual_seed(config.run.seed)
     for layer in adapted_layers(model).values():
         ((name, plain),) = layer.lora_A.items()
@@ -82,15 +82,6 @@ def add_damped_adapter(model: Any, config: Config) -> None:
         if config.learner.lora.rank:
             mixing = (torch.randn(lora.rank, rank, generator=generator, device="cpu") / rank**0.5).to(plain.weight)
         layer.lora_A[name] = DampedInput(plain.weight.new_zeros(rank, plain.in_features), mixing)
-
-
-def _upper_mlp_outputs(model: Any) -> list[str]:
-    if not (ends := mlp_outputs(model)):
-        return []
-    _, excluded = target_modules(model, ends)
-    endings = tuple(f".{end}" for end in ends)
-    names = [name for name, _ in model.named_modules() if name.endswith(endings) and name not in excluded]
-    return names[int(FROZEN_SHARE * len(names)) :]
 
 
 def damped_inputs(model: Any) -> dict[str, DampedInput]:

@@ -22,7 +22,6 @@ from raft_ray.distill.damping import MAX_BYTES
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.order import Phase
 from raft_ray.planning import memory, working_memory
-from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.planning.memory import CUDA_CONTEXT_BYTES, USABLE_HOST_SHARE, Activations, Plan
 from raft_ray.planning.model_sizes import model_size, student_size
 from raft_ray.system.machine import GIB, Machine
@@ -89,7 +88,7 @@ def estimated_plan(config: Config, folder: str, machine: Machine) -> Plan:
         learner=learner + memory.learner_holdings(config, folder).beside,
         teacher=working_memory.teacher_workspace(model_size(config, teacher), max(config.teacher.tokens, length)),
         # New weights arrive in parts, outside vLLM's share. An engine that wakes takes them before its KV cache.
-        engine=0 if config.takes_turns else min(PACKED_BYTES, size.weight_bytes),
+        engine=0 if config.takes_turns else size.incoming_bytes,
     )
     return memory.assemble_plan(config, folder, teacher, machine, activations)
 

@@ -16,7 +16,6 @@ from raft_ray.distill.encoding import teacher_folder
 from raft_ray.planning import demands
 from raft_ray.planning.demands import Demand
 from raft_ray.planning.gpu_layouts import LayoutKeys, candidate_layouts, inference_layout, training_kinds
-from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.planning.memory import CUDA_CONTEXT_BYTES, MAX_ENGINE_SHARE, with_fitting_adapter
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.planning.resources import fits_nodes, stages
@@ -147,8 +146,9 @@ class LayoutSearch:
         counts = range(1, max(node.gpus for node in self._nodes()) + 1)
 
         def holds_engine(gpus: int) -> bool:
-            needed = demands.engine_bytes(config, folder, machine, gpus) + CUDA_CONTEXT_BYTES + PACKED_BYTES
-            splits = gpus.bit_count() == 1 and model_size(config, folder).splits_over(gpus)
+            size = model_size(config, folder)
+            needed = demands.engine_bytes(config, folder, machine, gpus) + CUDA_CONTEXT_BYTES + size.incoming_bytes
+            splits = gpus.bit_count() == 1 and size.splits_over(gpus)
             return splits and needed + min(machine.gpus) / 100 <= demands.usable_gpu_bytes(machine)
 
         def holds_teacher(gpus: int) -> bool:

@@ -19,13 +19,14 @@ from raft_ray import models
 from raft_ray.config import Config, LoraBase
 from raft_ray.distill.student import as_trained, training_dtype
 from raft_ray.models.adapters import adaptable_layers, adapted_layers
-from raft_ray.models.architectures import longest_sequence
+from raft_ray.models.architectures import layer_values, longest_sequence
 from raft_ray.models.damped_adapter import damped_inputs
 from raft_ray.models.half_storage import HALF, is_large
 from raft_ray.models.head import Head
 from raft_ray.models.load_checks import settle_attention
 from raft_ray.models.loading import declared_dtype
 from raft_ray.models.quantised import saved_bytes
+from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.planning.live_memory import LiveTensors
 
 NEEDS_VALUES = (RuntimeError, TypeError, ValueError, AttributeError)
@@ -56,6 +57,7 @@ class ModelSize:
     """The dtype of the model's files, by its config."""
     half_storable: int = 0
     """The weights that a large model can keep in half precision while it computes in float32; 0 for a small one."""
+    largest_tensor_bytes: int = 0
 
     @property
     def itemsize(self) -> int:
@@ -67,6 +69,11 @@ class ModelSize:
         if dtype is self.stored_as:
             return self.parameters
         return self.half_storable if dtype is torch.float32 and self.stored_as in HALF else 0
+
+    @property
+    def incoming_bytes(self) -> int:
+        """The bytes that new weights take in an engine beside its own. No tensor is cut, and vLLM copies each once."""
+        return min(max(PACKED_BYTES, 2 * self.largest_tensor_bytes), self.weight_bytes)
 
     def cache_bytes(self, tokens: int, gpus: int = 1) -> int:
         """Returns the bytes of the keys and values of `tokens` tokens on each GPU, if every layer has attention."""
@@ -158,8 +165,7 @@ def _count_model(model: Any, stored_as: torch.dtype | None) -> ModelSize:
     vocabulary, hidden = Head.of(model).weight.shape
 
     def dimension(name: str, default: int) -> int:
-        value = getattr(text, name, None) or default
-        return int(max(value) if isinstance(value, list | tuple) else value)  # Some models list a value per layer.
+        return int(max(layer_values(text, name), default=default))
 
     # vLLM holds a layer's query, key and value weights in one tensor, and its gate and up weights in another.
     fused = Counter[str]()
@@ -181,6 +187,7 @@ def _count_model(model: Any, stored_as: torch.dtype | None) -> ModelSize:
         vocabulary=vocabulary,
         context=longest_sequence(text),
         stored_as=stored_as,
+        largest_tensor_bytes=max(fused.values()),
         half_storable=sum(model.get_submodule(name).weight.numel() for name in adaptable_layers(model))
         * is_large(text),
     )

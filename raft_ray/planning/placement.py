@@ -69,7 +69,7 @@ def choose_placement(
     """
     config = chooser.config
     adapter: LayoutKeys = {"learner.lora.rank": 16}
-    if config.distill.damping.rank and "learner.lora.rank" in config.run.auto:
+    if config.distill.damping.rank and profile.mlp_outputs and "learner.lora.rank" in config.run.auto:
         adapter["learner.lora.target_modules"] = list(profile.mlp_outputs)
     search = LayoutSearch(deepcopy(config), profile.folder, machine, adapter, scope, chooser.compares)
     if not {"rollout.num_gpus", "teacher.num_gpus", "learner.num_gpus"} <= set(config.run.auto):

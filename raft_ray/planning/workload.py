@@ -39,9 +39,9 @@ class InputProfile:
     later_turns: int = 0
     """How many of the rows continue a chat, and so are trained in the step of its first row."""
     mlp_outputs: tuple[str, ...] = ()
-    """The names of the layers that damping can train."""
+    """The names of the MLPs' output layers that an exported adapter can have."""
     mlp_width: int = 0
-    """The most inputs of any of these layers."""
+    """The most inputs of a layer that damping can train; 0 if there is none."""
     has_choices: bool = False
     """Whether test questions name choices, among which the model picks by the likelihood of a bare answer."""
     teaches: Teaches = Teaches.auto

@@ -207,6 +207,27 @@ SYNCED: dict[str, Callable[[], Any]] = {
 }
 """Those that weight sync alone is tested with."""
 
+PLANNED: dict[str, Callable[[], Any]] = {
+    # The width of its heads differs by layer.
+    "gemma4": lambda: hf.Gemma4TextConfig(
+        **_HEADS,
+        global_head_dim=64,
+        layer_types=["sliding_attention", "full_attention"],
+        sliding_window=32,
+        vocab_size_per_layer_input=SIZE,
+        hidden_size_per_layer_input=16,
+    ),
+    "qwen35": lambda: hf.Qwen3_5TextConfig(
+        **_HEADS,
+        layer_types=["linear_attention", "full_attention"],
+        linear_num_key_heads=2,
+        linear_num_value_heads=2,
+        linear_key_head_dim=16,
+        linear_value_head_dim=16,
+    ),
+}
+"""Those that the preset `auto` alone is tested with."""
+
 BEYOND = ("granitehybrid", "qwen3next", "llama4", "gemma3vision", "mistral3")
 """Those that learners alone are tested with."""
 _UNSHARED = {"gemma2", "gemma3", "mistral", "gptoss", "bloom", *BEYOND} - {"mistral3"}
@@ -217,7 +238,7 @@ SHARING = {name: name not in _UNSHARED for name in CONFIGS}
 def make_model(name: str, seed: int = 0) -> Any:
     """A float32 model of `CONFIGS[name]` in evaluation mode, which attends by its own code."""
     torch.manual_seed(seed + sum(map(ord, name)))
-    config = (CONFIGS | SYNCED)[name]()
+    config = (CONFIGS | SYNCED | PLANNED)[name]()
     config.dtype = "float32"
     model = auto_class(config).from_config(config, attn_implementation="eager")
     return change(model.float().eval(), 0.1)
