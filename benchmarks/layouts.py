@@ -75,7 +75,7 @@ def plan_run(folder: str, machine: Machine, *keys: str, prompt: int = 100, scope
         train=lengths,
         test=lengths,
         mlp_outputs=() if size.model_type == "qwen3_moe" else ("down_proj",),
-        mlp_width=size.mlp_width,
+        mlp_width=0 if size.model_type == "qwen3_moe" else size.mlp_width,
     )
     choose_protection(chooser, profile)
     choose_limits(chooser, profile)

@@ -88,7 +88,7 @@ def _choose_for_damping(chooser: Chooser, profile: InputProfile, share: float) -
 
 
 def _damping_obstacle(config: Config, profile: InputProfile) -> str | None:
-    if not profile.mlp_outputs:
+    if not profile.mlp_width:
         return "the model has no dense MLPs"
     if config.learner.lora.dora:
         return "DoRA is trained"
