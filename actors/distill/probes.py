@@ -32,6 +32,7 @@ from raft_ray.models.prompts import EncodedRows
 SHARING_ERROR = {False: 1e-3, True: 0.1}
 """The tolerated relative difference of hidden states with a shared prompt
 (`raft_ray.distill.student.sharing_error`)."""
+FIRST_LATER_PROBE = 8
 
 
 def may_share_prompts(
@@ -87,12 +88,21 @@ def probed_versions(config: Config) -> int:
 
     Each such update carries a probe: a text with the learner's log-probabilities, which vLLM must reproduce.
 
-    The first adapter has B = 0, so it cannot show that an engine leaves it out. An engine that sleeps wakes from a new
-    backup for the second version, and from a kept one for the third. In flight, an engine has no time for a probe.
+    The first load has the weights of the model's files, so it cannot show that an engine ignores an update. An engine
+    that sleeps wakes from a new backup for the second version, and from a kept one for the third. In flight, an engine
+    has no time for a probe.
     """
     if config.takes_turns:
         return 2
-    return int(config.swaps_adapters and not config.sync.in_flight)
+    return int(not config.sync.in_flight)
+
+
+def is_probed_later(config: Config, version: int) -> bool:
+    """Returns whether `version` is one of 8, 16, 32, ..., which carry a probe too.
+
+    The first updates of a warm-up change the log-probabilities by less than rounding does.
+    """
+    return version >= FIRST_LATER_PROBE and version.bit_count() == 1 and not config.sync.in_flight
 
 
 def make_probe(engine: Any, config: Config, folder: str, table: EncodedRows) -> Probe:

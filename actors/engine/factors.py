@@ -24,6 +24,7 @@ from raft_ray.models.adapters import (
     adapter_parameters,
     factors,
     is_mlp_output,
+    packs_experts,
     persistent_buffers,
     with_update,
 )
@@ -60,11 +61,6 @@ def _trains_a(layer: Any) -> bool:
     return any(True for _ in layer.lora_A.parameters())
 
 
-def changes_mlp_outputs_alone(given: Mapping[str, Tensor]) -> bool:
-    """Returns whether vLLM can reload the adapted layers without the others. It fuses MLP outputs with no other."""
-    return all(is_mlp_output(name.rpartition(".")[0]) for name in given)
-
-
 class FrozenWeights:
     """The weights beneath the learners' adapter, mapped from the model's files.
 
@@ -79,6 +75,13 @@ class FrozenWeights:
     def tensors(self) -> list[Tensor]:
         """Returns the frozen weights, in the precision of their files."""
         return list(self._model.parameters())
+
+    def reloads_alone(self, given: Mapping[str, Tensor]) -> bool:
+        """Returns whether vLLM can reload the adapted layers without the others.
+
+        It fuses an MLP's output with no other layer, unless that is a shared expert's.
+        """
+        return all(is_mlp_output(name.rpartition(".")[0]) for name in given) and not packs_experts(self._model)
 
     def merged(self, given: Mapping[str, Tensor], *, whole: bool) -> Iterator[tuple[str, Tensor]]:
         """Yields the tensors that `full_tensors` would yield for the learners' model, one at a time.

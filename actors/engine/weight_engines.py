@@ -53,6 +53,7 @@ class Recording:
         if next((each.tie_word_embeddings for each in configs if hasattr(each, "tie_word_embeddings")), False):
             # One tensor under two names; during a reload the tie is open.
             self.missing = {key: name for key, name in self.missing.items() if not re.search(TIED_HEADS, name)}
+        self.expected = len(self.missing)
 
     def update_weights(self, update_info: dict[str, Any]) -> None:
         # Stand in for the model, to intercept the transfer engine's calls to `load_weights`.
@@ -110,6 +111,11 @@ class WorkerExtension:
         """Returns the checksum of the last weight update's tensors, and the names of the parameters it left out."""
         engine = self.weight_transfer_engine
         return engine.checksum.value(), sorted(engine.missing.values())
+
+    def count_reloaded(self) -> int:
+        """Returns the number of parameters that the last weight update covered. vLLM drops unknown names silently."""
+        engine = self.weight_transfer_engine
+        return int(engine.expected - len(engine.missing))
 
     def swap_adapter(self, packed: PackedWeights, settings: dict[str, Any]) -> tuple[int, list[str]]:
         """Replaces this worker's LoRA adapter. vLLM reads it from a temporary folder that is deleted at once.

@@ -37,6 +37,7 @@ from actors.engine.weights import Checksum, full_tensors
 from actors.runtime.daemon_calls import call_in_daemon
 from actors.runtime.remote import Hung, failure, for_bytes, timeout_of, waited
 from raft_ray.config import Config, SyncBackend
+from raft_ray.models.probe import Probe
 from raft_ray.planning.learner_memory import PACKED_BYTES
 
 
@@ -88,6 +89,10 @@ class WeightPush(WeightSource):
                 self.failed.result(timeout=0)
             raise
         return self._checksum.value(), sum(self.sizes())
+
+    def compare(self, probe: Probe) -> None:
+        """Has the rollout actors, which are still held, reproduce `probe`. Raises `RaftError` on rank 0."""
+        self._call(f"checking version {self.version}", lambda _, actor: actor.compare.remote(probe))
 
     # vLLM's `WeightSource` interface. Under ZeRO-3 every rank must iterate, in step with the others.
 

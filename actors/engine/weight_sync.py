@@ -15,6 +15,7 @@ the learner sent, by checksum, and every parameter was covered. Nothing here dec
 
 from __future__ import annotations
 
+import logging
 import sys
 from collections import deque
 from collections.abc import Callable, Iterable, Iterator, Mapping
@@ -57,7 +58,7 @@ class WeightVersion:
     """The checksum of all tensors in order. Like `nbytes`, it is known only on rank 0."""
     nbytes: int = 0
     probe: Probe | None = None
-    """Log-probabilities that a vLLM engine with these weights must reproduce. Sent with a run's first versions."""
+    """Log-probabilities that a vLLM engine with these weights must reproduce. Sent with some versions only."""
     base: WeightVersion | None = None
     """The original weights, where `packed` is an adapter of theirs (`sync.adapter=hot`)."""
     further_parts: tuple[Any, ...] = ()
@@ -227,6 +228,7 @@ class WeightReceiver:
         self._frozen = frozen
         self._open = False
         self._asleep = False
+        self._reloads_parts = True
         self._base: int | None = None
         """The checksum of the last full weights loaded from the object store, which adapters may use as their base."""
 
@@ -261,9 +263,7 @@ class WeightReceiver:
                 for update, tensors in zip(updates, packed, strict=True):
                     (self._swap_adapter if update.base else self._load_whole)(update, tensors)
         if weights.probe is not None:
-            self.version = None
-            self._compare(weights.probe, or_adapter=base is not None and not weights.frozen_bytes)
-            self.version = weights.version
+            self.compare(weights.probe, or_adapter=base is not None and not weights.frozen_bytes)
 
     def sleep(self) -> None:
         """Frees the vLLM engine's GPU memory for training.
@@ -289,8 +289,7 @@ class WeightReceiver:
 
         An engine that holds an earlier version reloads only the layers that have changed, where vLLM can do that.
         """
-        from actors.engine.factors import changes_mlp_outputs_alone
-        from actors.engine.weights import Checksum, host_parts
+        from actors.engine.weights import Checksum
 
         assert self._frozen is not None
         has_weights, self.version = self.version is not None, None
@@ -299,12 +298,26 @@ class WeightReceiver:
             arrived = Checksum()
             given.update(arrived.over(chain(*parts)))
             self._check_sum(update.version, update.checksum, arrived.value())
-        whole = not (has_weights and changes_mlp_outputs_alone(given))
-        merged = Checksum()
+        version = updates[-1].version
+        if has_weights and self._reloads_parts and self._frozen.reloads_alone(given):
+            sent = self._load_merged(version, self._frozen.merged(given, whole=False), whole=False)
+            self._reloads_parts = set(self._engine.llm.collective_rpc("count_reloaded")) == {sent}
+            if self._reloads_parts:
+                return
+            logging.warning("%s: vLLM has dropped some of %d changed tensors, so all are reloaded", self.name, sent)
+        self._load_merged(version, self._frozen.merged(given, whole=True), whole=True)
+
+    def _load_merged(self, version: int, tensors: Iterable[tuple[str, torch.Tensor]], *, whole: bool) -> int:
+        """Loads `tensors` as `version`, and returns their number."""
+        from actors.engine.weights import Checksum, host_parts
+
+        checksum, count = Checksum(), 0
         self.start_update()
-        for part in host_parts(merged.over(self._frozen.merged(given, whole=whole)), MERGED_BYTES):
+        for part in host_parts(checksum.over(tensors), MERGED_BYTES):
+            count += sum(1 for _ in part)
             self.receive({"packed": part})
-        self.finish_update(updates[-1].version, merged.value(), whole=whole)
+        self.finish_update(version, checksum.value(), whole=whole)
+        return count
 
     def _swap_adapter(self, weights: WeightVersion, parts: list[PackedWeights]) -> None:
         (packed,) = parts
@@ -386,15 +399,17 @@ class WeightReceiver:
             sums = f"(checksum {arrived:08x}) arrived, checksum {sent:08x} was sent"
             raise RaftError(f"{self._where}: weights of version {version} {sums}")
 
-    def _compare(self, probe: Probe, *, or_adapter: bool) -> None:
+    def compare(self, probe: Probe, *, or_adapter: bool = False) -> None:
         """Checks that vLLM reproduces the learner's log-probabilities: a kernel may ignore weights that arrived
         intact."""
+        version, self.version = self.version, None
         if by := probe.difference(self._engine.logprobs(probe.prompt, probe.answer)):
             raise RaftError(
                 f"{self._where}: with the learner's weights its engine gives other log-probabilities than the learner, "
                 f"{by}; vLLM and transformers compute this architecture differently, so it cannot be trained on-policy"
                 + (", or its adapter apart from it (sync.adapter=merged)" if or_adapter else "")
             )
+        self.version = version
 
     @property
     def _where(self) -> str:

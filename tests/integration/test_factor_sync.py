@@ -37,6 +37,9 @@ class Served:
         self.actor.load_weights(weights)
         return self.actor._engine.logprobs(prompt, ANSWER)
 
+    def reloads_parts(self):
+        return self.actor._reloads_parts
+
     def mapped_layers(self):
         (model,) = self.actor._engine.llm.collective_rpc(lambda worker: worker.model_runner.get_model())
         layers = {name: getattr(layer, "cpu_linear", None) for name, layer in model.named_modules()}
@@ -80,6 +83,7 @@ def test_an_engine_computes_what_the_learner_does_from_the_factors_alone(
         assert (expected - before).abs().max() > max(0.01, 2 * tolerance), "an update that does nothing would go unseen"
         assert weights.nbytes == sum(each.nbytes for each in model.parameters() if each.requires_grad)
         before = expected
+    assert ray.get(served.reloads_parts.remote())
     # Only the layers that no adapter has changed can stay in the model's files.
     assert len(ray.get(served.mapped_layers.remote())) == (6 if "damping" in key else 0)
     with pytest.raises(RaftError, match="was sent"):

@@ -79,3 +79,10 @@ def test_no_row_may_leave_a_window_by_its_positions_or_by_its_indices(
     table = EncodedRows([EncodedRow(0, [1] * 10, [2] * 90, []), EncodedRow(1, [1] * 60, [2] * 5, [])])
     monkeypatch.setattr(probes, "sharing_error", lambda _, row, more, __: len(row.prompt + row.answer + more) > indices)
     assert probes.may_share_prompts(engine_of(**keys), config, table, float)[0] is may
+
+
+def test_weights_that_training_has_changed_are_verified_again_and_again() -> None:
+    config = settings.load("smoke")
+
+    assert probes.probed_versions(config) == 1
+    assert [version for version in range(100) if probes.is_probed_later(config, version)] == [8, 16, 32, 64]

@@ -8,6 +8,7 @@ from dataclasses import replace
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
+from unittest.mock import MagicMock
 
 import pytest
 import torch
@@ -116,6 +117,17 @@ def test_other_weights_than_the_learners_are_refused_and_nothing_is_held(
         made.load_weights(replace(weights, probe=PROBE))
     with pytest.raises(ActorLost, match="before it was given a weight version"):
         made.held()
+
+
+def test_pushed_weights_that_the_engine_computes_otherwise_with_are_refused(engine: FakeEngine) -> None:
+    made = receiver(engine)
+    made.finish_update(7, 0xABC)
+    made.compare(PROBE)
+    assert made.held() == 7
+    engine.found = [-1.0, -2.1]
+    with pytest.raises(RaftError, match="gives other log-probabilities than the learner"):
+        made.compare(PROBE)
+    assert made.version is None
 
 
 def test_an_engine_takes_up_the_base_once_and_every_adapter(engine: FakeEngine) -> None:
@@ -269,3 +281,17 @@ def test_vllm_is_given_tensors_as_checkpoints_have_them(kind: Any, tmp_path: Pat
     given, saved = dict(in_checkpoints(model.config, full_tensors(model, 0))), load_file(tmp_path / "model.safetensors")
     assert given.keys() == saved.keys()
     assert all(torch.equal(given[name], saved[name]) for name in saved)
+
+
+@pytest.mark.parametrize(("reloaded", "wholes"), [(1, [False, False]), (0, [False, True, True])])
+def test_all_weights_are_reloaded_if_vllm_drops_a_name_of_a_partial_update(
+    engine: FakeEngine, reloaded: int, wholes: list[bool]
+) -> None:
+    frozen = MagicMock(**{"merged.return_value": [("mlp.down_proj.weight", torch.ones(2))]})
+    vars(engine)["collective_rpc"] = lambda method: [reloaded if method == "count_reloaded" else (0, [])]
+    made = WeightReceiver("rollout-0", engine, SyncConfig(checksum=False), frozen)  # type: ignore[arg-type]
+    for version in range(3):
+        made.load_weights(WeightVersion(version, PackedWeights(), base=BASE, frozen_bytes=1))
+
+    assert [call.kwargs["whole"] for call in frozen.merged.call_args_list] == [True, *wholes]
+    assert made.held() == 2
