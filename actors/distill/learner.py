@@ -36,7 +36,7 @@ from actors.distill.learner_task import LearnerTask, TableRefs
 from actors.distill.learner_turns import LearnerTurns
 from actors.distill.metrics import Clock
 from actors.distill.model_export import export_model, export_shard
-from actors.distill.probes import DriftMeter, make_probe, may_share_prompts, probed_versions
+from actors.distill.probes import DriftMeter, is_probed_later, make_probe, may_share_prompts, probed_versions
 from actors.distill.student_engine import bind_device, make_engine
 from actors.engine.weight_sync import Publisher, WeightVersion
 from actors.engine.weights import adapter_tensors
@@ -412,9 +412,11 @@ class Rank:
         step = version + self.config.sync.max_staleness
         skips = [step % stream.every > 0 for stream in self.streams if stream.response is Response.sampled]
         # No vLLM engine loads the version of a step that skips all sampled streams.
-        if self.probes_left and not (skips and all(skips)):
+        if (self.probes_left or is_probed_later(self.config, version)) and not (skips and all(skips)):
             weights = self._with_probe(weights)
-            self.probes_left -= 1
+            self.probes_left = max(0, self.probes_left - 1)
+            if self.publisher.push and weights.packed is None and weights.probe:
+                self.publisher.push.compare(weights.probe)
         return weights
 
     def _is_needed(self, version: int) -> bool:

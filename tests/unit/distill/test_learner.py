@@ -192,7 +192,7 @@ def test_each_step_is_published_before_it_is_checkpointed_and_the_last_is_export
     assert metrics.items() >= measured.items()
     # Answer and response of two rows.
     assert metrics["tokens"] == 8
-    assert run.weights[0] == WeightVersion(1, "weights 1", 7, 100)
+    assert run.weights[0] == WeightVersion(1, "weights 1", 7, 100, "probe")
     assert list(metrics["seconds"]) == ["checkpoint", "wait", "forward_backward", "optimizer", "sync", "total"]
 
 
