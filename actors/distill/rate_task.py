@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-import logging
-from contextlib import suppress
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -58,10 +56,14 @@ def training_rate(
     options = role_options(config, "learner")
     bars.update(_PHASE, 0, BATCHES)
     with remote_count(lambda done: bars.update(_PHASE, min(done, BATCHES - 1), BATCHES)) as count:
-        rate: float = run_task(partial(work, count), options, timeout_of(config, "learner"), who, own_process=True)
+        found: float | None = run_task(
+            partial(work, count), options, timeout_of(config, "learner"), who, own_process=True
+        )
     bars.update(_PHASE, BATCHES, BATCHES)
+    rate = found or config.learner.lr
     write_rate(run_dir, rate)
-    console.print(f"The learning rate is {rate:g}, by the model's response to a first step", highlight=False)
+    why = "by the model's response to a first step" if found else "unmeasured, since one GPU has no room for a step"
+    console.print(f"The learning rate is {rate:g}, {why}", highlight=False)
     return rate
 
 
@@ -74,22 +76,21 @@ def _measure(
     bases: ray.ObjectRef | None,
     run_dir: Path,
     done: RemoteCount,
-) -> float:
-    """Measures on the learner's GPU, or on the CPU if the unsharded model does not fit there."""
+) -> float | None:
+    """Measures on the learner's device. Returns None if its GPU is too small, since a CPU would take hours."""
     log_to_file(run_dir, "rate")
     use_threads(config.learner.threads)
     plain = replace(config, learner=replace(config.learner, liger=False, gradient_checkpointing=False))
     model = load_student(plain, folder, checked=False).eval()
     set_bases(model, ray.get(bases, timeout=config.learner.timeout) if bases else {})
-    measure = partial(measure_rate, batches=batches, general=general, guess=config.learner.lr, effect=effect)
     try:
-        if config.learner.num_gpus and torch.cuda.is_available():
-            with suppress(torch.OutOfMemoryError):
-                return measure(model.cuda(), progress=done.set)
-            logging.warning("the model does not fit the GPU unsharded, so the rate is measured on the CPU")
-            model.cpu()
-        elif config.learner.share_prompt is not False:
-            enable_prefix_trees(model)
-        return measure(model, progress=done.set)
+        if not (config.learner.num_gpus and torch.cuda.is_available()):
+            if config.learner.share_prompt is not False:
+                enable_prefix_trees(model)
+        elif not config.trains_on_quantised:  # A quantised model is loaded onto the GPU, and cannot be moved.
+            model.cuda()
+        return measure_rate(model, batches, general, guess=config.learner.lr, effect=effect, progress=done.set)
+    except torch.OutOfMemoryError:
+        return None
     except ValueError as error:
         raise ModelError(f"learner.measure_lr=true: {error}; set learner.lr, or another model.dtype") from error

@@ -3,13 +3,15 @@
 import copy
 from dataclasses import replace
 from pathlib import Path
+from unittest.mock import MagicMock
 
 import pytest
 import torch
 
+from actors.distill import rate_task
 from actors.distill.rate_task import training_rate
 from raft_ray import models
-from raft_ray.config import ModelConfig, settings
+from raft_ray.config import Config, LoraBase, ModelConfig, settings
 from raft_ray.distill.brake import MIN_FACTOR, Brake
 from raft_ray.distill.rate import BATCH_TOKENS, general_pairs, measure_rate, probe_batches
 from raft_ray.errors import RaftError
@@ -115,3 +117,18 @@ def test_the_brake_acts_while_the_drift_is_high_says_so_once_and_is_restored():
 
     off = Brake(limit=None)
     assert (off.update(100), off.lr_factor, off.state_dict()) == (None, 1, {})
+
+
+@pytest.mark.parametrize(("base", "rate"), [("8bit", 3e-5), ("full", None)])
+def test_a_quantised_model_stays_on_its_gpu_and_one_that_does_not_fit_is_not_measured_on_the_cpu(
+    base, rate, monkeypatch
+):
+    model = MagicMock(**{"eval.return_value.cuda.side_effect": torch.OutOfMemoryError})
+    replaced = {"load_student": model, "measure_rate": 3e-5, "log_to_file": 0, "use_threads": 0, "set_bases": 0}
+    for name, result in replaced.items():
+        monkeypatch.setattr(rate_task, name, MagicMock(return_value=result))
+    monkeypatch.setattr(torch.cuda, "is_available", lambda: True)
+    config = Config()
+    config.learner.num_gpus, config.learner.lora.rank, config.learner.lora.base = 1, 4, LoraBase(base)
+
+    assert rate_task._measure(config, "", [], [], EFFECT, None, Path(), MagicMock()) == rate
