@@ -33,7 +33,7 @@ from actors.runtime.room import check_room, take_room
 from raft_ray.config import Config
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, RaftError
-from raft_ray.planning.resources import gpus_needed, required_resources, stages
+from raft_ray.planning.resources import gpus_needed, required_resources, share_cpus, stages
 from raft_ray.storage.files import home, not_linked, writing
 from raft_ray.storage.hashing import text_hash
 from raft_ray.storage.user_cache import REUSE_VARIABLE
@@ -125,7 +125,7 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes
     # Ray Train looks at its workers every 2 s by itself: a checkpoint, and the end of training, would wait so long.
     os.environ.setdefault("RAY_TRAIN_HEALTH_CHECK_INTERVAL_S", "0.5")
     if ray.is_initialized():
-        return take_room(needs, shared=bool(address), grows=config.run.wait_for_nodes)
+        return _take_room([config, *others], scope, shared=bool(address))
     if gpus and not address:
         import torch
 
@@ -172,7 +172,14 @@ def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes
         raise interrupts.arrived(signal.SIGTERM) from None
     finally:
         interrupts.install()
-    return take_room(needs, shared=bool(address), grows=config.run.wait_for_nodes)
+    return _take_room([config, *others], scope, shared=bool(address))
+
+
+def _take_room(configs: list[Config], scope: Scope, *, shared: bool) -> PlacementGroup | None:
+    grows = configs[0].run.wait_for_nodes
+    if shared and not grows and Scope.TRAIN in scope:
+        share_cpus(configs, sum(node["Resources"].get("CPU", 0) for node in ray.nodes() if node["Alive"]))
+    return take_room([stage for each in configs for stage in stages(each, scope)], shared=shared, grows=grows)
 
 
 def store_size(needed: int) -> int | None:

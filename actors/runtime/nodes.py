@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import os
+import tempfile
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -12,8 +13,11 @@ from typing import Any
 import ray
 
 from actors.runtime.cluster import here, on_node
+from raft_ray.config import Config
 from raft_ray.errors import ConfigError
+from raft_ray.runs.folders import local_storage
 from raft_ray.runs.lock import LOCK
+from raft_ray.storage.files import writing
 from raft_ray.system.machine import Machine, NodeResources, this_machine
 
 NFS_DELAY = 60.0
@@ -21,15 +25,16 @@ NFS_DELAY = 60.0
 
 
 def on_each_node(
-    work: Callable[[], object], timeout: float, results: list[Any] | None = None
+    work: Callable[[], object], timeout: float, results: list[Any] | None = None, nodes: set[str] | None = None
 ) -> Iterator[tuple[int, int]]:
-    """Runs `work` on this node and every node with CPUs, and yields (nodes done, total nodes).
+    """Runs `work` on `nodes`, by default this node and every node with CPUs, and yields (nodes done, total nodes).
 
     Return values are appended to `results`. A node that is lost meanwhile counts as done. Errors of `work` propagate,
     and Ray's error is raised if no node finishes for `timeout` seconds.
     """
-    nodes = {node["NodeID"] for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU")}
-    nodes.add(ray.get_runtime_context().get_node_id())
+    if nodes is None:
+        nodes = {node["NodeID"] for node in ray.nodes() if node["Alive"] and node["Resources"].get("CPU")}
+        nodes.add(ray.get_runtime_context().get_node_id())
     task = ray.remote(num_cpus=0)(lambda: work())  # Ray takes no `partial`.
     left = {task.options(**on_node(node)).remote(): node for node in nodes}
     while left:
@@ -74,16 +79,39 @@ def check_shared(run_dir: Path) -> None:
 
     The evaluation would fail to load the trained model on such a node.
     """
-    for _ in on_each_node(partial(_see, run_dir, NFS_DELAY), 600):
+    problem = (
+        "from which evaluation loads the trained model; name one that all nodes share, or set eval.enabled=false and "
+        "a bucket as run.storage"
+    )
+    for _ in on_each_node(partial(_see, run_dir / LOCK, NFS_DELAY, f"run.dir={run_dir}", problem), 600):
         pass
 
 
-def _see(run_dir: Path, seconds: float) -> None:
+def check_shared_checkpoints(config: Config, run_dir: Path) -> None:
+    """Raises `ConfigError` if a node with room for a learner cannot see the folder that checkpoints go to."""
+    storage = config.run.storage
+    folder = run_dir if storage is None else local_storage(storage)
+    if folder is None:
+        return
+    where = f"run.dir={run_dir}" if storage is None else f"run.storage={storage}"
+    problem = "to which learners write checkpoints; name a folder that all nodes share, or a bucket, as run.storage"
+    learner = config.learner
+    offers = node_resources().items()
+    nodes = {node for node, offer in offers if offer.cpus >= learner.num_cpus and offer.gpus >= learner.num_gpus}
+    with writing(where):
+        folder.mkdir(parents=True, exist_ok=True)
+        descriptor, mark = tempfile.mkstemp(dir=folder.absolute(), prefix=f"{LOCK}.")
+        os.close(descriptor)
+    try:
+        for _ in on_each_node(partial(_see, Path(mark), NFS_DELAY, where, problem), 600, nodes=nodes):
+            pass
+    finally:
+        os.unlink(mark)
+
+
+def _see(file: Path, seconds: float, where: str, problem: str) -> None:
     deadline = time.monotonic() + seconds
-    while not os.path.exists(run_dir / LOCK):
+    while not os.path.exists(file):
         if time.monotonic() > deadline:
-            raise ConfigError(
-                f"run.dir={run_dir}: {here()} does not see this folder, from which evaluation loads the trained "
-                "model; name one that all nodes share, or set eval.enabled=false"
-            )
+            raise ConfigError(f"{where}: {here()} does not see this folder, {problem}")
         time.sleep(1)

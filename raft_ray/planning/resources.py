@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+import math
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace
 from operator import attrgetter
 from typing import Any
@@ -114,6 +115,21 @@ def stage2(config: Config) -> list[Processes]:
     if config.uses_teachers:
         found.append(_processes("teacher", config.teacher, config.teacher.actors))
     return found
+
+
+def share_cpus(configs: Sequence[Config], cpus: float) -> None:
+    """Lowers the roles' `num_cpus` in place, if a cluster of `cpus` has not one for each, as a local run does.
+
+    It leaves a training alone in which the user has changed a role's CPUs or its number of processes.
+    """
+    shares = []
+    for config in configs:
+        roles = [one for one in stage2(config) if one.section != "pipeline"]
+        left = cpus - config.uses_engines  # The pipeline actor keeps its CPU.
+        if 0 < left < len(roles) and all((one.count, one.cpus) == (1, 1) for one in roles):
+            shares += [(getattr(config, one.section), math.floor(100 * left / len(roles)) / 100) for one in roles]
+    for section, share in shares:
+        section.num_cpus = min(section.num_cpus, share)
 
 
 def _processes(name: str, section: Any, count: int = 1) -> Processes:

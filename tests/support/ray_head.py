@@ -73,8 +73,8 @@ def _no_agent_yet(result: subprocess.CompletedProcess[str]) -> bool:
 
 
 @contextmanager
-def running_head(folder: Path) -> Iterator[Head]:
-    """`ray start --head` with 8 logical CPUs for the time of the block; its token and log go into `folder`.
+def running_head(folder: Path, cpus: int = 8) -> Iterator[Head]:
+    """`ray start --head` with `cpus` logical CPUs for the time of the block; its token and log go into `folder`.
 
     Its workers are forks of the test process's server (`with_forks.py`).
     """
@@ -103,7 +103,7 @@ def running_head(folder: Path) -> Iterator[Head]:
             # Another cluster on this machine may have the default one, and without its agent no job starts.
             f"--dashboard-agent-listen-port={free_port()}",
             f"--metrics-export-port={metrics}",
-            "--num-cpus=8",
+            f"--num-cpus={cpus}",
             f"--temp-dir={session}",
             "--disable-usage-stats",
         ],
