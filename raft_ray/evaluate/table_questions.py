@@ -62,8 +62,9 @@ def hold_out(table: RowTable, config: DataConfig, count: int) -> tuple[RowTable,
     removed: set[int] = set()
     answers = [text_hash(row.answer) for row in table]
     left = Counter(answers)
-    keeps_labels = config.train_every_label and 2 * len(left) <= len(answers)
-    for copies in _shuffled_chats(table, config):
+    chats = _shuffled_chats(table, config)
+    keeps_labels = config.train_every_label and 2 * len(left) <= sum(len(copies[0]) for copies in chats)
+    for copies in chats:
         if len(removed) >= count:
             break
         taken = Counter(answers[index] for copy in copies for index in copy)
