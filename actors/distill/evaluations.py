@@ -25,8 +25,8 @@ from dataclasses import dataclass, replace
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
-from actors.distill.model_export import adapter_beside, move_model
-from raft_ray.config import Config, Keep
+from actors.distill.model_export import adapter_folder_of, move_model
+from raft_ray.config import Config, EvalConfig, Keep
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.evaluate.answers import Answer
 from raft_ray.evaluate.validation import (
@@ -41,8 +41,10 @@ from raft_ray.evaluate.validation import (
     stops,
 )
 from raft_ray.runs.records import EVALUATIONS, RunRecords, read_evaluations
+from raft_ray.runs.stage_inputs import validation_inputs
 from raft_ray.runs.trained import Trained, read_trained
 from raft_ray.storage.files import write_whole, writing
+from raft_ray.storage.hashing import joint_hash
 from raft_ray.storage.json_files import read_json
 
 if TYPE_CHECKING:
@@ -150,7 +152,7 @@ class Validation:
             return [(prompt, response) for prompt, response in read_json(file)["answers"]] if file.exists() else None
         if not (pairs := going.asked.general_pairs(going.answers)):
             raise RaftError("eval.general: the original model answers none of its prompts; name others")
-        write_whole(file, json.dumps({"questions": going.asked.digest(), "answers": pairs}))
+        write_whole(file, json.dumps({"questions": _questions_hash(going.asked), "answers": pairs}))
         return pairs
 
     def record(self, drift: Drift, loss: float | None = None) -> None:
@@ -215,14 +217,14 @@ class Validation:
         assert trained.weights_of is not None
         where = best_model(self._run_dir, trained.weights_of)
         with writing(target):
-            for folder in filter(Path.exists, (adapter_beside(where), where)):
+            for folder in filter(Path.exists, (adapter_folder_of(where), where)):
                 trained.write(folder)
             if where != target:
                 move_model(where, target)
             shutil.rmtree(self._run_dir / BEST, ignore_errors=True)
 
 
-def check_continues(config: Config, run_dir: Path, questions: ValidationSet, step: int) -> None:
+def check_continues(config: EvalConfig, run_dir: Path, questions: ValidationSet, step: int) -> None:
     """Checks that evaluations can resume at `step`. At step 0, deletes the earlier evaluations instead.
 
     Raises:
@@ -240,13 +242,13 @@ def check_continues(config: Config, run_dir: Path, questions: ValidationSet, ste
             f"{run_dir}: {EVALUATIONS} or {base.name} lacks what the original model answered; put them back, or start "
             "anew with another --run-dir"
         )
-    if read_json(base).get("questions") != questions.digest():
+    if read_json(base).get("questions") != _questions_hash(questions):
         raise ResumeError(
             f"{base}: the questions asked while it trains are others than at step 0 (rows of eval.*, their limits, the "
             "model's template, or the context); resume with the old ones, or start anew with another --run-dir"
         )
     # The checkpoint's own weights can be exported again.
-    if config.eval.keep is Keep.best and (chosen := best(lines, config.eval.max_drift)) and chosen["step"] < step:
+    if config.keep is Keep.best and (chosen := best(lines, config.max_drift)) and chosen["step"] < step:
         best_model(run_dir, chosen["step"])
 
 
@@ -262,6 +264,10 @@ def best_model(run_dir: Path, step: int) -> Path:
         f"{folder}: the best model so far is not there; put it back, or go on with eval.keep=last and "
         "run.allow_changes=true"
     )
+
+
+def _questions_hash(asked: ValidationSet) -> str:
+    return joint_hash(validation_inputs(asked))[:16]
 
 
 def _folder(run_dir: Path, step: int) -> str:

@@ -25,14 +25,14 @@ from typing import Any, Unpack
 import ray
 
 from actors.engine.completions import Completer
-from actors.runtime.cluster import actor_options, here, log_to_file, on_node, sized_by, use_threads
+from actors.runtime.cluster import here, log_to_file, no_cpu_options, on_node, sized_by, use_threads
 from actors.runtime.remote import MAX_FAILED_STARTS, ActorLost, Hung, Limits, Timeout, failed_twice, patiently, within
-from raft_ray.config import Config, ModelConfig, RolloutConfig
+from raft_ray.config import Config, ModelConfig, RefineConfig, RolloutConfig
 from raft_ray.config.refine import SELF
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
-from raft_ray.models import load_chat, model_context, model_identity, settled, source
+from raft_ray.models import load_chat, model_context, settled, source
 from raft_ray.models.probe import reference_probe
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.system.announce import announce
@@ -100,11 +100,6 @@ def plan_pool(config: Config, name: str) -> PoolPlan:
     return PoolPlan(name, model, folder, section.actors, own)
 
 
-def light() -> dict[str, Any]:
-    """Returns Ray options for an actor or task without a model. It reserves no CPU, since vLLM engines may hold all."""
-    return actor_options(num_cpus=0, num_gpus=0, threads=1)
-
-
 @contextmanager
 def engine_pools(plans: Sequence[PoolPlan], run_dir: str) -> Iterator[dict[str, Any]]:
     """Starts an `EnginePool` per plan and yields the handles by model name. Pools and vLLM engines end with the
@@ -112,7 +107,7 @@ def engine_pools(plans: Sequence[PoolPlan], run_dir: str) -> Iterator[dict[str, 
     overlapped = sum(plan.engines for plan in plans) > 1
     pools = {}
     for plan in plans:
-        actor: Any = ray.remote(EnginePool).options(**light(), **on_node(), **plan.restarts)
+        actor: Any = ray.remote(EnginePool).options(**no_cpu_options(), **on_node(), **plan.restarts)
         pools[plan.name] = actor.remote(plan, sized_by(plan.resources, overlapped=overlapped), run_dir)
     try:
         yield pools
@@ -278,13 +273,13 @@ async def _ready(handle: Any, limit: float, who: str) -> str:
     raise failed_twice(failures[0])
 
 
-def model_of(config: Config, name: str, pools: dict[str, Any]) -> Generate:
+def model_of(refine: RefineConfig, name: str, pools: dict[str, Any]) -> Generate:
     """Returns the generate function of a model (`self`, or a key of `refine.models`), using its pool or its
     endpoint."""
     if name not in pools:
         from raft_ray.generation.endpoint import Endpoint
 
-        return Endpoint(name, config.refine.models[name])
+        return Endpoint(name, refine.models[name])
     pool = pools[name]
 
     def generate(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
@@ -300,22 +295,4 @@ def single_model(config: Config, name: str, run_dir: str) -> Iterator[Generate]:
     """Yields the generate function of the model `name`. A local model runs on one vLLM engine until the block ends."""
     plans = [replace(plan_pool(config, name), engines=1)] if is_local_model(config.refine, name) else []
     with engine_pools(plans, run_dir) as pools:
-        yield model_of(config, name, pools)
-
-
-def identity(config: Config, name: str) -> str:
-    """Returns a string that identifies a model (`self`, or a key of `refine.models`) and its settings in cache keys.
-
-    It includes an endpoint's address, since two servers may use one name for different models.
-    """
-    if is_local_model(config.refine, name):
-        model = model_config(config, name)
-        return local_identity(source(model), model)
-    remote = config.refine.models[name]
-    return f"{str(remote.base_url).rstrip('/')} {remote.model}"
-
-
-def local_identity(folder: str, model: ModelConfig) -> str:
-    """Returns the `identity` of the model in `folder`, when a vLLM engine runs it with the settings `model`."""
-    thinks = " thinking" if model.thinking else ""
-    return f"{model_identity(folder)} {model.dtype.value} {model_context(folder, model)}{thinks}"
+        yield model_of(config.refine, name, pools)

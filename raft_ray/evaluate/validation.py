@@ -12,7 +12,6 @@ Scores are those of the evaluation at the end (`domain`, `ifeval`, `answers`, `d
 
 from __future__ import annotations
 
-import json
 import random
 from bisect import bisect
 from collections.abc import Iterable, Mapping, Sequence
@@ -29,11 +28,12 @@ from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answer_loss import answer_pairs
 from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
-from raft_ray.evaluate.grading import Grader, matched_literally, written_metric
+from raft_ray.evaluate.domain_grader import ResponseGrader
+from raft_ray.evaluate.grading import matched_literally
+from raft_ray.evaluate.questions import Questions
 from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.table_questions import hold_out
 from raft_ray.matching.options import Options, options_of
-from raft_ray.storage.hashing import text_hash
 
 if TYPE_CHECKING:
     from raft_ray.evaluate.drift import Drift
@@ -64,19 +64,15 @@ class Question:
     """Tokens of the answer at most."""
     answers: list[str] = field(default_factory=list)
     """The accepted answers of a domain question."""
-    exact: bool = False
-    """Whether the response must equal an accepted answer, rather than contain one."""
     options: Options | None = None
     ifeval: ifeval.IfevalPrompt | None = None
-    grader: Grader = field(default_factory=Grader)
-    """Grades a domain question that is not `exact`."""
+    grader: ResponseGrader = field(default_factory=ResponseGrader)
 
-    def correct(self, text: str) -> bool:
+    def correct(self, text: str, *, is_cut: bool = False) -> bool:
         """Whether a domain question is answered right, or IFEval's prompt followed strictly."""
         if self.ifeval:
             return ifeval.accuracies([self.ifeval], [text])["correct"][0]
-        grader = Grader(DomainMetric.exact) if self.exact else self.grader
-        return bool(self.answers) and grader(text, self.answers, self.options)
+        return bool(self.answers) and self.grader(Answer(text, truncated=is_cut), self.answers, self.options)
 
 
 @dataclass(frozen=True)
@@ -93,11 +89,6 @@ class ValidationSet:
         """Returns the indices of the questions that fit the context, in one batch per engine call."""
         asked = [index for index, question in enumerate(self.questions) if len(question.prompt) < self.context]
         return [asked[start : start + BATCH_SIZE] for start in range(0, len(asked), BATCH_SIZE)]
-
-    def digest(self) -> str:
-        """A hash of the validation questions, their limits and right answers, the metric and the context length."""
-        said = [[q.kind, q.prompt, q.limit, q.answers, q.ifeval and q.ifeval.key] for q in self.questions]
-        return text_hash(json.dumps([said, self.gold or self.metric, self.context]))[:16]
 
     def general_pairs(self, answers: Mapping[int, Answer]) -> list[tuple[list[int], list[int]]]:
         """Prompt ids and response ids of the general questions that were answered."""
@@ -119,7 +110,7 @@ class ValidationSet:
         return {
             "accuracy": fmean(one.correct for one in given["domain"]),
             # No other measure is taken while a method trains.
-            "metric": "exact" if self.metric is DomainMetric.exact else self._of("domain")[0][1].grader.metric.value,
+            "metric": self._of("domain")[0][1].grader.rules.metric.value,
             "ifeval": fmean(one.correct for one in given["ifeval"]) if given["ifeval"] else None,
             "words": answer_lengths(given["general"])["words_mean"],
             "truncated": truncated_shares(given),
@@ -205,10 +196,13 @@ def kept_steps(lines: Iterable[ValidationRecord], asked: EvalConfig, checkpoints
     return {line["step"] for line in found if line is not None}
 
 
-def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence[Row]) -> ValidationSet:
+def make_validation_set(
+    config: Config, chat: Chat, context: int, rows: Sequence[Row], table: Sequence[Row] = ()
+) -> ValidationSet:
     """Tokenizes the questions for evaluations during training: `rows`, IFEval prompts and general prompts.
 
-    Raises `ConfigError` or `DataError` if they cannot be loaded.
+    `table` holds the rows that a response may recite (`taught_table`). Raises `ConfigError` or `DataError` if the
+    questions cannot be loaded.
     """
     asked, seed = config.eval, config.run.seed
 
@@ -234,10 +228,9 @@ def make_validation_set(config: Config, chat: Chat, context: int, rows: Sequence
         for one in ifeval.load_prompts(asked.validation_ifeval_rows, seed, IFEVAL)
     ]
     questions += general
-    exact, limit = asked.domain_metric is DomainMetric.exact, asked.domain_max_new_tokens
-    grader = Grader(written_metric(asked, rows), asked.entailment_model)
+    grader = ResponseGrader.of(config, Questions(list(rows), [], [], table=list(table)))
     questions += [
-        Question("domain", chat.prompt(row.messages), limit, row.answers, exact, options, grader=grader)
+        Question("domain", chat.prompt(row.messages), asked.domain_max_new_tokens, row.answers, options, grader=grader)
         for row, options in zip(rows, options_of(rows), strict=True)
     ]
     questions.sort(key=lambda question: -question.limit)
@@ -336,13 +329,3 @@ def _held_out(config: Config, train: RowTable) -> tuple[list[Row], set[int]]:
             whole_chats.add(str(train[chosen[-1]].messages))
     repeating = {bisect(starts, index) - 1 for index, chat in enumerate(train.chats()) if str(chat) in whole_chats}
     return [train[index] for index in sorted(chosen)], {index for chat in repeating for index in turns(chat)}
-
-
-def what_selects(config: Config, validation: list[Row]) -> dict[str, Any]:
-    """Returns the questions and answers of `eval.validation` if they affect which weights become the final model.
-
-    They do with `eval.keep=best` or `eval.patience`. Otherwise the returned dict is empty.
-    """
-    if config.eval.validation and (config.eval.keep is Keep.best or config.eval.patience):
-        return {"files of eval.validation": [(row.messages, row.answers) for row in validation]}
-    return {}

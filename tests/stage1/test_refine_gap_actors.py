@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import signal
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -30,7 +32,7 @@ def config(run_dir: Path) -> Config:
 def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    from actors.refine.gap_actor import measure_gap
+    from actors.refine.gap_stage import measure_gap
 
     rows = [refined_row(number) for number in range(21)]
     folder = tmp_path / "refined"
@@ -45,7 +47,7 @@ def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(
     settings.model.path = "~/tiny"
     before = actors()
     gap = measure_gap(settings, folder, lambda *now: done.append(now))
-    assert len(actors()) - len(before) < 8  # Ray Data has a few of its own; its Parquet reader starts 32.
+    assert len(actors()) - len(before) == 1
 
     chat = load_chat(resolve(TINY), settings.model)
     model: Any = load_model(resolve(TINY), settings.model).eval()
@@ -68,9 +70,17 @@ def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(
     assert measure_gap(settings, folder) == gap
     assert (folder / GAP).stat().st_mtime_ns == stamp
 
+    def kill_actors(done: int, total: int) -> None:
+        for actor in actors().values():
+            if done == 8 and (actor["ActorClassName"], actor["State"]) == ("ScoreActor", "ALIVE"):
+                killed.append(actor["Pid"])
+                os.kill(actor["Pid"], signal.SIGKILL)
+
     (folder / GAP).unlink()
     settings.teacher.actors = 2
-    again = measure_gap(settings, folder)
+    killed: list[int] = []
+    again = measure_gap(settings, folder, kill_actors)
+    assert len(killed) == 2
     assert pq.read_table(folder / VALUES).to_pylist() == values
     assert again | {"seconds": 0} == gap | {"seconds": 0}
 
@@ -86,7 +96,7 @@ def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(
 
 
 def test_what_cannot_be_measured_is_said(tmp_path: Path) -> None:
-    from actors.refine.gap_actor import measure_gap
+    from actors.refine.gap_stage import measure_gap
 
     folder = tmp_path / "refined"
     folder.mkdir()

@@ -1,6 +1,6 @@
-"""The stage before a run on documents is settled, in which a model writes the rows (`raft_ray.documents`).
+"""Has a model write the rows about a run's documents (`raft_ray.documents`), for `actors.question_stage`.
 
-The number and the lengths of the rows decide the run's settings, so this stage has a cluster and an engine of its own.
+The run's devices are not planned yet, so the writer has a cluster and an engine of its own.
 The run folder does not exist yet, so the texts and the rows are cached beside it. The same command continues after an
 interruption, and an edited passage renews only its own rows. Once the run has stored the rows, it needs no cache.
 """
@@ -22,7 +22,7 @@ from raft_ray import models
 from raft_ray.auto import choose_settings
 from raft_ray.auto.recipe import THINKING_TOKENS
 from raft_ray.checks import check_values
-from raft_ray.config import Config, settings
+from raft_ray.config import Config, RefineConfig, settings
 from raft_ray.config.refine import SELF
 from raft_ray.config.scope import Scope
 from raft_ray.data.run_tables import DOCUMENTS_TEST, RunTables
@@ -36,8 +36,9 @@ from raft_ray.models.entailment import model_for, nli_model, reads
 from raft_ray.refine.roles import check_model_judges
 from raft_ray.runs.folders import check_run_dir
 from raft_ray.runs.lock import locked
+from raft_ray.runs.stage_inputs import document_inputs
 from raft_ray.storage.files import ROWS_FOLDER, home
-from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.hashing import joint_hash, text_hash
 from raft_ray.storage.json_files import read_json
 from raft_ray.system.machine import Machine
 
@@ -45,7 +46,9 @@ WRITER_CONTEXT = 2048
 """The longest passage, the examples and an answer fit into this many tokens."""
 
 
-def study_documents(config: Config, sources: Sources, tables: RunTables, machine: Callable[[], Machine | None]) -> None:
+def write_document_rows(
+    config: Config, sources: Sources, tables: RunTables, machine: Callable[[], Machine | None]
+) -> None:
     """Has the rows of the documents written, unless they are, and names their files to `tables`.
 
     If questions are held out, `data.test` is set to say so.
@@ -65,8 +68,8 @@ def study_documents(config: Config, sources: Sources, tables: RunTables, machine
     print_lines([f"Documents: {collection.describe()}"])
     tell(collection.notices)
     cache = _cache_folder(config)
-    checker = _checker(config, collection)
-    folder = cache / _rows_name(config, collection, checker)
+    checker = _checker(config.refine, collection)
+    folder = cache / joint_hash(document_inputs(config, collection.passages, checker))[:16]
     with locked(cache, console.print):
         if not (folder / store.SUMMARY).exists():
             _write(_writer_config(config, machine()), collection, folder, checker)
@@ -86,17 +89,6 @@ def _cache_folder(config: Config) -> Path:
     """Returns the folder beside the run folder that caches the texts about these sources, whatever they contain."""
     name = text_hash(json.dumps([os.path.abspath(home(source)) for source in config.data.sources]))
     return Path(os.path.abspath(config.run.dir)).parent / ROWS_FOLDER / f"documents-{name[:16]}"
-
-
-def _rows_name(config: Config, collection: Collection, checker: str | None) -> str:
-    """Returns the name of the cache's subfolder for the rows of these passages, this writer and this NLI model."""
-    documents = config.data.documents
-    if is_local_model(config.refine, documents.writer):
-        writer = models.model_identity(models.source(model_config(config, documents.writer)))
-    else:
-        writer = str(config.refine.models[documents.writer].model)
-    passages = [(passage.where, passage.text) for passage in collection.passages]
-    return text_hash(json.dumps([passages, writer, documents.questions, checker]))[:16]
 
 
 def _writer_config(config: Config, machine: Machine | None) -> Config:
@@ -131,11 +123,11 @@ def _write(config: Config, collection: Collection, folder: Path, checker: str | 
     store.write_rows(folder, collection, rows, writer.refused)
 
 
-def _checker(config: Config, collection: Collection) -> str | None:
+def _checker(refine: RefineConfig, collection: Collection) -> str | None:
     """Returns the NLI model that checks the answers against their passages, or None with a notice."""
     step = max(1, len(collection.passages) // 32)
     sample = "\n".join(passage.body[:500] for passage in collection.passages[::step])
-    name = config.refine.entailment_model
+    name = refine.entailment_model
     if name is not None and not reads(name, sample):
         name = model_for(sample, name)
     try:
