@@ -13,7 +13,7 @@ from typing import Any
 
 from raft_ray.config import DataConfig
 from raft_ray.data.files.readers import has_known_ending
-from raft_ray.data.files.sources import is_described, is_held_out, records
+from raft_ray.data.files.sources import is_described, is_test_file, records
 from raft_ray.data.files.workbooks import is_workbook
 from raft_ray.data.rows import BadRow, iterate
 from raft_ray.data.tables.column_names import COMMON_NAMES, plain_name
@@ -86,7 +86,7 @@ def _files(source: str) -> tuple[list[Path], bool]:
             if not any(map(_OF_DATA_SET.fullmatch, names)):
                 return list(_walk(path)), False
             files = () if is_described(path) else _walk(path)
-            return [file for file in files if not is_held_out(file.relative_to(path))], True
+            return [file for file in files if not is_test_file(file.relative_to(path))], True
         if glob.has_magic(source):
             return sorted(filter(Path.is_file, map(Path, glob.glob(str(path), recursive=True)))), False
     return [], False

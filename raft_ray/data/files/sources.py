@@ -162,7 +162,7 @@ def _folder(path: Path, config: DataConfig, split: Split, where: str) -> list[tu
     inside = (file.relative_to(path) for file in path.rglob("*") if file.is_symlink())
     links = (each for each in inside if not any(part.startswith((".", "__")) for part in each.parts))
     trains = getattr(config, f"{split}_split") == "train"
-    _check_links((path / each for each in links if not (trains and is_held_out(each))), where)
+    _check_links((path / each for each in links if not (trains and is_test_file(each))), where)
     pattern = glob.escape(str(path.absolute()))
     if not has_card and not _is_saved(path):
         from datasets.data_files import DataFilesDict, get_data_patterns
@@ -209,7 +209,7 @@ def _stem(file: Path) -> Path:
     return file.parent / file.name.removeprefix("~$").lower().removesuffix(ending(file))
 
 
-def is_held_out(path: Path) -> bool:
+def is_test_file(path: Path) -> bool:
     """Returns whether a path, relative to its data folder, is named after a split other than `train`."""
     parts = [part.lower() for part in path.parts]
     return parts[0] != "train" and any(_SPLIT.match(part) and not part.startswith("train") for part in parts)
@@ -225,7 +225,7 @@ def _check_split(folder: Path, files: list[Path], split: Split, of_splits: list[
 
     names, paths = {each.name.lower() for each in files}, [Path(os.path.relpath(each, folder)) for each in files]
     own = paths[0].parts
-    mixed = split == "train" and any(map(is_held_out, paths)) and not all(map(is_held_out, paths))
+    mixed = split == "train" and any(map(is_test_file, paths)) and not all(map(is_test_file, paths))
     if mixed or any("train" in name and name.replace("train", "test") in names for name in names):
         raise DataError(f"{where}: its test or validation file would be read with its training file; name the file")
     all_files = map(Path, resolve_pattern(DEFAULT_PATTERNS_ALL["train"][0], glob.escape(str(folder.absolute()))))
