@@ -68,10 +68,11 @@ def write_document_rows(
     print_lines([f"Documents: {collection.describe()}"])
     tell(collection.notices)
     cache = _cache_folder(config)
-    folder = cache / joint_hash(document_inputs(config, collection.passages))[:16]
+    checker = _checker(config.refine, collection)
+    folder = cache / joint_hash(document_inputs(config, collection.passages, checker))[:16]
     with locked(cache, console.print):
         if not (folder / store.SUMMARY).exists():
-            _write(_writer_config(config, machine()), collection, folder)
+            _write(_writer_config(config, machine()), collection, folder, checker)
     summary = read_json(folder / store.SUMMARY)
     print_lines([f"Documents: {store.describe_rows(summary)}"])
     is_wanted = config.data.test == DOCUMENTS_TEST or (config.data.test is None and config.eval.enabled)
@@ -96,7 +97,7 @@ def _writer_config(config: Config, machine: Machine | None) -> Config:
     writer.data.train, writer.data.test = settings.MISSING, None
     writer.run.resume = False
     writer.refine.enabled = True
-    writer.refine.rewriter, writer.refine.fuser, writer.refine.judges = config.data.documents.writer, SELF, []
+    writer.refine.rewriter, writer.refine.fuser, writer.refine.judges = config.data.documents.writer, "none", []
     writer.model.context = None
     needed = WRITER_CONTEXT + THINKING_TOKENS * config.model.thinking
     writer.model.context = min(needed, models.model_context(models.source(config.model), writer.model))
@@ -104,10 +105,9 @@ def _writer_config(config: Config, machine: Machine | None) -> Config:
     return writer
 
 
-def _write(config: Config, collection: Collection, folder: Path) -> None:
+def _write(config: Config, collection: Collection, folder: Path, checker: str | None) -> None:
     name = config.data.documents.writer
     thinks = config.model.thinking if name == SELF else config.refine.models[name].thinking
-    checker = _checker(config.refine, collection)
     with Bars(console) as bars, cluster(config, scope=Scope.REFINE), own_tmp(folder.parent):
         if is_local_model(config.refine, name):
             fetch_weights([(models.source(model := model_config(config, name)), model)], bars)

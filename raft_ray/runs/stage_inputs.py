@@ -53,8 +53,8 @@ _SKIPPED_REFINE_KEYS = (
 )
 
 
-def document_inputs(config: Config, passages: Iterable[DocumentPassage]) -> Inputs:
-    """Returns the inputs of the stage that writes questions and answers about `passages`."""
+def document_inputs(config: Config, passages: Iterable[DocumentPassage], checker: str | None) -> Inputs:
+    """Returns the inputs of the stage that writes questions about `passages`, with the NLI model that is available."""
     name = config.data.documents.writer
     if config.refine.is_local(name):
         writer = model_identity(source(model_config(config, name)))
@@ -64,7 +64,7 @@ def document_inputs(config: Config, passages: Iterable[DocumentPassage]) -> Inpu
         "passages": [(passage.where, passage.text) for passage in passages],
         "writer": writer,
         "questions": config.data.documents.questions,
-        "is_unchecked": config.refine.entailment_model is None,
+        "is_unchecked": checker is None,
     }
 
 

@@ -31,7 +31,7 @@ def test_the_hashes_are_those_that_stored_runs_hold(tmp_path):
 
     assert refine_hash().startswith("7f45748ef42da30d")
     assert joint_hash(stage_inputs.gap_inputs(config, [])).startswith("2a56479f2309b0e7")
-    assert joint_hash(stage_inputs.document_inputs(config, passages)).startswith("9af7f52372afd9f8")
+    assert joint_hash(stage_inputs.document_inputs(config, passages, "nli")).startswith("9af7f52372afd9f8")
     assert joint_hash(stage_inputs.validation_inputs(validation)).startswith("a6af50e106b26286")
     assert hashed(stage_inputs.evaluation_inputs(config, test), repr) == {
         "data.test": "0aa80316b526",
