@@ -42,9 +42,11 @@ from raft_ray.synthesis.subjects import mentioned, split_at_names
 
 SHOWN_QUESTIONS = 3
 """The writer of free messages learns the domain from this many of the table's questions."""
-DECLINED_BELOW = 0.95
+DECLINED_BELOW = 0.75
 ANSWERED_ABOVE = 1.25
 """Shares of the classifier's threshold. Between them a label is too often wrong."""
+MIN_DECLINED_WORDS = 2
+"""Refusals of single words teach a student to decline any short message."""
 MAX_SHARE = 1.3
 MAX_REPEATS = 3
 WHOLE_REFUSAL_EVERY = 4
@@ -90,7 +92,8 @@ def unanswerable(synthesis: Synthesis, classifier: RowClassifier, texts: list[st
     far = [
         text
         for text, (_, score) in zip(texts, classifier.best(texts), strict=True)
-        if score < DECLINED_BELOW * classifier.threshold and text not in quoted and content_words(text)
+        if score < DECLINED_BELOW * classifier.threshold
+        if text not in quoted and len(content_words(text)) >= MIN_DECLINED_WORDS
     ]
     cosines = search.vectors(far) @ search.vectors([*SMALL_TALK, *(row.prompt for row in check.rows)]).T
     return [text for text, own in zip(far, cosines, strict=True) if own.max() < NEVER_DECLINED_COSINE]

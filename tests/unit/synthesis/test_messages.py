@@ -113,7 +113,7 @@ def test_the_pool_labels_free_messages_with_a_row_or_the_refusal():
     assert pool["are you hiring gardeners"]["answer"] == REFUSAL
     others = [text for text in pool if text.startswith("How much does the") and text.split()[4] in OTHER_NAMES]
     assert [pool[text]["answer"] for text in others] == [REFUSAL] * len(others) != []
-    assert not {"hello", "price of the plan", "How much does the Studio plan cost?"} & pool.keys()
+    assert not {"hello", "hiring", "price of the plan", "How much does the Studio plan cost?"} & pool.keys()
 
 
 def test_the_pool_trains_the_tokens_that_tell_a_reply_from_all_others():
