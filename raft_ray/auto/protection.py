@@ -11,6 +11,7 @@ DAMPING_RANK = 512
 NEIGHBOUR_ROWS = 8
 NEIGHBOUR_WEIGHT = 1.2
 NEIGHBOUR_FRONT_LOAD = 0.7
+FACT_NEIGHBOURS = 192
 SKILL_NEIGHBOUR_ROWS = 3
 DOCUMENT_NEIGHBOURS = 32
 """A question about a passage rarely asks for a known fact once its subject is swapped, so general questions prevail."""
@@ -63,6 +64,8 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         elif config.run.earlier:
             wanted = max(MIN_ADDED_NEIGHBOURS, NEIGHBOURS_PER_ADDED_ROW * profile.rows)
             values["distill.neighbours.count"] = min(distill.neighbours.count, wanted)
+        else:
+            values["distill.neighbours.count"] = FACT_NEIGHBOURS
         chooser.propose(values, "Questions that the table does not answer keep their answers")
     if distill.neighbours.rows:
         weight = round(share if profile.teaches is Teaches.skill else NEIGHBOUR_WEIGHT * share, 2)

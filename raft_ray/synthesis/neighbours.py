@@ -4,8 +4,8 @@ A student that learns "What is the capital of Iowa?" tends to give that row's an
 model lists things like each question's subject, and answers the question about them. Training holds the student to
 these answers. A hash of the new subject holds a share of all neighbours out for the evaluation's near facts.
 
-Most of a small model's answers are guesses, which are not held, and only a few forms of question reach what it knows.
-A second round therefore asks more questions of those forms.
+Most of a small model's answers are guesses, and only a few forms of question reach what it knows. A second round
+therefore asks more questions of those forms. A guess is held only if its question names nothing of the table's.
 
 Within an FAQ's domain, the model can only guess. There, a neighbour is a row's question about another company.
 
@@ -328,16 +328,24 @@ def perhaps_taught(synthesis: Synthesis, questions: Sequence[str]) -> set[str]:
 
 
 def _near_lines(found: Sequence[AnsweredNeighbour]) -> list[Line]:
-    """Returns the lines of the neighbours whose answer has a sure fact, with which it then ends.
+    """Returns the lines of the neighbours that are held. An answer with a sure fact ends with that fact.
 
-    Any other answer is a guess, and may be one about the user's own product.
+    Without the others, a form of question that the model rarely answers surely would be left to the table's answers.
     """
-    return [
-        _line(neighbour.messages, Completion(answer.text[: fact.end()], truncated=True), neighbour.row.index)
-        | {"fact": fact[0]}
-        for neighbour, answer, fact in found
-        if fact
-    ]
+    lines = []
+    for neighbour, answer, fact in found:
+        if fact:
+            stated = Completion(answer.text[: fact.end()], truncated=True)
+            lines.append(_line(neighbour.messages, stated, neighbour.row.index) | {"fact": fact[0]})
+        elif _names_only_another_thing(neighbour):
+            lines.append(_line(neighbour.messages, answer, neighbour.row.index))
+    return lines
+
+
+def _names_only_another_thing(neighbour: Neighbour) -> bool:
+    """Returns whether the new subject is the question's only name. A guess is otherwise about the user's own things."""
+    is_name = not neighbour.name.islower()
+    return is_name and not invented_facts("", neighbour.subject.question("it"))
 
 
 def general_questions() -> list[str]:
