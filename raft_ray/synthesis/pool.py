@@ -24,6 +24,7 @@ from raft_ray.config import Config
 from raft_ray.distill.streams import Stream
 from raft_ray.errors import DataError
 from raft_ray.matching.key_facts import content_words, invented_facts
+from raft_ray.matching.normalise import count_words
 from raft_ray.matching.segmentation import word_spans
 from raft_ray.maths.sequences import common_prefix_length
 from raft_ray.synthesis.example_lines import Line
@@ -93,7 +94,7 @@ def unanswerable(synthesis: Synthesis, classifier: RowClassifier, texts: list[st
         text
         for text, (_, score) in zip(texts, classifier.best(texts), strict=True)
         if score < DECLINED_BELOW * classifier.threshold
-        if text not in quoted and len(content_words(text)) >= MIN_DECLINED_WORDS
+        if text not in quoted and content_words(text) and count_words(text) >= MIN_DECLINED_WORDS
     ]
     cosines = search.vectors(far) @ search.vectors([*SMALL_TALK, *(row.prompt for row in check.rows)]).T
     return [text for text, own in zip(far, cosines, strict=True) if own.max() < NEVER_DECLINED_COSINE]
