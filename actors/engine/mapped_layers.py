@@ -89,7 +89,11 @@ def use_mapped_weights(tensors: Iterable[Tensor]) -> None:
         elif is_plain and (parts := matrices.parts_of(weight)):
             layer.cpu_linear = partial(mapped_linear, parts)
         else:
-            return pack(layer, remove_weight)
+            pack(layer, remove_weight)
+            if not is_plain or not layer.weight.numel():
+                return
+            # vLLM packs no half precision on older CPUs, but a reload needs the same shape whatever the layer holds.
+            layer.cpu_linear = lambda inputs, _, bias: nn.functional.linear(inputs, weight, bias)
         layer.weight = nn.Parameter(weight.new_empty(0), requires_grad=False)
 
     setattr(dummy_loader, "get_layer_tensors", tensors_to_fill)  # noqa: B010
