@@ -2,7 +2,7 @@
 
     the rows' messages, kept or not ──┐                      ┌─ a row's answer, if the score is high
     free messages to the help page ───┼──> RowClassifier ────┼─ left out, if it is near the threshold
-    keywords from both ───────────────┘                      └─ `distill.refusal`, if it is low
+    keywords from both ───────────────┘                      └─ `distill.refusal`, if a free one's is low
     a row's question with another name in it ──────────────────> `distill.refusal`
 
 Both labels go to the same kind of message. A student whose refusals all look alike declines whatever is unfamiliar.
@@ -107,17 +107,20 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
     check = synthesis.once(message_check)
     own = {text: line["row"] for line in synthesis.written["rewordings"] for text in line["questions"]}
     classifier = row_classifier(synthesis, ((index, text) for text, index in own.items()))
-    written = [text for _, text in synthesis.once(row_messages)]
-    written += free_messages(synthesis, config.distill.pool.count, "free messages")
-    row_texts = [text for row in check.rows for text in (row.prompt, row.answer)]
     draw = random.Random(config.run.seed)
-    keywords = (_keywords(text, draw) for text in (*written, *row_texts * KEYWORDS_PER_ROW))
+    row_texts = [text for row in check.rows for text in (row.prompt, row.answer)]
+    about_rows = [text for _, text in synthesis.once(row_messages)]
+    about_rows += [_keywords(text, draw) for text in (*about_rows, *row_texts * KEYWORDS_PER_ROW)]
+    free = free_messages(synthesis, config.distill.pool.count, "free messages")
+    free += [_keywords(text, draw) for text in free]
     trained = {*row_texts, *(text for row in synthesis.earlier_rows for text in row.trained)}
-    texts = [text for text in dict.fromkeys([*written, *keywords]) if text and text not in trained]
+    texts = [text for text in dict.fromkeys([*about_rows, *free]) if text and text not in trained]
 
     labels: dict[str, int | None] = dict(_answered(check, classifier, texts, own))
     if config.distill.refusal is not None:
-        declined = unanswerable(synthesis, classifier, [text for text in texts if text not in own])
+        # A message that was written for a row may ask for it in words that the embedder does not know.
+        never_declined = set(about_rows)
+        declined = unanswerable(synthesis, classifier, [text for text in texts if text not in never_declined])
         labels |= dict.fromkeys([*declined, *_with_other_names(synthesis, own)])
     lines = list(filter(synthesis.fits, _lines(synthesis, labels)))
     refused = sum(line["row"] is None for line in lines)
