@@ -62,8 +62,10 @@ def training_rate(
     bars.update(_PHASE, BATCHES, BATCHES)
     rate = found or config.learner.lr
     write_rate(run_dir, rate)
-    why = "by the model's response to a first step" if found else "unmeasured, since one GPU has no room for a step"
-    console.print(f"The learning rate is {rate:g}, {why}", highlight=False)
+    if found:
+        console.print(f"The learning rate is {rate:g}, by the model's response to a first step", highlight=False)
+    else:
+        console.print(f"The learning rate is {rate:g}, a guess, since one GPU has no room for a step", highlight=False)
     return rate
 
 

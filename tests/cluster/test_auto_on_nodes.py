@@ -17,10 +17,14 @@ def test_a_job_plans_for_the_gpus_that_workers_declare_and_ray_places_its_roles(
             nodes.add_node(num_cpus=3, num_gpus=2)
         ray.shutdown()  # A submitted job knows the cluster by RAY_ADDRESS alone.
 
-        config = ready("run", "auto", ["model.path=random:tiny", f"data.train={rows}"], False, str(tmp_path / "run"))
+        keys = ["model.path=random:tiny", f"data.train={rows}"]
+        default = ready("run", "auto", keys, False, str(tmp_path / "run"))
+        config = ready("run", "auto", [*keys, "distill.balance=ema"], False, str(tmp_path / "run"))
 
         assert not ray.is_initialized()
         assert "Of the cluster's 4 GPUs, the run uses 4 and trains on 2" in capsys.readouterr().out
+        assert not default.uses_engines
+        assert default.learner.num_workers >= config.learner.num_workers
         with cluster(config):
             bundles = [{"CPU": group.cpus, "GPU": group.gpus} for group in stage2(config) for _ in range(group.count)]
             assert placement_group(bundles).wait(120)

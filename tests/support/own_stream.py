@@ -1,4 +1,4 @@
-"""Two streams from outside the package, which share one pool of messages about the rewordings."""
+"""Two streams from outside the package, which share one pool of messages about the rows."""
 
 from functools import partial
 
@@ -7,7 +7,7 @@ from raft_ray.synthesis.interface import StreamSource, WrittenTexts
 
 
 def write_pool(synthesis):
-    questions = [line["question"] for line in synthesis.written["rewordings"]]
+    questions = [row.prompt for row in synthesis.rows]
     return [
         {"messages": [{"role": "user", "content": f"{greeting} {question}"}], "answer": "Ask the desk.", "row": row}
         for row, question in enumerate(questions)

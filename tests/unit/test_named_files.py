@@ -61,6 +61,7 @@ NAMES = {
         "run.ray_address",
         "model.date",
         "model.revision",
+        "data.language",
         "data.train_split",
         "data.test_split",
         "distill.rehearsal.split",

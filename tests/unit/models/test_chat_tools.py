@@ -79,7 +79,7 @@ def test_a_call_is_right_by_its_name_and_values_in_each_notation(response):
 def test_show_prompts_lists_every_example_or_says_once_that_the_template_has_no_tools(tiny_model, tmp_path):
     file = write_jsonl(tmp_path / "rows.jsonl", tool_chat(), tool_chat("café"))
     command = ["show-prompts", "auto", f"data.train={file}", "data.system=Be brief: no lists, please.", "--json"]
-    command.append("refine.entailment_model=null")
+    command += ["refine.entailment_model=null", "distill.balance=ema"]
 
     shown = CliRunner().invoke(app, [*command, f"model.path={with_template(tiny_model, tmp_path / 'model', 'qwen3')}"])
     examples = list(map(json.loads, shown.stdout.splitlines()))

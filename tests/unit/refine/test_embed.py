@@ -140,7 +140,9 @@ def test_a_model_without_a_limit_reads_a_text_at_once(monkeypatch: pytest.Monkey
 
 def test_the_package_of_static_vectors_lets_no_library_write_into_the_terminal() -> None:
     """It would let all tell of what they do, such as each request to a hub."""
-    code = "import logging; from raft_ray.refine import embed; embed.make_embedder('wordllama'); print(logging.root)"
+    code = (
+        "import logging; from raft_ray.generation import embed; embed.make_embedder('wordllama'); print(logging.root)"
+    )
     done = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True, check=True, timeout=300)
     assert done.stdout == "<RootLogger root (WARNING)>\n"
 
