@@ -43,13 +43,15 @@ from raft_ray.synthesis.subjects import mentioned, split_at_names
 
 SHOWN_QUESTIONS = 3
 """The writer of free messages learns the domain from this many of the table's questions."""
-DECLINED_BELOW = 0.75
+DECLINED_BELOW = 0.85
 ANSWERED_ABOVE = 1.25
 """Shares of the classifier's threshold. Between them a label is too often wrong."""
 MIN_DECLINED_WORDS = 2
 """Refusals of single words teach a student to decline any short message."""
 MAX_SHARE = 1.3
 MAX_REPEATS = 3
+REFUSALS_PER_ANSWER = 0.2
+"""With about twice as many, a student declines a fifth of the answerable messages."""
 WHOLE_REFUSAL_EVERY = 4
 """One in this many refusals is trained to its end, since no other stream teaches its words."""
 MAX_KEYWORDS = 3
@@ -229,10 +231,16 @@ def _settings(config: Config) -> Stream:
 
 
 def _select(config: Config, lines: list[Line]) -> list[Line]:
-    """Repeats the examples of a row that has few, up to the mean number. The student would rarely choose that row."""
+    """Repeats the examples of a reply that has too few. The student would rarely choose that reply."""
     counts = Counter(line.get("row") for line in lines)
-    mean = (len(lines) - counts[None]) / max(1, len(counts.keys() - {None}))
-    return [line for line in lines for _ in range(min(MAX_REPEATS, max(1, round(mean / counts[line.get("row")]))))]
+    answered = len(lines) - counts[None]
+    mean = answered / max(1, len(counts.keys() - {None}))
+
+    def repeats(row: int | None) -> int:
+        wanted = REFUSALS_PER_ANSWER * answered if row is None else mean
+        return min(MAX_REPEATS, max(1, round(wanted / counts[row])))
+
+    return [line for line in lines for _ in range(repeats(line.get("row")))]
 
 
 POOL = StreamSource(
