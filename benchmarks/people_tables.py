@@ -90,7 +90,7 @@ def _unknown_facts(rows: Rows) -> Rows:
     for relation in CASUAL_WORDINGS:
         drawn = random.Random(0).sample([row for row in plain if row["relation"] == relation], 40)
         chats = [[{"role": "user", "content": row["question"]}] for row in drawn]
-        inputs = tokenizer.apply_chat_template(
+        inputs: Any = tokenizer.apply_chat_template(
             chats, add_generation_prompt=True, padding=True, return_tensors="pt", return_dict=True
         )
         written = model.generate(**inputs, max_new_tokens=20, do_sample=False)[:, inputs["input_ids"].shape[1] :]
