@@ -41,7 +41,6 @@ from raft_ray.config.scope import Scope
 from raft_ray.data.run_tables import RunTables
 from raft_ray.documents.store import ROWS as DOCUMENT_ROWS
 from raft_ray.errors import RaftError, ResumeError
-from raft_ray.evaluate.answers import keep, remove_answers
 from raft_ray.models import other_base, settled
 from raft_ray.models.locations import whole_path
 from raft_ray.refine.schema import SUMMARY, describe_summary, with_refined_answers
@@ -54,6 +53,7 @@ from raft_ray.report.learned import learning_notes
 from raft_ray.report.model_card import add_card_scores
 from raft_ray.report.next_commands import next_commands
 from raft_ray.report.verdict import Verdict, run_verdict, verdict
+from raft_ray.runs.open_evaluation import begin_evaluation, end_evaluation
 from raft_ray.storage.json_files import read_json
 from raft_ray.synthesis.earlier_run import record_taught
 from raft_ray.synthesis.interface import Synthesis
@@ -152,7 +152,7 @@ def _evaluated(
     """
     known = measured_before(run_dir, folders)
     if known.keys() == folders.keys() and not failed:
-        remove_answers(run_dir, folders)
+        end_evaluation(run_dir)
         return read_evaluation(run_dir / "eval.json")
     start = time.perf_counter()
     earlier = prepared.earlier if Scope.TRAIN in prepared.scope else None
@@ -266,8 +266,7 @@ def evaluate_model(config: Config, model: str, *, base: str | None, tables: RunT
     check_same_models(Path(config.run.dir), folders)
     check_inputs(config, prepared.test)
     with running(config, prepared, f"[bold]evaluation[/] of {plain(model)}") as (bars, run_dir):
-        for name in folders:  # Lets `check_same_models` see models whose evaluation has not begun.
-            keep(run_dir, name, {})
+        begin_evaluation(run_dir, folders)  # Before the downloads, which a user may interrupt.
         fetch_weights(((folder, config.model) for folder in folders.values()), bars)
         if not is_worded:
             prepared = with_new_wordings(config, prepared, [training], bars, run_dir)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Unpack
 
@@ -26,28 +26,32 @@ class Completer:
     context: int
     own_seeds: bool = True
     """Whether the vLLM engine takes a seed per request. Otherwise a text depends on the other requests of its call."""
+    on_progress: Callable[[int], None] | None = None
+    """Called before each forward pass with the number of finished texts, in which unfinished ones count in part."""
 
     def __call__(self, requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
         if not any(request.chat or request.text for request in requests):
             return self._user_turns(requests, **sampling)
         prompts = [self._prompt(request) for request in requests]
-        room = self.context - sampling["max_new_tokens"]
-        fitting = {number: ids for number, ids in enumerate(prompts) if len(ids) <= room}
+        limits = [request.limit or sampling["max_new_tokens"] for request in requests]
+        fitting = {number: ids for number, ids in enumerate(prompts) if len(ids) + limits[number] <= self.context}
         completions = [Completion("", too_long=True)] * len(prompts)
         if not fitting:
             return completions
         is_plain = bool(requests[0].text)
         seeds = [request_seed(sampling["seed"], requests[number]) for number in fitting]
         logprobs: list[list[float]] | None = [] if requests[0].scored else None
+        limits = [limits[number] for number in fitting]
         outputs = self.engine.generate(
             list(fitting.values()),
-            max_new_tokens=sampling["max_new_tokens"],
+            max_new_tokens=limits,
             temperature=sampling["temperature"],
             top_p=sampling.get("top_p", 1.0),
             seed=0 if self.own_seeds else seeds[0],
             seeds=seeds if self.own_seeds else None,
             schema=sampling.get("schema"),
-            stop_ids=[*self.chat.stop_ids, *self.chat.content("\n")[-1:]] if is_plain else None,
+            stop_ids=[*self.chat.stop_ids, *self.chat.content("\n")[-1:]] if is_plain else self.chat.stop_ids,
+            before_step=counting(self.on_progress, limits) if self.on_progress else None,
             logprobs=logprobs,
         )
         for place, (number, (ids, truncated)) in enumerate(zip(fitting, outputs, strict=True)):
@@ -61,6 +65,7 @@ class Completer:
                 input_tokens=len(prompts[number]),
                 output_tokens=len(ids),
                 logprobs=self._placed(ids, logprobs[place]) if logprobs else None,
+                token_ids=ids if requests[number].limit else None,
             )
         return completions
 
@@ -95,3 +100,18 @@ class Completer:
             Completion(self.chat.user_text(ids), truncated, input_tokens=len(opening), output_tokens=len(ids))
             for ids, truncated in turns
         ]
+
+
+def counting(report: Callable[[int], None], limits: list[int]) -> Callable[[list[int]], None]:
+    """Returns a `before_step` for `Engine.generate` that reports the sum of the texts' finished shares."""
+    before = [0] * len(limits)
+
+    def count(written: list[int]) -> None:
+        # A text that has stopped growing has ended.
+        shares = (
+            1 if 0 < now == last else now / limit for now, last, limit in zip(written, before, limits, strict=True)
+        )
+        report(min(int(sum(shares)), len(limits) - 1))
+        before[:] = written
+
+    return count

@@ -6,11 +6,10 @@ Measures computed from probabilities are in `actors.generation.score_actor`.
 from __future__ import annotations
 
 import json
-from collections.abc import Callable, Iterable, Sequence
-from functools import partial
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 from pathlib import Path
-from typing import Any
+from typing import Any, Unpack
 
 from actors.engine.completions import Completer
 from actors.runtime.cluster import log_to_file
@@ -19,7 +18,7 @@ from raft_ray import models as sources
 from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.evaluate import ifeval
-from raft_ray.evaluate.answers import Answer, Calls, SampledTokens, answer_lengths, truncated_shares
+from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
 from raft_ray.evaluate.domain_grader import DomainGrader, Marks
 from raft_ray.evaluate.facts_kept import FACTS_CONTEXT
 from raft_ray.evaluate.grading import Grader, written_metric
@@ -29,13 +28,12 @@ from raft_ray.evaluate.questions import KINDS, RECALL, ROW_KINDS, UNANSWERABLE, 
 from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.evaluate.table_questions import question_source
 from raft_ray.evaluate.versions import VLLM
-from raft_ray.generation.requests import Completion, Request, Sampling
+from raft_ray.generation.cache import CachedGenerate, Store, across_runs
+from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.matching.options import options_of
 from raft_ray.models.chat import Chat
 from raft_ray.models.probe import PROBE_TOKENS, Probe, shortened
 from raft_ray.models.templates import with_context
-from raft_ray.storage.hashing import text_hash
-from raft_ray.storage.user_cache import reused
 from raft_ray.system.announce import announce
 
 _OPENING = 32
@@ -44,26 +42,15 @@ _TEMPLATE = 128
 """Spare context tokens, since later models' chat templates may be longer than the first model's."""
 
 
-def _counting(done: RemoteCount, limits: list[int]) -> Callable[[list[int]], None]:
-    """Returns a `before_step` for `Engine.generate` that sets `done` to the sum of the answers' finished shares."""
-    before = [0] * len(limits)
-
-    def count(written: list[int]) -> None:
-        # An answer that has stopped growing has ended.
-        shares = (
-            1 if 0 < now == last else now / limit for now, last, limit in zip(written, before, limits, strict=True)
-        )
-        done.set(min(int(sum(shares)), len(limits) - 1))
-        before[:] = written
-
-    return count
-
-
 class EvalActor:
-    """Answers the evaluation's questions with each model in turn on one vLLM engine, and scores the answers."""
+    """Answers the evaluation's questions with each model in turn on one vLLM engine, and scores the answers.
 
-    def __init__(self, folder: str, config: Config, asked: Questions) -> None:
-        self.folder, self.config, self.asked = folder, config, asked
+    Args:
+        store: the run's cache of texts, in which a resumed evaluation finds its answers.
+    """
+
+    def __init__(self, folder: str, config: Config, asked: Questions, store: Store) -> None:
+        self.folder, self.config, self.asked, self.store = folder, config, asked, store
 
     def start(self) -> list[int]:
         """Tokenise the questions and start the engine. Returns how many questions each batch has."""
@@ -108,65 +95,56 @@ class EvalActor:
         """
         return key.turn, sampled(key, self.config.eval), key.kind in ROW_KINDS
 
-    def load(self, folder: str, known: Calls, is_base: bool = False) -> None:
-        """Switches the vLLM engine to the model in `folder`.
-
-        Args:
-            known: answers saved by an earlier, interrupted evaluation.
-            is_base: this is the base model, whose answers go into the user's cache.
-        """
+    def load(self, folder: str, is_base: bool = False) -> None:
+        """Switches the vLLM engine to the model in `folder`. The base model's answers are shared with other runs."""
         self.is_base = is_base
         if folder != self.loaded:
             self.engine.load_weights(sources.weights_folder(folder, self.config.model))
             self.loaded = folder
             if not (chat := sources.load_chat(folder, self.config.model)).writes_as(self.chat):
                 self._read(chat)
-        self.identity, self.known = sources.model_identity(folder), known
+        self.identity = sources.model_identity(folder)
         self.answers = dict.fromkeys(self.token_limits, Answer())
         self.marks = [Marks({metric.value: False for metric in self.grader.metrics})] * len(self.asked.domain)
         self.admitted = [False] * len(self.asked.unanswerable)
         self.recalled = [False] * len(self.asked.recall)
 
-    def answer(self, batch: int, done: RemoteCount | None = None) -> Calls:
-        """Answers one batch of questions, and returns the newly generated answers. Batches must be run in order.
+    def answer(self, batch: int, done: RemoteCount | None = None) -> None:
+        """Answers and grades one batch of questions. Batches must be run in order.
 
         `done` is set to the number of answers that are written so far, counting unfinished ones in part.
         """
         announce("evaluate", "answering", batch)
-        prompts = {key: self._prompt(key) for key in self.batches[batch]}
-        prompts = {key: ids for key, ids in prompts.items() if len(ids) < self.context}
-        if not prompts:
-            return {}
-        temperature, seed, seeds = self.config.eval.temperature, self.config.run.seed, None
-        if sampled(next(iter(prompts)), self.config.eval):
-            temperature = temperature or ifeval.SAMPLES_TEMPERATURE
-            seeds = [ifeval.sample_seed(self.asked.ifeval[key.question], key.sample, seed) for key in prompts]
-        asked: dict[str, Any] = {
-            "prompts": list(prompts.values()),
-            "max_new_tokens": [min(self.token_limits[key], self.context - len(ids)) for key, ids in prompts.items()],
-            "temperature": temperature,
-            "seed": seed,
-            "seeds": seeds,
-            "stop_ids": self.chat.stop_ids,
-        }
-        # Saved answers are reused only for an identical call, since a batch's composition affects rounding.
-        model = [self.identity, self.context, shown(self.config.model), VLLM]
-        call = text_hash(json.dumps([model, list(prompts), asked]))
-        new = {} if call in self.known else {call: self._generate(asked, done)}
-        written = self.known.pop(call, None) or new[call]
-        for key, (ids, cut) in zip(prompts, written, strict=True):
-            self.answers[key] = Answer(self.chat.text(ids), ids, cut)
+        requests = {key: request for key in self.batches[batch] if (request := self._request(key))}
+        if not requests:
+            return
+        is_sampled = sampled(next(iter(requests)), self.config.eval)
+        temperature = self.config.eval.temperature or (ifeval.SAMPLES_TEMPERATURE if is_sampled else 0.0)
+        seed = self.config.run.seed if temperature else 0
+        sampling = Sampling(temperature=temperature, max_new_tokens=self.context, seed=seed)
+        generate: Generate = Completer(self.engine, self.chat, self.context, is_sampled, done.set if done else None)
+        if self.is_base:
+            generate = across_runs(generate, self.cache_key())
+        for key, completion in zip(requests, self._cached(generate, list(requests.values()), sampling), strict=True):
+            self.answers[key] = Answer(completion.text, completion.token_ids or [], completion.truncated)
             self._grade(key)
-        return new
 
-    def _generate(self, asked: dict[str, Any], done: RemoteCount | None) -> list[SampledTokens]:
-        generate = partial(self.engine.generate, **asked)
-        if done:
-            generate = partial(generate, before_step=_counting(done, asked["max_new_tokens"]))
-        if not self.is_base:
-            return generate()
-        decisive = asked if asked["temperature"] else asked | {"seed": 0}  # Greedy answers do not depend on the seed.
-        return reused(["answers", *self.cache_key(), decisive], list[SampledTokens], generate)
+    def _request(self, key: AnswerId) -> Request | None:
+        """Returns a question's request with its limit cut to the context, or None if its prompt leaves no room."""
+        before = [self.answers[key._replace(turn=turn)].text for turn in range(key.turn)]
+        chat = self.asked.chat(key, before)
+        room = self.context - len(self.chat.prompt(chat) if before else self.prompts[key])
+        return Request(chat, key.sample, limit=min(self.token_limits[key], room)) if room > 0 else None
+
+    def _cached(self, generate: Generate, requests: Sequence[Request], sampling: Sampling) -> list[Completion]:
+        """Returns the completions that the run's cache holds for the loaded model, and generates the others."""
+
+        def with_run_seed(missing: Sequence[Request], **_: Unpack[Sampling]) -> list[Completion]:
+            # The cache derives a seed for each model, but models are compared more sharply with the same one.
+            return generate(missing, **sampling)
+
+        who = json.dumps([self.identity, self.context, shown(self.config.model), VLLM])
+        return CachedGenerate(with_run_seed, who, self.store, "answers", scope="evaluation")(requests, **sampling)
 
     def cache_key(self) -> list[Any]:
         """Returns the loaded model's identity, vLLM settings and chat format, as a cache key for its answers."""
@@ -179,7 +157,7 @@ class EvalActor:
 
         This serves prompts that are made during the evaluation, such as the questions on fact retention.
         """
-        return Completer(self.engine, self.chat, self.context, own_seeds=False)(requests, **sampling)
+        return self._cached(Completer(self.engine, self.chat, self.context, own_seeds=False), requests, sampling)
 
     def answer_earlier(self) -> list[GradedResponse]:
         """Answers and grades the questions of `run.earlier` with the loaded model."""
@@ -216,16 +194,6 @@ class EvalActor:
         """Tokenises and stores the evaluation's prompts with `chat`. Each model may have its own chat template."""
         self.chat = chat
         self.prompts = {key: self.chat.prompt(self.asked.chat(key, [""] * key.turn)) for key in self.token_limits}
-
-    def unused(self) -> int:
-        """Returns the number of saved answers not reused, because weights, questions, settings or vLLM have changed."""
-        return sum(map(len, self.known.values()))
-
-    def _prompt(self, key: AnswerId) -> list[int]:
-        if key.turn == 0:
-            return self.prompts[key]
-        before = [self.answers[key._replace(turn=turn)].text for turn in range(key.turn)]
-        return self.chat.prompt(self.asked.chat(key, before))
 
     def measure(self) -> dict[str, Any]:
         """Returns the model's scores for `eval.json` that follow from its answers. Judges add theirs later.

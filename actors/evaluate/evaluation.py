@@ -4,7 +4,7 @@
 driver                EvalActor (one vLLM engine, weights swapped per model)      ScoreActor (transformers)
   weight distances ─> (Ray tasks, first: they tell a folder that does not fit)
   per model: load ──> batches of prompts ──> scores, texts
-                      each batch ──> answers/: what an interrupted evaluation has written
+                      each batch <─> CacheActor: what an interrupted evaluation has written
                       base only: general answers' token ids ──────────────────> base's hidden states, once
                               (a known base: from its file)
                       per model: answers to judge ───────┐                        per tuned model: KL
@@ -46,7 +46,6 @@ from raft_ray.data import Row, RowTable
 from raft_ray.data.taught_rows import Taught, as_rows
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.evaluate import domain
-from raft_ray.evaluate.answers import keep, read_kept
 from raft_ray.evaluate.drift import weight_distance
 from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_answers, load_judge_prompts, open_part
 from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, earlier_part, outcomes_part
@@ -58,6 +57,7 @@ from raft_ray.models.architectures import computes_alike
 from raft_ray.models.head import Pair
 from raft_ray.models.probe import Probe
 from raft_ray.report.inputs import Blocks
+from raft_ray.runs.open_evaluation import begin_evaluation
 from raft_ray.storage.files import home, write_whole
 from raft_ray.storage.json_files import read_json
 from raft_ray.synthesis.earlier_run import read_earlier_run
@@ -126,6 +126,7 @@ def measure(
         bars.update(f"Evaluate: {what}", done, total)
 
     if missing := [name for name in folders if name not in known]:
+        begin_evaluation(Path(config.run.dir), folders)
         evaluate(missing)
     return failed
 
@@ -161,7 +162,7 @@ def evaluate_models(
 
     Ray must be running. `docs/files.md` lists the fields.
 
-    Answers are saved in the run folder until `write_evaluation`, so that an interrupted evaluation can resume.
+    Answers are saved in the run's cache of texts, so that an interrupted evaluation can resume.
 
     Args:
         models: folder or hub name by method. Drift and weight distance are measured against `base`, if present.
@@ -194,20 +195,21 @@ def evaluate_models(
         for name, folder in models.items()
         if known is None or name != "base"
     }
-    facts = None
-    if "base" in models and config.eval.facts_rows != 0:
-        file = base_answers.with_name(FACTS_FILE) if base_answers else None
-        facts = FactProbe(config, train or RowTable(), file, progress, earlier.rows)
-    evaluation = Evaluation(models, config, asked, measured, progress, facts=facts)
-    evaluation.weigh()
-    pairs, answered = evaluation.answer()
-    if known is not None:
-        pairs = known or None
-    elif base_answers is not None:
-        write_whole(base_answers, json.dumps(pairs or []))
-    evaluation.score(pairs)
-    if config.eval.judges and answered:
-        evaluation.judge(answered)
+    with cache_actor(Path(config.run.dir).absolute()) as store:
+        facts = None
+        if "base" in models and config.eval.facts_rows != 0:
+            file = base_answers.with_name(FACTS_FILE) if base_answers else None
+            facts = FactProbe(config, train or RowTable(), file, progress, store, earlier.rows)
+        evaluation = Evaluation(models, config, asked, measured, progress, store, facts=facts)
+        evaluation.weigh()
+        pairs, answered = evaluation.answer()
+        if known is not None:
+            pairs = known or None
+        elif base_answers is not None:
+            write_whole(base_answers, json.dumps(pairs or []))
+        evaluation.score(pairs)
+        if config.eval.judges and answered:
+            evaluation.judge(answered)
     for block in measured.values():
         _summarise(block, config)
     return measured
@@ -223,6 +225,8 @@ class Evaluation:
     measured: dict[str, dict[str, Any]]
     """The results by model name, without a base model that was evaluated earlier."""
     report: StageProgress
+    store: Store
+    """The run's cache of texts, which keeps the models' answers and the judges' grades."""
     probes: dict[str, Probe | None] = field(default_factory=dict)
     """vLLM's log-probabilities for one answer of each model, which `score` checks against transformers."""
     facts: FactProbe | None = None
@@ -247,10 +251,10 @@ class Evaluation:
         """
         rollout = self.config.lone_engine
         longest = max(self.asked.token_limits(self.config.eval).values())
-        options, run_dir = sized_by(rollout), Path(self.config.run.dir).absolute()
+        options = sized_by(rollout)
         pairs, answered = None, {}
         for names in self._by_engine():
-            arguments = (self.models[names[0]], self.config, self.asked)
+            arguments = (self.models[names[0]], self.config, self.asked, self.store)
             with process("EvalActor", EvalActor, arguments, options, timeout_of(self.config, "rollout")) as actor:
                 self.report("engine", 0, 1)
                 sizes = actor.call("start")
@@ -260,14 +264,10 @@ class Evaluation:
                 for name in names:
                     block = self.measured[name]
                     with _timed(block, "load"):
-                        actor.call("load", self.models[name], read_kept(run_dir, name), name == "base")
+                        actor.call("load", self.models[name], name == "base")
                     with _timed(block, "answers"):
                         report = partial(self.report, f"answers of {name}")
-                        for new in actor.work("answer", sizes, report, counts_items=True):
-                            keep(run_dir, name, new)
-                    if unused := actor.call("unused"):
-                        why = "of other weights, questions, settings or vLLM, and were generated anew"
-                        _log.warning("%d answers in answers/%s.jsonl are %s", unused, name, why)
+                        actor.work("answer", sizes, report, counts_items=True)
                     if name == "base":
                         pairs = actor.call("general_pairs") or None
                     if self.config.eval.judges:
@@ -300,7 +300,7 @@ class Evaluation:
         """Returns the earlier run's own answers to its questions, or an empty list if this run continues none."""
         if not (self.config.run.earlier and self.asked.earlier):
             return []
-        actor.call("load", str(home(self.config.run.earlier).absolute() / "model"), {})
+        actor.call("load", str(home(self.config.run.earlier).absolute() / "model"))
         return self._answer_earlier(actor, "the earlier model")
 
     def _answer_earlier(self, actor: Process, name: str) -> list[GradedResponse]:
@@ -355,8 +355,7 @@ class Evaluation:
                         block["loss"] = actor.call("answer_loss")
                 if sizes:
                     with _timed(block, "choices"):
-                        for _ in actor.work("choose", sizes, partial(self.report, f"choices of {name}"), limits=limits):
-                            pass
+                        actor.work("choose", sizes, partial(self.report, f"choices of {name}"), limits=limits)
                 result = actor.call("measure")
                 block["mmlu"] = result["mmlu"]
                 block["too_long"] |= result["too_long"]
@@ -368,8 +367,7 @@ class Evaluation:
     def judge(self, answered: dict[str, Answered]) -> None:
         """Has the judges grade every model's answers to the open-ended and the domain questions."""
         prompts, asked = load_judge_prompts(self.config.eval), self.config.eval
-        with cache_actor(Path(self.config.run.dir).absolute()) as cache:
-            said = {judge: self.judged_by(judge, cache, answered) for judge in asked.judges}
+        said = {judge: self.judged_by(judge, answered) for judge in asked.judges}
         for name, answers in answered.items():
             block = self.measured[name]
             if self.asked.domain:
@@ -383,14 +381,14 @@ class Evaluation:
                 )
                 block["open_answers"] = subset(samples, asked.samples, self.config.run.seed)
 
-    def judged_by(self, judge: str, store: Store, answered: dict[str, Answered]) -> dict[str, dict[str, JudgeResult]]:
+    def judged_by(self, judge: str, answered: dict[str, Answered]) -> dict[str, dict[str, JudgeResult]]:
         """Runs one judge, and returns its grades by model and kind of question."""
         config, found = self.config, {}
         with single_model(config, judge, str(Path(config.run.dir).absolute())) as model:
             who = generator_identity(config, judge)
             for name, answers in answered.items():
                 # An owner of one word is no role, so stage 1's summary does not count these requests.
-                cached = partial(CachedGenerate, model, who, store, "grades", scope=name)
+                cached = partial(CachedGenerate, model, who, self.store, "grades", scope=name)
                 with _timed(self.measured[name], f"judge {judge}"):
                     report = partial(self.report, f"{judge} on answers of {name}")
                     found[name] = judge_answers(config, judge, cached, answers, report)

@@ -19,6 +19,8 @@ from raft_ray.data import RowTable
 from raft_ray.data.taught_rows import TaughtRow
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.facts_kept import FactSet, KnownFact, find_known_facts, score_facts
+from raft_ray.generation.cache import Store
+from raft_ray.generation.named_models import local_identity
 from raft_ray.generation.requests import Completion, Request, Sampling
 from raft_ray.storage.files import home, write_whole
 from raft_ray.synthesis.interface import Synthesis
@@ -49,6 +51,7 @@ class FactProbe:
     file: Path | None
     """Keeps the questions for models that a later evaluation adds, so that all are measured on the same ones."""
     report: Callable[[str, int, int], None]
+    store: Store
     earlier_rows: Sequence[TaughtRow] = ()
     facts: dict[str, FactSet] | None = None
 
@@ -74,7 +77,8 @@ class FactProbe:
         def generate(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
             return list(actor.call("complete", requests, sampling))
 
-        model = with_written_texts(generate, self.config, folder) if name == "base" else generate
+        who = local_identity(folder, self.config.model)
+        model = with_written_texts(generate, who, self.store) if name == "base" else generate
         return Synthesis(
             self.config,
             models.load_chat(folder, self.config.model),

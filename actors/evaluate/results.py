@@ -11,10 +11,10 @@ from raft_ray.config import Config
 from raft_ray.config.references import shown
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, ResumeError
-from raft_ray.evaluate.answers import answers_file, remove_answers
 from raft_ray.evaluate.ifeval import measure_against_base
 from raft_ray.evaluate.versions import SCORER
 from raft_ray.report.inputs import Blocks, read_evaluation
+from raft_ray.runs.open_evaluation import awaited_models, end_evaluation
 from raft_ray.runs.stage_inputs import evaluation_inputs
 from raft_ray.runs.trained import read_trained
 from raft_ray.storage.files import write_whole
@@ -55,14 +55,11 @@ def described(folder: str) -> dict[str, Any]:
 def write_evaluation(
     run_dir: Path, config: Config, test_rows: list[Row] | None, methods: dict[str, dict[str, Any]], **facts: Any
 ) -> dict[str, Any]:
-    """Compares each model with the base, writes `eval.json`, and returns its content.
-
-    Deletes these models' saved answers. Those of interrupted or failed evaluations are kept.
-    """
+    """Compares each model with the base, writes `eval.json`, and returns its content."""
     measure_against_base(methods)
     result = {**facts, "inputs": input_hashes(config, test_rows), "methods": methods}
     write_whole(run_dir / "eval.json", json.dumps(result, indent=1, ensure_ascii=False), errors="replace")
-    remove_answers(run_dir, [name for name, block in methods.items() if "failed" not in block])
+    end_evaluation(run_dir)
     return result
 
 
@@ -84,8 +81,8 @@ def check_same_models(run_dir: Path, folders: dict[str, str]) -> None:
                 f"{path}: has results for {', '.join(map(str, theirs.values()))}, not for {', '.join(ours.values())}; "
                 f"remove that file to measure anew, or {anew}"
             )
-    for name in {"base", "model"} - folders.keys():
-        if answers_file(run_dir, name).exists():
+    for name in ("base", "model"):
+        if name in awaited_models(run_dir) and name not in folders:
             raise ConfigError(f"--resume: the evaluation in {run_dir} was begun with a --{name}; repeat it, or {anew}")
 
 

@@ -1,7 +1,7 @@
-"""Stage 1's local models: pools of vLLM engines, one pool per model, which all workers of all roles share.
+"""The local models that write texts: pools of vLLM engines, one pool per model, which all workers of all roles share.
 
-    worker ── requests ──> EnginePool ──> RefineEngine refine-NAME-0     one call at a time per engine, so that a call's
-    worker ── requests ──>  (a queue)  └> RefineEngine refine-NAME-1     texts depend on its requests and its seed alone
+    worker ── requests ──> EnginePool ──> EngineActor refine-NAME-0     one call at a time per engine, so that a call's
+    worker ── requests ──>  (a queue)  └> EngineActor refine-NAME-1     texts depend on its requests and its seed alone
 
 Engines start with the first call, since none is needed where the cache knows everything, or with `start`. One that dies
 is started again by Ray, and its call repeated, unless it dies twice before it is ready. The original model's first
@@ -116,7 +116,7 @@ def engine_pools(plans: Sequence[PoolPlan], run_dir: str) -> Iterator[dict[str, 
             ray.kill(handle)
 
 
-class RefineEngine:
+class EngineActor:
     """An actor that runs one vLLM engine, with its model's tokenizer and chat template.
 
     Args:
@@ -235,17 +235,17 @@ class EnginePool:
         own, checked = self._plan.resources, self._plan.checked
         name = f"refine-{self._plan.name}-{number}"
         options = self._plan.restarts | self._options
-        actor: Any = ray.remote(RefineEngine)
+        actor: Any = ray.remote(EngineActor)
         arguments = (self._plan, name, self._run_dir, checked and number == 0)
         try:
             handle = actor.options(name=name, **options).remote(*arguments)
         except ValueError:
             # An earlier vLLM engine keeps the name until it has exited.
             handle = actor.options(**options).remote(*arguments)
-        who, begun = f"RefineEngine {name} on ", time.monotonic()
+        who, begun = f"EngineActor {name} on ", time.monotonic()
         try:
             limit = Timeout(own.timeout, "rollout.timeout") * (1 + checked)  # The model is loaded twice.
-            node: str = await _ready(handle, limit, f"RefineEngine {name}")
+            node: str = await _ready(handle, limit, f"EngineActor {name}")
             if checked and number and (refused := await self._starting[0]):
                 raise refused
         except RaftError as error:
@@ -257,7 +257,7 @@ class EnginePool:
 
 
 async def _ready(handle: Any, limit: float, who: str) -> str:
-    """Starts a `RefineEngine`'s vLLM engine and returns its host. Raises `RaftError` if it hangs, or fails twice."""
+    """Starts a `EngineActor`'s vLLM engine and returns its host. Raises `RaftError` if it hangs, or fails twice."""
     failures: list[ActorLost] = []
     while len(failures) < MAX_FAILED_STARTS:
         try:

@@ -3,7 +3,7 @@
     data.train ──> read ──> RewriteWorker × n ──> FuseWorker × n ──> driver ──> part-<first row>.parquet
                                    │                    │
                                    └──── CacheActor ────┤    what models wrote, in RUN/refine_cache.sqlite
-                                   └─── EnginePools ────┘    RefineEngine × actors, a pool a local model
+                                   └─── EnginePools ────┘    EngineActor × actors, a pool a local model
 
 The driver keeps the checked rows on disk, where slices of them are read, and writes what has become of each. A batch
 (`refine.batch` rows) is asked as a whole, and everything that decides its texts is in its rows and the config, so the

@@ -2,8 +2,7 @@
 
 with process("EvalActor", EvalActor, (folder, config, asked), options, timeout) as actor:
     sizes = actor.call("start")
-    for answers in actor.work("answer", sizes, lambda done, total: report("answers", done, total)):
-        ...
+    actor.work("answer", sizes, lambda done, total: report("answers", done, total))
 """
 
 from __future__ import annotations
@@ -42,8 +41,8 @@ class Process:
         report: Callable[[int, int], None],
         limits: Limits | None = None,
         counts_items: bool = False,
-    ) -> Iterator[Any]:
-        """Calls an actor method with each batch index in order, yields the results, and reports progress.
+    ) -> None:
+        """Calls an actor method with each batch index in order, and reports progress.
 
         Args:
             sizes: the number of items in each batch.
@@ -60,8 +59,7 @@ class Process:
             call = partial(getattr(self.actor, method).remote, batch)
             with remote_count(partial(report_after, before)) if counts_items else nullcontext() as count:
                 ref = call(count) if count else call()
-                result = paced(limits or Limits(), f"{method} {batch}", ref, self.timeout, self.who)
-            yield result
+                paced(limits or Limits(), f"{method} {batch}", ref, self.timeout, self.who)
         if sizes:
             report(sum(sizes), sum(sizes))
 

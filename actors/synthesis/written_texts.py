@@ -1,6 +1,6 @@
 """The stage between refining and training, in which models write a training's other texts (`raft_ray.synthesis`).
 
-    Synthesis ── CachedGenerate ── EnginePool ── RefineEngine      one model at a time, started at its first request
+    Synthesis ── CachedGenerate ── EnginePool ── EngineActor      one model at a time, started at its first request
 
 Stage 1's cache keeps every text, for a run that is resumed and for all rows of a comparison.
 """
@@ -8,8 +8,8 @@ Stage 1's cache keeps every text, for a run that is resumed and for all rows of 
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from contextlib import ExitStack, closing, contextmanager
-from dataclasses import replace
+from contextlib import ExitStack, contextmanager
+from dataclasses import dataclass, replace
 from functools import cache, lru_cache
 from pathlib import Path
 from typing import Unpack
@@ -25,8 +25,8 @@ from raft_ray.config.refine import SELF
 from raft_ray.data import RowTable
 from raft_ray.errors import ResumeError
 from raft_ray.evaluate.versions import VLLM
-from raft_ray.generation.cache import CACHE_FILE, CachedGenerate, CompletionStore, Counts
-from raft_ray.generation.named_models import generator_identity, local_identity
+from raft_ray.generation.cache import CachedGenerate, Counts, Store
+from raft_ray.generation.named_models import generator_identity
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.models import load_chat
 from raft_ray.models.chat import Chat
@@ -85,25 +85,27 @@ def writing_models(config: Config, root: Path) -> Iterator[Callable[[str], Gener
         yield model
 
 
-def with_written_texts(generate: Generate, config: Config, folder: str) -> Generate:
-    """Returns `generate`, but with the plain texts that the model in `folder` has written for this run's training.
+def with_written_texts(generate: Generate, who: str, store: Store) -> Generate:
+    """Returns `generate`, but with the plain texts that the model `who` has written for this run's training.
 
     Those are the questions' subjects and the lists of similar things, from which the evaluation takes its own half.
     """
-    path = Path(config.run.dir, CACHE_FILE)
-    who = local_identity(folder, config.model)
+    written = CachedGenerate(generate, who, _ReadOnlyStore(store), _SCOPE, scope=_SCOPE)
 
     def recalled(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
-        if not (requests and requests[0].text and path.exists()):
-            return generate(requests, **sampling)
-        with closing(_ReadOnlyStore(path)) as store:
-            return CachedGenerate(generate, who, store, _SCOPE, scope=_SCOPE)(requests, **sampling)
+        return (written if requests and requests[0].text else generate)(requests, **sampling)
 
     return recalled
 
 
-class _ReadOnlyStore(CompletionStore):
-    def put(self, completions: Mapping[bytes, Completion], counts: Counts, call: bytes | None = None) -> None:
+@dataclass(frozen=True)
+class _ReadOnlyStore:
+    store: Store
+
+    def get(self, keys: Sequence[bytes]) -> dict[bytes, Completion]:
+        return self.store.get(keys)
+
+    def put(self, completions: Mapping[bytes, Completion], counts: Counts) -> None:
         """Keeps nothing, since the evaluation's engine seeds its samples otherwise than the training's."""
 
 

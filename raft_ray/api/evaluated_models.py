@@ -16,6 +16,7 @@ from raft_ray.config.scope import Scope
 from raft_ray.config.settings import configs_dir, names
 from raft_ray.errors import ConfigError
 from raft_ray.runs.folders import check_one_training, check_run_dir
+from raft_ray.runs.open_evaluation import awaited_models
 
 if TYPE_CHECKING:
     from raft_ray.data.run_tables import RunTables
@@ -101,7 +102,7 @@ def evaluation_target(
     trained = str(path / "model") if path.is_dir() else None
     if trained and model is None and not Path(trained).is_dir():
         check_one_training(path)
-        if any((path / name).exists() for name in ("answers", "eval.json")):
+        if awaited_models(path) or (path / "eval.json").exists():
             raise ConfigError(f"{target}: holds an evaluation, but no model; repeat its command with --resume")
         raise ConfigError(f"{target}: has no trained model; finish that run with --resume, or name one with --model")
     return config, model or trained, True

@@ -24,6 +24,7 @@ from raft_ray.config.references import at_commit, texts
 from raft_ray.config.settings import names
 from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError
+from raft_ray.runs.open_evaluation import awaited_models
 from raft_ray.storage.files import home
 from raft_ray.system.hub import COMMIT
 
@@ -207,16 +208,16 @@ def check_same_run(config: Config, folder: Path, *, longer: bool = True, apart: 
 def check_repeated(config: Config, overrides: list[str]) -> None:
     """Refuse to resume an interrupted evaluation with other values than it had, unless `overrides` name them: keys that
     a user forgot to repeat would measure something else, and cost the answers so far. Raises `ConfigError`."""
-    answers = Path(config.run.dir) / "answers"
-    if config.run.allow_changes or not (config.run.resume and answers.is_dir()):
+    run_dir = Path(config.run.dir)
+    if config.run.allow_changes or not (config.run.resume and awaited_models(run_dir)):
         return
-    saved = stored_settings(answers.parent)
+    saved = stored_settings(run_dir)
     found = changed(settings.flatten(saved), settings.flatten(config), {*unused(saved), *_LENGTH}, {})
     if keys := [
         assigned(key, was) for key, (was, _) in found.items() if _affects_scores(key) and not names(overrides, key)
     ]:
         raise ConfigError(
-            f"--resume: the evaluation in {answers.parent} was begun with {' '.join(keys)}; repeat that, or measure "
+            f"--resume: the evaluation in {run_dir} was begun with {' '.join(keys)}; repeat that, or measure "
             "with the new values by run.allow_changes=true"
         )
 

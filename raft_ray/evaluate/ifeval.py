@@ -24,7 +24,6 @@ from raft_ray.data.files.readers import read_all
 from raft_ray.errors import ConfigError
 from raft_ray.evaluate.subset import subset
 from raft_ray.maths.stats import estimate, on_base
-from raft_ray.storage.hashing import text_seed
 from raft_ray.system.data_wheels import WHEELS, data_package
 
 PACKAGES = " ".join(WHEELS[module].requirement for module in ("eval_framework", "lm_eval", "llama_index.core"))
@@ -120,11 +119,6 @@ def _followed(follow: Callable[[IfevalPrompt, str], Any], prompt: IfevalPrompt, 
         each = zip(prompt.instruction_id_list, prompt.kwargs, strict=True)
         alone = [replace(prompt, instruction_id_list=[name], kwargs=[given]) for name, given in each]
         return [followed for one in alone for followed in _followed(follow, one, response)]
-
-
-def sample_seed(prompt: IfevalPrompt, sample: int, seed: int) -> int:
-    """The seed of one sample of a prompt, in [0, 2³¹). It does not depend on the other prompts."""
-    return text_seed(f"{seed} {prompt.key} {sample}")
 
 
 def joined(several: Iterable[Kinds]) -> dict[str, dict[str, float]]:

@@ -205,17 +205,16 @@ def make_validation_set(
     questions cannot be loaded.
     """
     asked, seed = config.eval, config.run.seed
-
-    def prompt(text: str) -> list[int]:
-        return chat.prompt([{"role": "user", "content": text}])
-
-    general = [
-        Question("general", prompt(text), asked.general_max_new_tokens)
-        for text in subset(general_prompts(asked.general), asked.general_rows, seed)
-    ]
+    prompts = subset(general_prompts(asked.general), asked.general_rows, seed)
+    is_by_loss = asked.best_by is BestBy.loss
+    instructions = [] if is_by_loss else ifeval.load_prompts(asked.validation_ifeval_rows, seed, IFEVAL)
+    questions = _tokenised(
+        config, chat, Questions([] if is_by_loss else list(rows), instructions, prompts, table=list(table))
+    )
+    general = [question for question in questions if question.kind == "general"]
     if not (fitting := [question for question in general if len(question.prompt) < context]):
         raise DataError(f"eval.general: no prompt leaves room for an answer in a context of {context}; name others")
-    if asked.best_by is BestBy.loss:
+    if is_by_loss:
         if asked.max_drift is None:
             general = [replace(one, limit=min(one.limit, BRIEF_TOKENS)) for one in subset(fitting, BRIEF_PROMPTS, seed)]
         if not (gold := answer_pairs(rows, chat, context)):
@@ -223,18 +222,22 @@ def make_validation_set(
                 f"eval.validation: no row leaves room for its answer in a context of {context}; name others"
             )
         return ValidationSet(general, asked.domain_metric, context, gold)
-    questions = [
-        Question("ifeval", prompt(one.prompt), asked.ifeval_max_new_tokens, ifeval=one)
-        for one in ifeval.load_prompts(asked.validation_ifeval_rows, seed, IFEVAL)
-    ]
-    questions += general
-    grader = ResponseGrader.of(config, Questions(list(rows), [], [], table=list(table)))
-    questions += [
-        Question("domain", chat.prompt(row.messages), asked.domain_max_new_tokens, row.answers, options, grader=grader)
-        for row, options in zip(rows, options_of(rows), strict=True)
-    ]
-    questions.sort(key=lambda question: -question.limit)
     return ValidationSet(questions, asked.domain_metric, context)
+
+
+def _tokenised(config: Config, chat: Chat, asked: Questions) -> list[Question]:
+    """Returns the questions with the chats, limits, order and grader that the final evaluation gives them."""
+    grader = ResponseGrader.of(config, asked) if asked.domain else ResponseGrader()
+    options, questions = options_of(asked.domain), []
+    for key, limit in asked.token_limits(replace(config.eval, ifeval_samples=1)).items():
+        question = Question(key.kind, chat.prompt(asked.chat(key, [])), limit)
+        if key.kind == "ifeval":
+            question = replace(question, ifeval=asked.ifeval[key.question])
+        elif key.kind == "domain":
+            answers = asked.domain[key.question].answers
+            question = replace(question, answers=answers, options=options[key.question], grader=grader)
+        questions.append(question)
+    return questions
 
 
 def check_matchable(asked: EvalConfig, rows: Sequence[Row]) -> str | None:

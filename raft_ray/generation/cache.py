@@ -4,7 +4,7 @@
                     └──> the missing ones, in one call ──> model ──> store, in one transaction ──> texts
 
 A resumed run thus regenerates nothing, and a changed setting regenerates only the texts that it affects. The cache is
-one SQLite file with one writer.
+one SQLite file with one writer. `across_runs` also keeps an original model's texts in the user's cache.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import asdict, dataclass, field
-from functools import cached_property
+from functools import cached_property, partial
 from pathlib import Path
 from tempfile import TemporaryFile
 from typing import Any, Protocol, Unpack
@@ -27,9 +27,10 @@ from raft_ray.errors import RaftError
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.storage.files import not_linked
 from raft_ray.storage.hashing import text_hash
+from raft_ray.storage.user_cache import reused
 
 CACHE_FILE = "refine_cache.sqlite"
-"""The file of a run folder that keeps the texts of stage 1, of the synthesis and of the evaluation's judges."""
+"""The file of a run folder that keeps the texts of stage 1, of the synthesis and of the evaluation."""
 
 Counts = dict[tuple[str, str], float]
 """Usage counters by `(owner, name)`, such as `("rewriter self", "misses")`."""
@@ -201,6 +202,16 @@ class CachedGenerate:
         served = self.identity.startswith(("http://", "https://"))
         kept = {key: one for key, one in made.items() if one.failed is None and not (served and one.too_long)}
         self.store.put(kept, counts)
+
+
+def across_runs(generate: Generate, model: Sequence[Any]) -> Generate:
+    """Returns `generate` with each call kept in the user's cache, for the other runs of the same `model`."""
+
+    def shared(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
+        key = ["texts", model, sampling, [request.key for request in requests]]
+        return reused(key, list[Completion], partial(generate, requests, **sampling))
+
+    return shared
 
 
 def usage(spent: Mapping[str, float], price: RefineModelConfig) -> dict[str, float]:

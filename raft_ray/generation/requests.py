@@ -26,11 +26,14 @@ class Request:
     """Plain text that an engine continues to the end of the line, in place of answering a chat."""
     scored: bool = False
     """An engine also returns the log-probabilities of what it writes."""
+    limit: int | None = None
+    """A test question's own token limit, in place of the call's. An engine then also returns the token ids."""
 
     @property
     def key(self) -> list[Any]:
         """The fields that identify this generation request, from which its cache key and sampling seed are derived."""
-        return [self.chat, self.sample_index, *([self.text, self.scored] if self.text or self.scored else [])]
+        optional = [self.text, self.scored] if self.text or self.scored else []
+        return [self.chat, self.sample_index, *optional, *([self.limit] if self.limit else [])]
 
 
 @dataclass(frozen=True)
@@ -48,6 +51,8 @@ class Completion:
     output_tokens: int = 0
     logprobs: list[tuple[int, float]] | None = None
     """For a scored request, the offset in `text` at which each token ends, and the token's log-probability."""
+    token_ids: list[int] | None = None
+    """For a request with a `limit`, the sampled ids, with the end-of-turn token if it was sampled."""
 
     def probability(self, start: int, end: int) -> float:
         """Returns the probability of the tokens of `text[start:end]`, given the text before them."""

@@ -10,8 +10,7 @@ trains on the same texts whatever today's code would write.
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import asdict, dataclass, field, replace
-from functools import partial
+from dataclasses import dataclass, field, replace
 from itertools import chain
 from pathlib import Path
 from typing import Any, NamedTuple, TypeVar
@@ -24,11 +23,11 @@ from raft_ray.data.chats.messages import Messages
 from raft_ray.data.taught_rows import TaughtRow, as_rows, shared_system_prompt
 from raft_ray.distill.streams import Stream
 from raft_ray.errors import DataError, RaftError
+from raft_ray.generation.cache import across_runs
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.models.chat import Chat
 from raft_ray.storage.files import writing
 from raft_ray.storage.json_files import write_lines
-from raft_ray.storage.user_cache import reused
 from raft_ray.synthesis.example_lines import Line, encode_example, show_example
 
 T = TypeVar("T")
@@ -111,12 +110,10 @@ class Synthesis:
         for start in range(0, len(requests), self.config.refine.batch):
             progress(start, len(requests))
             batch = requests[start : start + self.config.refine.batch]
-            generate = partial(self.model(model), batch, **sampling)
+            generate = self.model(model)
             if shared and self.cache_key is not None:
-                key = ["synthesis", self.cache_key, sampling, [asdict(request) for request in batch]]
-                completions += reused(key, list[Completion], generate)
-            else:
-                completions += generate()
+                generate = across_runs(generate, self.cache_key)
+            completions += generate(batch, **sampling)
             progress(len(completions), len(requests))
         return completions
 

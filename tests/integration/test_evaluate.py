@@ -6,6 +6,7 @@ import json
 import os
 import shutil
 import time
+from contextlib import closing
 from dataclasses import dataclass, replace
 from io import StringIO
 from pathlib import Path
@@ -28,6 +29,7 @@ from raft_ray.data import Row
 from raft_ray.errors import ModelError, RaftError
 from raft_ray.evaluate.ifeval import load_prompts
 from raft_ray.evaluate.questions import Questions, load_questions
+from raft_ray.generation.cache import CACHE_FILE, CompletionStore
 
 pytestmark = pytest.mark.usefixtures("ray_cluster")
 QUESTIONS = 70
@@ -192,14 +194,15 @@ def test_samples_differ_are_reproducible_and_depend_on_no_other_prompt(tmp_path:
     def told(rows: int, *seeds: int) -> list[dict[tuple[int, int], list[int]]]:
         """By one engine, with one seed after the other."""
         asked = Questions([], load_prompts(rows, seed=0), ["Hello?"] * 3)
-        arguments = (models.resolve(models.TINY), config, asked)
+        store = CompletionStore(tmp_path / f"{rows}.sqlite")
+        arguments = (models.resolve(models.TINY), config, asked, store)
         with process("EvalActor", Telling, arguments, cluster.sized_by(config.rollout), 400.0) as actor:
             sizes = actor.call("start")
             found = []
             for seed in seeds:
                 actor.call("reseed", seed)
-                actor.call("load", arguments[0], {})
-                list(actor.work("answer", sizes, lambda done, total: None))
+                actor.call("load", arguments[0])
+                actor.work("answer", sizes, lambda done, total: None)
                 found.append(actor.call("told"))
             return found
 
@@ -231,18 +234,20 @@ def test_a_killed_evaluation_is_resumed_and_equals_the_whole_one(
         pytest.raises(RaftError, match=r"EvalActor on .*: the process died"),
     ):
         evaluate_models(folders, config, whole.rows)
-    kept = {path: path.read_bytes() for path in (tmp_path / "run/answers").rglob("*.jsonl")}
-    calls = {path.name: content.count(b"\n") for path, content in kept.items()}
-    assert calls == {"base.jsonl": 3, "tuned.jsonl": 2}
+
+    def counted() -> tuple[float, float]:
+        with closing(CompletionStore(tmp_path / "run" / CACHE_FILE)) as store:
+            return store.counts().get(("answers", "hits"), 0), store.counts()["answers", "misses"]
+
+    hits, kept = counted()
     # The commands start a dead actor again by themselves.
     resumed, printed = dict[str, dict[str, Any]](), StringIO()
     with Listener(socket_path, once("evaluate", "answering")):
         assert measure(folders, resumed, config, whole.rows, Bars(Console(file=printed, soft_wrap=True))) == {}
     assert printed.getvalue().count("it is started again") == 1
     assert "failed" not in printed.getvalue()
-    for path, content in kept.items():
-        added = path.read_bytes().removeprefix(content)
-        assert added.count(b"\n") == 3 - calls[path.name], "what was finished was generated again"
+    assert hits == 0
+    assert counted()[0] == kept < counted()[1] < 1.5 * kept, "what was finished was generated again"
     assert resumed.keys() == folders.keys()
     for name, block in resumed.items():
         assert block | {"seconds": {}} == whole.result[name] | {"seconds": {}}
@@ -359,7 +364,7 @@ def test_a_dead_engine_is_reported_with_actor_and_node(tmp_path: Path) -> None:
 
     config = _config(tmp_path)
     arguments, options = (
-        ("folder", config, load_questions(config, None)),
+        ("folder", config, load_questions(config, None), None),
         {"num_cpus": 1.0, "num_gpus": 0.0},
     )
     with (

@@ -127,7 +127,7 @@ def test_an_engine_takes_the_cores_of_its_own_node_and_follows_a_schema(tmp_path
     import ray
     import torch
 
-    from actors.generation.engines import RefineEngine, plan_pool
+    from actors.generation.engines import EngineActor, plan_pool
     from actors.runtime.cluster import actor_options
     from raft_ray.system.machine import cores
 
@@ -135,7 +135,7 @@ def test_an_engine_takes_the_cores_of_its_own_node_and_follows_a_schema(tmp_path
     config.rollout.threads = None
     # What a driver on a larger machine gives it.
     options = actor_options(num_cpus=1, num_gpus=0, threads=cores() + 3)
-    engine = ray.remote(RefineEngine).options(**options).remote(plan_pool(config, "self"), "e", config.run.dir)
+    engine = ray.remote(EngineActor).options(**options).remote(plan_pool(config, "self"), "e", config.run.dir)
     assert ray.get(engine.__ray_call__.remote(lambda _: torch.get_num_threads())) == cores()
     schema = {
         "type": "object",

@@ -129,7 +129,7 @@ def test_an_engine_that_dies_twice_before_it_is_ready_ends_stage_1(tmp_path: Pat
     def at_every_start(said: Said) -> str | None:
         return said["who"] if said["state"] == "starting" else None
 
-    message = r"^RefineEngine refine-self-0 died while starting: .*killed or crashed.*failed twice in a row[^\n]*$"
+    message = r"^EngineActor refine-self-0 died while starting: .*killed or crashed.*failed twice in a row[^\n]*$"
     with Listener(socket_path, at_every_start) as listener, pytest.raises(RaftError, match=message):
         refine(config(tmp_path / "run"))
     assert len(listener.killed) == 2

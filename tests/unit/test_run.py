@@ -195,7 +195,7 @@ def test_an_evaluation_of_another_model_is_not_taken_for_this_ones(
     monkeypatch.setattr(models, "model_identity", lambda path: path.removeprefix("./"))
     for name in ("one", "./one"):
         assert run.evaluate_model(config, name, base="b")["methods"]["model"]["model"] == "one"
-    assert not (folder / "answers").exists()
+    assert not (folder / "evaluating.json").exists()
 
 
 @pytest.mark.parametrize(("model", "base", "option"), [("b", "b", "--model"), ("one", None, "--base")])

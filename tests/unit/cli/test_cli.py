@@ -24,6 +24,7 @@ from raft_ray.cli.app import named_config, ready
 from raft_ray.cli.show_config import show_config
 from raft_ray.config import Config, settings
 from raft_ray.errors import ConfigError, DataError, RaftError
+from raft_ray.runs.open_evaluation import begin_evaluation
 
 Measured = list[tuple[Config, str, str | None]]
 """What `eval` was asked for: the config, the model, and the base that it came from."""
@@ -344,7 +345,8 @@ def test_an_interrupted_evaluation_does_not_lose_the_keys_that_it_was_begun_with
     command: str, measured: Measured
 ) -> None:
     keys = ["eval.ifeval_rows=40", "eval.ifeval_samples=4"]
-    Path("begun/answers").mkdir(parents=True)
+    Path("begun").mkdir()
+    begin_evaluation(Path("begun"), ["base"])
     settings.save(settings.load("smoke", ["run.dir=begun", *keys]), "begun/config.yaml")
     resume = [command, "smoke", "--run-dir", "begun", "--resume"]
     bare = raft_ray(*resume)
@@ -366,7 +368,7 @@ def test_an_interrupted_evaluation_does_not_lose_the_keys_that_it_was_begun_with
     ],
 )
 def test_an_interrupted_evaluation_does_not_hold_up_what_is_meant(command: str, key: str, tmp_path: Path) -> None:
-    (tmp_path / "answers").mkdir()
+    begin_evaluation(tmp_path, ["base"])
     settings.save(settings.load("smoke", [f"run.dir={tmp_path}", "eval.batch=7"]), tmp_path / "config.yaml")
     assert ready(command, "smoke", [key], True, str(tmp_path)).eval.batch != 7
 

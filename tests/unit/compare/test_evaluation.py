@@ -27,10 +27,10 @@ from raft_ray.compare.plan import plan
 from raft_ray.config import Config, Dtype, settings
 from raft_ray.data import Row
 from raft_ray.errors import ConfigError, ModelError, RaftError
-from raft_ray.evaluate.answers import keep
 from raft_ray.models import model_identity
 from raft_ray.report import page
 from raft_ray.report.inputs import Run
+from raft_ray.runs.open_evaluation import awaited_models
 from raft_ray.runs.trained import Trained
 
 FOLDERS = {"base": "b", "sft/seed0": "s", "raft/seed0": "r"}
@@ -66,25 +66,20 @@ def _evaluate(folders: dict[str, str], run_dir: Path) -> tuple[dict[str, Any], d
 
 
 def test_all_models_are_evaluated_together(asked: list[list[str]], tmp_path: Path) -> None:
-    keep(tmp_path, "base", {})
     blocks, failed = _evaluate(FOLDERS, tmp_path)
     assert asked == [list(FOLDERS)]
     assert list(blocks) == list(FOLDERS)
     assert failed == {}
     assert json.loads((tmp_path / "eval.json").read_text())["methods"] == blocks
-    assert not (tmp_path / "answers").exists()
+    assert awaited_models(tmp_path) == []
 
 
 def test_a_model_that_cannot_be_evaluated_loses_none_of_the_others(asked: list[list[str]], tmp_path: Path) -> None:
-    for name in ("base", "opd/seed0"):
-        keep(tmp_path, name, {})
     blocks, failed = _evaluate({**FOLDERS, "opd/seed0": "bad"}, tmp_path)
     # The base too, whose answers the failed evaluation had left.
     assert set(blocks) == set(FOLDERS)
     assert asked[1:] == [["base"], *(["base", name] for name in ("sft/seed0", "raft/seed0", "opd/seed0"))]
     assert failed == {"opd/seed0": "bad: its parameters are not those of b"}
-    # The next try need not ask it anew.
-    assert [path.parent.name for path in (tmp_path / "answers").rglob("*.jsonl")] == ["opd"]
 
 
 def test_without_the_base_nothing_is_evaluated(asked: list[list[str]], tmp_path: Path) -> None:

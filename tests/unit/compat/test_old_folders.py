@@ -26,6 +26,7 @@ from raft_ray.config.scope import Scope
 from raft_ray.errors import ResumeError
 from raft_ray.generation.cache import CACHE_FILE, CompletionStore
 from raft_ray.generation.requests import Completion
+from raft_ray.runs.open_evaluation import awaited_models
 from raft_ray.runs.trained import Trained
 
 
@@ -119,6 +120,17 @@ def test_the_grades_of_a_released_runs_judges_join_its_other_texts(workspace):
     with closing(CompletionStore(run / CACHE_FILE)) as texts:
         assert texts.get([b"key"]) == {b"key": Completion("7")}
         assert ("judge large", "misses") not in texts.counts()
+
+
+def test_a_released_runs_interrupted_evaluation_keeps_its_models(workspace):
+    run = unpack("5d9d6efd", "finished", workspace)
+    (run / "answers/sft").mkdir(parents=True)
+    for name in ("base", "sft/seed0"):
+        (run / f"answers/{name}.jsonl").write_text('{"call": "a", "answers": [[[5], false]]}\n')
+    ready("run", str(run), [], True, None)
+
+    assert awaited_models(run) == ["base", "sft/seed0"]
+    assert not (run / "answers").exists()
 
 
 def test_rows_that_were_set_aside_stay_so(workspace):

@@ -1,5 +1,4 @@
-"""The evaluation's engine, without Ray and without a model: second turns, samples, and answers of one that was killed,
-which are taken only by the call that wrote them, and for the same questions."""
+"""The evaluation's engine, without Ray and without a model: second turns, samples, and answers that are resumed."""
 
 from __future__ import annotations
 
@@ -7,23 +6,27 @@ import json
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
+from functools import cache
+from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
 from typing import Any
 
 import pytest
 
+from actors.engine.completions import counting
 from actors.evaluate import eval_actor, evaluation
 from actors.evaluate.eval_actor import EvalActor
 from actors.evaluate.results import check_inputs, input_hashes
 from raft_ray import models
 from raft_ray.config import Config, DomainMetric, settings
 from raft_ray.data import Row
-from raft_ray.errors import ConfigError, RaftError
-from raft_ray.evaluate.answers import SampledTokens, keep, read_kept, remove_answers
-from raft_ray.evaluate.ifeval import load_prompts, sample_seed
+from raft_ray.errors import ConfigError
+from raft_ray.evaluate.answers import SampledTokens
+from raft_ray.evaluate.ifeval import load_prompts
 from raft_ray.evaluate.questions import KINDS, OpenQuestion, Questions
 from raft_ray.evaluate.validation import make_validation_set
+from raft_ray.generation.cache import CACHE_FILE, CompletionStore
 from raft_ray.report.details import unscored
 
 
@@ -59,14 +62,19 @@ def config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> Config:
     return made
 
 
+@cache
+def _store(folder):
+    return CompletionStore(Path(folder, CACHE_FILE))
+
+
 def _answered(config: Config, asked: Questions, folder: str = models.TINY) -> Any:
     """The actor, once a model has answered everything; what it wrote is kept in the run folder."""
-    run, folder = Path(config.run.dir), models.resolve(folder)
-    actor = EvalActor(folder, config, asked)
+    folder = models.resolve(folder)
+    actor = EvalActor(folder, config, asked, _store(config.run.dir))
     sizes = actor.start()
-    actor.load(folder, read_kept(run, "base"))
+    actor.load(folder)
     for batch in range(len(sizes)):
-        keep(run, "base", actor.answer(batch))
+        actor.answer(batch)
     return actor
 
 
@@ -92,7 +100,7 @@ def test_second_turns_follow_the_own_first_answer_without_its_thinking_and_one_w
     assert actor.measure()["truncated"] == {"open": 0.0}
     assert actor.general_pairs() == []
     first, second = (call["prompts"] for call in actor.engine.calls)
-    assert (len(first), len(second)) == (3, 1)
+    assert (len(first), len(second)) == (2, 1)  # Equal turns are asked once.
     read = tokenizer.decode(second[0])
     assert read.index("Say hi.") < read.index("Hello.") < read.index("Again.")
 
@@ -141,7 +149,7 @@ def test_each_model_is_asked_by_its_own_chat_template(
     template = other / "chat_template.jinja"
     template.write_text(template.read_text().replace("<|im_start|>", "<|im_start|>the "))
     actor = _answered(config, Questions([], [], ["Hi"]))
-    actor.load(str(other), {})
+    actor.load(str(other))
     actor.answer(0)
     first, second = (actor.chat.tokenizer.decode(call["prompts"][0]) for call in actor.engine.calls)
     assert second == first.replace("<|im_start|>", "<|im_start|>the ")
@@ -169,7 +177,7 @@ def test_a_model_that_computes_otherwise_with_the_same_weights_has_an_engine_of_
     monkeypatch.setattr(evaluation, "process", start)
     blocks: dict[str, Any] = {name: {"seconds": {}} for name in folders}
     asked = Questions([], [], ["Hi"])
-    evaluation.Evaluation(folders, config, asked, blocks, lambda *_: None).answer()
+    evaluation.Evaluation(folders, config, asked, blocks, lambda *_: None, None).answer()
     base, longer, tuned = folders.values()
     assert loaded == [[base, base, tuned], [longer, longer]]
 
@@ -179,7 +187,7 @@ def test_a_model_alone_that_may_not_fit_one_gpu_is_said_to_be_unchecked(
 ) -> None:
     monkeypatch.delattr(evaluation, "process")
     config.rollout.tensor_parallel = 2
-    evaluation.Evaluation({"model": "large"}, config, Questions([], [], ["Hi"]), {}, lambda *_: None).score(None)
+    evaluation.Evaluation({"model": "large"}, config, Questions([], [], ["Hi"]), {}, lambda *_: None, None).score(None)
     assert "vLLM is not compared with transformers" in caplog.text
 
 
@@ -200,108 +208,77 @@ def test_samples_have_seeds_and_batches_of_their_own_and_leave_all_else_as_it_is
     def asked(samples: int, temperature: float = 0.0) -> tuple[bool, list[tuple[int, float]], list[Any]]:
         """Whether the engine was told, size and temperature of its calls, and their seeds."""
         config.eval.ifeval_samples, config.eval.temperature = samples, temperature
-        actor = _answered(config, Questions([], prompts, ["Hello?"] * 70))
+        config.run.dir += "/next"
+        actor = _answered(config, Questions([], prompts, [f"Hello {i}?" for i in range(70)]))
         found = actor.measure()
         assert (found["ifeval"]["n"], found["ifeval"]["samples"]) == (50, samples)
         assert found["too_long"]["ifeval"] == 0
         calls = actor.engine.calls
-        assert {call["seed"] for call in calls} == {0}
         sizes = [(len(call["prompts"]), call["temperature"]) for call in calls]
         return actor.engine.options["own_seeds"], sizes, [call["seeds"] for call in calls]
 
     assert asked(1) == (False, [(60, 0.0), (60, 0.0)], [None, None])
     told, sizes, (none, *seeds) = asked(4)
     assert (told, sizes, none) == (True, [(70, 0.0), (67, 0.7), (67, 0.7), (66, 0.7)], None)
-    expected = {sample_seed(prompt, sample, 0) for prompt in prompts for sample in range(4)}
-    assert {seed for some in seeds for seed in some} == expected
+    assert len({seed for some in seeds for seed in some}) == 200
     assert [temperature for _, temperature in asked(4, temperature=1.0)[1]] == [1.0] * 4
     config.eval.batch = 256
-    assert asked(4)[1] == [(200, 0.7)]  # The other call is as it was, and known.
+    _, sizes, (_, together) = asked(4)
+    assert sizes == [(70, 0.0), (200, 0.7)]
+    assert together == [seed for some in seeds for seed in some]
 
 
 def _evaluated(config: Config, folder: str = models.TINY, **asked: Any) -> tuple[dict[str, Any], int]:
-    """What was measured, and the calls that it took."""
+    """What was measured, and how many answers were generated for it."""
     for key, value in {"ifeval_samples": 2, **asked}.items():
         setattr(config.eval, key, value)
     questions = Questions([], load_prompts(60, seed=0), [f"Hello {i}?" for i in range(60)])
     actor = _answered(config, questions, folder)
-    return actor.measure(), len(actor.engine.calls), actor.unused()
+    return actor.measure(), sum(len(call["prompts"]) for call in actor.engine.calls)
 
 
 def test_a_killed_evaluation_takes_the_calls_that_it_has_made_and_ends_as_the_whole_one(
     config: Config, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     whole = _evaluated(config)
-    assert whole[1:] == (3, 0)
+    assert whole[1] == 180
     config.run.dir = str(tmp_path / "cut")
     monkeypatch.setattr(Engine, "dies_at", 2)
     with pytest.raises(RuntimeError, match="killed"):
         _evaluated(config)
     monkeypatch.setattr(Engine, "dies_at", -1)
-    assert _evaluated(config) == (whole[0], 1, 0)
-    assert _evaluated(config) == (whole[0], 0, 0)
+    assert _evaluated(config) == (whole[0], 60)
+    assert _evaluated(config) == (whole[0], 0)
 
 
 @pytest.mark.parametrize(
-    ("asked", "calls", "unused"),
+    ("asked", "generated"),
     [
-        ({"temperature": 1.0}, 3, 180),
-        ({"general_max_new_tokens": 9}, 1, 60),
+        ({"temperature": 1.0}, 180),
+        ({"general_max_new_tokens": 9}, 60),
         # Decides nothing that a model writes.
-        ({"samples": 1}, 0, 0),
+        ({"samples": 1}, 0),
     ],
 )
-def test_only_calls_with_the_same_settings_are_taken(
-    config: Config, asked: dict[str, Any], calls: int, unused: int
-) -> None:
+def test_only_answers_with_the_same_settings_are_taken(config, asked, generated):
     _evaluated(config)
-    assert _evaluated(config, **asked)[1:] == (calls, unused)
+    assert _evaluated(config, **asked)[1] == generated
 
 
 def test_no_answer_of_other_weights_is_taken(config: Config, tmp_path: Path, tiny_model: Path) -> None:
     _evaluated(config)
     shutil.copytree(tiny_model, tmp_path / "same")
-    assert _evaluated(config, str(tmp_path / "same"))[1:] == (0, 0)
+    assert _evaluated(config, str(tmp_path / "same"))[1] == 0
     weights = tmp_path / "same" / "model.safetensors"
     content = weights.read_bytes()
     weights.write_bytes(content[:-1] + bytes([content[-1] ^ 1]))
-    assert _evaluated(config, str(tmp_path / "same"))[1:] == (3, 180)
+    assert _evaluated(config, str(tmp_path / "same"))[1] == 180
 
 
 def test_no_answer_of_another_vllm_is_taken(config: Config, monkeypatch: pytest.MonkeyPatch) -> None:
     _evaluated(config)
     monkeypatch.setattr("actors.evaluate.eval_actor.VLLM", [])
-    assert _evaluated(config)[1:] == (3, 180)
-
-
-FIRST, SECOND = [SampledTokens([5, 6], False), SampledTokens([], True)], [SampledTokens([7], True)]
-
-
-def test_what_was_kept_is_found_again_by_model_and_call_until_it_is_forgotten(tmp_path: Path) -> None:
-    keep(tmp_path, "sft/seed0", {"a": FIRST})
-    keep(tmp_path, "sft/seed0", {"b": SECOND})
-    assert read_kept(tmp_path, "sft/seed0") == {"a": FIRST, "b": SECOND}
-    assert read_kept(tmp_path, "sft") == read_kept(tmp_path, "base") == {}
-    assert [path.relative_to(tmp_path).as_posix() for path in tmp_path.rglob("*.jsonl")] == ["answers/sft/seed0.jsonl"]
-    keep(tmp_path, "base", {"a": FIRST})
-    remove_answers(tmp_path, ["base", "raft/seed0"])
-    assert read_kept(tmp_path, "base") == {}
-    assert read_kept(tmp_path, "sft/seed0") == {"a": FIRST, "b": SECOND}
-    for _ in range(2):
-        remove_answers(tmp_path, ["sft/seed0"])
-        assert not (tmp_path / "answers").exists()
-
-
-def test_a_line_that_was_cut_short_is_no_call_and_a_broken_one_is_named(tmp_path: Path) -> None:
-    path = tmp_path / "answers/base.jsonl"
-    keep(tmp_path, "base", {"a": FIRST, "b": SECOND})
-    path.write_bytes(path.read_bytes()[:-5])
-    assert read_kept(tmp_path, "base") == {"a": FIRST}
-    keep(tmp_path, "base", {"b": SECOND})
-    assert read_kept(tmp_path, "base") == {"a": FIRST, "b": SECOND}
-    path.write_text('{"call": "a", "answers": [["no", false]]}\n')
-    with pytest.raises(RaftError, match=r"base\.jsonl line 1: no `call` with `answers` as token ids"):
-        read_kept(tmp_path, "base")
+    assert _evaluated(config)[1] == 180
 
 
 def _question(answer: str) -> Row:
@@ -345,11 +322,13 @@ def test_a_base_model_answers_general_prompts_once_for_all_tables(config, tiny_m
     monkeypatch.setenv("RAFT_RAY_CACHE", str(tmp_path / "cache"))
     monkeypatch.delenv("RAFT_RAY_REUSE")
 
+    runs = (tmp_path / f"run{number}" for number in count())
+
     def calls(question, is_base=True):
         row = Row(0, 1, [{"role": "user", "content": question}], "A", ["A"])
-        actor = EvalActor(str(tiny_model), config, Questions([row], [], ["Say hi."]))
+        actor = EvalActor(str(tiny_model), config, Questions([row], [], ["Say hi."]), _store(next(runs)))
         sizes = actor.start()
-        actor.load(str(tiny_model), {}, is_base)
+        actor.load(str(tiny_model), is_base)
         for batch in range(len(sizes)):
             actor.answer(batch)
         assert actor.general_pairs()
@@ -368,7 +347,7 @@ def test_a_base_model_answers_general_prompts_once_for_all_tables(config, tiny_m
 
 def test_the_bar_moves_with_each_answers_tokens_and_counts_an_ended_answer_whole():
     shown = []
-    before_step = eval_actor._counting(SimpleNamespace(set=shown.append), [4] * 8)
+    before_step = counting(shown.append, [4] * 8)
     for written in ([0] * 8, [1] * 8, [1] * 4 + [2] * 4, [1] * 4 + [3] * 4):
         before_step(written)
     assert shown == [0, 2, 6, 7]

@@ -112,15 +112,6 @@ def test_several_samples_count_by_their_mean() -> None:
     )
 
 
-def test_a_samples_seed_depends_on_nothing_but_prompt_sample_and_run() -> None:
-    few, many = load_prompts(20, seed=1), load_prompts(None, seed=0)
-    by_key = {prompt.key: ifeval.sample_seed(prompt, 3, 7) for prompt in many}
-    assert all(ifeval.sample_seed(prompt, 3, 7) == by_key[prompt.key] for prompt in few)
-    seeds = {ifeval.sample_seed(prompt, sample, seed) for prompt in few for sample in range(4) for seed in range(2)}
-    assert len(seeds) == 20 * 4 * 2
-    assert all(0 <= seed < 2**31 for seed in seeds)
-
-
 def test_each_model_is_measured_against_the_base_over_the_same_prompts() -> None:
     base, raft = {"correct": [True, False] * 20}, {"correct": [True, False, False, False] * 10}
     sampled = {"correct": [0.5, 0.25] * 20}

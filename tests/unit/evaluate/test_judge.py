@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import json
 from collections.abc import Callable, Sequence
-from contextlib import nullcontext
 from copy import deepcopy
 from functools import partial
 from pathlib import Path
@@ -194,7 +193,7 @@ def test_every_model_gets_what_every_judge_says_of_its_own_answers(monkeypatch: 
     asked = Questions([row], [], [], open=[OpenQuestion(("Sing.",), (None,))])
     scores = {("big", "base"): (0.0, 0.4), ("small", "base"): (0.2, 0.6), ("big", "raft"): (0.8, 0.8)}
 
-    def said(_: Any, judge: str, store: Any, answered: dict[str, Any]) -> dict[str, dict[str, JudgeResult]]:
+    def said(_: Any, judge: str, answered: dict[str, Any]) -> dict[str, dict[str, JudgeResult]]:
         return {
             name: {
                 kind: JudgeResult([score], [f"{judge} on {name}"], {}, {})
@@ -203,10 +202,9 @@ def test_every_model_gets_what_every_judge_says_of_its_own_answers(monkeypatch: 
             for name in answered
         }
 
-    monkeypatch.setattr(module, "cache_actor", lambda *_: nullcontext())
     monkeypatch.setattr(Evaluation, "judged_by", said)
     measured: dict[str, dict[str, Any]] = {name: {"domain": {}} for name in ("base", "raft")}
-    evaluation = Evaluation(dict.fromkeys(measured, "folder"), config, asked, measured, lambda *_: None)
+    evaluation = Evaluation(dict.fromkeys(measured, "folder"), config, asked, measured, lambda *_: None, None)
     evaluation.judge({name: {"domain": [], "open": [Case("Sing.", "(none)", f"{name} sings")]} for name in measured})
     assert [measured[name]["domain"]["judged"] for name in measured] == [[False], [True]]
     assert [measured[name]["open"]["score"] for name in measured] == [0.5, 0.9]
@@ -222,7 +220,7 @@ def test_every_model_gets_what_every_judge_says_of_its_own_answers(monkeypatch: 
     many = Questions([], [], [], open=[OpenQuestion((f"{i}?",), (None,)) for i in range(20)])
     grades = JudgeResult([i / 20 for i in range(20)], [""] * 20, {}, {})
     monkeypatch.setattr(Evaluation, "judged_by", lambda *_: {"base": {"open": grades}})
-    evaluation = Evaluation({"base": "f"}, config, many, measured, lambda *_: None)
+    evaluation = Evaluation({"base": "f"}, config, many, measured, lambda *_: None, None)
     evaluation.judge({"base": {"open": [Case("", "", "")] * 20}})
     shown = [(one["turns"][0]["prompt"], one["score"]) for one in measured["base"]["open_answers"]]
     assert shown == [(f"{i}?", i / 20) for i in module.subset(range(20), 3, config.run.seed)]

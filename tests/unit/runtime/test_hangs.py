@@ -166,7 +166,7 @@ async def test_an_engine_of_stage_1_that_hangs_is_started_again_before_another_c
     call = SimpleNamespace(remote=lambda *_, **__: asyncio.ensure_future(generate()))
     engine = SimpleNamespace(who="engine", generate=call)
     pool: Any = EnginePool(plan_pool(config, "self"), {}, "run")
-    named = SimpleNamespace(who="RefineEngine refine-self-0 on a", handle=engine, start=0)
+    named = SimpleNamespace(who="EngineActor refine-self-0 on a", handle=engine, start=0)
     if hangs == 1:
         assert await pool._generated(named, ["ask"], {"max_new_tokens": 1}) == ["text"]
         assert fake.killed == [("engine", False)]

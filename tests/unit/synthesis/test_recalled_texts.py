@@ -1,7 +1,5 @@
 """The evaluation takes the plain texts that were written for the training from the run's cache."""
 
-from contextlib import closing
-
 from actors.synthesis.written_texts import with_written_texts
 from raft_ray.config import settings
 from raft_ray.generation.cache import CachedGenerate, CompletionStore
@@ -20,15 +18,15 @@ def test_known_plain_texts_are_recalled_and_nothing_is_added(tiny_model, tmp_pat
     known, new = Request([], text="Peru,"), Request([], text="Chad,")
     chat = Request([{"role": "user", "content": "Where is Peru?"}])
 
+    store, who = CompletionStore(tmp_path / "texts.sqlite"), generator_identity(config, "self")
+
     def asked(requests, says):
-        return [each.text for each in with_written_texts(saying(says), config, str(tiny_model))(requests, **SAMPLING)]
+        return [each.text for each in with_written_texts(saying(says), who, store)(requests, **SAMPLING)]
 
     assert asked([known], "first") == ["first"]
-    assert not list(tmp_path.iterdir())
-    with closing(CompletionStore(tmp_path / "refine_cache.sqlite")) as store:
-        CachedGenerate(saying("stored"), generator_identity(config, "self"), store, "x", "rehearsal")(
-            [known, chat], **SAMPLING
-        )
+    assert store.stored_keys() == []
+    CachedGenerate(saying("stored"), who, store, "x", "rehearsal")([known, chat], **SAMPLING)
 
     assert asked([known, new], "second") == ["stored", "second"]
     assert asked([new], "third") == asked([chat], "third") == ["third"]
+    store.close()
