@@ -17,7 +17,6 @@ from actors.distill.damping_task import training_bases
 from actors.distill.evaluations import check_continues
 from actors.distill.learner_task import LearnerTask
 from actors.distill.probes import probed_versions
-from actors.distill.rate_task import training_rate
 from actors.distill.start import finishing, start_pipeline, train_workers
 from actors.distill.storage import locate, make_key, read_key
 from actors.evaluate.results import described
@@ -49,6 +48,7 @@ from raft_ray.planning.memory import checkpoint_bytes, with_fitting_adapter
 from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.report.details import chosen_weights
 from raft_ray.report.model_card import write_card
+from raft_ray.runs.measured_rate import prepare_rate
 from raft_ray.runs.records import missing_steps, write_event
 from raft_ray.runs.stage_inputs import selection_inputs, training_inputs
 from raft_ray.runs.trained import Trained
@@ -95,9 +95,7 @@ def train_student(
     inputs = training_inputs(config)
     selection = selection_inputs(config.eval, prepared.validation)
     goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(inputs | selection))
-    training = _Training(
-        config, prepared.folder, prepared.counts, run_dir, made.order, inputs, goal, bars, phase, config
-    )
+    training = _Training(config, prepared.folder, prepared.counts, run_dir, made.order, inputs, goal, bars, phase)
     if config.run.resume and training.is_finished():
         training.write_cards()  # The run may have ended right after the export.
         return str(training.model)
@@ -111,8 +109,7 @@ def train_student(
     release_freed_memory()
     if config.distill.damping.rank:
         training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, made.streams, run_dir, bars))
-    rate = training_rate(config, prepared.folder, made.encoded, made.order.steps, training.bases, run_dir, bars)
-    training.settled = replace(training.settled, learner=replace(config.learner, lr=rate))
+    prepare_rate(run_dir, is_measured=config.learner.measure_lr)
     training.forecast = Forecast.of(config, prepared).corrected
     rows_ref = ray.put(made.encoded)
     del made
@@ -144,8 +141,6 @@ class _Training:
     goal: Trained
     bars: Bars
     phase: str
-    settled: Config
-    """The config with which the learners train, which has the measured rate."""
     bases: ray.ObjectRef | None = None
     forecast: Callable[[int, int, float], list[str]] | None = None
 
@@ -168,7 +163,7 @@ class _Training:
         table = [rows_ref] if questions is None else [rows_ref, ray.put(questions)]
         fallback = self.config.sync.fallback
         has_adapter = split(self.original)[1] is not None
-        config = self.settled
+        config = self.config
         on_cluster = is_on_cluster(config)
         if config.takes_turns and config.rollout.num_gpus:
             machine = cluster_machine() if on_cluster else this_machine()
@@ -185,7 +180,7 @@ class _Training:
         self._attempt(fallback, table, questions)
 
     def _attempt(self, sync: SyncConfig, table: list[ray.ObjectRef], questions: ValidationSet | None) -> None:
-        config = replace(self.settled, sync=sync)
+        config = replace(self.config, sync=sync)
         attach.forget(self.run_dir)
         teacher = teacher_folder(config, self.original)
         pipeline = start_pipeline(config, self.run_dir, self.order, self.original, teacher)

@@ -32,6 +32,7 @@ import torch
 from actors.distill.base_teacher import score_with_base
 from actors.distill.checkpoint import Checkpoints
 from actors.distill.evaluations import Decision
+from actors.distill.first_step import FirstStep
 from actors.distill.learner_task import LearnerTask, TableRefs
 from actors.distill.learner_turns import LearnerTurns
 from actors.distill.metrics import Clock
@@ -50,6 +51,7 @@ from raft_ray.distill.brake import STATE_KEYS, Brake
 from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.learned_rows import LearnedRows
 from raft_ray.distill.order import Phase, SampleId, balanced_shards
+from raft_ray.distill.rate import BATCHES, general_pairs, measure_rate, probe_batches, wanted_effect
 from raft_ray.distill.step import StepLosses, learning_rate, train_step
 from raft_ray.distill.streams import Response, Stream
 from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_streams, make_micro_batches
@@ -168,7 +170,7 @@ class Rank:
             raise
 
     def _train(self) -> None:
-        learner, steps = self.config.learner, self.task.order.steps
+        learner, steps = replace(self.config.learner, lr=self._peak_rate()), self.task.order.steps
         start = self._begin()
         done, ends = start, self._evaluate(start) or self._has_learned_all(start)
         clock, saved = Clock(torch.get_device_module(self.device).synchronize), monotonic()
@@ -285,6 +287,25 @@ class Rank:
         """
         every, minutes = self.config.learner.checkpoint_every, self.config.learner.checkpoint_minutes
         return bool((every and step % every == 0) or (minutes and self.all_reduce_max(int(seconds >= 60 * minutes))))
+
+    def _peak_rate(self) -> float:
+        """Returns the peak learning rate. The first learners measure it, while they have the original weights."""
+        learner, pipeline = self.config.learner, self.task.pipeline
+        if not learner.measure_lr:
+            return learner.lr
+        if stored := self._call(partial(pipeline.stored_rate.remote)):
+            return stored
+
+        def report(done: int, rate: float | None = None) -> None:
+            if self.rank == 0:
+                self._call(partial(pipeline.measures_rate.remote, done, BATCHES, rate))
+
+        general = general_pairs(models.load_chat(self.task.folder, self.config.model))
+        probe = FirstStep(self.deepspeed_engine, general, learner.max_tokens_per_microbatch)
+        effect = wanted_effect(self.task.order.steps, is_damped=self.config.distill.damping.rank > 0)
+        rate = measure_rate(probe, probe_batches(self.table), guess=learner.lr, effect=effect, progress=report)
+        report(BATCHES, rate)
+        return rate
 
     def _begin(self) -> int:
         """Restores the last checkpoint, if any, starts the pipeline at its step, and returns that step.

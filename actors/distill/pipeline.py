@@ -41,6 +41,7 @@ from raft_ray.distill.order import Phase, RowOrder, SampleId
 from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.errors import RaftError
 from raft_ray.models.prompts import EncodedRows
+from raft_ray.runs.measured_rate import read_rate, write_rate
 from raft_ray.runs.records import RunRecords
 from raft_ray.runs.trackers import Outcome, Trackers
 from raft_ray.runs.trained import Trained
@@ -87,6 +88,8 @@ class PipelineActor:
         self._current_flow: Flow | None = None
         self._last_resize_time = 0.0
         """When the number of rollout actors was last changed, or the run began."""
+        self._rate: dict[str, Any] | None = None
+        """The progress of the learning rate's measurement, once it has begun."""
         self._has_begun = is_restarted()
         self._cause = "the pipeline actor was lost" if self._has_begun else None
 
@@ -124,6 +127,16 @@ class PipelineActor:
     def checkpoint_key(self) -> bytes:
         """Returns the secret HMAC key with which the run's checkpoint files are signed and verified."""
         return read_key(self._run_dir)
+
+    def stored_rate(self) -> float | None:
+        """Returns the learning rate that earlier learners of this training have measured, if any."""
+        return read_rate(self._run_dir)
+
+    def measures_rate(self, done: int, total: int, rate: float | None) -> None:
+        """Notes how many batches of the learning rate's measurement are done, and stores its result `rate`."""
+        if rate:
+            write_rate(self._run_dir, rate)
+        self._rate = {"done": done, "total": total, "lr": rate}
 
     async def stop(self, error: str) -> None:
         """Ends the run with `error`. A learner calls it for a failure that a restart cannot fix."""
@@ -350,6 +363,7 @@ class PipelineActor:
             "error": self._stopped or (str(error) if error else None),
             "notices": self._records.notices,
             "pid": os.getpid(),
+            "measured_rate": self._rate,
             **self._validation.status(),
         }
 

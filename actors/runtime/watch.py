@@ -82,6 +82,7 @@ class Watch:
         """The most steps that the training was seen to have done."""
         self._controller: Any = None
         self._evaluating: dict[str, int] | None = None
+        self._rate: dict[str, Any] | None = None
         self._told: Counter[int] = Counter()
         """The number of notices printed, by process id: a restarted pipeline actor begins a new list."""
 
@@ -171,6 +172,8 @@ class Watch:
         for text in progress["notices"][self._told[progress["pid"]] :]:
             self._bars.console.print(f"[yellow]{plain(self._phase)}:[/] {plain(text)}", highlight=False)
         self._told[progress["pid"]] = len(progress["notices"])
+        if (rate := progress.get("measured_rate")) and rate != self._rate:
+            self._draw_rate(rate)
         if progress["step"] is not None:
             self.step = max(self.step, progress["step"])
             self._draw_steps(progress)
@@ -183,6 +186,13 @@ class Watch:
         if going:
             self._bars.update(phase, going["done"], going["total"], f"step {going['step']}")
         self._evaluating = going
+
+    def _draw_rate(self, rate: dict[str, Any]) -> None:
+        self._rate = rate
+        self._bars.update("Stage 2: learning rate", rate["done"], rate["total"])
+        if rate["lr"]:
+            line = f"The learning rate is {rate['lr']:g}, by the model's response to a first step"
+            self._bars.console.print(line, highlight=False)
 
     def _draw_steps(self, progress: dict[str, Any]) -> None:
         step, steps, note = progress["step"], progress["steps"], _note(progress["last"])

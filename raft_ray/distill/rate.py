@@ -10,29 +10,20 @@ A model that drifts easily can bear only small steps, and a model that learns ea
 steps are taken and undone, and the rate is scaled until D · G has a set size:
 
     η = probe's rate · ∛(wanted effect / probe's D · G)
-
-Shapes: n answer tokens, V vocabulary.
 """
 
 from __future__ import annotations
 
 import math
 import random
-import sys
 from collections.abc import Callable, Sequence
 from statistics import fmean
-from typing import Any
+from typing import Protocol
 
-import torch
-from torch import Tensor, nn
-
-from raft_ray.distill.step import Measures
-from raft_ray.distill.student import Student, make_micro_batches
+from raft_ray.errors import ModelError
 from raft_ray.models.chat import Chat
-from raft_ray.models.head import Head, Pair
-from raft_ray.models.prefix_tree import predicting_hidden, tree_depth
-from raft_ray.models.prompts import EncodedRow, EncodedRows
-from raft_ray.models.rounding import Noise, dither
+from raft_ray.models.head import Pair
+from raft_ray.models.prompts import EncodedRows
 
 DAMPED_EFFECT = 0.02
 """The product D · G of a damped training's first step, in squared nats per token."""
@@ -61,6 +52,16 @@ _GENERAL = {
     "What is 12 times 11?": "12 times 11 is 132.",
     "Which animal builds dams?": "The beaver builds dams from branches and mud.",
 }
+
+
+class StepProbe(Protocol):
+    """Takes Adam's first step on a model, and undoes it."""
+
+    def aim(self, batch: Sequence[Pair]) -> float:
+        """Takes the gradient g of the batch's cross-entropy, and returns Σ|g|."""
+
+    def drift(self, rate: float) -> float:
+        """Returns the drift D, which is above 0, of a step at `rate` against the sign of that gradient."""
 
 
 def wanted_effect(steps: int, *, is_damped: bool) -> float:
@@ -93,9 +94,8 @@ def probe_batches(table: EncodedRows) -> list[list[Pair]]:
 
 
 def measure_rate(
-    model: Any,
+    probe: StepProbe,
     batches: Sequence[Sequence[Pair]],
-    general: Sequence[Pair],
     *,
     guess: float,
     effect: float,
@@ -104,85 +104,29 @@ def measure_rate(
     """Returns the rate, to two digits, at which Adam's first step on a batch has the wanted `effect`.
 
     Args:
-        model: a causal model in evaluation mode, whose trained parameters require gradients. It is left unchanged.
         guess: the rate at which the search starts.
-        effect: the product of the step's drift on `general` and its progress on the batch.
-        progress: is called with the number of batches that are done.
+        effect: the product of the step's drift and its progress on the batch.
+        progress: is called before each batch with the number of batches that are done.
 
     Raises:
-        ValueError: if the drift is not finite at any rate.
+        ModelError: if the drift is not finite at any rate.
     """
-    probe = _FirstStep(model, general)
     rate = guess
     drifts: list[float] = []
     slopes = []
     for batch in batches:
-        signs, slope = probe.gradient(batch)
-        slopes.append(slope)
-        found = probe.drift(signs, rate)
+        progress(len(drifts))
+        slopes.append(probe.aim(batch))
+        found = probe.drift(rate)
         for _ in range(0 if drifts else SEARCH_STEPS):
             if PROBE_DRIFT / 3 <= found <= 3 * PROBE_DRIFT:
                 break
             rate *= min(max(math.sqrt(PROBE_DRIFT / found), 0.1), 10) if math.isfinite(found) else 0.1
-            found = probe.drift(signs, rate)
+            found = probe.drift(rate)
         drifts.append(found)
-        progress(len(drifts))
     if not math.isfinite(found := fmean(drifts) * rate * fmean(slopes)):
-        raise ValueError("the model's outputs are not finite after a step")
-    return float(f"{min(max(rate * math.cbrt(effect / max(found, 1e-30)), MIN_RATE), MAX_RATE):.2g}")
-
-
-class _FirstStep:
-    """Takes Adam's first step and undoes it. The original weights and the gradients' signs stay in host memory."""
-
-    def __init__(self, model: Any, general: Sequence[Pair]) -> None:
-        self._model, self._general = model, general
-        self._originals = {
-            each: each.detach().to("cpu", copy=True) for each in model.parameters() if each.requires_grad
-        }
-        self._before_nV = self._logprobs()
-
-    def gradient(self, batch: Sequence[Pair]) -> tuple[dict[nn.Parameter, Tensor], float]:
-        """Returns the int8 signs of the gradient of the batch's cross-entropy by parameter, and its L1 norm."""
-        signs, norms = {}, []
-
-        def keep_sign(parameter: Any) -> None:
-            signs[parameter] = parameter.grad.sign().to("cpu", torch.int8)
-            norms.append(float(parameter.grad.abs().sum(dtype=torch.float32)))
-            parameter.grad = None
-
-        hooks = [parameter.register_post_accumulate_grad_hook(keep_sign) for parameter in self._originals]
-        try:
-            self._loss(batch).backward()
-        finally:
-            for hook in hooks:
-                hook.remove()
-        return signs, sum(norms)
-
-    @torch.no_grad()
-    def drift(self, signs: dict[nn.Parameter, Tensor], rate: float) -> float:
-        """Returns the mean KL divergence of the general answers' tokens after a step at `rate`, which is above 0."""
-        try:
-            for parameter, sign in signs.items():
-                moved = self._originals[parameter].float() - rate * sign
-                # A learner's master weights round in the same way.
-                parameter.copy_(dither(moved, parameter.dtype, Noise.training))
-            after_nV = self._logprobs()
-        finally:
-            for parameter in signs:
-                parameter.copy_(self._originals[parameter])
-        return max(float((self._before_nV.exp() * (self._before_nV - after_nV)).sum(-1).mean()), 1e-12)
-
-    @torch.no_grad()
-    def _logprobs(self) -> Tensor:
-        hidden_nD = predicting_hidden(self._model, self._general)
-        return Head.of(self._model).logits(hidden_nD).log_softmax(-1)
-
-    def _loss(self, batch: Sequence[Pair]) -> Tensor:
-        rows = [EncodedRow(index, prompt, answer, []) for index, (prompt, answer) in enumerate(batch)]
-        depth = tree_depth(self._model)
-        (packed,) = make_micro_batches(
-            rows, None, total=len(rows), tokens=sys.maxsize, share_prompt=False, tree_depth=depth
+        raise ModelError(
+            "learner.measure_lr=true: the model's outputs are not finite after a step; set learner.lr, or another "
+            "model.dtype"
         )
-        losses = Student(self._model, temperature=1.0)(packed.to(Head.of(self._model).weight.device))
-        return Measures(*losses).cross_entropy
+    return float(f"{min(max(rate * math.cbrt(effect / max(found, 1e-30)), MIN_RATE), MAX_RATE):.2g}")

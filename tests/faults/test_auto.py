@@ -144,7 +144,7 @@ def test_an_faq_trains_a_pool_with_a_refusal_is_asked_unanswerable_questions_and
     assert outcome(resumed) == outcome(whole)
 
 
-def test_a_skill_is_validated_by_its_loss_and_scored_on_other_held_out_rows(tmp_path):
+def test_a_skill_is_validated_by_its_loss_and_scored_on_other_held_out_rows(tmp_path, capsys):
     rows = (f"What broke?,The log says that pump {number} broke at noon.,pump {number}\n" for number in range(20))
     (tmp_path / "train.csv").write_text("question,context,answer\n" + "".join(rows))
     keys = [f"data.train={tmp_path}/train.csv", f"run.dir={tmp_path}/run", "distill.method=sft", *SMALL]
@@ -158,6 +158,7 @@ def test_a_skill_is_validated_by_its_loss_and_scored_on_other_held_out_rows(tmp_
     assert (scores.question_source, scores.text_metric) == ("held_out", "token_f1")
     assert scores.answer_loss < result.scores["base"].answer_loss
     assert "Validation loss" in result.report.read_text()
+    assert capsys.readouterr().out.count(f"The learning rate is {read_rate(folder):g}, by") == 1
 
 
 def test_labels_stay_as_they_are_without_an_engine(tmp_path):
