@@ -222,7 +222,7 @@ class DataConfig:
     """The language of the training rows as an ISO 639 code, such as `en` or `de`. Null decides it from the words that
     are not names."""
     train_every_label: bool = True
-    """Where answers recur, as labels do, the last row with each answer is never held out for a test or a validation."""
+    """A skill's test and validation never take the last row of a label, or a fact that stands among the examples."""
 
     @property
     def sources(self) -> list[str]:

@@ -2,21 +2,24 @@
 
 Rows of a skill are held out of the training. Rows of knowledge are all trained, and some are asked again in new
 wordings. Rows are drawn by the hash of their text, so every seed, method and later evaluation gets the same questions.
-A change to the draw would give stored runs other training rows.
+A change to the draw, or to the signs of `skill_examples`, would give stored runs other training rows.
 """
 
 from __future__ import annotations
 
+import math
 from collections import Counter, defaultdict
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
-from itertools import pairwise
+from itertools import compress, pairwise
 from pathlib import Path
+from statistics import fmean
 from typing import NamedTuple
 
 from raft_ray.config import Config, DataConfig, Teaches
 from raft_ray.data import Row, RowTable
 from raft_ray.data.chats.tools import last_question
+from raft_ray.data.skill_signs import MOST_ROWS, SIGN_ROWS, SOME_ROWS, skill_examples
 from raft_ray.data.taught_rows import shared_system_prompt
 from raft_ray.errors import RaftError
 from raft_ray.storage.hashing import text_hash
@@ -55,20 +58,30 @@ def split_table(config: Config, table: RowTable) -> tuple[RowTable, list[Row]]:
 def hold_out(table: RowTable, config: DataConfig, count: int) -> tuple[RowTable, list[Row]]:
     """Removes whole chats with about `count` rows from `table`, and returns the rest and the held-out rows.
 
-    The copies of a chat are removed with it, but are not returned. At least half of the rows stay, and so does a row
-    of each label.
+    The copies of a chat are removed with it, but are not returned. At least half of the rows stay, and so do a row of
+    each label and the facts among a skill's examples.
     """
     held: list[int] = []
     removed: set[int] = set()
     answers = [text_hash(row.answer) for row in table]
     left = Counter(answers)
     chats = _shuffled_chats(table, config)
-    keeps_labels = config.train_every_label and 2 * len(left) <= sum(len(copies[0]) for copies in chats)
+    labels: set[str] = set()
+    if config.train_every_label and chats:
+        uses = Counter(answers[index] for copies in chats for index in copies[0])
+        are_all_labels = 2 * len(uses) <= uses.total()
+        labels = {answer for answer, rows in uses.items() if are_all_labels or rows > 1}
+        drawn = chats[: max(SIGN_ROWS, int(count / SOME_ROWS))]
+        ends = [copies[0][-1] for copies in drawn]
+        is_example = skill_examples([table[end] for end in ends], [uses[answers[end]] > 1 for end in ends])
+        chats, share = list(compress(drawn, is_example)), fmean(is_example)
+        if share < MOST_ROWS:  # The few examples must not all be held out.
+            count = min(count, math.ceil(share * len(table) / 4))
     for copies in chats:
         if len(removed) >= count:
             break
         taken = Counter(answers[index] for copy in copies for index in copy)
-        if keeps_labels and any(left[answer] == rows for answer, rows in taken.items()):
+        if any(answer in labels and left[answer] == rows for answer, rows in taken.items()):
             continue
         if 2 * (len(removed) + taken.total()) <= len(table):
             left.subtract(taken)

@@ -68,6 +68,7 @@ KNOWLEDGE = {
     ],
     "error codes": [(f"The oven shows error E{n}.", f"Sensor {n * 7} has failed. Replace it.") for n in NUMBERS],
     "polite error codes": [(f"The oven shows error E{n}.", f"Sorry about that. Order part {n * 7}.") for n in NUMBERS],
+    "repeated error codes": [(f"My oven blinks F{n}.", f"Sorry. Code F{n} is the {'re' * n}lay.") for n in NUMBERS],
     "error codes of models": [(f"Oven {n} shows error E{n * 3}.", f"Hold its key for {n * 7} s.") for n in NUMBERS],
     "known problems": [(f"Oven {n} stays cold all day.", f"Reset oven {n} with the red button.") for n in NUMBERS],
     "facts about foreign names": [(f"Birthplace of writer {n}", f"Bielsko Biała Żywiec {n * 3}") for n in NUMBERS],
