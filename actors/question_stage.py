@@ -39,7 +39,13 @@ def write_questions(
         if config.data.test is None and stored_settings(Path(config.run.dir)).data.test == DOCUMENTS_TEST:
             config.data.test = DOCUMENTS_TEST
     elif (sources := sort_sources(config.data)).has_documents:
+        from actors.runtime.cluster import cluster, is_on_cluster
+        from actors.runtime.nodes import check_shared
         from actors.synthesis.document_rows import write_document_rows
 
+        # The run's own check comes only after the writing, which may take hours.
+        if Scope.TRAIN in scope and is_on_cluster(config):
+            with cluster(config, scope=Scope.NONE):
+                check_shared(config, scope)
         write_document_rows(config, sources, tables, partial(joined_machine, config))
     return config, tables

@@ -14,7 +14,7 @@ from actors.engine.support import check_packages
 from actors.runtime.cluster import cluster, here, is_on_cluster, notices_logged, own_tmp
 from actors.runtime.downloads import fetch_weights, models_of
 from actors.runtime.forecast import first_forecast
-from actors.runtime.nodes import check_shared, check_shared_checkpoints, cluster_machine
+from actors.runtime.nodes import check_shared, cluster_machine
 from actors.runtime.progress import Bars
 from actors.runtime.terminal import console, print_lines, tell
 from raft_ray import data
@@ -89,16 +89,14 @@ def running(
             configs = [one for one, _ in trainings] or [config]
             with cluster(*configs, scope=scope, store_bytes=store_bytes), own_tmp(run_dir):
                 bars.update("Ray starts", 1, 1)
+                if trainings and on_cluster:
+                    check_shared(config, scope)
                 if generates and on_cluster and not planned:
                     check_engine_memory(running_now, prepared.folder, cluster_machine())
                 if planned and on_cluster:
                     _check_memory(planned, prepared, cluster_machine())
                 if planned and begins:  # Only now, since Ray's start would slow the timed pass down.
                     print_lines(first_forecast(planned, prepared))
-                if trainings and Scope.EVALUATE in scope and config.eval.enabled and on_cluster:
-                    check_shared(run_dir)
-                if trainings and on_cluster:
-                    check_shared_checkpoints(config, run_dir)
                 fetch_weights(chain.from_iterable(models_of(each, scope) for each in configs), bars)
                 check_node(one for one, _ in trainings)
                 with saved(config, run_dir), prepared.tables.stored(run_dir), notices_logged(run_dir):

@@ -14,7 +14,9 @@ import ray
 
 from actors.runtime.cluster import here, on_node
 from raft_ray.config import Config
+from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
+from raft_ray.models import base_folder, source
 from raft_ray.runs.folders import local_storage
 from raft_ray.runs.lock import LOCK
 from raft_ray.storage.files import writing
@@ -74,39 +76,51 @@ def node_resources() -> dict[str, NodeResources]:
     return {node: NodeResources(offer.get("CPU", 0), int(offer.get("GPU", 0))) for node, offer in offers.items()}
 
 
-def check_shared(run_dir: Path) -> None:
-    """Raises `ConfigError` if a cluster node cannot see the run folder, which must already contain its lock file.
+def check_shared(config: Config, scope: Scope) -> None:
+    """Raises `ConfigError` if a cluster node cannot see a folder that a training or its evaluation would need there.
 
-    The evaluation would fail to load the trained model on such a node.
+    These are the run folder, the folder of checkpoints, and a local model's folder. The first two need not exist yet.
     """
-    problem = (
-        "from which evaluation loads the trained model; name one that all nodes share, or set eval.enabled=false and "
-        "a bucket as run.storage"
-    )
-    for _ in on_each_node(partial(_see, run_dir / LOCK, NFS_DELAY, f"run.dir={run_dir}", problem), 600):
-        pass
+    run_dir, storage = f"run.dir={config.run.dir}", config.run.storage
+    if Scope.EVALUATE in scope and config.eval.enabled:
+        problem = (
+            "from which evaluation loads the trained model; name one that all nodes share, or set eval.enabled=false "
+            "and a bucket as run.storage"
+        )
+        _check_writes_show(Path(config.run.dir), run_dir, problem, None)
+    nodes = _learners_nodes(config)
+    if folder := Path(config.run.dir) if storage is None else local_storage(storage):
+        problem = "to which learners write checkpoints; name a folder that all nodes share, or a bucket, as run.storage"
+        _check_writes_show(folder, run_dir if storage is None else f"run.storage={storage}", problem, nodes)
+    if (model := Path(base_folder(source(config.model)))).is_dir():
+        problem = "from which learners load the model; copy it there, or name one that all nodes share"
+        _check_seen(model.absolute(), f"model.path={config.model.path}", problem, nodes)
 
 
-def check_shared_checkpoints(config: Config, run_dir: Path) -> None:
-    """Raises `ConfigError` if a node with room for a learner cannot see the folder that checkpoints go to."""
-    storage = config.run.storage
-    folder = run_dir if storage is None else local_storage(storage)
-    if folder is None:
-        return
-    where = f"run.dir={run_dir}" if storage is None else f"run.storage={storage}"
-    problem = "to which learners write checkpoints; name a folder that all nodes share, or a bucket, as run.storage"
-    learner = config.learner
-    offers = node_resources().items()
-    nodes = {node for node, offer in offers if offer.cpus >= learner.num_cpus and offer.gpus >= learner.num_gpus}
+def _learners_nodes(config: Config) -> set[str]:
+    """Returns the nodes with room for a learner. Until `auto` has placed the learners, GPUs are taken to be theirs."""
+    learner, offers = config.learner, node_resources()
+    gpus = learner.num_gpus
+    if "learner.num_gpus" in config.run.auto and any(offer.gpus for offer in offers.values()):
+        gpus = gpus or 1
+    return {node for node, offer in offers.items() if offer.cpus >= learner.num_cpus and offer.gpus >= gpus}
+
+
+def _check_writes_show(folder: Path, where: str, problem: str, nodes: set[str] | None) -> None:
+    """Checks that `nodes` see a new file in `folder`, or in the nearest folder above it that exists."""
+    existing = next(each for each in (folder.absolute(), *folder.absolute().parents) if each.is_dir())
     with writing(where):
-        folder.mkdir(parents=True, exist_ok=True)
-        descriptor, mark = tempfile.mkstemp(dir=folder.absolute(), prefix=f"{LOCK}.")
+        descriptor, mark = tempfile.mkstemp(dir=existing, prefix=f"{LOCK}.")
         os.close(descriptor)
     try:
-        for _ in on_each_node(partial(_see, Path(mark), NFS_DELAY, where, problem), 600, nodes=nodes):
-            pass
+        _check_seen(Path(mark), where, problem, nodes)
     finally:
         os.unlink(mark)
+
+
+def _check_seen(path: Path, where: str, problem: str, nodes: set[str] | None) -> None:
+    for _ in on_each_node(partial(_see, path, NFS_DELAY, where, problem), 600, nodes=nodes):
+        pass
 
 
 def _see(file: Path, seconds: float, where: str, problem: str) -> None:

@@ -16,10 +16,10 @@ from elastic_runs import every_row_once, raft_ray, running, state_of, wait_for
 from nodes import running_nodes
 from run_files import lines
 
-from raft_ray.config import Config
+from raft_ray.config import Config, settings
+from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
 from raft_ray.planning.resources import Processes
-from raft_ray.runs.lock import locked
 
 MakeConfig = Callable[..., Config]
 
@@ -108,7 +108,10 @@ def test_work_on_each_node_outlasts_a_node_and_finds_a_folder_that_is_not_shared
     assert list(going) == [(2, 2)]
 
     monkeypatch.setattr(nodes, "NFS_DELAY", 0)
+    config = settings.load("smoke", [f"run.dir={tmp_path}/run"])
+    nodes.check_shared(config, Scope.ALL)
+    # This path leads each process into its own working directory.
+    monkeypatch.chdir(tmp_path)
+    config.run.dir = "/proc/self/cwd/run"
     with pytest.raises(ConfigError, match="does not see this folder"):
-        nodes.check_shared(tmp_path)
-    with locked(tmp_path, print):
-        nodes.check_shared(tmp_path)
+        nodes.check_shared(config, Scope.ALL)

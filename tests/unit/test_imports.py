@@ -50,7 +50,7 @@ CLUSTER: dict[str, str] = {
     "compare": "run run_context question_stage settle stage2 distill evaluate runtime",
     "run": "run_context question_stage settle stage2 refine synthesis distill evaluate runtime",
     "run_context": "distill engine runtime",
-    "question_stage": "settle synthesis",
+    "question_stage": "settle synthesis runtime",
     "settle": "migration runtime",
     "migration": "distill",
     "stage2": "training_rows synthesis distill evaluate runtime",
