@@ -75,7 +75,7 @@ class WeightPush(WeightSource):
         """Push the weights into every rollout actor. Returns checksum and bytes. Raises `RaftError` on rank 0."""
         members = dict(self._hold(version)) if self._rank == 0 else {}
         self.version = version
-        if self._trainer is None or self.members != members:
+        if self._trainer is None or self.failed.done() or self.members != members:
             self._connect(members)
         if torch.accelerator.is_available():
             # The trainers read the weights in streams of their own, which do not wait for the optimizer's.

@@ -22,7 +22,7 @@ from raft_ray.config import Config, Dtype, SyncBackend
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.trajectory import RolloutBatch
 from raft_ray.models import TINY, resolve
-from raft_ray.models.prompts import EncodedRow
+from raft_ray.models.prompts import EncodedRow, EncodedRows
 
 # Workers cannot import test modules: they travel as code.
 for module in (sys.modules[__name__], changed_weights, fake_gpu):
@@ -97,6 +97,14 @@ class Learner:
         published = self.publishers[backend].publish(version)
         self.groups.add(self.publishers[backend].push._trainer)
         return published
+
+    def compare(self, backend: SyncBackend) -> None:
+        """Has the members of the last push reproduce the log-probabilities of this rank's weights, as `Rank` does."""
+        from actors.distill.probes import make_probe
+
+        config, table = Config(), EncodedRows([EncodedRow(0, prompt_ids(), list(range(40, 60)), [])])
+        config.model.dtype = Dtype.float32
+        self.publishers[backend].push.compare(make_probe(self.engine, config, resolve(TINY), table))
 
     def pack(self, version: int) -> Any:
         return self.publishers[SyncBackend.nccl].pack(version)
@@ -190,6 +198,23 @@ def test_after_a_push_every_engine_answers_as_the_new_weights_do(system: System,
             assert system.ask(name, "answer") == expected(version)
     assert ray.get(system.learners[0].versions_held.remote(), timeout=300)[-2:] == [1, 2]
     assert ray.get(system.learners[1].versions_held.remote(), timeout=300) == []
+
+
+@pytest.mark.parametrize("name", ["nccl-0", "ipc-0"])
+def test_an_engine_that_computes_with_other_weights_than_the_pushed_ones_is_refused(system: System, name: str) -> None:
+    backend = SyncBackend(name.split("-")[0])
+    system.publish(20, name)
+    system.all_ranks("compare", backend)
+    assert system.ask(name, "answer") == expected(20)
+
+    # The engine stays a version behind, as if its kernels had ignored an update.
+    system.all_ranks("set_weights", 21)
+    with pytest.raises(
+        ray.exceptions.RayTaskError, match=rf"{name} on .*: .* other log-probabilities than the learner"
+    ):
+        system.all_ranks("compare", backend)
+    with pytest.raises(ray.exceptions.RayTaskError, match="before it was given a weight version"):
+        system.ask(name, "answer")
 
 
 def test_the_group_is_built_anew_only_when_its_members_change(system: System) -> None:
