@@ -82,7 +82,7 @@ help:
 	@echo 'make api-test     the examples and other programs that call raft_ray.api'
 	@echo 'make chaos        50 random kills in one long run; SEED=1 for others'
 	@echo 'make lint types   ruff and mypy'
-	@echo 'make format       let ruff rewrite the code, and generate docs/configuration.md'
+	@echo 'make format       let ruff rewrite the code, and generate docs/configuration.md and the table of models'
 	@echo 'make env          only build .venv; DEVICE=cpu or DEVICE=gpu chooses the build'
 	@echo 'make clean        remove .venv, caches and builds; runs/ stays'
 
@@ -145,6 +145,7 @@ format: env
 	$(BIN)/ruff check --fix-only .
 	$(BIN)/ruff format .
 	$(BIN)/python -m raft_ray.config.manual_page > docs/configuration.md
+	$(BIN)/python tests/architectures/families.py
 
 env: $(STAMP)
 

@@ -18,9 +18,13 @@ def check_packages(name: str, model: ModelConfig) -> None:
     Such code imports more than text generation needs, and vLLM's own error does not name the package.
     """
     config = models.load_config(name, model)
-    if config.get_text_config() is config:
-        return
-    architecture = config.architectures[0]
+    if config.get_text_config() is not config:
+        check_imports(name, model)
+
+
+def check_imports(name: str, model: ModelConfig) -> None:
+    """Raises `ModelError` if vLLM's code for any model needs a package that is not installed. It takes seconds."""
+    architecture = models.load_config(name, model).architectures[0]
     # In a process of its own: vLLM takes seconds to import, and memory.
     code = f"from vllm import ModelRegistry; ModelRegistry.models[{architecture!r}].load_model_cls()"
     said = subprocess.run([sys.executable, "-c", code], capture_output=True, text=True).stderr

@@ -30,14 +30,15 @@ from actors.engine.cpu_backend import (
     smallest_block,
     unpack_experts,
 )
+from actors.engine.support import check_imports
 from actors.runtime.cluster import use_threads
 from raft_ray import models
-from raft_ray.config import LoraConfig, ModelConfig, RolloutConfig, SyncBackend
+from raft_ray.config import Dtype, LoraConfig, ModelConfig, RolloutConfig, SyncBackend
 from raft_ray.errors import RaftError, first_line
 from raft_ray.evaluate.answers import SampledTokens
 from raft_ray.models import rope
 from raft_ray.models.adapters import FIELDS
-from raft_ray.models.architectures import trained_part
+from raft_ray.models.architectures import has_recurrent_layers, trained_part
 from raft_ray.models.locations import tokenizer_folder
 from raft_ray.models.weight_files import settle_tie
 
@@ -197,6 +198,8 @@ class Engine:
                 block_size=None if on_gpu else smallest_block(model.dtype, resources.tensor_parallel),
                 enforce_eager=not on_gpu,
                 enable_chunked_prefill=False if own_seeds and not on_gpu else None,
+                # On the CPU, vLLM fails to cache a recurrent state.
+                enable_prefix_caching=False if not on_gpu and has_recurrent_layers(text) else None,
                 trust_remote_code=model.trust_remote_code,
                 load_format="dummy" if weight_sync else "hf" if model.allow_pickle else "safetensors",
                 hf_overrides=partial(_settled, folder=folder, context=model.context, trained=weight_sync is not None),
@@ -220,6 +223,8 @@ class Engine:
         except ValueError as error:
             if adapter and "LoRA" in str(error):
                 raise RaftError(f"sync.adapter=hot: {first_line(error)}; set sync.adapter=merged") from error
+            if "failed to be inspected" in str(error):
+                check_imports(folder, model)
             if isinstance(error, ValidationError):  # Its last line is only a URL.
                 raise RaftError(f"vLLM refuses its settings: {error.errors()[0]['msg']}") from error
             if not any(words in str(error) for words in ("KV cache", "cache blocks")):
@@ -230,6 +235,11 @@ class Engine:
             raise RaftError(f"{key}: too little for {context} tokens; {fix}, or lower model.context") from error
         finally:
             alone.release()
+        if not on_gpu and hasattr(text, "linear_num_key_heads") and model.dtype is not Dtype.bfloat16:
+            raise RaftError(
+                f"model.dtype={model.dtype}: on a CPU, vLLM computes this model's linear attention only in bfloat16; "
+                "set model.dtype=bfloat16"
+            )
 
     def generate(
         self,

@@ -83,6 +83,12 @@ def attention_window(text: Any) -> int | None:
     return min((window for window in windows if isinstance(window, int) and window > 0), default=None)
 
 
+def has_recurrent_layers(text: Any) -> bool:
+    """Returns whether a text config has layers that carry a state from token to token, as those of Mamba do."""
+    kinds = getattr(text, "layer_types", None) or getattr(text, "layers_block_type", None) or ()
+    return not {"mamba", "linear_attention", "conv", "hybrid"}.isdisjoint(kinds)
+
+
 def stray_window(text: Any) -> int | None:
     """Returns a `sliding_window` set in the text config of an architecture that does not support it, otherwise None.
 
