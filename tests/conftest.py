@@ -23,7 +23,6 @@ from filelock import FileLock
 
 from raft_ray.compat.notices import warn_once
 from raft_ray.config import DEFAULT_MODEL, DEFAULT_NLI_MODEL, Config, settings
-from raft_ray.config.refine import GUARD_MODEL
 
 USERS_ENVIRONMENT = dict(os.environ)
 # Before any test imports transformers or datasets, which read these once.
@@ -103,12 +102,12 @@ def _default_models() -> list[Path]:
     code += "from raft_ray.generation import sentence_encoder as encoder; "
     code += "print(encoder.encoder_folder(encoder.ENGLISH_ENCODER)); "
     code += "print(encoder.encoder_folder(encoder.MULTILINGUAL_ENCODER)); "
-    code += f"print(nli_folder({DEFAULT_NLI_MODEL!r})); print(nli_folder({GUARD_MODEL!r}))"
+    code += f"print(nli_folder({DEFAULT_NLI_MODEL!r}))"
     done = subprocess.run([sys.executable, "-c", code], env=USERS_ENVIRONMENT, capture_output=True, text=True)
     if done.returncode:
-        needed = f"{DEFAULT_MODEL}, {DEFAULT_NLI_MODEL}, {GUARD_MODEL}, the multilingual NLI model and MiniLM"
+        needed = f"{DEFAULT_MODEL}, {DEFAULT_NLI_MODEL}, the multilingual NLI model and MiniLM"
         raise pytest.UsageError(f"tests need {needed}: {done.stderr.splitlines()[-1]}")
-    return [Path(line).parents[1] for line in done.stdout.splitlines()[-6:]]
+    return [Path(line).parents[1] for line in done.stdout.splitlines()[-5:]]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

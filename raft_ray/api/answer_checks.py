@@ -7,7 +7,6 @@ from collections.abc import Sequence
 from functools import cache
 
 from raft_ray.config import DEFAULT_NLI_MODEL, DomainMetric, RefineConfig
-from raft_ray.config.refine import GUARD_MODEL
 from raft_ray.errors import DataError, ModelError
 
 
@@ -16,16 +15,16 @@ def grade(
 ) -> bool:
     """Returns whether a response is right, as the evaluation decides with `eval.domain_metric=auto`.
 
-    A response must contain a terse answer. If all answers are sentences, it must instead entail every statement
-    of one of them and contradict none. A list is compared as a set unless the question asks for an order, and a copy of
-    the question's passage is no answer.
+    A response that is no plain match is judged by an NLI model that sees the question. If all answers are sentences,
+    the response must entail every statement of one of them and contradict none. A list is compared as a set unless the
+    question asks for an order, and a copy of the question's passage is no answer.
 
     Args:
         question: the question, from which any listed options and any passage are read.
         response: the text to grade.
         answers: the right answer, or several alternatives.
         entailment_model: the NLI model's name or folder. Outside English, a multilingual model takes the place of
-            the default. If the model cannot be loaded or does not read the language, a warning is issued and sentences
+            the default. If the model cannot be loaded or does not read the language, a warning is issued and answers
             are matched word for word.
 
     Raises:
@@ -48,7 +47,9 @@ def grade(
     return grader(without_thinking(response), right, offered(question, right))
 
 
-def check_rewrite(question: str, gold: str, rewrite: str, *, entailment_model: str | None = GUARD_MODEL) -> str | None:
+def check_rewrite(
+    question: str, gold: str, rewrite: str, *, entailment_model: str | None = DEFAULT_NLI_MODEL
+) -> str | None:
     """Returns the reason for which stage 1's guards refuse a rewrite, or `None` if they accept it.
 
     The cosine filter (`refine.tau`) is not applied. `docs/refinement.md` lists the reasons.
@@ -72,7 +73,7 @@ def check_rewrite(question: str, gold: str, rewrite: str, *, entailment_model: s
 
 
 def check_rewording(
-    question: str, answer: str, rewording: str, *, entailment_model: str | None = GUARD_MODEL
+    question: str, answer: str, rewording: str, *, entailment_model: str | None = DEFAULT_NLI_MODEL
 ) -> str | None:
     """Returns the reason for which `rewording` does not ask the same as `question`, or `None`.
 
@@ -97,7 +98,7 @@ def _usable(model: str | None, text: str) -> str | None:
     """Returns the NLI model for the language of `text`, or `None` with a warning if there is none."""
     from raft_ray.models.entailment import model_for, reads
 
-    if model in (DEFAULT_NLI_MODEL, GUARD_MODEL):
+    if model == DEFAULT_NLI_MODEL:
         model = model_for(text, model)
     if model is None:
         return None

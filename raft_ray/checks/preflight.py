@@ -236,10 +236,10 @@ def drop_missing_nli(methods: list[Config], scope: Scope) -> list[str]:
     for config in methods:
         running = scope.of(config)
         validates = Scope.TRAIN in scope and config.eval.every and config.eval.best_by is BestBy.accuracy
-        grades = (running.eval.enabled and config.has_test) or validates
+        grades = (running.eval.enabled and (config.has_test or config.eval.facts_rows != 0)) or validates
         for section, is_used, effect in (
             ("refine", running.refine.enabled, "rewrites are not checked for reversed statements"),
-            ("eval", grades, "sentence answers are matched word for word"),
+            ("eval", grades, "answers are matched word for word"),
         ):
             name = getattr(config, section).entailment_model
             try:

@@ -39,9 +39,11 @@ CHANGED_IN_GPU_PRESETS: dict[str, tuple[Any, Any]] = {
 }
 """The earlier and the present value of each key. A run that began with the earlier one keeps it in the same way."""
 
+_NLI_MODELS = ("cross-encoder/nli-deberta-v3-xsmall", "MoritzLaurer/DeBERTa-v3-base-mnli-fever-anli")
 CHANGED_IN_PRESETS = CHANGED_IN_GPU_PRESETS | {
     "eval.facts_rows": (None, 4),
-    "refine.entailment_model": ("cross-encoder/nli-deberta-v3-xsmall", "MoritzLaurer/DeBERTa-v3-base-mnli-fever-anli"),
+    "refine.entailment_model": _NLI_MODELS,
+    "eval.entailment_model": _NLI_MODELS,
 }
 """The earlier and the present value of each key that has changed in any preset."""
 

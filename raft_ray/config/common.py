@@ -22,8 +22,9 @@ SMALL_MODEL = "ibm-granite/granite-4.0-350m"
 """The model that the preset `auto` takes on a CPU or a small GPU: 700 MB, Apache-2.0."""
 GPU_MODEL = "HuggingFaceTB/SmolLM3-3B"
 """The model that the preset `auto` takes on a GPU of 16 GB or more: 6 GB, Apache-2.0."""
-DEFAULT_NLI_MODEL = "cross-encoder/nli-deberta-v3-xsmall"
-"""A natural language inference model for English: 280 MB, Apache-2.0."""
+DEFAULT_NLI_MODEL = "MoritzLaurer/DeBERTa-v3-base-mnli-fever-anli"
+"""A natural language inference model for English: 370 MB, MIT. Smaller ones refuse most faithful rewrites of a
+paragraph, and accept an answer's words in a sentence about something else."""
 
 
 class Dtype(StrEnum):
@@ -234,9 +235,10 @@ class DomainMetric(StrEnum):
     """Which measure is called domain accuracy (`eval.domain_metric`); all that apply are in `eval.json`."""
 
     auto = "auto"
-    """`choice` where every test row names choices, `entailment` where answers are sentences, else `contains`."""
+    """`choice` where every test row names choices, `entailment` where the NLI model reads the answers, else
+    `contains`."""
     contains = "contains"
-    """The response contains one of the right answers."""
+    """The response contains one of the right answers. No model is asked."""
     exact = "exact"
     """The response is one of the right answers, apart from case, punctuation and articles."""
     choice = "choice"
@@ -247,8 +249,8 @@ class DomainMetric(StrEnum):
     judged = "judged"
     """More than half of `eval.judges` say that the response is right."""
     entailment = "entailment"
-    """The response entails every statement of a right answer and contradicts none (`eval.entailment_model`). Rows with
-    a terse answer, with code or in another language than English are graded by `contains`."""
+    """The response plainly matches a right answer, or the NLI model (`eval.entailment_model`) finds that it gives one.
+    Labels, code and languages that the model does not read are graded by `contains`."""
     math = "math"
     """The response's final result equals a right answer by computer algebra (`pip install 'raft-ray[math]'`)."""
 
@@ -342,8 +344,10 @@ class EvalConfig:
     """Stop early after this many evaluations without improvement, but not before the first right answer. Null trains to
     the end."""
     entailment_model: str | None = DEFAULT_NLI_MODEL
-    """The NLI model, by name or folder, that grades sentence answers and recognises a denied answer ("not in
-    Paris"). With null, responses are only matched word for word."""
+    """The NLI model, by name or folder, that sees the question and grades every response that is no plain match, also
+    for facts kept. The default reads English; for 29 other languages the preset `auto` names
+    `MoritzLaurer/mDeBERTa-v3-base-xnli-multilingual-nli-2mil7`. With null, or in a language that the model does not
+    read, a response must contain the answer's words."""
     facts_rows: NonNegativeInt | None = None
     """The most questions for each of "far facts kept" and "near facts kept". Null asks all, and 0 leaves both out."""
     table_rows: NonNegativeInt = 0

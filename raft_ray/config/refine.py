@@ -5,6 +5,7 @@ from __future__ import annotations
 from dataclasses import dataclass, field
 from enum import StrEnum
 
+from raft_ray.config.common import DEFAULT_NLI_MODEL
 from raft_ray.config.kinds import (
     EntryName,
     Fraction,
@@ -16,8 +17,6 @@ from raft_ray.config.kinds import (
     SamplingTemperature,
 )
 
-GUARD_MODEL = "MoritzLaurer/DeBERTa-v3-base-mnli-fever-anli"
-"""The default NLI model of the guards. Smaller ones refuse most faithful rewrites of a paragraph."""
 SELF = "self"
 """The name of the original model in a role."""
 FALLBACK = "refine.fallback_model"
@@ -171,7 +170,7 @@ class RefineConfig:
     unless `rewrite_prompt` is set, and terse facts are embedded with their question. A sample is tried first; if next
     to none of it passes, all rows keep their gold answers. Later `attempts` are sampled at a temperature of 0.8 or
     more."""
-    entailment_model: str | None = GUARD_MODEL
+    entailment_model: str | None = DEFAULT_NLI_MODEL
     """The NLI model, by name or folder, that refuses a rewrite or fused answer which contradicts the gold answer or
     drops one of its statements. Answers in a language that it does not read are not rewritten. It runs on the CPU in
     each of `refine.workers`. Null turns this guard off."""

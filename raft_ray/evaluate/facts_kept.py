@@ -14,15 +14,17 @@ from dataclasses import dataclass, replace
 from statistics import fmean
 from typing import Any
 
-from raft_ray.config import Teaches
+from raft_ray.config import Config, DomainMetric, Teaches
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
 from raft_ray.data.chats.messages import Messages
 from raft_ray.data.general import general_facts
 from raft_ray.evaluate.domain import contains
+from raft_ray.evaluate.grading import Grader
 from raft_ray.evaluate.subset import subset
 from raft_ray.generation.requests import Completion, Request
 from raft_ray.matching.key_facts import content_words
+from raft_ray.matching.options import Options
 from raft_ray.matching.segmentation import word_spans
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.neighbours import answered_neighbours, perhaps_taught
@@ -45,7 +47,7 @@ _COPIED_WORDS = 6
 
 @dataclass(frozen=True)
 class KnownFact:
-    """A question, the base's answer, and the texts of which an answer must contain one to keep the fact."""
+    """A question, the base's answer, and the texts of which an answer must give one to keep the fact."""
 
     messages: Messages
     base: str
@@ -54,6 +56,11 @@ class KnownFact:
     @property
     def question(self) -> str:
         return self.messages[-1]["content"]
+
+    def is_kept_by(self, response: str, config: Config) -> bool:
+        """Returns whether `response` gives the fact, by the grader of the domain's short answers."""
+        grader = Grader(DomainMetric.entailment, config.eval.entailment_model)
+        return grader(response, self.facts, Options(()).for_prompt("", self.question))
 
 
 @dataclass(frozen=True)
@@ -79,7 +86,11 @@ def find_known_facts(base: Synthesis, earlier_near: Sequence[KnownFact] = ()) ->
         found["near"] = _all_near_facts(base, earlier_near)
     if system := base.system_turns():
         found["system"] = _far_facts(base, system)
-    return found
+    # An answer that the grader does not accept from the base would count as a loss of every trained model.
+    return {
+        kind: replace(facts, known=[fact for fact in facts.known if fact.is_kept_by(fact.base, base.config)])
+        for kind, facts in found.items()
+    }
 
 
 def _all_near_facts(base: Synthesis, earlier_near: Sequence[KnownFact]) -> FactSet:
@@ -178,7 +189,10 @@ def score_facts(facts: FactSet, model: Synthesis | None, phase: str) -> dict[str
     if model is not None:
         requests = [Request(fact.messages) for fact in facts.known]
         answers = [each.text for each in model.ask(requests, phase, temperature=0.0, limit=_limit(model, TUNED_TOKENS))]
-    correct = [contains(answer, fact.facts) for fact, answer in zip(facts.known, answers, strict=True)]
+    correct = [
+        model is None or answer == fact.base or fact.is_kept_by(answer, model.config)
+        for fact, answer in zip(facts.known, answers, strict=True)
+    ]
     changed = [
         {"prompt": fact.question, "fact": fact.facts[0], "base": fact.base, "answer": text, "row": None}
         for fact, text, is_kept in zip(facts.known, answers, correct, strict=True)

@@ -1,7 +1,7 @@
 """Grades a written response to a domain question by each measure of `eval.domain_metric` that reads text.
 
-The matching rules are in `raft_ray.matching.right_answers`. This module adds the measures that need a model or a
-library, compares lists as sets, and gives no credit for a copied passage or a stray mention of the answer.
+The rules of `contains` and `exact` are in `raft_ray.matching.right_answers`, and `entailment` asks a model in
+`raft_ray.evaluate.inference`. This module compares lists as sets, and gives no credit for a copied passage.
 """
 
 from __future__ import annotations
@@ -15,21 +15,16 @@ from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
 from raft_ray.data.chats.tools import split_calls
 from raft_ray.evaluate import domain
+from raft_ray.evaluate.inference import gives_prose_answer, gives_short_answer
 from raft_ray.evaluate.tool_calls import makes_calls
 from raft_ray.matching.code import marked_results
 from raft_ray.matching.copied_passages import without_copied_passage
 from raft_ray.matching.faq_parts import without_markup
 from raft_ray.matching.item_lists import lists_same_items, split_items
-from raft_ray.matching.languages import may_be_english
-from raft_ray.matching.negation import negated_parts
-from raft_ray.matching.normalise import count_words, visible
+from raft_ray.matching.normalise import visible
 from raft_ray.matching.options import Options
-from raft_ray.matching.sentences import is_yes_or_no, split_sentences
-from raft_ray.matching.stray_mentions import without_stray_mentions
-from raft_ray.models.entailment import Relation, nli_model, reads
+from raft_ray.models.entailment import nli_model, reads
 
-MIN_DENIAL = 0.8
-"""The least probability of a contradiction with which a sentence in another language than English denies an answer."""
 _ASKS_FOR_MARKUP = re.compile(r"(?i)html|markup|\btags?\b|<\w")
 
 
@@ -39,7 +34,7 @@ class Grader:
 
     Args:
         metric: `contains`, `exact`, `entailment` or `math`.
-        model: the name of the NLI model. Without one, only the matching rules apply.
+        model: the name of the NLI model. `entailment` is the same as `contains` without one.
     """
 
     metric: DomainMetric = DomainMetric.contains
@@ -66,47 +61,27 @@ class Grader:
         for answer in answers:
             # A list in the answer's own order may be a single label, which must also be chosen over the other options.
             is_reworded = as_lists[answer] and not domain.contains(response, [answer])
-            if is_reworded and all(self._mentions(response, [item]) for item in split_items(answer)):
+            if is_reworded and all(domain.contains(response, [item]) for item in split_items(answer)):
                 return True
         possible = [answer for answer in answers if as_lists[answer] is not False]
         return bool(possible) and self._states(response, possible, options)
 
     def _states(self, response: str, answers: Sequence[str], options: Options) -> bool:
-        """Returns whether the response entails an answer that is prose, or else mentions an answer."""
-        if self.metric is DomainMetric.entailment and self.model and is_readable_prose(answers, self.model):
-            return any(nli_model(self.model).compare(response, answer) is Relation.entailment for answer in answers)
-        return self._mentions(response, answers, options)
+        """Returns whether the response gives an answer. Rules decide for options, code and unreadable languages."""
+        if self.metric is not DomainMetric.entailment or self.model is None:
+            return domain.contains(response, answers, options)
+        model, question = nli_model(self.model), options.question
+        if is_readable_prose(answers, self.model):
+            return any(gives_prose_answer(model, question, response, answer) for answer in answers)
 
-    def _mentions(self, response: str, answers: Sequence[str], options: Options | None = None) -> bool:
-        """Returns whether the response contains an answer, other than in a stray phrase or a denial."""
-        readings = {without_stray_mentions(response, answer) for answer in answers}
-        return any(domain.contains(text, answers, options) for text in readings) and not self._denies(response, answers)
-
-    def _denies(self, response: str, answers: Sequence[str]) -> bool:
-        """Returns whether the response mentions right answers only to deny them, as in "It is not in Paris"."""
-        if self.model is None or not reads(self.model, response):
-            return False
-        is_english = may_be_english(response)
-        if is_english and not negated_parts(response):
-            return False
-        model = nli_model(self.model)
-
-        def denies(sentence: str, answer: str) -> bool:
-            claim = f"It is {answer}."
-            if is_english:
-                is_negated = any(domain.contains(part, [answer]) for part in negated_parts(sentence))
-                return is_negated and model.relation(sentence, claim) is Relation.contradiction
-            if is_yes_or_no(answer) or count_words(sentence) <= count_words(answer):
-                return False
-            return model.probabilities([(sentence, claim)])[0][Relation.contradiction] >= MIN_DENIAL
-
-        mentions = [
-            (sentence, answer)
-            for sentence in split_sentences(response)
-            for answer in answers
-            if domain.contains(sentence, [answer])
-        ]
-        return bool(mentions) and all(denies(*mention) for mention in mentions)
+        short = [answer for answer in answers if answer_kind(answer) is AnswerKind.facts]
+        is_decided = options.are_exclusive or options.grade(response, answers) is not None
+        if is_decided or not reads(self.model, f"{question}\n{response}"):
+            return domain.contains(response, answers, options)
+        others = [answer for answer in answers if answer not in short]
+        return domain.contains(response, others) or any(
+            gives_short_answer(model, question, response, answer) for answer in short
+        )
 
 
 def is_readable_prose(answers: Sequence[str], model: str | None) -> bool:
@@ -118,8 +93,13 @@ def written_metric(config: EvalConfig, rows: Iterable[Row]) -> DomainMetric:
     """Returns the measure that grades written responses to `rows`, with `auto` resolved."""
     if config.domain_metric in (DomainMetric.exact, DomainMetric.entailment, DomainMetric.math):
         return config.domain_metric
-    may_entail = config.domain_metric is DomainMetric.auto and config.entailment_model is not None
-    if may_entail and any(is_readable_prose(row.answers, config.entailment_model) for row in rows):
+    texts = (
+        f"{row.prompt}\n{answer}"
+        for row in rows
+        for answer in row.answers
+        if not row.choices and answer_kind(answer) is not AnswerKind.formal
+    )
+    if config.domain_metric is DomainMetric.auto and any(reads(config.entailment_model, text) for text in texts):
         return DomainMetric.entailment
     return DomainMetric.contains
 

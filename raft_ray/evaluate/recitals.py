@@ -10,6 +10,7 @@ from collections.abc import Iterable, Sequence
 
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind, answer_kind
+from raft_ray.matching.key_facts import content_words
 from raft_ray.matching.sentences import split_yes_or_no
 from raft_ray.models.entailment import opposite_openings
 
@@ -33,7 +34,7 @@ class Recitals:
         """Returns whether a recited `response` is right for a question with these `answers`.
 
         The result is None where the table cannot decide: if the response recites nothing, if no row has one of the
-        `answers`, or if another row's terse answer may contain a terse one, as "Paris, France" contains "Paris".
+        `answers`, or if another row's terse answer has the words of a terse one, as "Paris, France" has "Paris".
         """
         wanted = self._answers.intersection(map(_key, answers))
         if not wanted or not (rows := self.recited_rows(response, is_cut=is_cut)):
@@ -44,7 +45,8 @@ class Recitals:
             is_open = is_cut and not all(is_own)
             return not is_open and not all(opposite_openings(response, answer) for answer in answers)
         are_terse = all(answer_kind(text) is not AnswerKind.prose for text in (*answers, *(row.answer for row in rows)))
-        return None if are_terse else False
+        has_words = any(set(content_words(answer)) <= set(content_words(response)) for answer in answers)
+        return None if are_terse and has_words else False
 
 
 def _key(text: str) -> str:

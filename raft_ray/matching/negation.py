@@ -1,7 +1,7 @@
 """The words for yes, no and not, which the guards of stage 1 and the grading share.
 
 These rules find a negation that stands directly before the denied words. An NLI model reads all other sentences
-(`raft_ray.evaluate.grading`, `raft_ray.refine.meaning`).
+(`raft_ray.evaluate.inference`, `raft_ray.refine.meaning`).
 """
 
 from __future__ import annotations

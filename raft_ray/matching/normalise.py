@@ -134,7 +134,9 @@ _NO_NUMBER = regex.compile(
 )
 
 _MONTHS = regex.findall(r"\w+", "january february march april may june july august september october november december")
-_MONTH = "|".join(month[:3] for month in _MONTHS)
+MONTH_KEYS = tuple(month[:3] for month in _MONTHS)
+"""The months as `reworded` spells them."""
+_MONTH = "|".join(MONTH_KEYS)
 _OTHERWISE = {month: month[:3] for month in _MONTHS} | NTH
 # Patterns over NUL-joined keys: `3rd`; `2024-03-05`; `March 5th` and `5th of March`; `2:30 p.m.` and `2 in the
 # afternoon`.
@@ -301,7 +303,7 @@ def reworded(keys: Iterable[str]) -> str:
     """
     apart = (part for key in keys for part in (key.parts if isinstance(key, _Joined) else (key,)))
     text = _NTH_KEY.sub(r"\0\1th", _side_by_side([_OTHERWISE.get(key, key) for key in apart]))
-    text = _ISO_DATE.sub(lambda date: f"\0{date[3]}\0{_MONTHS[int(date[2]) - 1][:3]}\0{date[1]}", text)
+    text = _ISO_DATE.sub(lambda date: f"\0{date[3]}\0{MONTH_KEYS[int(date[2]) - 1]}\0{date[1]}", text)
     text = _SHARED.sub(r"\1\0\4\0\2\0\3\0\4", _PER.sub("", text)).replace("\0-\0", "\0to\0")
     text = _DAY.sub(lambda day: f"\0{day[2] or day[3]}\0{day[1] or day[4]}", text)
     text = _HOUR.sub(lambda at: f"\0{int(at[1]) % 12 + 12 * (at[3] is None)}\0:\0{at[2] or 0}", text)

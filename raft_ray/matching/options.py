@@ -90,6 +90,8 @@ class Options:
 
     prompt: str = ""
     """The text of the question's chat, if known. It is set even if the question has no options."""
+    question: str = ""
+    """The user's last message in that chat."""
 
     def __init__(self, texts: Iterable[str], *, exclusive: bool = True, lettered: Mapping[str, str] = {}) -> None:
         self._texts = {keys: text for text in texts if (keys := _keys(text))}
@@ -101,10 +103,15 @@ class Options:
     def __bool__(self) -> bool:
         return bool(self._texts)
 
-    def for_prompt(self, prompt: str) -> Options:
-        """Returns a copy of these options that belongs to the question with the chat text `prompt`."""
+    @property
+    def are_exclusive(self) -> bool:
+        """Whether a response must choose one of the options."""
+        return bool(self) and self._exclusive
+
+    def for_prompt(self, prompt: str, question: str) -> Options:
+        """Returns a copy of these options that belongs to the chat text `prompt`, which asks `question`."""
         options = copy(self)
-        options.prompt = prompt
+        options.prompt, options.question = prompt, question
         return options
 
     def is_choice(self, answer: str) -> bool:
@@ -162,7 +169,7 @@ def options_of(rows: Sequence[Row]) -> list[Options]:
     for row in rows:
         chat = "\n".join(message["content"] for message in row.messages)
         own = row.choices and Options([*row.choices, *row.answers], exclusive=all(one in chat for one in row.choices))
-        found.append((offered(chat, row.answers) or own or labels).for_prompt(chat))
+        found.append((offered(chat, row.answers) or own or labels).for_prompt(chat, row.prompt))
     return found
 
 
@@ -177,33 +184,26 @@ def offered(chat: str, answers: Sequence[str]) -> Options:
     lists = [[*lettered], [*lettered.values()], [f"({letter}) {text}" for letter, text in lettered.items()]]
     lists += _lists(chat, min(len(answer.split()) for answer in answers))
     items = [item for items in lists if len(items) > 1 and right & {*map(_keys, items)} for item in items]
-    return Options([*items, *answers] if items else (), lettered=lettered).for_prompt(prompt)
+    return Options([*items, *answers] if items else (), lettered=lettered).for_prompt(prompt, prompt)
 
 
-def stated_answer(response: str, *, number: bool) -> str | None:
-    """Returns the final answer that a response explicitly states after its reasoning, or None if it states none.
-
-    Args:
-        number: whether a number is asked for. Only the clause of the stated number is returned then. Otherwise the
-            stated answer must begin like a name, and all text from there on is returned.
+def stated_number(response: str) -> str | None:
+    """Returns the clause of the number that a response calls its answer, or None if it states no such number.
 
     Example:
-        >>> stated_answer("There are 3 plates. The answer is 4, since 12 are shared.", number=True)
+        >>> stated_number("There are 3 plates. The answer is 4, since 12 are shared.")
         '4'
     """
     folded = fold(response)
     if "answer" not in folded.lower():
         return None
     for token in reversed(tokens(response)):
-        is_number = token.is_number or token.key.isdigit()
-        if not (is_number if number else token.text[:1].isupper()):
+        if not (token.is_number or token.key.isdigit()):
             continue
         cue = _ANSWERS.search(folded, max(0, token.start - _WINDOW), token.start)
         if cue is None or not cue[0].lower().startswith("answer"):
             continue
         stated = folded[token.start :]
-        if not number:
-            return stated
         for end in _CLAUSE_ENDS:
             stated = stated.partition(end)[0]
         # `Answer: 12 plums are shared ..` and `the answer:` above a numbered list begin the working.

@@ -1,10 +1,10 @@
 """Compares two texts statement by statement with a natural language inference (NLI) model.
 
-Stage 1's entailment guard and the evaluation's measure for prose both use this module. NLI models are trained on
+Stage 1's entailment guard and the evaluation's grader both use this module. NLI models are trained on
 premises of a few sentences, so a long text is never read whole: each statement is checked against the sentences of the
 other text that share the most words with it.
 
-The default models read English. A table in another language gets `MULTILINGUAL_MODEL` (`model_for`).
+The default model reads English. A table in another language gets `MULTILINGUAL_MODEL` (`model_for`).
 """
 
 from __future__ import annotations

@@ -36,6 +36,7 @@ QUESTIONS = 70
 def _config(tmp_path: Path) -> Config:
     config = Config()
     config.eval.facts_rows = 4
+    config.eval.entailment_model = None
     config.run.dir = str(tmp_path / "run")
     config.model.path = models.TINY
     config.model.dtype = Dtype.float32

@@ -6,8 +6,7 @@ from pathlib import Path
 import pytest
 
 from raft_ray import models
-from raft_ray.config import DataConfig, settings
-from raft_ray.config.refine import GUARD_MODEL
+from raft_ray.config import DEFAULT_NLI_MODEL, DataConfig, settings
 from raft_ray.data import read_table
 from raft_ray.distill.encoding import encode
 from raft_ray.documents import store
@@ -29,7 +28,7 @@ def written(question, answer):
     def generate(requests, temperature, **sampling):
         return [Completion(question if temperature else answer) for _ in requests]
 
-    writer = QuestionWriter(generate, 1, 64, GUARD_MODEL)
+    writer = QuestionWriter(generate, 1, 64, DEFAULT_NLI_MODEL)
     return [(row.question, row.answer) for row in writer.write([MILL], lambda done, total: None)], writer.refused
 
 

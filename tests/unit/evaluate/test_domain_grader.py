@@ -89,6 +89,19 @@ def test_a_terse_answer_may_be_part_of_another_rows():
     assert places.grade_all([Answer("Paris, France"), Answer("Paris")]) == [True, False]
 
 
+@pytest.mark.usefixtures("without_nli")
+def test_another_rows_terse_answer_is_wrong_without_a_model():
+    currencies = grader(table({"What does Belize use?": "Belize dollar", "What does Fiji use?": "Fijian dollar"}))
+
+    assert currencies.grade_all([Answer("Fijian dollar")] * 2) == [False, True]
+
+
+def test_another_rows_answer_is_wrong_if_it_has_the_number_by_chance():
+    calcium = grader(table({"What is calcium's atomic number?": "20", "When was it isolated?": "on June 20, 1808"}))
+
+    assert calcium.grade_all([Answer("on June 20, 1808")] * 2) == [False, True]
+
+
 @pytest.mark.parametrize(
     ("response", "declines"),
     [

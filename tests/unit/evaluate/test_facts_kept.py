@@ -68,6 +68,14 @@ def test_a_fact_is_kept_in_the_singular_and_in_the_plural(fact, answer, is_kept)
     assert score_facts(facts, scripted(CAPITALS, lambda _: answer), "")["correct"] == [is_kept]
 
 
+def test_a_fact_is_kept_in_other_words_and_lost_as_an_aside():
+    facts = FactSet(1, [KnownFact(asking("Which country has the largest economy?"), "", ["United States"])])
+    responses = ("The USA.", "China, ahead of the United States.")
+    models = [scripted(CAPITALS, lambda _, response=response: response) for response in responses]
+
+    assert [score_facts(facts, model, "")["kept"] for model in models] == [1, 0]
+
+
 @pytest.mark.parametrize(("short", "fact"), [("Ulm, Germany", "Ulm"), ("Einstein", None), ("Switzerland", None)])
 def test_an_aside_is_no_fact(short, fact):
     answer = Completion("Einstein was born in 1879 in Ulm.", logprobs=[])

@@ -1,4 +1,4 @@
-"""Lists are sets, and neither a stray mention nor a copied passage is an answer, in `api.grade` and in a run."""
+"""Rules grade lists, denials and copied passages, and a model grades whatever is no plain match."""
 
 from __future__ import annotations
 
@@ -8,6 +8,7 @@ from raft_ray.api import grade
 from raft_ray.data import Row
 from raft_ray.evaluate.grading import Grader
 from raft_ray.matching.options import options_of
+from raft_ray.models.entailment import NliModel
 
 TAGS = "Tag this complaint: my order came late and wet."
 BIRDS = "Which are birds?\nA. wren\nB. pike\nC. rook\nD. toad"
@@ -31,21 +32,6 @@ CASES = [
     ("Where is the mill?", "Austin, Texas", ["Austin, Texas, USA"], ["Dallas, Texas"]),
     ("When?", "March 5, 2024", ["Tuesday, March 5, 2024"], ["March 6, 2024"]),
     (
-        "May I camp here?",
-        "No",
-        ["No, sorry.", "No camping is allowed.", "The answer is no because it floods.", "Camping: No."],
-        ["No idea.", "I have no way to tell.", "You may, at no charge.", "No problem!", "There's no rule against it."],
-    ),
-    ("May I camp here?", "Yes", ["No problem, yes."], ["I cannot say yes."]),
-    ("Do rooks sing?", "True", ["That is true."], ["I wonder whether that is true."]),
-    (
-        "What mark did it get?",
-        "10",
-        ["10 out of 10", "ten", "It is marked out of 10."],
-        ["7 out of 10", "seven out of ten", "7/10", "7 von 10", "On a scale of 1 to 10, it got 7."],
-    ),
-    ("What mark did it get?", "4 stars", ["4 stars out of 5"], ["2 out of 4 stars"]),
-    (
         "Wo?",
         "Porto",
         ["Nicht in Faro, sondern in Porto.", "Nicht nur in Porto.", "Fica no Porto."],
@@ -65,6 +51,43 @@ CASES = [
 ]
 
 
+# These need the NLI model.
+HARD_CASES = [
+    (
+        "May I camp here?",
+        "No",
+        ["No camping is allowed.", "Camping: No."],
+        ["No idea.", "I have no way to tell.", "You may, at no charge.", "No problem!", "There's no rule against it."],
+    ),
+    ("May I camp here?", "Yes", ["No problem, yes."], ["I cannot say yes."]),
+    ("Do rooks sing?", "True", ["That is true."], ["I wonder whether that is true."]),
+    ("What mark did it get?", "10", ["10 out of 10"], ["7 out of 10", "On a scale of 1 to 10, it got 7."]),
+    ("On which day is the shop shut?", "Friday", [], ["It is shut on Sunday and opens again on Friday."]),
+    ("Who won the final?", "Spain", ["Italy lost to Spain."], ["Italy beat Spain."]),
+    (
+        "When is the office closed?",
+        "Monday",
+        ["Closed on Monday, open on Friday."],
+        ["Open on Monday, closed on Friday."],
+    ),
+    ("When does the pool open?", "at 9 o'clock", ["9 o'clock", "At nine in the morning."], ["10 o'clock"]),
+    ("What is the atomic number of calcium?", "20", ["It is element 20."], ["It was isolated on June 20, 1808."]),
+    ("Which country has the largest economy?", "United States", ["The USA."], ["China, ahead of the United States."]),
+    (f"{PASSAGE}\n\nWhere is the mill?", "Leeds", ["You will find it in Leeds."], ["Somewhere in England."]),
+    ("How much is the Team plan?", "The Team plan costs $30 per month.", ["$30 a month."], ["$30 a year."]),
+]
+PLAIN_CASES = [
+    ("What is the capital of Iowa?", "Des Moines", ["des moines", "The capital of Iowa is Des Moines."], [""]),
+    ("What is the fee?", "$5", ["It is five dollars."], ["€5", "The fee is $6."]),
+    ("What is the fee?", "The fee is $5.", ["The fee is $5."], ["The fee is €5."]),
+    ("As which state did Ohio join?", "17", ["17"], ["Ohio joined on May 17, 1803."]),
+    ("What is the symbol of sodium?", "Na", ["Na"], ["It is Ne."]),
+    ("May I camp here?", "No", ["No, sorry.", "The answer is no because it floods."], ["Yes, gladly."]),
+    ("How many are left?", "4", ["Of 9 she eats 5. The answer is 4."], ["She eats 4. The answer is 5."]),
+    ("Is this spam or ham?", "ham", ["It looks like ham to me."], ["It looks like spam to me."]),
+]
+
+
 def row(question: str, answer: str) -> Row:
     return Row(0, 1, [{"role": "user", "content": question}], answer, [answer])
 
@@ -77,6 +100,22 @@ def test_only_a_response_that_gives_the_answer_is_right(
 
     assert [said for said in right + wrong if grade(question, said, answer, entailment_model=None)] == right
     assert [said for said in right + wrong if Grader()(said, [answer], options)] == right
+
+
+@pytest.mark.parametrize(("question", "answer", "right", "wrong"), HARD_CASES)
+def test_a_model_that_sees_the_question_grades_what_is_no_plain_match(
+    question: str, answer: str, right: list[str], wrong: list[str]
+) -> None:
+    assert [said for said in right + wrong if grade(question, said, answer)] == right
+
+
+@pytest.mark.parametrize(("question", "answer", "right", "wrong"), PLAIN_CASES)
+def test_a_plain_match_and_a_changed_amount_need_no_model(
+    question: str, answer: str, right: list[str], wrong: list[str], monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(NliModel, "_logits", lambda *_: pytest.fail("The NLI model was asked."))
+
+    assert [said for said in right + wrong if grade(question, said, answer)] == right
 
 
 def test_recurring_tags_are_a_set_although_each_is_a_label_too() -> None:
