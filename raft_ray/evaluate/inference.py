@@ -18,7 +18,7 @@ from statistics import fmean
 
 from raft_ray.matching.faq_parts import changes_address
 from raft_ray.matching.item_lists import is_item_list
-from raft_ray.matching.key_facts import content_words, states
+from raft_ray.matching.key_facts import states
 from raft_ray.matching.languages import reader_of
 from raft_ray.matching.negation import ENGLISH_NEGATION, OTHER_NEGATION
 from raft_ray.matching.normalise import MONTH_KEYS, is_short, reworded, token_keys, tokens
@@ -32,6 +32,7 @@ MIN_ENTAILMENT = 0.5
 MIN_ENTAILMENT_IF_CONTAINED = 0.35
 """The lower probability that suffices for a response with the answer's own words and no negation."""
 _NEGATIONS = (ENGLISH_NEGATION, OTHER_NEGATION)
+_FILLERS = ("it", "that", "there", "is", "are", "was", "were", "of", "in", "on", "at", "by", "for")
 _QUESTION_WORD = re.compile(r"(?i)\b(?:how(?: many| much| long)?|what|which|who|when|where)\b")
 
 
@@ -42,7 +43,8 @@ def gives_short_answer(model: NliModel, question: str, response: str, answer: st
         return is_contained
     if not is_contained and (_must_be_contained(answer) or _changes_detail(answer, response)):
         return False
-    if _is_day_of_date(question, response, answer):
+    is_echo = not is_contained and not is_yes_or_no(answer) and _adds_nothing(question, response, "")
+    if is_echo or _is_day_of_date(question, response, answer):
         return False
 
     is_negated = any(len(pattern.findall(response)) > len(pattern.findall(answer)) for pattern in _NEGATIONS)
@@ -92,14 +94,14 @@ def _excerpt(response: str, answer: str) -> str:
 
 
 def _adds_nothing(question: str, response: str, answer: str) -> bool:
-    """Returns whether `response` is another spelling of `answer`, or adds only words of the question to it."""
-    known = content_words(f"{_asking_sentence(question)}\n{answer}")
-    return states(answer, response) or set(content_words(response)) <= set(known)
+    """Returns whether `response` is another spelling of `answer`, or adds only fillers and the question's words."""
+    known = {*_keys(_asking_sentence(question)), *_keys(answer), *_FILLERS}
+    return states(answer, response) or known.issuperset(_keys(response))
 
 
 def _must_be_contained(answer: str) -> bool:
-    """Returns whether `answer` is a list or a symbol such as `Na`, for which a model accepts near misses."""
-    return is_item_list(answer) or (is_short(tokens(answer)) and not is_yes_or_no(answer))
+    """Returns whether `answer` is a list or a symbol such as `Na` or `.lv`, for which a model accepts near misses."""
+    return is_item_list(answer) or (is_short(tokens(answer.lstrip("."))) and not is_yes_or_no(answer))
 
 
 def _is_day_of_date(question: str, response: str, answer: str) -> bool:
