@@ -1,7 +1,13 @@
 """Turns documents into training rows: questions and answers with a passage that only the teacher reads.
 
     finding.py          which of the sources are documents
-    reading.py          a file as blocks, by `html_blocks.py` or `pdf_blocks.py`
+    reading.py          a file as blocks:
+                            markup.py, office.py ──> HTML ── html_content.py ── html_blocks.py
+                            pdf_words.py ── pdf_tables.py ── pdf_pages.py ── pdf_blocks.py
+                            plain_text.py
+    tables.py           headers and merged cells, for every format
+    marks.py            raised text, footnotes and unreadable pieces, for every format
+    contents.py         printed tables of contents, for every format
     passages.py         blocks as passages, each with its title and headings
     collection.py       all passages of a run, and what could not be read
     aims.py             the names, numbers and pieces of a passage that questions ask for

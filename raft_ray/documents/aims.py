@@ -39,7 +39,8 @@ def sentences_of(passage: DocumentPassage) -> list[str]:
     for line in passage.body.splitlines():
         cells = line[2:-2].split(" | ") if line.startswith("| ") and line.endswith(" |") else []
         if cells and len(cells) == len(header):
-            sentences.append("; ".join(f"{name}: {cell}" for name, cell in zip(header, cells, strict=True) if cell))
+            named = (f"{name}: {cell}" if name else cell for name, cell in zip(header, cells, strict=True) if cell)
+            sentences.append("; ".join(named))
         elif cells and not header:
             header = cells
         else:

@@ -3,13 +3,15 @@
 from __future__ import annotations
 
 import unicodedata
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 from dataclasses import dataclass, field
 from enum import StrEnum
 
 import regex
 
 _INVISIBLE = regex.compile(r"[\p{Cc}\p{Cs}\u00ad\u200b\ufeff--\s]", regex.VERSION1)
+MAX_TEXT_BYTES = 20 * 2**20
+"""The limit for text and its markup, all of which is parsed: a text file, or an Office file once unpacked."""
 
 
 class BlockKind(StrEnum):
@@ -45,6 +47,10 @@ class Document:
     pages: int = 0
     scanned_pages: Sequence[int] = field(default_factory=tuple)
     """The pages that have an image and no text."""
+    source_text: str = ""
+    """The text that the file holds, with which the blocks are compared to notice a loss."""
+    notices: Sequence[str] = field(default_factory=tuple)
+    """A line for each kind of content that was left out."""
 
 
 class UnreadableError(Exception):
@@ -63,8 +69,3 @@ def visible_text(text: str) -> str:
 def single_spaced(text: str) -> str:
     """Returns the visible `text` with single spaces between its words."""
     return " ".join(visible_text(text).split())
-
-
-def table_line(cells: Iterable[str]) -> str:
-    """Returns a table's row as a line of Markdown."""
-    return f"| {' | '.join(cells)} |"

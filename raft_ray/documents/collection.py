@@ -13,7 +13,8 @@ from raft_ray.data.files.sources import records
 from raft_ray.documents.blocks import Document, TooLargeError, UnreadableError, single_spaced
 from raft_ray.documents.finding import Sources, text_field
 from raft_ray.documents.passages import DocumentPassage, split_passages
-from raft_ray.documents.reading import READERS, check_size, read_document, text_blocks
+from raft_ray.documents.plain_text import text_blocks
+from raft_ray.documents.reading import READERS, check_size, read_document
 from raft_ray.errors import DataError
 from raft_ray.matching.normalise import count_words
 
@@ -63,6 +64,7 @@ def read_collection(
         if document.scanned_pages:
             pages = _some(document.scanned_pages)
             collection.notices.append(f"{path}: these pages are images without text, and are left out: {pages}")
+        collection.notices += (f"{path}: {notice}" for notice in document.notices)
         passages += split_passages(document)
     progress(len(sources.files), len(sources.files))
     for table in sources.text_tables:
@@ -74,6 +76,8 @@ def read_collection(
         collection.notices.append(
             f"left out for the file type: {_some(sources.left_out)}; {' '.join(READERS)} are read"
         )
+    if sources.about:
+        collection.notices.append(f"left out as test data, settings or notes about the folder: {_some(sources.about)}")
     first = {passage.text: passage for passage in reversed(passages)}
     collection.passages = [passage for passage in passages if first[passage.text] is passage]
     if repeated := len(passages) - len(first):

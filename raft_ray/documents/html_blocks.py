@@ -1,90 +1,221 @@
-"""Reads HTML as blocks. Markdown and Word files are converted to HTML first. Nothing is fetched or run."""
+"""Turns HTML into blocks. Lexbor parses it as a browser does. Markdown and Office files are converted to HTML first.
+
+Nothing is fetched or run.
+"""
 
 from __future__ import annotations
 
-import warnings
+import re
 from collections.abc import Iterator
-from typing import Any
 
-from bs4 import BeautifulSoup, NavigableString, Tag
+from selectolax.lexbor import LexborHTMLParser, LexborNode
 
-from raft_ray.documents.blocks import BlockKind, TextBlock, single_spaced, table_line, visible_text
+from raft_ray.documents.blocks import BlockKind, Document, TextBlock, single_spaced, visible_text
+from raft_ray.documents.html_content import hidden_nodes, remove_furniture
+from raft_ray.documents.marks import GAP, TICKED, UNTICKED, raised
+from raft_ray.documents.tables import Cell, table_blocks
 
-_UNSHOWN = ("head", "script", "style", "template", "noscript", "nav", "svg", "iframe", "object")
+MAX_COLUMNS = 200
+
 _HEADINGS = {f"h{level}": level for level in range(1, 7)}
-_LISTS = ("ul", "ol")
 _CONTAINERS = frozenset(
     (
-        *("html", "body", "main", "article", "section", "header", "footer", "aside", "div", "p", "blockquote"),
-        *("figure", "figcaption", "caption", "details", "summary", "dl", "dt", "dd", "li", "address", "form"),
-        *("center", "hr", "thead", "tbody", "tfoot", "tr", "td", "th"),
+        *("main", "article", "section", "header", "footer", "aside", "div", "p", "blockquote", "figure", "figcaption"),
+        *("caption", "details", "summary", "dl", "dt", "dd", "li", "address", "form", "fieldset", "legend", "center"),
+        *("hr", "table", "tr", "td", "th"),
     )
 )
-_BLOCKS = _CONTAINERS | {*_HEADINGS, *_LISTS, "table", "pre"}
+_NOTE_LINKS = "sup a[href^='#'], a[href^='#']:has(sup), a[role=doc-noteref][href^='#']"
+_ROMAN = ("", "i", "ii", "iii", "iv", "v", "vi", "vii", "viii", "ix")
 
 
-def read_html(html: str | bytes) -> tuple[list[TextBlock], str]:
-    """Returns the blocks of a page and its `<title>`. Links give their text, and images nothing.
+def read_html(file: str, html: str, *, is_site: bool = False) -> Document:
+    """Reads a page. Links give their text, and images nothing.
+
+    Args:
+        is_site: whether the page may have the menus and banners of a site around its content.
 
     Example:
-        >>> [block.text for block in read_html("<h1>Hours</h1><ol><li>Open <b>at</b> nine<li>Close</ol>")[0]]
+        >>> [block.text for block in read_html("", "<h1>Hours</h1><ol><li>Open <s>not</s> at nine<li>Close").blocks]
         ['Hours', '1. Open at nine\\n2. Close']
     """
-    with warnings.catch_warnings():
-        warnings.simplefilter("ignore")  # The library warns of a short page that looks like a file name.
-        page = BeautifulSoup(html, "lxml")
-    title = single_spaced(page.title.get_text()) if page.title else ""
-    for tag in page.find_all(_UNSHOWN):
-        tag.extract()
-    return [block for block in _blocks(page) if block.text], title
+    page = LexborHTMLParser(html)
+    title = single_spaced(node.text()) if (node := page.css_first("head title")) else ""
+    _write_signs(page)
+    hidden = hidden_nodes(page)
+    page.strip_tags(["script", "style", "svg", "title"])
+    if is_site:
+        remove_furniture(page)
+    if page.body is None:
+        return Document(file, [])
+    source_text = page.body.text(separator=" ")
+    for node in hidden:
+        node.decompose(recursive=False)
+    notes = list(_take_notes(page))
+    return Document(
+        file, [block for block in (*_blocks(page.body), *notes) if block.text], title, source_text=source_text
+    )
 
 
-def _blocks(parent: Tag) -> Iterator[TextBlock]:
+def _write_signs(page: LexborHTMLParser) -> None:
+    """Replaces formulas, the fields of forms, and icons that fill a table's cell, by the text that they stand for."""
+    for node in page.css("math"):
+        tex = node.css_first("annotation[encoding*=tex]")
+        text = node.attrs.sget("alttext") or (tex.text() if tex else "")
+        is_flat = node.css_first("msup, msub, msubsup, mfrac, msqrt, mroot, mtable, munder, mover, munderover") is None
+        node.replace_with(f"${text.strip()}$" if text else node.text() if is_flat else GAP)
+    for node in page.css("input:not([role=button], [aria-haspopup], [class*=toggle])"):
+        kind = node.attrs.sget("type", "text").lower()
+        if kind in ("checkbox", "radio"):
+            node.insert_child(f"{TICKED if 'checked' in node.attrs else UNTICKED} ")
+        elif kind not in ("hidden", "password", "submit", "button", "reset", "image", "search"):
+            node.insert_child(f" {node.attrs.sget('value')} ")
+    for node in page.css("option:not([selected])"):
+        node.decompose(recursive=False)
+    for cell in page.css("td:has(img, svg, i, [aria-label])"):
+        if not cell.text(strip=True) and (icon := cell.css_first("[alt], [aria-label], [title], [class*=check]")):
+            names = (icon.attrs.sget(key) for key in ("alt", "aria-label", "title"))
+            cell.insert_child(next(filter(None, names), "✓" * ("check" in icon.attrs.sget("class"))))
+
+
+def _take_notes(page: LexborHTMLParser) -> Iterator[TextBlock]:
+    """Takes the linked footnotes out of the page, and marks their places. A note that cites a source is dropped."""
+    targets = {node.id: node for node in page.css("[id]:is(li, p, div, aside, span, dd):not(:has(h1, h2, h3, h4))")}
+    notes: dict[str, LexborNode] = {}
+    for link in page.css(_NOTE_LINKS):
+        name = link.attrs.sget("href")[1:]
+        if name in targets and len(link.text(strip=True)) < 12 and not _is_inside(link, targets[name]):
+            notes[name] = targets[name]
+            mark = link.parent if link.parent is not None and link.parent.tag == "sup" else link
+            mark.insert_before(raised(f"#{targets[name].mem_id}"))
+            link.decompose(recursive=False)
+    for note in notes.values():
+        for back in note.css("a[href^='#'], .label, .mw-cite-backlink"):
+            if not re.search(r"[^\W\d]{2}", back.text()) or back.tag != "a":
+                back.decompose(recursive=False)
+        if note.css_first("cite") is None:
+            yield TextBlock(BlockKind.paragraph, f"{raised(f'#{note.mem_id}')} {_text(note)}")
+        note.decompose(recursive=False)
+
+
+def _is_inside(node: LexborNode | None, outer: LexborNode) -> bool:
+    while node is not None and node.mem_id != outer.mem_id:
+        node = node.parent
+    return node is not None
+
+
+def _blocks(parent: LexborNode) -> Iterator[TextBlock]:
+    """Yields the blocks below a node. It keeps a stack of its own, since unclosed tags nest without limit."""
     inline: list[str] = []
-    for child in parent.children:
-        if not (isinstance(child, Tag) and (child.name in _BLOCKS or child.find(_BLOCKS))):
-            inline.append(_text(child))
+    stack: list[LexborNode | None] = [None, *reversed(list(parent.iter(include_text=True)))]
+    while stack:
+        node = stack.pop()
+        tag = node.tag if node is not None else "p"  # None is the end of a container.
+        if tag in _CONTAINERS or tag in _HEADINGS or tag in ("ul", "ol", "pre"):
+            lines = "\n".join(filter(None, map(single_spaced, "".join(inline).split("\n"))))
+            yield from [TextBlock(BlockKind.paragraph, re.sub(r"\n(?=[a-z]+\b(?![.):]\s))", " ", lines))] * bool(lines)
+            inline = []
+        if node is None:
             continue
-        yield TextBlock(BlockKind.paragraph, single_spaced("".join(inline)))
-        inline = []
-        if child.name in _HEADINGS:
-            yield TextBlock(BlockKind.heading, single_spaced(_text(child)).rstrip("¶ "), _HEADINGS[child.name])
-        elif child.name in _LISTS:
-            yield TextBlock(BlockKind.items, "\n".join(_items(child)))
-        elif child.name == "pre":
-            yield TextBlock(BlockKind.code, visible_text(child.get_text()).strip("\n"))
-        elif child.name == "table" and not child.find(("table", *_HEADINGS)):  # Others lay a page out.
-            yield from _table(child)
+        if node.is_text_node:
+            inline.append(node.text().replace("\n", " "))
+        elif tag == "br":
+            inline.append("\n")
+        elif tag in ("sup", "sub") and node.css_first("sup sup sup, sub sub sub, p, div") is None:
+            text = node.text()
+            is_index = text[:1].isdigit() and bool(inline) and inline[-1][-1:].isdigit()
+            inline.append(raised(text) if tag == "sup" else "_" * is_index + text)
+        elif tag in _HEADINGS:
+            yield TextBlock(BlockKind.heading, _text(node).rstrip("¶ "), _HEADINGS[tag])
+        elif tag in ("ul", "ol"):
+            yield TextBlock(BlockKind.items, "\n".join(_items(node)))
+        elif tag == "pre":
+            for line_break in node.css("br"):
+                line_break.replace_with("\n")
+            yield TextBlock(BlockKind.code, visible_text(node.text()).strip("\n"))
+        elif tag == "table" and _holds_data(node):
+            yield from _table(node)
+        elif node.is_element_node:
+            stack += [None] * (tag in _CONTAINERS)
+            stack += reversed(list(node.iter(include_text=True)))
+
+
+def _text(node: LexborNode) -> str:
+    return " ".join(" ".join(block.text for block in _blocks(node)).split())
+
+
+def _items(node: LexborNode) -> Iterator[str]:
+    """Yields the lines of a list. A list that only links to places on its own page is a table of contents."""
+    links = "".join(link.text(strip=True) for link in node.css("a[href^='#']"))
+    if links and links == node.text(strip=True):
+        return
+    items = [item for item in node.iter(include_text=True) if item.is_element_node or item.text(strip=True)]
+    step = -1 if "reversed" in node.attrs else 1
+    number = _number(node, "start", 1 if step > 0 else len(items)) - step
+    for item in items:
+        if item.tag in ("ul", "ol"):
+            yield from (f"  {line}" for line in _items(item))
+        elif item.tag != "li":
+            yield single_spaced(item.text()) if item.is_text_node else _text(item)
         else:
-            yield from _blocks(child)
-    yield TextBlock(BlockKind.paragraph, single_spaced("".join(inline)))
+            number = _number(item, "value", number + step)
+            label = item.attrs.sget("data-label") or (
+                _label(number, node.attrs.sget("type")) if node.tag == "ol" else "-"
+            )
+            lines = [line for block in _blocks(item) for line in block.text.splitlines()]
+            for index, line in enumerate(lines):
+                yield line if line.startswith("| ") else f"  {line}" if index else f"{label} {line}"
 
 
-def _text(node: Any) -> str:
-    """Returns the shown text of a node, with spaces around its blocks and line breaks."""
-    if not isinstance(node, Tag):
-        return str(node) if type(node) is NavigableString else ""  # Comments are strings too.
-    text = "".join(map(_text, node.children))
-    return f" {text} " if node.name in _BLOCKS or node.name == "br" else text
+def _label(number: int, kind: str) -> str:
+    label = str(number)
+    if kind in ("a", "A") and 0 < number <= 26:
+        label = chr(ord("a") + number - 1)
+    elif kind in ("i", "I") and 0 < number < 40:
+        label = "x" * (number // 10) + _ROMAN[number % 10]
+    return f"{label.upper() if kind.isupper() else label}."
 
 
-def _items(tag: Tag, depth: int = 0) -> Iterator[str]:
-    start = str(tag.get("start", ""))
-    number = int(start) if start.isdecimal() and len(start) < 9 else 1
-    for item in tag.children:
-        if isinstance(item, Tag) and item.name in _LISTS:
-            yield from _items(item, depth + 1)
-            continue
-        nested = [each.extract() for each in item.find_all(_LISTS, recursive=False)] if isinstance(item, Tag) else []
-        if text := single_spaced(_text(item)):
-            yield f"{'  ' * depth}{f'{number}.' if tag.name == 'ol' else '-'} {text}"
-            number += 1
-        for each in nested:
-            yield from _items(each, depth + 1)
+def _number(node: LexborNode, key: str, default: int) -> int:
+    value = node.attrs.sget(key).strip()
+    return int(value) if value.isdecimal() and len(value) < 9 else default
 
 
-def _table(tag: Tag) -> Iterator[TextBlock]:
-    for caption in tag.find_all("caption"):
-        yield TextBlock(BlockKind.paragraph, single_spaced(_text(caption)))
-    rows = ([single_spaced(_text(cell)) for cell in row.find_all(("th", "td"))] for row in tag.find_all("tr"))
-    yield TextBlock(BlockKind.table, "\n".join(table_line(cells) for cells in rows if any(cells)))
+def _rows(table: LexborNode) -> list[list[LexborNode]]:
+    rows = (row for group in table.iter() if group.tag != "caption" for row in group.iter() if row.tag == "tr")
+    return [[cell for cell in row.iter() if cell.tag in ("th", "td")] for row in rows]
+
+
+def _holds_data(table: LexborNode) -> bool:
+    """Returns whether a table has rows and columns of data. Other tables lay a page out."""
+    rows = _rows(table)
+    if table.attrs.sget("role") == "presentation" or max(map(len, rows), default=0) < 2:
+        return False
+    if all(map(_is_header, rows[0])) and any(cell.text(strip=True) for cell in rows[0]) and len(rows) > 1:
+        return True
+    blocks = "table, :is(h1, h2, h3, h4, h5, h6) + *" if len(rows) > 1 else "table, h1, h2, h3, p + p"
+    return not any(cell.css_first(blocks) for row in rows for cell in row)
+
+
+def _table(table: LexborNode) -> Iterator[TextBlock]:
+    for caption in (node for node in table.iter() if node.tag == "caption"):
+        yield TextBlock(BlockKind.paragraph, _text(caption))
+    rows = _rows(table)
+    grid: list[dict[int, Cell]] = [{} for _ in rows]
+    for index, row in enumerate(rows):
+        column = 0
+        for node in row:
+            while column in grid[index]:
+                column += 1
+            cell = Cell(_text(node), _is_header(node))
+            columns = range(column, column + max(1, min(_number(node, "colspan", 1), MAX_COLUMNS - column)))
+            for covered in grid[index : index + (_number(node, "rowspan", 1) or len(rows))]:
+                covered |= dict.fromkeys(columns, cell)
+    yield from table_blocks([[row.get(column, Cell()) for column in range(max(row, default=-1) + 1)] for row in grid])
+
+
+def _is_header(cell: LexborNode) -> bool:
+    """Returns whether a cell is declared a header, or has only bold text."""
+    group = cell.parent and cell.parent.parent
+    bold = "".join(each.text(strip=True) for each in cell.css("b, strong, h2, h3, h4, h5, h6"))
+    return cell.tag == "th" or (group is not None and group.tag == "thead") or bold == cell.text(strip=True)

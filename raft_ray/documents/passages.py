@@ -76,7 +76,9 @@ def _title(document: Document) -> tuple[str, list[TextBlock]]:
     levels = (block.level for block in rest if block.kind is BlockKind.heading)
     if first.kind is BlockKind.heading and rest and all(level > first.level for level in levels):
         return first.text, rest
-    return document.title or Path(document.file).stem.replace("_", " ").replace("-", " "), [first, *rest]
+    path = Path(document.file)
+    name = path.absolute().parent.name if path.stem.lower().lstrip("_") in ("readme", "index") else path.stem
+    return document.title or name.replace("_", " ").replace("-", " "), [first, *rest]
 
 
 def _length(text: str) -> int:

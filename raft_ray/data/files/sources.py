@@ -33,6 +33,8 @@ Source = str | list[str]
 DOMAIN = "domain:"
 """The prefix of a source that names a built-in domain."""
 KINDS = ".jsonl, .json, .csv, .tsv, .xlsx, .parquet or .arrow"
+OTHER_DOCUMENTS = (".doc", ".odt", ".rtf", ".ppt", ".odp", ".epub", ".adoc", ".asciidoc", ".tex", ".org", ".pages")
+"""The endings of documents that have to be converted."""
 SUMMARY = "_summary.json"
 """The file written to a refined folder once it is complete. The underscore hides it from Parquet readers."""
 _SPLIT = re.compile(r"(train|test|val(id(ation)?)?)(?![a-z])|(training|testing|eval|dev)\.")
@@ -47,7 +49,7 @@ _NOT_ITS_FILES = {
     ".hoodie": "a Hudi table, whose files hold deleted rows too",
     "_temporary": "a table that Spark has not finished writing",
 }
-_NO_HUB_NAMES = {".txt", ".gz", ".zst", ".xlsx", ".yaml", ".md", ".html", ".pdf", ".docx"}
+_NO_HUB_NAMES = {".txt", ".gz", ".zst", ".xlsx", ".yaml", ".md", ".mdx", ".rst", ".html", ".pdf", ".docx", ".pptx"}
 _log = logging.getLogger(__name__)
 
 
@@ -86,7 +88,7 @@ def source_parts(source: str, config: DataConfig, split: Split) -> list[tuple[st
         if _is_read(path):
             return _files([path], config, where)
         kind = f"unknown file type {ending(path)}" if path.suffix else "a file without an ending"
-        documents = ", or a document to .docx, .pdf or .md" * (path.suffix.lower() in (".doc", ".odt", ".rtf", ".rst"))
+        documents = ", or a document to .docx, .pdf or .md" * (path.suffix.lower() in OTHER_DOCUMENTS)
         raise DataError(f"{where}: {kind}; convert it to {KINDS} (text also as .gz or .zst){documents}")
     if glob.has_magic(source):
         found = sorted(Path(name) for name in glob.glob(str(path), recursive=True) if not Path(name).is_dir())

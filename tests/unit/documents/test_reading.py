@@ -6,6 +6,8 @@ LibreOffice made `files/handbook.docx` from the HTML of `examples/handbook.md`, 
 import json
 import random
 import shutil
+import subprocess
+import sys
 import zipfile
 from pathlib import Path
 
@@ -14,7 +16,7 @@ import pytest
 from PIL import Image
 
 from raft_ray.config import DataConfig
-from raft_ray.documents import pdf_lines, reading
+from raft_ray.documents import pdf_pages, reading
 from raft_ray.documents.collection import read_collection
 from raft_ray.documents.finding import sort_sources
 from raft_ray.errors import DataError
@@ -129,7 +131,7 @@ def test_a_file_above_a_limit_is_refused(monkeypatch):
         archive.writestr("word/document.xml", " " * 2**21)
         archive.writestr("word/media/image1.bmp", " " * 2**21)
     monkeypatch.setattr(reading, "MAX_TEXT_BYTES", 2**20)
-    monkeypatch.setattr(pdf_lines, "MAX_PAGES", 1)
+    monkeypatch.setattr(pdf_pages, "MAX_PAGES", 1)
 
     with pytest.raises(DataError, match=r"unpacks to 2\.0 MiB of text, and the limit is 1 MiB"):
         collect(HANDBOOK, "packed.docx")
@@ -166,3 +168,34 @@ def test_documents_beside_the_splits_of_a_data_set_are_read_and_its_test_files_a
     found = sort_sources(DataConfig(train="docs"))
 
     assert (found.files, found.tables) == ([Path("docs/handbook.md")], ["docs"])
+
+
+def test_a_site_is_read_without_its_settings_and_with_its_subfolders():
+    pages = {"index.md": "Welcome.", "leave/README.md": "Staff have 28 days.", "test/drills.md": "Drills are monthly."}
+    settings = {"leave/_category_.json": '{"label": "Leave", "position": 2}', "test/_meta.json": '{"drills": "Drills"}'}
+    rows = json.dumps([{"q": "Who?", "a": "Ada"}])
+    found = sort_sources(
+        DataConfig(train=folder(pages | settings | {"_site/index.html": "Welcome.", "faq.json": rows}))
+    )
+
+    assert found.files == [Path("docs", name) for name in pages]
+    assert (found.tables, found.about) == (["docs/faq.json"], [Path("docs", name) for name in settings])
+    assert texts("docs/leave/README.md") == ["leave\n\nStaff have 28 days."]
+
+
+def test_a_folder_of_unread_documents_is_refused_with_the_types_to_convert_to():
+    with pytest.raises(DataError, match=r"guide\.adoc.*\.md"):
+        collect(folder({"guide.adoc": "= Guide"}))
+
+
+def test_a_table_loads_no_parser_of_documents():
+    program = (
+        "import sys; from raft_ray.config import DataConfig; from raft_ray.documents import preview;"
+        "assert not preview.sort_sources(DataConfig(train='docs')).has_documents; print(*sys.modules)"
+    )
+    folder({"faq.csv": TABLE})
+    loaded = subprocess.run([sys.executable, "-c", program], capture_output=True, text=True, check=True).stdout.split()
+
+    assert not {"anydoc", "docutils", "liteparse", "mdit_py_plugins", "pdfplumber", "pypdfium2", "selectolax"} & {
+        *loaded
+    }
