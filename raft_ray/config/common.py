@@ -193,7 +193,7 @@ class DataConfig:
     """A file (`.jsonl`, `.json`, `.csv`, `.tsv`, also `.gz` or `.zst`; `.parquet`, `.arrow`), a glob, a folder, a
     Hugging Face data set (`owner/name` or `owner/name:configuration`), `domain:NAME` or `domain:NAME:COUNT` (chemistry,
     geography), or a list of these. A refined file or folder trains as it is. A workbook is `FILE.xlsx` or
-    `FILE.xlsx#SHEET`. For documents (`.md`, `.txt`, `.html`, `.pdf`, `.docx`, or a table of texts), a model writes the
+    `FILE.xlsx#SHEET`. For documents (Markdown, text, HTML, PDF, Office files, or a table of texts), a model writes the
     rows first."""
     test: str | None = None
     """The domain's test questions, in the same formats; with null, `eval.table_rows` of the training rows are

@@ -42,6 +42,8 @@ def test_the_manual_shows_the_table_of_the_raw_results(monkeypatch):
     measured = json.loads((root / "benchmarks/results/results.json").read_text())["trainings"]
 
     assert import_module("full_results").markdown(measured) in (root / "docs/results.md").read_text()
+    on_people = json.loads((root / "benchmarks/results/people.json").read_text())
+    assert import_module("people").markdown(on_people) in (root / "docs/results.md").read_text()
 
 
 def test_the_rows_of_the_paper_have_the_method_of_its_preset(monkeypatch):
