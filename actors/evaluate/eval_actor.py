@@ -139,9 +139,9 @@ class EvalActor:
     def _cached(self, generate: Generate, requests: Sequence[Request], sampling: Sampling) -> list[Completion]:
         """Returns the completions that the run's cache holds for the loaded model, and generates the others."""
 
-        def with_run_seed(missing: Sequence[Request], **_: Unpack[Sampling]) -> list[Completion]:
+        def with_run_seed(requests: Sequence[Request], **_: Unpack[Sampling]) -> list[Completion]:
             # The cache derives a seed for each model, but models are compared more sharply with the same one.
-            return generate(missing, **sampling)
+            return generate(requests, **sampling)
 
         who = json.dumps([self.identity, self.context, shown(self.config.model), VLLM])
         return CachedGenerate(with_run_seed, who, self.store, "answers", scope="evaluation")(requests, **sampling)
