@@ -22,17 +22,26 @@ MIN_QUOTED_SHARE = 0.6
 MIN_SUPPORT = 0.5
 """The least probability with which an answer must follow from its passage."""
 
-_SOURCE = r"(?:the|this|that|your) (?:(?:given|provided|above) )?(?:text|passage|context|excerpt|sentence|information)"
+_SOURCE = (
+    r"(?:the|this|that|your) (?:(?:given|provided|above) )?"
+    r"(?:text|passage|context|excerpt|sentence|information|document|article|paragraph|section)"
+)
+_FOREIGN_SOURCE = (
+    r"\b(?:(?:im|dem|der|laut) Text|(?:le|du|ce) texte|(?:d?el|[ond]o?) texto|(?:il|[dn]el) testo)\b|文中|本文"
+)
 _MENTIONS_SOURCE = re.compile(
-    rf"(?i)\b{_SOURCE}\b|\b(?:this part|states that|provides information)\b"
+    rf"(?i)\b{_SOURCE}\b|{_FOREIGN_SOURCE}|\b(?:this part|states that|provides information)\b"
     r"|\b(?:mentioned|described|stated|provided|specified)(?: above| here| in th|\W*$)"
 )
 _LEAD_IN = re.compile(rf"(?i)^(?:according to|based on) {_SOURCE}(?: provided| given)?, *|,? according to {_SOURCE}")
+_QUESTION_LABEL = re.compile(r"^\W*\w+(?: \d+)?[* ]*[:：][* ]*(?=\D)")
+"""Such as `**Question:**` or `Frage 1:`."""
+_ANSWER_LABEL = re.compile(r"(?i)^\W*(?:answer|a)\**:[* ]*")
 
 
 def tidy_question(written: Completion) -> str:
     """Returns the first question of a completion without a reference to the text, or "" if it has none."""
-    first = next(iter(split_sentences(written.text)), "").strip("\"'“” *")
+    first = next(iter(split_sentences(_QUESTION_LABEL.sub("", written.text))), "").strip("\"'“” *")
     return _without_lead_in(first) if is_question(first) else ""
 
 
@@ -41,9 +50,10 @@ def tidy_answer(written: Completion) -> str:
 
     A list counts only as a whole.
     """
-    if LIST_ITEM.search(written.text):
-        return "" if written.truncated else _without_lead_in(written.text.strip())
-    sentences = split_sentences(written.text)
+    text = _ANSWER_LABEL.sub("", written.text)
+    if LIST_ITEM.search(text):
+        return "" if written.truncated else _without_lead_in(text.strip())
+    sentences = split_sentences(text)
     if written.truncated and sentences and not closing_mark(sentences[-1]):
         sentences.pop()
     return _without_lead_in(" ".join(sentences[:ANSWER_SENTENCES]))

@@ -8,9 +8,9 @@ The model writes plain text, one question or answer at a time, since small model
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 
 from raft_ray.data.chats.messages import Messages
 from raft_ray.documents.aims import Aim, choose_aims
@@ -25,12 +25,13 @@ from raft_ray.documents.question_guards import (
     tidy_question,
 )
 from raft_ray.generation.requests import Completion, Generate, Request
-from raft_ray.matching.key_facts import canonical, states
-from raft_ray.matching.languages import language_name, language_of
+from raft_ray.matching.key_facts import canonical, content_words, invented_facts, states
+from raft_ray.matching.languages import language_name, language_of, token_factor
 from raft_ray.models.templates import with_context
 
 QUESTION_TOKENS = 36
 ANSWER_TOKENS = 56
+"""The token limits in English."""
 TEMPERATURE = 0.8
 
 _EXAMPLES = (
@@ -85,33 +86,36 @@ class QuestionWriter:
     extra_tokens: int = 0
     refused: Counter[str] = field(default_factory=Counter)
     """The number of questions that gave no row, by reason."""
+    _token_factor: int = field(default=1, init=False)
 
     def write(self, passages: Sequence[DocumentPassage], progress: Callable[[int, int], None]) -> list[WrittenRow]:
         """Returns the rows in the order of the passages. No question stands twice."""
         aims = [choose_aims(passage, self.per_hundred_words) for passage in passages]
         wanted = [(index, number, aim) for index, own in enumerate(aims) for number, aim in enumerate(own)]
         rows: list[WrittenRow] = []
-        seen: set[str] = set()
+        seen: set[tuple[str, str]] = set()
+        self._token_factor = max((token_factor(passage.body) for passage in passages), default=1)
         # The requests of a batch share their passages, which an engine reads once.
         for start in range(0, len(wanted), self.batch):
             progress(start, len(wanted))
             asked = list(self._questions(passages, wanted[start : start + self.batch], seen))
             rows += self._answered(passages, asked)
         progress(len(wanted), len(wanted))
-        return rows
+        return _with_headings(rows, passages)
 
     def _questions(
-        self, passages: Sequence[DocumentPassage], wanted: list[tuple[int, int, Aim]], seen: set[str]
+        self, passages: Sequence[DocumentPassage], wanted: list[tuple[int, int, Aim]], seen: set[tuple[str, str]]
     ) -> Iterator[tuple[int, Aim, str]]:
         requests = [Request(question_chat(passages[index], aim), number) for index, number, aim in wanted]
         for (index, _, aim), written in zip(wanted, self._ask(requests, TEMPERATURE, QUESTION_TOKENS), strict=True):
             question = tidy_question(written)
             fault = written.trouble if not question and written.trouble else question_fault(question, passages[index])
             question = self_contained(question, passages[index])
-            if fault or canonical(question) in seen:
+            key = (passages[index].topic, canonical(question))
+            if fault or key in seen:
                 self.refused[fault or "repeated"] += 1
             else:
-                seen.add(canonical(question))
+                seen.add(key)
                 yield index, aim, question
 
     def _answered(self, passages: Sequence[DocumentPassage], asked: list[tuple[int, Aim, str]]) -> list[WrittenRow]:
@@ -137,7 +141,41 @@ class QuestionWriter:
     def _ask(self, requests: list[Request], temperature: float, limit: int) -> list[Completion]:
         if not requests:
             return []
-        return self.generate(requests, temperature=temperature, max_new_tokens=limit + self.extra_tokens, seed=0)
+        limit = limit * self._token_factor + self.extra_tokens
+        return self.generate(requests, temperature=temperature, max_new_tokens=limit, seed=0)
+
+
+def _with_headings(rows: list[WrittenRow], passages: Sequence[DocumentPassage]) -> list[WrittenRow]:
+    """Puts its section's headings before each question that another section would answer otherwise.
+
+    That is so if both sections have the question, or a sentence that differs only in its names and numbers.
+    """
+
+    def keys(row: WrittenRow) -> tuple[str, frozenset[str]]:
+        facts = content_words(" ".join(invented_facts("", row.sentence)))
+        return canonical(row.question), frozenset(content_words(row.sentence)).difference(facts)
+
+    alike: dict[str | frozenset[str], set[int]] = defaultdict(set)
+    for row in rows:
+        for key in filter(None, keys(row)):
+            alike[key].add(row.passage)
+    shared = {
+        key: set.intersection(*({passages[index].title, *passages[index].headings} for index in indices))
+        for key, indices in alike.items()
+    }
+    named = []
+    for row in rows:
+        passage, asked = passages[row.passage], set(content_words(row.question))
+        headings = [
+            heading
+            for heading in (passage.title, *passage.headings)
+            if any(heading not in shared[key] for key in filter(None, keys(row)))
+            if not asked.issuperset(content_words(heading) or [heading]) and not row.question.startswith(heading)
+        ]
+        bare = row.question.removeprefix(f"{passage.title}: ")
+        title = [passage.title] if bare != row.question else []
+        named.append(replace(row, question=": ".join([*title, *headings, bare])))
+    return named
 
 
 def question_chat(passage: DocumentPassage, aim: Aim) -> Messages:

@@ -75,6 +75,17 @@ def language_name(language: str) -> str | None:
     return None if language == ENGLISH else LANGUAGE_NAMES.get(language, "the same language")
 
 
+def token_factor(text: str) -> int:
+    """Returns how many times the tokens of an English sentence to allow for one in the language and script of `text`.
+
+    Example:
+        >>> [token_factor(text) for text in ("It opens at nine.", "Wann öffnet die Bücherei?", "图书馆九点开门。")]
+        [1, 2, 4]
+    """
+    sample = text[:MAX_CHARACTERS]
+    return 1 if may_be_english(sample) else 1 + round(len(sample.encode(errors="replace")) / len(sample))
+
+
 def is_english(text: str) -> bool:
     """Whether `text` is probably English, or too short to tell."""
     return likelihoods(text).get(ENGLISH, 1.0) >= 0.5

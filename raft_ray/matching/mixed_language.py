@@ -11,6 +11,17 @@ from raft_ray.matching.segmentation import split_words
 MIN_ODDS = 3
 """A word is of another language if that is this many times as likely as the text's. For an English function word, 1 is
 enough."""
+_ALSO_ENGLISH = {
+    "de": "also am an her in so was will",
+    "es": "has he me no",
+    "fr": "an as but me on or",
+    "it": "do in me no so",
+    "nl": "had in is me of over was we",
+    "pl": "by do my on to",
+    "pt": "as do for me no",
+    "sv": "in under",
+}
+"""Each language's own words that are spelled like English function words."""
 
 
 def mixed_in_words(text: str, *known: str, languages: Sequence[str] = (ENGLISH,)) -> list[str]:
@@ -26,7 +37,7 @@ def mixed_in_words(text: str, *known: str, languages: Sequence[str] = (ENGLISH,)
     language = language_of(source)
     if language == ENGLISH:
         return []
-    given = set(split_words(source.casefold()))
+    given = {*split_words(source.casefold()), *_ALSO_ENGLISH.get(language, "").split()}
     new = (word for word in split_words(text.casefold()) if word not in given and word.isalpha() and len(word) > 1)
     others = [other for other in languages if other != language]
     return [word for word in new if word.isascii() and any(_is_of(word, other, language) for other in others)]

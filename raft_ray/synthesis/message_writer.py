@@ -27,7 +27,7 @@ from raft_ray.data.table_language import language_sample, table_language
 from raft_ray.data.taught_rows import as_rows
 from raft_ray.distill.encoding import target_answer
 from raft_ray.generation.requests import Completion, Request
-from raft_ray.matching.languages import language_name
+from raft_ray.matching.languages import language_name, token_factor
 from raft_ray.matching.mixed_language import mixed_in_words
 from raft_ray.matching.normalise import count_words
 from raft_ray.models.templates import fill
@@ -40,7 +40,7 @@ TEMPERATURE = 0.9
 TOP_P = 0.9
 """The unlikeliest tokens of a small model garble about one message in six."""
 REPLY_TOKENS = 80
-"""The token limit of a reply. Outside English it is doubled, since a word has more tokens there."""
+"""The token limit of a reply in English."""
 MESSAGES_PER_REPLY = 6
 ANSWER_CHARACTERS = 300
 """The writer reads this much of an answer. Messages about its later details would not lead back to the row."""
@@ -94,7 +94,7 @@ def write_messages(
     """
     config, table_text = synthesis.config, language_sample(synthesis.rows)
     language = language_name(table_language(synthesis.rows, config.data.language))
-    limit = REPLY_TOKENS * (2 if language else 1)
+    limit = REPLY_TOKENS * (max(2, token_factor(table_text)) if language else 1)
     if config.distill.reworder != SELF:  # Another model may think, or need more tokens for the same words.
         limit += config.refine.max_new_tokens
     elif config.model.thinking:

@@ -23,16 +23,6 @@ _SHORT_ANSWERS = {
 }
 
 
-def stated_fact(question: str, answer: Completion) -> str | None:
-    """Returns the first name or number that an answer's first sentence adds to the question, or its only new word.
-
-    Example:
-        >>> stated_fact("What is the currency of Japan?", Completion("The currency of Japan is the yen."))
-        'yen'
-    """
-    return next(iter(_stated_facts(question, answer)), None)
-
-
 def sure_fact(question: str, answer: Completion, short_answer: str | None = None) -> regex.Match[str] | None:
     """Returns where the answer states a fact that the model wrote with a probability of `SURE` or more.
 
@@ -40,7 +30,7 @@ def sure_fact(question: str, answer: Completion, short_answer: str | None = None
         short_answer: the same model's answer to `short_answer_request`. A name or number that it lacks is an aside,
             such as a year of birth in the answer to "Where did Einstein come from?". With None, any fact counts.
     """
-    facts = _stated_facts(question, answer)
+    facts = stated_facts(question, answer)
     if short_answer is not None:
         named = set(content_words(short_answer)) - set(content_words(question))
         facts = [fact for fact in facts if named.intersection(content_words(fact))]
@@ -54,7 +44,13 @@ def short_answer_request(question: str) -> Request:
     return Request([], text=f"{examples}Question: {question}\nAnswer:")
 
 
-def _stated_facts(question: str, answer: Completion) -> list[str]:
+def stated_facts(question: str, answer: Completion) -> list[str]:
+    """Returns the names and numbers that an answer's first sentence adds to the question, or its only new word.
+
+    Example:
+        >>> stated_facts("What is the currency of Japan?", Completion("The currency of Japan is the yen."))
+        ['yen']
+    """
     sentence = next(iter(split_sentences(answer.text)), "")
     if _FIRST_PERSON.search(sentence):  # The model speaks of itself, or declines.
         return []

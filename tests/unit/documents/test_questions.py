@@ -13,6 +13,7 @@ from raft_ray.documents import store
 from raft_ray.documents.aims import choose_aims
 from raft_ray.documents.collection import Collection
 from raft_ray.documents.passages import DocumentPassage
+from raft_ray.documents.question_guards import question_fault
 from raft_ray.documents.question_writer import QuestionWriter, WrittenRow
 from raft_ray.documents.row_export import export_document_rows
 from raft_ray.errors import DataError
@@ -44,6 +45,8 @@ def test_every_name_number_sentence_and_table_row_is_aimed_at():
     ("question", "answer", "row"),
     [
         (f"{BUILT} And why?", "According to the text, Ada Byron built it.", (BUILT, "Ada Byron built it.")),
+        (f"**Question:** {BUILT}", "A: Ada Byron built it.", (BUILT, "Ada Byron built it.")),
+        (f"Q1: {BUILT}", "According to the document, Ada Byron built it.", (BUILT, "Ada Byron built it.")),
         ("What does it grind?", "The mill grinds rye.", ("Eastby Mill: What does it grind?", "The mill grinds rye.")),
     ],
 )
@@ -57,6 +60,7 @@ def test_a_row_stands_by_itself_and_only_once(question, answer, row):
         ("Ada Byron built it.", "", "no_question"),
         ("Who runs the mill of the Alder Library?", "", "invented"),
         ("Which mill is named in the passage?", "", "mentions_text"),
+        ("What does the article say about the mill?", "", "mentions_text"),
         (BUILT, "The text does not say who built it.", "mentions_text"),
         (BUILT, "Tom Reed built it.", "invented"),
         ("What about Eastby Mill on Mondays?", "It never grinds rye on Mondays.", "unsupported"),
@@ -66,6 +70,54 @@ def test_a_faulty_row_is_refused(question, answer, reason):
     rows, refused = written(question, answer)
 
     assert (rows, reason in refused) == ([], True)
+
+
+@pytest.mark.parametrize("questions", [["What is the fee?"] * 2, ["What is the fee?", "How high is the yearly fee?"]])
+def test_sections_that_answer_a_question_differently_each_keep_it_under_their_heading(questions):
+    fees = {"Under 18": "The fee is 30 pounds.", "Adults": "The fee is 70 pounds."}
+    passages = [DocumentPassage("", None, "Chess Club", ("Fees", heading), body) for heading, body in fees.items()]
+
+    def generate(requests, temperature, **sampling):
+        is_adult = ["70" in str(request.chat) for request in requests]
+        return [Completion((questions if temperature else list(fees.values()))[index]) for index in is_adult]
+
+    rows = QuestionWriter(generate, 1, 64, None).write(passages, lambda done, total: None)
+
+    assert [(row.question, row.answer) for row in rows] == [
+        (f"Chess Club: {heading}: {question}", fee)
+        for (heading, fee), question in zip(fees.items(), questions, strict=True)
+    ]
+
+
+@pytest.mark.parametrize(
+    ("body", "question", "fault"),
+    [
+        ("Eine Tageskarte kostet 4 Euro, und gilt auf allen Linien.", "Was kostet eine Tageskarte?", None),
+        ("Eine Tageskarte kostet 4 Euro, und gilt auf allen Linien.", "What kostet the Tageskarte?", "language"),
+        (
+            "Eine Tageskarte kostet 4 Euro, und gilt auf allen Linien.",
+            "Was kostet laut Text eine Tageskarte?",
+            "mentions_text",
+        ),
+        ("Il museo apre alle nove, e chiude sempre la domenica.", "In che giorno chiude il museo?", None),
+    ],
+)
+def test_a_foreign_question_is_checked_in_its_own_language(body, question, fault):
+    assert question_fault(question, DocumentPassage("", None, "Info", (), body)) == fault
+
+
+def test_a_script_with_many_tokens_per_word_gets_higher_limits():
+    def limit(body):
+        limits = []
+
+        def generate(requests, max_new_tokens, **sampling):
+            limits.append(max_new_tokens)
+            return [Completion("") for _ in requests]
+
+        QuestionWriter(generate, 1, 64, None).write([DocumentPassage("", None, "Info", (), body)], lambda *_: None)
+        return limits[0]
+
+    assert limit("संग्रहालय हर दिन सुबह दस बजे खुलता है और रविवार को बंद रहता है।") >= 3 * limit(MILL.body)
 
 
 def test_the_passages_own_sentence_takes_the_place_of_a_refused_answer():

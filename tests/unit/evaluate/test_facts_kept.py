@@ -11,7 +11,7 @@ from raft_ray.data.taught_rows import TaughtRow
 from raft_ray.evaluate.facts_kept import FactSet, KnownFact, find_known_facts, score_facts
 from raft_ray.generation.requests import Completion
 from raft_ray.synthesis.neighbours import is_held_out
-from raft_ray.synthesis.stated_facts import stated_fact, sure_fact
+from raft_ray.synthesis.stated_facts import stated_facts, sure_fact
 
 pytestmark = pytest.mark.usefixtures("workspace")
 
@@ -170,4 +170,4 @@ def test_labels_have_no_near_facts():
     ],
 )
 def test_a_near_fact_is_a_whole_name_that_the_answer_adds(answer, fact):
-    assert stated_fact("Where is Fiji?", answer) == fact
+    assert stated_facts("Where is Fiji?", answer) == ([fact] if fact else [])
