@@ -53,8 +53,8 @@ from raft_ray.report.learned import learning_notes
 from raft_ray.report.model_card import add_card_scores
 from raft_ray.report.next_commands import next_commands
 from raft_ray.report.verdict import Verdict, run_verdict, verdict
-from raft_ray.runs.open_evaluation import begin_evaluation, end_evaluation
 from raft_ray.storage.json_files import read_json
+from raft_ray.storage.open_evaluation import begin_evaluation, end_evaluation
 from raft_ray.synthesis.earlier_run import record_taught
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.system.printable import plain

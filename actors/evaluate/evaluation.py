@@ -57,9 +57,9 @@ from raft_ray.models.architectures import computes_alike
 from raft_ray.models.head import Pair
 from raft_ray.models.probe import Probe
 from raft_ray.report.inputs import Blocks
-from raft_ray.runs.open_evaluation import begin_evaluation
 from raft_ray.storage.files import home, write_whole
 from raft_ray.storage.json_files import read_json
+from raft_ray.storage.open_evaluation import begin_evaluation
 from raft_ray.synthesis.earlier_run import read_earlier_run
 from raft_ray.system.interrupts import interrupts
 from raft_ray.system.printable import plain, printable

@@ -14,11 +14,11 @@ from raft_ray.errors import ConfigError, ResumeError
 from raft_ray.evaluate.ifeval import measure_against_base
 from raft_ray.evaluate.versions import SCORER
 from raft_ray.report.inputs import Blocks, read_evaluation
-from raft_ray.runs.open_evaluation import awaited_models, end_evaluation
 from raft_ray.runs.stage_inputs import evaluation_inputs
 from raft_ray.runs.trained import read_trained
 from raft_ray.storage.files import write_whole
 from raft_ray.storage.hashing import hashed
+from raft_ray.storage.open_evaluation import awaited_models, end_evaluation
 
 
 def measured_before(run_dir: Path, folders: dict[str, str]) -> Blocks:

@@ -13,7 +13,7 @@ from actors.migration.backups import kept_original, originals
 from actors.migration.format2_streams import store_streams
 from raft_ray.config import Config
 from raft_ray.generation.cache import CACHE_FILE, CompletionStore
-from raft_ray.runs.open_evaluation import begin_evaluation
+from raft_ray.storage.open_evaluation import begin_evaluation
 
 
 def migrate_format_2(folder: Path, command: Config) -> None:

@@ -16,7 +16,7 @@ from raft_ray.config.scope import Scope
 from raft_ray.config.settings import configs_dir, names
 from raft_ray.errors import ConfigError
 from raft_ray.runs.folders import check_one_training, check_run_dir
-from raft_ray.runs.open_evaluation import awaited_models
+from raft_ray.storage.open_evaluation import awaited_models
 
 if TYPE_CHECKING:
     from raft_ray.data.run_tables import RunTables

@@ -24,8 +24,8 @@ from raft_ray.config.references import at_commit, texts
 from raft_ray.config.settings import names
 from raft_ray.config.usage import unused
 from raft_ray.errors import ConfigError
-from raft_ray.runs.open_evaluation import awaited_models
 from raft_ray.storage.files import home
+from raft_ray.storage.open_evaluation import awaited_models
 from raft_ray.system.hub import COMMIT
 
 # A checkpoint holds the place in this order of rows, and weights and optimizer states of this model: they cannot change

@@ -37,7 +37,10 @@ from raft_ray.matching.sentences import split_yes_or_no
 
 _SI = re.compile(r"(?i)\bs[íì]\b")
 """Yes in Spanish and Italian, whose no is that of English; without its accent it is silicon."""
-_CLAUSE_END = re.compile(r"(?! ?\w|[?/-])| is\b|的|です")
+_CLAUSE_END = re.compile(r"(?! ?\w|[?/-])| is\b| ?[\u3040-\ud7a3]")
+"""Chinese, Japanese and Korean go on without a space, so any of their letters may follow."""
+_CHINESE_IS = re.compile(r"是否(?=[^定\W])|是这样|(?<=[^不是为為\W])是(?!的?(?:[。，！.,!]|$)|肯定)")
+"""The character for yes where it means "whether", or "is" inside a clause."""
 _STATED = re.compile(r"(?i)(?:\banswer\**(?: is\b|:|>)|\\boxed(?:\{\\text)?)\W*(\w+)\b(?! (?!because|since)\w)")
 _LATEX = re.compile(r"\\[a-z$]|[_^]\{|\d,-?\d")
 _BOX = re.compile(r"\s*\$*\\boxed\{(.+)\}[$.\s]*")
@@ -135,6 +138,7 @@ def _contains(response: str, answer: str) -> bool:
         return answer.strip() in (response.strip(), *re.split(r"[\s\"'`“”‘’«»()]+", response))
     response = without_denied(in_digits(response), answer)
     if pair := _opposites(answer):
+        response = _CHINESE_IS.sub("", response)
         folded = fold(response)
         closing = (one.key for one in tokens(response) if one.key in pair and _CLAUSE_END.match(folded, one.end))
         return (_declared_verdict(response, pair) or next(closing, None)) == wanted[0].key

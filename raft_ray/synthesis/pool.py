@@ -26,6 +26,7 @@ from raft_ray.errors import DataError
 from raft_ray.matching.key_facts import content_words, invented_facts
 from raft_ray.matching.normalise import count_words
 from raft_ray.matching.segmentation import word_spans
+from raft_ray.matching.sentences import is_yes_or_no
 from raft_ray.maths.sequences import common_prefix_length
 from raft_ray.synthesis.example_lines import Line
 from raft_ray.synthesis.interface import StreamSource, Synthesis, WrittenTexts
@@ -159,7 +160,7 @@ def _keywords(text: str, draw: random.Random) -> str:
     first = draw.choice(starts)
     last = draw.choice([place for place in starts if first <= place < first + MAX_KEYWORDS])
     words = text[spans[first][0] : spans[last][1]]
-    if any(mark in words for mark in ".,;:?!()\n"):
+    if is_yes_or_no(words) or any(mark in words for mark in ".,;:?!()\n"):
         return ""
     return draw.choice([words.lower(), words[0].upper() + words[1:]])
 

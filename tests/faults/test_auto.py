@@ -133,7 +133,8 @@ def test_an_faq_trains_a_pool_with_a_refusal_is_asked_unanswerable_questions_and
     replies = {line["messages"][-1]["content"]: line["answer"] for line in lines(whole / "pool.jsonl")}
     assert replies["is there a sauna"] == settings.load(str(whole)).distill.refusal
     assert replies.get("do you take visa") != settings.load(str(whole)).distill.refusal
-    assert replies["card payment"] == "We take all major credit cards at the desk."
+    assert replies["credit card"] == "We take all major credit cards at the desk."
+    assert not replies.keys() & {"yes", "Yes"}
     assert all(step["pool_ce"] > 0 and step["kl_loss"] is None for step in lines(whole / "metrics.jsonl"))
     assert not list(whole.glob("logs/rollout*"))
     scores = RunResult(whole).scores["raft"]

@@ -24,7 +24,7 @@ from raft_ray.cli.app import named_config, ready
 from raft_ray.cli.show_config import show_config
 from raft_ray.config import Config, settings
 from raft_ray.errors import ConfigError, DataError, RaftError
-from raft_ray.runs.open_evaluation import begin_evaluation
+from raft_ray.storage.open_evaluation import begin_evaluation
 
 Measured = list[tuple[Config, str, str | None]]
 """What `eval` was asked for: the config, the model, and the base that it came from."""

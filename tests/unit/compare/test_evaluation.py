@@ -30,8 +30,8 @@ from raft_ray.errors import ConfigError, ModelError, RaftError
 from raft_ray.models import model_identity
 from raft_ray.report import page
 from raft_ray.report.inputs import Run
-from raft_ray.runs.open_evaluation import awaited_models
 from raft_ray.runs.trained import Trained
+from raft_ray.storage.open_evaluation import awaited_models
 
 FOLDERS = {"base": "b", "sft/seed0": "s", "raft/seed0": "r"}
 

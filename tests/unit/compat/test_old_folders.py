@@ -26,8 +26,8 @@ from raft_ray.config.scope import Scope
 from raft_ray.errors import ResumeError
 from raft_ray.generation.cache import CACHE_FILE, CompletionStore
 from raft_ray.generation.requests import Completion
-from raft_ray.runs.open_evaluation import awaited_models
 from raft_ray.runs.trained import Trained
+from raft_ray.storage.open_evaluation import awaited_models
 
 
 def invoke(*arguments):
