@@ -99,7 +99,7 @@ def compare(config: Config, *, tables: RunTables | None = None) -> Path:
     first = replace(configs[0], run=config.run) if configs else config
     prepared = checked_plan(first, Scope.ALL if configs else Scope.EVALUATE, configs, tables)
     check_given(config, prepared.folder)
-    prepared.notes.extend(rounded_models(config, *(each.given for each in trainings if each.given)))
+    prepared.notes.extend(rounded_models(config.model, *(each.given for each in trainings if each.given)))
     prepared = with_stored_wordings(prepared, run_dir)
     check_inputs(config, prepared.test)
     names = plain(", ".join(dict.fromkeys(training.row for training in trainings)))

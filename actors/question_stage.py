@@ -44,7 +44,7 @@ def write_questions(
         from actors.synthesis.document_rows import write_document_rows
 
         # The run's own check comes only after the writing, which may take hours.
-        if Scope.TRAIN in scope and is_on_cluster(config):
+        if Scope.TRAIN in scope and is_on_cluster(config.run):
             with cluster(config, scope=Scope.NONE):
                 check_shared(config, scope)
         write_document_rows(config, sources, tables, partial(joined_machine, config))

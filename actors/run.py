@@ -261,7 +261,7 @@ def evaluate_model(config: Config, model: str, *, base: str | None, tables: RunT
     folders = {name: settled(path) for name, path in named.items() if path is not None}
     if folders["model"] == folders.get("base"):
         del folders["model"]
-    notes = [other_base(model), *(rounded_models(config, model) if len(folders) > 1 else ())]
+    notes = [other_base(model), *(rounded_models(config.model, model) if len(folders) > 1 else ())]
     prepared.notes.extend(note for note in notes if note and note not in prepared.notes)
     check_same_models(Path(config.run.dir), folders)
     check_inputs(config, prepared.test)

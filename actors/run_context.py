@@ -64,7 +64,7 @@ def running(
     model = f"model {plain(source(config.model))} in {config.model.dtype.value}"
     planned = [one for one, _ in trainings] if prepared.train else []
     store_bytes = 0
-    on_cluster = is_on_cluster(config)
+    on_cluster = is_on_cluster(config.run)
     if planned and not on_cluster:
         _check_memory(planned, prepared, this_machine())
         store_bytes = max(object_store_bytes(one, prepared.folder, prepared.counts) for one in planned)

@@ -72,7 +72,7 @@ def final_config(
 
     tables = tables or RunTables()
     config = pinned_config(config, scope, overrides, tables)
-    if overrides is not None and scope is Scope.ALL and not (compares or chooses_recipe(config)):
+    if overrides is not None and scope is Scope.ALL and not (compares or chooses_recipe(config.run)):
         check_values(config)  # Before the model and the rows are read for their limits.
     suggests = not settings.names(overrides or [], "model.path")
     print_choices(config, scope, joined_machine(config), compares=compares, suggests_model=suggests, tables=tables)
@@ -97,7 +97,7 @@ def _choose_model(config: Config) -> None:
 def joined_machine(config: Config) -> Machine | None:
     """Returns the cluster for which the keys of `run.auto` are chosen, or None if they are for this machine."""
     may_join = config.run.ray_address or os.environ.get("RAY_ADDRESS") or "ray" in sys.modules
-    if not (chooses_recipe(config) and may_join):  # A local run does not wait for the import of Ray here.
+    if not (chooses_recipe(config.run) and may_join):  # A local run does not wait for the import of Ray here.
         return None
     from actors.runtime.survey import survey_cluster
 

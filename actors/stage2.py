@@ -164,7 +164,7 @@ class _Training:
         fallback = self.config.sync.fallback
         has_adapter = split(self.original)[1] is not None
         config = self.config
-        on_cluster = is_on_cluster(config)
+        on_cluster = is_on_cluster(config.run)
         if config.takes_turns and config.rollout.num_gpus:
             machine = cluster_machine() if on_cluster else this_machine()
             config = with_fitting_adapter(config, self.original, teacher_folder(config, self.original), machine)

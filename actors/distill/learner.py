@@ -328,7 +328,9 @@ class Rank:
         return step
 
     def _with_probe(self, weights: WeightVersion) -> WeightVersion:
-        return replace(weights, probe=make_probe(self.deepspeed_engine, self.config, self.task.folder, self.table))
+        return replace(
+            weights, probe=make_probe(self.deepspeed_engine, self.config.model, self.task.folder, self.table)
+        )
 
     def _next_batch(self, step: int) -> list[tuple[SampleInfo, Any]] | None:
         """Fetches this rank's samples for `step`, or returns None on an interrupt. Lost samples are generated again."""
@@ -433,7 +435,7 @@ class Rank:
         step = version + self.config.sync.max_staleness
         skips = [step % stream.every > 0 for stream in self.streams if stream.response is Response.sampled]
         # No vLLM engine loads the version of a step that skips all sampled streams.
-        if (self.probes_left or is_probed_later(self.config, version)) and not (skips and all(skips)):
+        if (self.probes_left or is_probed_later(self.config.sync, version)) and not (skips and all(skips)):
             weights = self._with_probe(weights)
             self.probes_left = max(0, self.probes_left - 1)
             if self.publisher.push and weights.packed is None and weights.probe:

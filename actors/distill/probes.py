@@ -18,7 +18,7 @@ import torch
 
 from actors.engine.weights import gathered
 from raft_ray import models
-from raft_ray.config import Config, Dtype
+from raft_ray.config import Config, Dtype, ModelConfig, SyncConfig
 from raft_ray.distill.student import sharing_error
 from raft_ray.errors import ModelError
 from raft_ray.evaluate.answer_loss import mean_answer_loss
@@ -97,24 +97,24 @@ def probed_versions(config: Config) -> int:
     return int(not config.sync.in_flight)
 
 
-def is_probed_later(config: Config, version: int) -> bool:
+def is_probed_later(config: SyncConfig, version: int) -> bool:
     """Returns whether `version` is one of 8, 16, 32, ..., which carry a probe too.
 
     The first updates of a warm-up change the log-probabilities by less than rounding does.
     """
-    return version >= FIRST_LATER_PROBE and version.bit_count() == 1 and not config.sync.in_flight
+    return version >= FIRST_LATER_PROBE and version.bit_count() == 1 and not config.in_flight
 
 
-def make_probe(engine: Any, config: Config, folder: str, table: EncodedRows) -> Probe:
+def make_probe(engine: Any, config: ModelConfig, folder: str, table: EncodedRows) -> Probe:
     """Computes the student's log-probabilities on one row, which vLLM engines with the same weights must reproduce."""
     row = table.nearest(PROBE_TOKENS)
     # The engine must have room for a token after it.
-    room = models.model_context(folder, config.model) - len(row.prompt) - 1
+    room = models.model_context(folder, config) - len(row.prompt) - 1
     prompt, answer = shortened(row.prompt), row.answer[: min(PROBE_TOKENS, room)]
     with evaluating(engine):
         logprobs = engine(lambda student: model_logprobs(student.model, prompt, answer))
     engine.empty_partition_cache()  # As after `DriftMeter`'s passes: the weights are gathered next.
-    return Probe(prompt, answer, logprobs, config.model.dtype)
+    return Probe(prompt, answer, logprobs, config.dtype)
 
 
 @contextmanager

@@ -98,9 +98,9 @@ def address_of(run: RunConfig) -> str | None:
     return (os.environ.get("RAY_ADDRESS") or named) if named in (None, "auto") else named
 
 
-def is_on_cluster(config: Config) -> bool:
+def is_on_cluster(config: RunConfig) -> bool:
     """Returns whether the run joins a cluster, or its caller has joined one with several nodes."""
-    return bool(address_of(config.run)) or (ray.is_initialized() and len(ray.nodes()) > 1)
+    return bool(address_of(config)) or (ray.is_initialized() and len(ray.nodes()) > 1)
 
 
 def start(config: Config, *others: Config, scope: Scope = Scope.ALL, store_bytes: int = 0) -> PlacementGroup | None:

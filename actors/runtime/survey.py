@@ -26,7 +26,7 @@ def survey_cluster(config: Config) -> Machine | None:
         RaftError: if the cluster cannot be joined.
     """
     keep_choices(config)
-    if not (config.run.auto and is_on_cluster(config)):
+    if not (config.run.auto and is_on_cluster(config.run)):
         return None
     reports: list[tuple[str, Machine, bool]] = []
     with cluster(config, scope=Scope.NONE):

@@ -11,7 +11,7 @@ from typing import TYPE_CHECKING
 
 from raft_ray.checks import check
 from raft_ray.compat.notices import warn_once
-from raft_ray.config import Config, settings
+from raft_ray.config import CompareConfig, Config, DataConfig, settings
 from raft_ray.config.keys import assigned
 from raft_ray.config.references import leaves, shown
 from raft_ray.config.resume import check_repeated
@@ -133,7 +133,7 @@ def ready(
 
     overrides = overrides or []
     loaded = named_config(config, overrides, resume, run_dir)
-    scope = _command_scope(command, loaded)
+    scope = _command_scope(command, loaded.compare)
 
     # These mistakes are refused before the choices, which take time.
     _check_overrides(command, loaded, overrides)
@@ -156,9 +156,9 @@ def ready(
     return loaded
 
 
-def _command_scope(command: str, config: Config) -> Scope:
+def _command_scope(command: str, config: CompareConfig) -> Scope:
     """Returns the stages (answer rewriting, training, evaluation) that the CLI command `command` runs."""
-    if command == "compare" and not config.compare.methods:  # It compares existing models.
+    if command == "compare" and not config.methods:  # It compares existing models.
         return Scope.EVALUATE
     return {"refine": Scope.REFINE, "train": Scope.TRAIN}.get(command, Scope.ALL)
 
@@ -184,7 +184,7 @@ def _check_settled(command: str, file: str | Config, config: Config, scope: Scop
     folder = Path(config.run.dir)
     check(config, scope)
     if scope is Scope.ALL and config.eval.enabled and not (config.run.resume and not is_new(folder)):
-        _check_questions(file, config, overrides)
+        _check_questions(file, config.data, overrides)
     check_run_dir(config)
     if command != "refine" and config.run.resume:
         check_kind(folder, compares=command == "compare")
@@ -204,16 +204,16 @@ def _skipped_baseline_notice(config: Config) -> str | None:
     return None
 
 
-def _check_questions(file: str | Config, config: Config, overrides: list[str]) -> None:
+def _check_questions(file: str | Config, config: DataConfig, overrides: list[str]) -> None:
     """Warns if a preset's built-in test set is from a different domain than the training data.
 
     There is no warning if the user's own `file` or `overrides` set `data.test`.
     """
-    asked, *trained = (source.split(":")[:2] for source in (str(config.data.test), *config.data.sources))
+    asked, *trained = (source.split(":")[:2] for source in (str(config.test), *config.sources))
     own = isinstance(file, Config) or (Path(file).is_file() and "test" in (settings.read(Path(file)).get("data") or {}))
     if asked[0] == "domain" and asked not in trained and not (own or names(overrides, "data.test")):
-        key = assigned("data.test", config.data.test)
+        key = assigned("data.test", config.test)
         warn_once(
-            f"{key}: the built-in test set may not match {assigned('data.train', config.data.train)}; set "
+            f"{key}: the built-in test set may not match {assigned('data.train', config.train)}; set "
             f"data.test=FILE, data.test=null for no questions, or add {key} if you mean these"
         )

@@ -18,7 +18,7 @@ from contextlib import suppress
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
-from raft_ray.config import Config
+from raft_ray.config import Config, RunConfig
 from raft_ray.config.resume import keep_choices
 from raft_ray.config.scope import Scope
 from raft_ray.errors import RaftError
@@ -33,9 +33,9 @@ ROW_LIMITS = frozenset({"model.context", "refine.max_new_tokens", "rollout.kv_ca
 """The keys that every preset leaves to be fitted to the rows."""
 
 
-def chooses_recipe(config: Config) -> bool:
+def chooses_recipe(config: RunConfig) -> bool:
     """Returns whether `run.auto` leaves more to choose than `ROW_LIMITS`, as in the preset `auto`."""
-    return not ROW_LIMITS.issuperset(config.run.auto)
+    return not ROW_LIMITS.issuperset(config.auto)
 
 
 def choose_settings(
@@ -88,7 +88,7 @@ def choose_settings(
     from raft_ray.planning.placement import choose_placement, usable_machine
 
     chooser = Chooser(config, compares=compares)
-    if not chooses_recipe(config):
+    if not chooses_recipe(config.run):
         with suppress(RaftError):  # The checks that follow name the first fault of the config, the model or the rows.
             choose_row_limits(chooser, scope, tables)
         config.run.auto = []

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from raft_ray import models
-from raft_ray.config import Balance, Config, RehearsalKind, Teaches
+from raft_ray.config import Balance, LearnerConfig, RehearsalKind, Teaches
 from raft_ray.config.choices import Chooser
 from raft_ray.planning.workload import InputProfile
 
@@ -37,7 +37,7 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
     config, distill = chooser.config, chooser.config.distill
     if not profile.rows or not (distill.rehearsal.rows or "distill.rehearsal.rows" in config.run.auto):
         return
-    if obstacle := _damping_obstacle(config, profile):
+    if obstacle := _damping_obstacle(config.learner, profile):
         chooser.propose({"distill.damping.rank": 0}, f"Updates are not damped, so more facts may be lost ({obstacle})")
     else:
         rank = min(DAMPING_RANK, profile.mlp_width // 2)
@@ -90,10 +90,10 @@ def _choose_for_damping(chooser: Chooser, profile: InputProfile, share: float) -
     chooser.propose(values, "Damped updates need little rehearsal")
 
 
-def _damping_obstacle(config: Config, profile: InputProfile) -> str | None:
+def _damping_obstacle(config: LearnerConfig, profile: InputProfile) -> str | None:
     if not profile.mlp_width:
         return "the model has no dense MLPs"
-    if config.learner.lora.dora:
+    if config.lora.dora:
         return "DoRA is trained"
     return "the model has an adapter already" if models.split(profile.folder)[1] else None
 

@@ -11,7 +11,17 @@ from typing import Any
 
 import numpy as np
 
-from raft_ray.config import DEFAULT_NLI_MODEL, Balance, Config, DomainMetric, Dtype, Target
+from raft_ray.config import (
+    DEFAULT_NLI_MODEL,
+    Balance,
+    Config,
+    DomainMetric,
+    Dtype,
+    EvalConfig,
+    ModelConfig,
+    RefineConfig,
+    Target,
+)
 from raft_ray.config.keys import assigned
 from raft_ray.config.settings import as_written, flatten, presets
 from raft_ray.config.usage import unread
@@ -72,17 +82,17 @@ def _short_limit(key: str, limit: int, tokens: list[int], effect: str) -> str | 
     return f"{key}={limit}: {share:.0%} of the answers have more tokens, up to {max(tokens):,}, and {effect}; raise it"
 
 
-def short_rewrites(config: Config, rows: RowTable, encode: Callable[[str], Sized]) -> str | None:
+def short_rewrites(config: RefineConfig, rows: RowTable, encode: Callable[[str], Sized]) -> str | None:
     """Returns a warning if many gold answers are longer than `refine.max_new_tokens`."""
-    tokens = [len(encode(row.answer)) for row in _sample(rows) if config.refine.enabled]
-    return _short_limit("refine.max_new_tokens", config.refine.max_new_tokens, tokens, "cut rewrites are refused")
+    tokens = [len(encode(row.answer)) for row in _sample(rows) if config.enabled]
+    return _short_limit("refine.max_new_tokens", config.max_new_tokens, tokens, "cut rewrites are refused")
 
 
-def short_responses(config: Config, test: RowTable, encode: Callable[[str], Sized]) -> str | None:
+def short_responses(config: EvalConfig, test: RowTable, encode: Callable[[str], Sized]) -> str | None:
     """Returns a warning if many test answers are longer than `eval.domain_max_new_tokens`."""
     asked = [row for row in _sample(test) if not (row.choices or row.is_unanswerable)]
     tokens = [_response_tokens(row, encode) for row in asked]
-    limit = config.eval.domain_max_new_tokens
+    limit = config.domain_max_new_tokens
     return _short_limit("eval.domain_max_new_tokens", limit, tokens, "responses are scored as they are cut")
 
 
@@ -242,26 +252,26 @@ def few_steps(config: Config, rows: int) -> Iterator[str]:
         )
 
 
-def unlike_measures(config: Config, test: list[Row]) -> str | None:
+def unlike_measures(config: EvalConfig, test: list[Row]) -> str | None:
     """Returns a warning if validation grades generated text while the final evaluation grades the likeliest choice.
 
     This happens with `eval.domain_metric=auto` if all `test` rows are multiple-choice.
     """
-    by_choice = config.eval.domain_metric is DomainMetric.auto and test and all(row.choices for row in test)
+    by_choice = config.domain_metric is DomainMetric.auto and test and all(row.choices for row in test)
     if not by_choice:
         return None
     return (
-        f"eval.every={config.eval.every}: scores what the model writes, and the final evaluation its likeliest choice; "
+        f"eval.every={config.every}: scores what the model writes, and the final evaluation its likeliest choice; "
         "set eval.domain_metric=contains for one measure in both"
     )
 
 
-def rounded_models(config: Config, *tuned: str) -> Iterator[str]:
+def rounded_models(config: ModelConfig, *tuned: str) -> Iterator[str]:
     """Yields a warning for each fine-tuned model's folder whose weights are more precise than `model.dtype`.
 
     Loaders round to the nearest number, which loses part of what was learned (`raft_ray.models.rounding`).
     """
-    dtype = config.model.dtype
+    dtype = config.dtype
     finer = {Dtype.bfloat16: ["float16", "float32"], Dtype.float16: ["float32"]}.get(dtype, [])
     for name in tuned:
         said = stored_config(home(name)) if os.path.isdir(home(name)) else {}

@@ -142,7 +142,7 @@ def preflight(
     notes += [*missing, *(warning for each in methods for warning in doubtful_settings(each))]
     # Of other models nothing says that they are fine-tuned.
     ours = [path for path in (config.model.path, config.teacher.path) if path and (home(path) / trained.FILE).is_file()]
-    notes += [*rounded_models(config, *ours), *stretched_adapters(methods if trains else [])]
+    notes += [*rounded_models(config.model, *ours), *stretched_adapters(methods if trains else [])]
     folder = models.settled(name)
     if trains:
         models.check_trainable(folder, config.model, engines=any(each.uses_engines for each in methods))
@@ -162,7 +162,7 @@ def preflight(
         test, unfit = list(questions), with_source(questions.bad, config.data.test)
         notes += [unread_passages(f"data.test={config.data.test}", questions), long_answers(config, test)]
         notes += [f"data.test={config.data.test}: {line}" for line in questions.notices]
-        notes += [short_responses(config, questions, chat.content), unreadable_calls(test, chat)]
+        notes += [short_responses(config.eval, questions, chat.content), unreadable_calls(test, chat)]
         if config.eval.entailment_model and config.eval.domain_metric in (DomainMetric.auto, DomainMetric.entailment):
             effect = "they are matched word for word"
             notes.append(foreign_answers("eval.entailment_model", questions, effect, config.eval.entailment_model))
@@ -180,7 +180,7 @@ def preflight(
         notes += [unread_passages(f"data.train={config.data.train}", train), *blind_filters(methods, train, embedder)]
         if train.contexts and scope is Scope.REFINE and config.refine.enabled:
             notes.append("a refined folder does not store the teacher's contexts; `raft-ray run` trains with them")
-        notes += [short_rewrites(each, train, chat.content) for each in methods]
+        notes += [short_rewrites(each.refine, train, chat.content) for each in methods]
         notes += [
             foreign_answers("refine.entailment_model", train, "they are not rewritten", each.refine.entailment_model)
             for each in methods
@@ -205,7 +205,7 @@ def preflight(
             asked["eval.validation"] = {str(row.messages) for row in validation}
         if config.eval.every and config.eval.best_by is BestBy.accuracy:
             notes += [check_matchable(each.eval, validation) for each in methods]
-            notes.append(unlike_measures(config, test or []))
+            notes.append(unlike_measures(config.eval, test or []))
         for each in methods:
             if not (each.refine.enabled or (scope is Scope.TRAIN and resumes_refined(whole[0]))):
                 check_targets(each, train)

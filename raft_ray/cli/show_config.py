@@ -46,7 +46,7 @@ def _with_choices(config: Config) -> Config:
     """Returns `config` with the keys of `run.auto` chosen, or as it is if its rows or its model cannot be read."""
     if not config.run.auto:
         return config
-    if settings.MISSING in config.data.sources and not chooses_recipe(config):
+    if settings.MISSING in config.data.sources and not chooses_recipe(config.run):
         return config
     unchosen = "The keys in run.auto show their defaults, since a run chooses them from its rows and model"
     if settings.MISSING in config.data.sources:

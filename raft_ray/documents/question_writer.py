@@ -151,13 +151,14 @@ def _with_headings(rows: list[WrittenRow], passages: Sequence[DocumentPassage]) 
     That is so if both sections have the question, or a sentence that differs only in its names and numbers.
     """
 
-    def keys(row: WrittenRow) -> tuple[str, frozenset[str]]:
+    def keys(row: WrittenRow) -> list[str]:
         facts = content_words(" ".join(invented_facts("", row.sentence)))
-        return canonical(row.question), frozenset(content_words(row.sentence)).difference(facts)
+        form = " ".join(word for word in content_words(row.sentence) if word not in facts)
+        return [key for key in (canonical(row.question), form) if key]
 
-    alike: dict[str | frozenset[str], set[int]] = defaultdict(set)
+    alike: dict[str, set[int]] = defaultdict(set)
     for row in rows:
-        for key in filter(None, keys(row)):
+        for key in keys(row):
             alike[key].add(row.passage)
     shared = {
         key: set.intersection(*({passages[index].title, *passages[index].headings} for index in indices))
@@ -169,7 +170,7 @@ def _with_headings(rows: list[WrittenRow], passages: Sequence[DocumentPassage]) 
         headings = [
             heading
             for heading in (passage.title, *passage.headings)
-            if any(heading not in shared[key] for key in filter(None, keys(row)))
+            if any(heading not in shared[key] for key in keys(row))
             if not asked.issuperset(content_words(heading) or [heading]) and not row.question.startswith(heading)
         ]
         bare = row.question.removeprefix(f"{passage.title}: ")

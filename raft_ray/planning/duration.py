@@ -11,7 +11,7 @@ from collections.abc import Sequence
 from dataclasses import dataclass
 from statistics import fmean
 
-from raft_ray.config import Config
+from raft_ray.config import Config, EvalConfig
 from raft_ray.config.scope import Scope
 from raft_ray.distill.damping import READ_TOKENS, SAMPLE_TOKENS, TAUGHT_TOKENS
 from raft_ray.distill.order import RowOrder
@@ -110,7 +110,7 @@ def estimate_duration(config: Config, scope: Scope, workload: Workload, rate: fl
     step = token * _step_tokens(config, workload)
     if learner.num_gpus and config.samples:
         step += GPU_TOKEN_SECONDS * config.longest_rollout
-    evaluation = models * token * _evaluation_tokens(config, workload) if config.eval.enabled else 0.0
+    evaluation = models * token * _evaluation_tokens(config.eval, workload) if config.eval.enabled else 0.0
     return Duration(START_SECONDS + token * _preparation_tokens(config, workload), steps, step, evaluation)
 
 
@@ -158,8 +158,7 @@ def _preparation_tokens(config: Config, workload: Workload) -> float:
     return WRITTEN_TOKEN * written + read
 
 
-def _evaluation_tokens(config: Config, workload: Workload) -> float:
-    evaluation = config.eval
+def _evaluation_tokens(evaluation: EvalConfig, workload: Workload) -> float:
 
     def rows(part: str, limit: int | None) -> int:
         return _ALL_ROWS[part] if limit is None else min(limit, _ALL_ROWS[part])

@@ -30,7 +30,7 @@ from typing import Any
 import torch
 
 from raft_ray import models
-from raft_ray.config import Balance, Config, Dtype, Graphs, Offload, Optimizer, SyncAdapter, SyncBackend
+from raft_ray.config import Balance, Config, Dtype, Graphs, Offload, Optimizer, RolloutConfig, SyncAdapter, SyncBackend
 from raft_ray.config.sync_choice import fastest_sync
 from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.order import Phase
@@ -378,7 +378,7 @@ def check_engine_memory(config: Config, folder: str, machine: Machine) -> None:
     need = _lone_engine(alone, folder)
     if alone.rollout.num_gpus:
         if machine.gpus:
-            _check_cache(alone, _with_gpu_cache(alone, need, machine.gpus[0]), "GPU 0", machine.gpus[0])
+            _check_cache(alone, _with_gpu_cache(alone.rollout, need, machine.gpus[0]), "GPU 0", machine.gpus[0])
         return
     engines = config.refine.actors if config.refine.enabled else 1
     if engines * need.total > machine.memory:
@@ -524,9 +524,9 @@ def _lone_engine(config: Config, folder: str) -> Need:
     )
 
 
-def _with_gpu_cache(config: Config, engine: Need, gpu_bytes: int) -> Need:
+def _with_gpu_cache(config: RolloutConfig, engine: Need, gpu_bytes: int) -> Need:
     """Returns an engine's need on a GPU. vLLM takes its share of the whole GPU, and fills it up with the KV cache."""
-    return replace(engine, kv_cache=max(0, round(config.rollout.gpu_memory_utilization * gpu_bytes) - engine.weights))
+    return replace(engine, kv_cache=max(0, round(config.gpu_memory_utilization * gpu_bytes) - engine.weights))
 
 
 def _teacher_weights(config: Config, folder: str) -> int:
@@ -555,7 +555,9 @@ def _devices(config: Config, needs: dict[str, Need], on_host: dict[str, Need], m
         for _ in range(count):
             for at in take_gpus(free, share):
                 size = sizes.get(at, sizes.get(0, 0))
-                gpus[at].append(_with_gpu_cache(config, needs[role], size) if role == "rollout" else needs[role])
+                gpus[at].append(
+                    _with_gpu_cache(config.rollout, needs[role], size) if role == "rollout" else needs[role]
+                )
     devices = [Device(f"GPU {at}", sizes.get(at), on_it) for at, on_it in gpus.items()]
     return [*devices, Device("memory", machine.memory, memory)]
 

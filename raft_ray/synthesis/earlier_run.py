@@ -12,7 +12,7 @@ from pathlib import Path
 
 import numpy as np
 
-from raft_ray.config import Config, OnBadRow, Teaches
+from raft_ray.config import Config, OnBadRow, RefineConfig, Teaches
 from raft_ray.config.resume import stored_settings
 from raft_ray.data import Row, RowTable, read_table
 from raft_ray.data.chats.messages import Messages
@@ -142,9 +142,13 @@ def _same_questions(
     others = [new for new in filter(can_reword, new_rows.sample(MAX_ROWS)) if _chat_key(new.messages) not in by_wording]
     if config.data.teaches is Teaches.skill or not (old_rows and others):
         return same, alike
-    for new, cosines in zip(others, _cosines(config, others, old_rows), strict=True):
+    for new, cosines in zip(others, _cosines(config.refine, others, old_rows), strict=True):
         old = old_rows[cosines.argmax()]
-        if cosines.max() >= MIN_SIMILARITY and old.messages[:-1] == new.messages[:-1] and _asks_same(config, old, new):
+        if (
+            cosines.max() >= MIN_SIMILARITY
+            and old.messages[:-1] == new.messages[:-1]
+            and _asks_same(config.refine, old, new)
+        ):
             if named_things(old.prompt) == named_things(new.prompt):
                 same.setdefault(old.index, new)
             elif comparable(old.answer) != comparable(new.answer):
@@ -152,9 +156,9 @@ def _same_questions(
     return same, alike
 
 
-def _asks_same(config: Config, old: Row, new: Row) -> bool:
+def _asks_same(config: RefineConfig, old: Row, new: Row) -> bool:
     try:
-        return changed_question(old.prompt, old.answer, new.prompt, config.refine.entailment_model) is None
+        return changed_question(old.prompt, old.answer, new.prompt, config.entailment_model) is None
     except ModelError:  # Without the NLI model, only the trained wordings are recognised.
         return False
 
@@ -166,14 +170,14 @@ def _asked_rows(config: Config, questions: Sequence[Row], rows: Sequence[Row]) -
     by_answer: dict[str, list[int]] = {}
     for row in rows:
         by_answer.setdefault(comparable(row.answer), []).append(row.index)
-    for question, cosines in zip(questions, _cosines(config, questions, rows), strict=True):
+    for question, cosines in zip(questions, _cosines(config.refine, questions, rows), strict=True):
         candidates = [index for answer in question.answers for index in by_answer.get(comparable(answer), ())]
         yield candidates[cosines[candidates].argmax()] if candidates else None
 
 
-def _cosines(config: Config, rows: Sequence[Row], others: Sequence[Row]) -> np.ndarray:
+def _cosines(config: RefineConfig, rows: Sequence[Row], others: Sequence[Row]) -> np.ndarray:
     """Returns the similarity of every pair of questions, [rows, others]."""
-    embed = make_embedder(config.refine.embedder)
+    embed = make_embedder(config.embedder)
     rows_ND, others_MD = (unit_vectors(embed, [row.prompt.lower() for row in each]) for each in (rows, others))
     return rows_ND @ others_MD.T
 

@@ -104,7 +104,7 @@ class Learner:
 
         config, table = Config(), EncodedRows([EncodedRow(0, prompt_ids(), list(range(40, 60)), [])])
         config.model.dtype = Dtype.float32
-        self.publishers[backend].push.compare(make_probe(self.engine, config, resolve(TINY), table))
+        self.publishers[backend].push.compare(make_probe(self.engine, config.model, resolve(TINY), table))
 
     def pack(self, version: int) -> Any:
         return self.publishers[SyncBackend.nccl].pack(version)

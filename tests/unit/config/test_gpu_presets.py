@@ -42,7 +42,7 @@ def test_auto_takes_the_fastest_way_that_the_other_keys_allow(line, backend, ada
 def test_a_submitted_job_does_not_choose_ipc(monkeypatch):
     monkeypatch.setenv("RAY_ADDRESS", "127.0.0.1:6379")
     config = load("gpu_80gb")
-    assert fastest_sync(config, on_cluster=is_on_cluster(config)).backend == "object_store"
+    assert fastest_sync(config, on_cluster=is_on_cluster(config.run)).backend == "object_store"
 
 
 @pytest.mark.parametrize(

@@ -85,4 +85,4 @@ def test_weights_that_training_has_changed_are_verified_again_and_again() -> Non
     config = settings.load("smoke")
 
     assert probes.probed_versions(config) == 1
-    assert [version for version in range(100) if probes.is_probed_later(config, version)] == [8, 16, 32, 64]
+    assert [version for version in range(100) if probes.is_probed_later(config.sync, version)] == [8, 16, 32, 64]

@@ -67,7 +67,7 @@ def test_the_best_weights_can_be_gathered_once_their_drift_is_measured() -> None
 
 def test_engines_need_not_make_the_logits_of_a_long_prompt_to_be_checked() -> None:
     table = EncodedRows([EncodedRow(0, [1] * 128 + [2] * 100 + [3] * 128, [4, 5], [])])
-    probe = make_probe(Engine("cpu"), config("model.context=512"), resolve(TINY), table)
+    probe = make_probe(Engine("cpu"), config("model.context=512").model, resolve(TINY), table)
     assert (probe.prompt, probe.answer, len(probe.logprobs)) == ([1] * 128 + [3] * 128, [4, 5], 2)
 
 
