@@ -232,7 +232,10 @@ def _settings(config: Config) -> Stream:
 
 
 def _select(config: Config, lines: list[Line]) -> list[Line]:
-    """Repeats the examples of a reply that has too few. The student would rarely choose that reply."""
+    """Repeats the examples of a reply that has too few, and leaves out refusals beyond their share.
+
+    A student rarely chooses a rare reply, and a writer that strays from the domain gives many refusals.
+    """
     counts = Counter(line.get("row") for line in lines)
     answered = len(lines) - counts[None]
     mean = answered / max(1, len(counts.keys() - {None}))
@@ -241,7 +244,10 @@ def _select(config: Config, lines: list[Line]) -> list[Line]:
         wanted = REFUSALS_PER_ANSWER * answered if row is None else mean
         return min(MAX_REPEATS, max(1, round(wanted / counts[row])))
 
-    return [line for line in lines for _ in range(repeats(line.get("row")))]
+    refusals = [place for place, line in enumerate(lines) if line.get("row") is None]
+    surplus = max(0, len(refusals) - math.ceil(REFUSALS_PER_ANSWER * answered)) if answered else 0
+    left_out = set(random.Random(config.run.seed).sample(refusals, surplus))
+    return [line for place, line in enumerate(lines) if place not in left_out for _ in range(repeats(line.get("row")))]
 
 
 POOL = StreamSource(

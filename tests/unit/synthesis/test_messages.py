@@ -6,7 +6,7 @@ from pathlib import Path
 import pytest
 from scripted_writer import CAPITALS, scripted
 
-from raft_ray.config import Target
+from raft_ray.config import Config, Target
 from raft_ray.data.taught_rows import TaughtRow
 from raft_ray.evaluate.table_questions import read_test_wordings
 from raft_ray.synthesis.catalogue import encode_stream
@@ -186,3 +186,12 @@ def test_the_test_questions_are_no_copies_of_trained_messages():
         ("How do I reset my password?", "i am locked out of my account and need a password"),
         (None, "where can i park my tractor"),
     ]
+
+
+@pytest.mark.parametrize("written", [7, 20, 90])
+def test_the_refusal_has_its_share_of_the_pool_however_many_were_written(written):
+    lines = [{"row": number % 4} for number in range(100)] + [{"row": None} for _ in range(written)]
+    rows = [line["row"] for line in POOL.select(Config(), lines)]
+
+    assert len(rows) - rows.count(None) == 100
+    assert rows.count(None) in (20, 21)
