@@ -102,12 +102,14 @@ def _default_models() -> list[Path]:
     code += "from raft_ray.generation import sentence_encoder as encoder; "
     code += "print(encoder.encoder_folder(encoder.ENGLISH_ENCODER)); "
     code += "print(encoder.encoder_folder(encoder.MULTILINGUAL_ENCODER)); "
+    code += "from raft_ray.models.span_reader import ENGLISH_READER, reader_folder; "
+    code += "print(reader_folder(ENGLISH_READER)); "
     code += f"print(nli_folder({DEFAULT_NLI_MODEL!r}))"
     done = subprocess.run([sys.executable, "-c", code], env=USERS_ENVIRONMENT, capture_output=True, text=True)
     if done.returncode:
-        needed = f"{DEFAULT_MODEL}, {DEFAULT_NLI_MODEL}, the multilingual NLI model and MiniLM"
+        needed = f"{DEFAULT_MODEL}, {DEFAULT_NLI_MODEL}, the multilingual NLI model, MiniLM and the span reader"
         raise pytest.UsageError(f"tests need {needed}: {done.stderr.splitlines()[-1]}")
-    return [Path(line).parents[1] for line in done.stdout.splitlines()[-5:]]
+    return [Path(line).parents[1] for line in done.stdout.splitlines()[-6:]]
 
 
 def pytest_collection_modifyitems(items: list[pytest.Item]) -> None:

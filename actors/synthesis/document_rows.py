@@ -12,6 +12,7 @@ import os
 from collections.abc import Callable
 from copy import deepcopy
 from pathlib import Path
+from typing import NamedTuple
 
 from actors.runtime.cluster import cluster, own_tmp
 from actors.runtime.downloads import fetch_weights
@@ -32,7 +33,9 @@ from raft_ray.documents.finding import Sources
 from raft_ray.documents.question_writer import QuestionWriter
 from raft_ray.errors import DataError, ModelError
 from raft_ray.generation.named_models import is_local_model, model_config
+from raft_ray.matching.languages import may_be_english
 from raft_ray.models.entailment import model_for, nli_model, reads
+from raft_ray.models.span_reader import ENGLISH_READER, SpanReader, reader_folder
 from raft_ray.refine.roles import check_model_judges
 from raft_ray.runs.folders import check_run_dir
 from raft_ray.runs.lock import locked
@@ -44,6 +47,13 @@ from raft_ray.system.machine import Machine
 
 WRITER_CONTEXT = 2048
 """The longest passage, the examples and an answer fit into this many tokens."""
+
+
+class Checks(NamedTuple):
+    """The names of the models that check the written rows. None stands for a check that cannot run."""
+
+    nli_model: str | None
+    reader: str | None
 
 
 def write_document_rows(
@@ -68,11 +78,11 @@ def write_document_rows(
     print_lines([f"Documents: {collection.describe()}"])
     tell(collection.notices)
     cache = _cache_folder(config)
-    checker = _checker(config.refine, collection)
-    folder = cache / joint_hash(document_inputs(config, collection.passages, checker))[:16]
+    checks = _checks(config.refine, collection)
+    folder = cache / joint_hash(document_inputs(config, collection.passages, checks))[:16]
     with locked(cache, console.print):
         if not (folder / store.SUMMARY).exists():
-            _write(_writer_config(config, machine()), collection, folder, checker)
+            _write(_writer_config(config, machine()), collection, folder, checks)
     summary = read_json(folder / store.SUMMARY)
     print_lines([f"Documents: {store.describe_rows(summary)}"])
     is_wanted = config.data.test == DOCUMENTS_TEST or (config.data.test is None and config.eval.enabled)
@@ -105,15 +115,21 @@ def _writer_config(config: Config, machine: Machine | None) -> Config:
     return writer
 
 
-def _write(config: Config, collection: Collection, folder: Path, checker: str | None) -> None:
+def _write(config: Config, collection: Collection, folder: Path, checks: Checks) -> None:
     name = config.data.documents.writer
     thinks = config.model.thinking if name == SELF else config.refine.models[name].thinking
     with Bars(console) as bars, cluster(config, scope=Scope.REFINE), own_tmp(folder.parent):
         if is_local_model(config.refine, name):
             fetch_weights([(models.source(model := model_config(config, name)), model)], bars)
         with writing_models(config, folder.parent) as model_of:
-            questions = config.data.documents.questions
-            writer = QuestionWriter(model_of(name), questions, config.refine.batch, checker, THINKING_TOKENS * thinks)
+            writer = QuestionWriter(
+                model_of(name),
+                config.data.documents.questions,
+                config.refine.batch,
+                checks.nli_model,
+                SpanReader(checks.reader) if checks.reader else None,
+                THINKING_TOKENS * thinks,
+            )
             rows = writer.write(collection.passages, bars.track("Documents: questions"))
     if not rows:
         refused = ", ".join(f"{reason} {count:,}" for reason, count in writer.refused.most_common())
@@ -123,10 +139,23 @@ def _write(config: Config, collection: Collection, folder: Path, checker: str | 
     store.write_rows(folder, collection, rows, writer.refused)
 
 
-def _checker(refine: RefineConfig, collection: Collection) -> str | None:
-    """Returns the NLI model that checks the answers against their passages, or None with a notice."""
+def _checks(refine: RefineConfig, collection: Collection) -> Checks:
+    """Returns the models that read the documents' language. Without an NLI model no reader is fetched either."""
     step = max(1, len(collection.passages) // 32)
     sample = "\n".join(passage.body[:500] for passage in collection.passages[::step])
+    checker = _checker(refine, sample)
+    if checker is None or not may_be_english(sample):
+        return Checks(checker, None)
+    try:
+        reader_folder(ENGLISH_READER)
+    except ModelError as error:
+        tell([f"{error}, so a question is matched with its passage by words alone, and more rows will be wrong"])
+        return Checks(checker, None)
+    return Checks(checker, ENGLISH_READER)
+
+
+def _checker(refine: RefineConfig, sample: str) -> str | None:
+    """Returns the NLI model that checks the answers against their passages, or None with a notice."""
     name = refine.entailment_model
     if name is not None and not reads(name, sample):
         name = model_for(sample, name)

@@ -12,7 +12,7 @@ SAMPLED_ROWS = 1000
 
 
 def thinking_notes(rows: RowTable, chat: Chat) -> Iterator[str]:
-    """Yields a warning for rows without reasoning in thinking mode, and for a system prompt that switches the mode."""
+    """Yields a warning for rows without reasoning in thinking mode, and for a text that switches the mode."""
     sample = rows.sample(SAMPLED_ROWS)
     if chat.thinking and (bare := sum(not shows_reasoning(row.answer) for row in sample)):
         yield (
@@ -20,9 +20,11 @@ def thinking_notes(rows: RowTable, chat: Chat) -> Iterator[str]:
             "to skip its thinking; name a column with reasoning in data.columns.reasoning, or leave out model.thinking"
         )
     systems = {each["content"]: row for row in reversed(sample) for each in row.messages if each["role"] == "system"}
-    if flipping := next((row for system, row in systems.items() if chat.flips_thinking(system)), None):
-        mode, switch = ("off", "/no_think") if chat.thinking else ("on", "/think")
-        yield (
-            f"{flipping.where}: the chat template finds a switch such as {switch} in the system prompt, even inside a "
-            f"URL, and turns thinking {mode}; reword the system prompt, or change model.thinking"
-        )
+    contexts = {row.teacher_context: row for row in reversed(sample) if row.teacher_context}
+    mode, switch = ("off", "/no_think") if chat.thinking else ("on", "/think")
+    for name, texts in {"the system prompt": systems, "the teacher's context": contexts}.items():
+        if flipping := next((row for text, row in texts.items() if chat.flips_thinking(text)), None):
+            yield (
+                f"{flipping.where}: the chat template finds a switch such as {switch} in {name}, even inside a URL, "
+                f"and turns thinking {mode}; reword {name}, or change model.thinking"
+            )

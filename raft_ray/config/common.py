@@ -151,7 +151,7 @@ class ColumnsConfig:
     """The reasoning before the answer, which `model.thinking` trains on as thinking; null reads `reasoning_content`."""
     teacher_context: str | None = None
     """A text that only the teacher reads, in the place of the answer, such as the passage that a question is about;
-    null reads `teacher_context` or `privileged_context`."""
+    null reads `teacher_context`, `privileged_context` or `teacher_prompt`."""
 
 
 @dataclass

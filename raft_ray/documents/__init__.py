@@ -11,7 +11,7 @@
     passages.py         blocks as passages, each with its title and headings
     collection.py       all passages of a run, and what could not be read
     aims.py             the names, numbers and pieces of a passage that questions ask for
-    question_writer.py  a model's questions and answers, which `question_guards.py` checks
+    question_writer.py  a model's questions and answers, which `question_guards.py` and `evidence.py` check
     store.py            the files of those rows
 
 `actors.question_stage` runs the model. From there on a run reads the rows like any table.

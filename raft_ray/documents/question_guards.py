@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Sequence
 
-from raft_ray.documents.aims import Aim, sentences_of
+from raft_ray.documents.aims import sentences_of
 from raft_ray.documents.passages import DocumentPassage
 from raft_ray.generation.requests import Completion
 from raft_ray.matching.key_facts import content_words, invented_facts
@@ -16,11 +16,9 @@ from raft_ray.models.entailment import nli_model
 
 MIN_QUESTION_WORDS = 3
 ANSWER_SENTENCES = 2
-MAX_QUOTED_WORDS = 50
-MIN_QUOTED_SHARE = 0.6
-"""A sentence of the passage may answer a question if it has this share of the question's words."""
-MIN_SUPPORT = 0.5
-"""The least probability with which an answer must follow from its passage."""
+MIN_SUPPORT = 0.95
+"""The least probability with which an answer must follow from its passage. The NLI model gives many false answers more
+than 0.5, and a true one that it refuses is replaced by the passage's own sentence."""
 
 _SOURCE = (
     r"(?:the|this|that|your) (?:(?:given|provided|above) )?"
@@ -80,14 +78,6 @@ def answer_fault(question: str, answer: str, passage: DocumentPassage) -> str | 
     if set(content_words(answer)) <= set(content_words(question)):
         return "nothing_new"
     return _text_fault(answer, passage)
-
-
-def quoted_answer(question: str, aim: Aim, passage: DocumentPassage) -> str | None:
-    """Returns the sentence at which a question was aimed if it can take the place of a refused answer, or None."""
-    asked = set(content_words(question)) - set(content_words(passage.title))
-    said = set(content_words(aim.sentence))
-    fits = len(asked & said) >= max(2, MIN_QUOTED_SHARE * len(asked)) and bool(said - asked)
-    return aim.sentence if fits and count_words(aim.sentence) <= MAX_QUOTED_WORDS else None
 
 
 def _text_fault(text: str, passage: DocumentPassage) -> str | None:

@@ -1,7 +1,7 @@
 """Has a model write questions about passages, and answer them with the passage in view.
 
-    passage ── aims ──> questions ── guards ──> answers ── guards, NLI model ──> rows
-                                                    └── refused ──> the passage's own sentence, if it fits
+    passage ── aims ──> questions ── guards, evidence ──> answers ── guards, evidence, NLI model ──> rows
+                                                              └── refused ──> the evidence's sentence, if it fits
 
 The model writes plain text, one question or answer at a time, since small models cannot write JSON.
 """
@@ -14,11 +14,11 @@ from dataclasses import dataclass, field, replace
 
 from raft_ray.data.chats.messages import Messages
 from raft_ray.documents.aims import Aim, choose_aims
+from raft_ray.documents.evidence import Evidence, find_evidence
 from raft_ray.documents.passages import DocumentPassage
 from raft_ray.documents.question_guards import (
     answer_fault,
     question_fault,
-    quoted_answer,
     self_contained,
     supported,
     tidy_answer,
@@ -27,6 +27,7 @@ from raft_ray.documents.question_guards import (
 from raft_ray.generation.requests import Completion, Generate, Request
 from raft_ray.matching.key_facts import canonical, content_words, invented_facts, states
 from raft_ray.matching.languages import language_name, language_of, token_factor
+from raft_ray.models.span_reader import SpanReader
 from raft_ray.models.templates import with_context
 
 QUESTION_TOKENS = 36
@@ -63,7 +64,7 @@ class WrittenRow:
     question: str
     answer: str
     sentence: str
-    """The sentence at which the question was aimed."""
+    """The sentence of the passage that answers the question."""
     fact: str | None = None
     """The name or number that was asked for, if the answer has it and the question does not."""
 
@@ -76,6 +77,7 @@ class QuestionWriter:
         per_hundred_words: the questions that are sampled for each 100 words.
         batch: the most requests of one call.
         checker: the NLI model. Without one, only the rules check an answer.
+        reader: the model that finds each question's answer in its passage, if one reads the language.
         extra_tokens: added to each token limit, for a model that thinks first.
     """
 
@@ -83,6 +85,7 @@ class QuestionWriter:
     per_hundred_words: int
     batch: int
     checker: str | None
+    reader: SpanReader | None = None
     extra_tokens: int = 0
     refused: Counter[str] = field(default_factory=Counter)
     """The number of questions that gave no row, by reason."""
@@ -99,7 +102,7 @@ class QuestionWriter:
         for start in range(0, len(wanted), self.batch):
             progress(start, len(wanted))
             asked = list(self._questions(passages, wanted[start : start + self.batch], seen))
-            rows += self._answered(passages, asked)
+            rows += self._answered(list(self._answerable(passages, asked)))
         progress(len(wanted), len(wanted))
         return _with_headings(rows, passages)
 
@@ -110,7 +113,6 @@ class QuestionWriter:
         for (index, _, aim), written in zip(wanted, self._ask(requests, TEMPERATURE, QUESTION_TOKENS), strict=True):
             question = tidy_question(written)
             fault = written.trouble if not question and written.trouble else question_fault(question, passages[index])
-            question = self_contained(question, passages[index])
             key = (passages[index].topic, canonical(question))
             if fault or key in seen:
                 self.refused[fault or "repeated"] += 1
@@ -118,24 +120,42 @@ class QuestionWriter:
                 seen.add(key)
                 yield index, aim, question
 
-    def _answered(self, passages: Sequence[DocumentPassage], asked: list[tuple[int, Aim, str]]) -> list[WrittenRow]:
-        chats = [with_context([{"role": "user", "content": text}], passages[index].text) for index, _, text in asked]
-        answers = list(map(tidy_answer, self._ask(list(map(Request, chats)), 0.0, ANSWER_TOKENS)))
-        sources = [passages[index] for index, _, _ in asked]
-        faults = list(map(answer_fault, (question for _, _, question in asked), answers, sources))
+    def _answerable(
+        self, passages: Sequence[DocumentPassage], asked: list[tuple[int, Aim, str]]
+    ) -> Iterator[tuple[int, Aim, Evidence]]:
+        found = find_evidence([(question, aim, passages[index]) for index, aim, question in asked], self.reader)
+        for (index, aim, _), evidence in zip(asked, found, strict=True):
+            if evidence is None:
+                self.refused["unanswerable"] += 1
+            else:
+                yield index, aim, evidence
+
+    def _answered(self, asked: list[tuple[int, Aim, Evidence]]) -> list[WrittenRow]:
+        found = [evidence for _, _, evidence in asked]
+        questions = [self_contained(each.question, each.passage) for each in found]
+        requests = [
+            Request(with_context([{"role": "user", "content": question}], each.passage.text))
+            for question, each in zip(questions, found, strict=True)
+        ]
+        answers = list(map(tidy_answer, self._ask(requests, 0.0, ANSWER_TOKENS)))
+        faults = [
+            answer_fault(question, answer, each.passage) or (None if each.agrees_with(answer) else "other_answer")
+            for question, answer, each in zip(questions, answers, found, strict=True)
+        ]
         if self.checker is not None:
             places = [place for place, fault in enumerate(faults) if fault is None]
-            follows = supported([(answers[place], sources[place]) for place in places], self.checker)
+            follows = supported([(answers[place], found[place].passage) for place in places], self.checker)
             for place, is_supported in zip(places, follows, strict=True):
                 faults[place] = None if is_supported else "unsupported"
         rows = []
-        for (index, aim, question), written, fault in zip(asked, answers, faults, strict=True):
-            answer = quoted_answer(question, aim, passages[index]) if fault else written
+        for (index, aim, evidence), question, written, fault in zip(asked, questions, answers, faults, strict=True):
+            answer = evidence.quotation(aim) if fault else written
             if answer is None:
                 self.refused[fault or ""] += 1
                 continue
-            is_asked = aim.is_fact and states(answer, aim.part) and not states(question, aim.part)
-            rows.append(WrittenRow(index, question, answer, aim.sentence, aim.part if is_asked else None))
+            # A quoted sentence has all of its facts, so the reader decides which of them the question asks for.
+            is_asked = aim.is_fact and states(evidence.span or answer, aim.part) and not states(question, aim.part)
+            rows.append(WrittenRow(index, question, answer, evidence.sentence, aim.part if is_asked else None))
         return rows
 
     def _ask(self, requests: list[Request], temperature: float, limit: int) -> list[Completion]:

@@ -13,7 +13,8 @@
 A stage stores one hash of all its inputs (`joint_hash`), or one for each (`hashed`) if its error names the input that
 has changed. Refining and training also store a digest of the rows that they have read.
 
-Stored runs hold these hashes, so a change to an input's value, name or place needs a migration.
+Stored runs hold all of these hashes but the first, so a change to an input's value, name or place needs a
+migration.
 """
 
 from __future__ import annotations
@@ -53,8 +54,8 @@ _SKIPPED_REFINE_KEYS = (
 )
 
 
-def document_inputs(config: Config, passages: Iterable[DocumentPassage], checker: str | None) -> Inputs:
-    """Returns the inputs of the stage that writes questions about `passages`, with the NLI model that is available."""
+def document_inputs(config: Config, passages: Iterable[DocumentPassage], checks: Iterable[str | None]) -> Inputs:
+    """Returns the inputs of the stage that writes questions about `passages`, with the models that check its rows."""
     name = config.data.documents.writer
     if config.refine.is_local(name):
         writer = model_identity(source(model_config(config, name)))
@@ -64,7 +65,7 @@ def document_inputs(config: Config, passages: Iterable[DocumentPassage], checker
         "passages": [(passage.where, passage.text) for passage in passages],
         "writer": writer,
         "questions": config.data.documents.questions,
-        "is_unchecked": checker is None,
+        "checks": list(checks),
     }
 
 

@@ -21,9 +21,10 @@ SWITCH = (
 
 @pytest.fixture
 def notes(tmp_path):
-    def notes(answers, *, thinking, system=None, switch=SWITCH):
+    def notes(answers, *, thinking, system=None, context=None, switch=SWITCH):
         path = tmp_path / "rows.jsonl"
-        path.write_text("\n".join(json.dumps({"messages": [user("When?"), reply(answer)]}) for answer in answers))
+        lines = [{"messages": [user("When?"), reply(answer)], "teacher_context": context} for answer in answers]
+        path.write_text("\n".join(map(json.dumps, lines)))
         rows = read_table(str(path), DataConfig(system=system), split="train", thinking=thinking)
         tokenizer = TOKENIZERS["smollm3"]()
         tokenizer.chat_template = switch + tokenizer.chat_template
@@ -50,3 +51,10 @@ def test_a_switch_in_the_system_prompt_is_named(notes, thinking, system, mode):
     assert f"turns thinking {mode}" in note
     assert notes(answers, thinking=thinking, system="Think of the reader.") == []
     assert notes(answers, thinking=thinking, system=f"Be brief. {system}", switch="") == []
+
+
+def test_a_switch_in_a_passage_is_named(notes):
+    (note,) = notes(["Monday"], thinking=False, context="Post ideas at intranet.example/thinktank.")
+
+    assert "in the teacher's context" in note
+    assert notes(["Monday"], thinking=False, context="Think before you post.") == []

@@ -23,7 +23,7 @@ from raft_ray.storage.files import home
 from raft_ray.storage.json_files import Unusable
 
 _FILE_NAME = re.compile(r"\S+\.(txt|md|prompt)|[\w.~/-]+/[\w.-]+")
-_CONTEXT_FIELDS = ("teacher_context", "privileged_context")
+_CONTEXT_FIELDS = ("teacher_context", "privileged_context", "teacher_prompt")
 _INSTRUCTING = ("system", "developer")
 
 RowFields = dict[str, Any]

@@ -1,6 +1,7 @@
 """Questions cover their passage, and only a self-contained question with a supported answer becomes a row."""
 
 import json
+from functools import cache
 from pathlib import Path
 
 import pytest
@@ -10,14 +11,16 @@ from raft_ray.config import DEFAULT_NLI_MODEL, DataConfig, settings
 from raft_ray.data import read_table
 from raft_ray.distill.encoding import encode
 from raft_ray.documents import store
-from raft_ray.documents.aims import choose_aims
+from raft_ray.documents.aims import Aim, choose_aims
 from raft_ray.documents.collection import Collection
+from raft_ray.documents.evidence import find_evidence
 from raft_ray.documents.passages import DocumentPassage
 from raft_ray.documents.question_guards import question_fault
 from raft_ray.documents.question_writer import QuestionWriter, WrittenRow
 from raft_ray.documents.row_export import export_document_rows
 from raft_ray.errors import DataError
 from raft_ray.generation.requests import Completion
+from raft_ray.models.span_reader import ENGLISH_READER, SpanReader
 
 MILL = DocumentPassage("mill.pdf", 3, "Eastby Mill", (), "Ada Byron built the mill in 1871. It grinds rye on Mondays.")
 BUILT = "Who built Eastby Mill?"
@@ -25,12 +28,17 @@ BUILT = "Who built Eastby Mill?"
 pytestmark = pytest.mark.usefixtures("workspace")
 
 
-def written(question, answer):
+@cache
+def reader():
+    return SpanReader(ENGLISH_READER)
+
+
+def written(question, answer, passage=MILL, has_reader=True):
     def generate(requests, temperature, **sampling):
         return [Completion(question if temperature else answer) for _ in requests]
 
-    writer = QuestionWriter(generate, 1, 64, DEFAULT_NLI_MODEL)
-    return [(row.question, row.answer) for row in writer.write([MILL], lambda done, total: None)], writer.refused
+    writer = QuestionWriter(generate, 1, 64, DEFAULT_NLI_MODEL, reader() if has_reader else None)
+    return [(row.question, row.answer) for row in writer.write([passage], lambda done, total: None)], writer.refused
 
 
 def test_every_name_number_sentence_and_table_row_is_aimed_at():
@@ -67,9 +75,52 @@ def test_a_row_stands_by_itself_and_only_once(question, answer, row):
     ],
 )
 def test_a_faulty_row_is_refused(question, answer, reason):
-    rows, refused = written(question, answer)
+    rows, refused = written(question, answer, has_reader=False)
 
     assert (rows, reason in refused) == ([], True)
+
+
+FLEET = DocumentPassage(
+    "", None, "Fleet", (), "| Ferry | Built |\n| Kittiwake | 1998 |\n| Grey Seal | 2011 |\n\nA refund takes five days."
+)
+
+
+@pytest.mark.parametrize("has_reader", [True, False])
+def test_an_answer_that_is_true_of_something_else_is_not_trained(has_reader):
+    question = "When was the Kittiwake built?"
+
+    assert written(question, "It was built in 2011.", FLEET, has_reader)[0] == [
+        (question, "Ferry: Kittiwake; Built: 1998")
+    ]
+    assert written(question, "The Kittiwake was built in 1998.", FLEET, has_reader)[0] == [
+        (question, "The Kittiwake was built in 1998.")
+    ]
+
+
+def test_a_question_that_its_passage_does_not_answer_is_dropped():
+    assert written("How much flour does Eastby Mill sell each year?", "It grinds rye on Mondays.") == (
+        [],
+        {"unanswerable": 1, "repeated": 3},
+    )
+
+
+def test_the_reader_finds_a_row_far_down_in_a_long_table():
+    lines = [f"| Boat {number} | {1700 + number} |" for number in range(200)]
+    passage = DocumentPassage("", None, "Fleet", (), "\n".join(["| Ferry | Built |", *lines, "| Kittiwake | 1998 |"]))
+    aim = Aim("Ferry: Kittiwake; Built: 1998", "1998", is_fact=True)
+    (found,) = find_evidence([("When was the Kittiwake built?", aim, passage)], reader())
+
+    assert (found.sentence, found.span) == (aim.sentence, "1998")
+
+
+def test_the_reader_keeps_the_rows_of_a_table_apart():
+    built = {"Puffin": "2011", "Kittiwake": "1998", "Gannet": "1987", "Tern": "2004"}
+    lines = ["| Ferry | Built |", *(f"| {name} | {year} |" for name, year in built.items())]
+    passage = DocumentPassage("", None, "Fleet", (), "\n".join(lines))
+    aim = Aim("Ferry: Puffin; Built: 2011", "2011", is_fact=True)
+    found = find_evidence([(f"When was the {name} built?", aim, passage) for name in built], reader())
+
+    assert [each.span for each in found] == list(built.values())
 
 
 @pytest.mark.parametrize("questions", [["What is the fee?"] * 2, ["What is the fee?", "How high is the yearly fee?"]])
@@ -121,8 +172,8 @@ def test_a_script_with_many_tokens_per_word_gets_higher_limits():
 
 
 def test_the_passages_own_sentence_takes_the_place_of_a_refused_answer():
-    assert written("In which year did Ada Byron finish?", "In 1900.")[0] == []
-    assert written("When did Ada Byron open Eastby Mill?", "In 1900.")[0] == [
+    assert written("In which year did Ada Byron finish?", "In 1900.", has_reader=False)[0] == []
+    assert written("When did Ada Byron open Eastby Mill?", "In 1900.", has_reader=False)[0] == [
         ("When did Ada Byron open Eastby Mill?", "Ada Byron built the mill in 1871.")
     ]
 
@@ -145,7 +196,8 @@ def test_stored_rows_are_split_exported_and_read_again(name):
 
 
 @pytest.mark.parametrize(
-    ("field", "keys"), [("privileged_context", []), ("note", ["data.columns.teacher_context=note"])]
+    ("field", "keys"),
+    [("privileged_context", []), ("teacher_prompt", []), ("note", ["data.columns.teacher_context=note"])],
 )
 def test_only_the_teacher_reads_a_rows_context(field, keys):
     lines = [{"question": "Who?", "answer": "Ada", field: MILL.body}, {"question": "Where?", "answer": "Eastby"}]

@@ -21,17 +21,18 @@ def test_a_local_writer_has_the_only_gpu_to_itself():
     assert max(map(gpus_needed, stages(config, Scope.REFINE))) == 1
 
 
-def test_rows_that_no_nli_model_could_check_are_not_cached_as_checked(monkeypatch: pytest.MonkeyPatch):
+@pytest.mark.parametrize("loader", ["nli_model", "reader_folder"])
+def test_rows_that_a_model_could_not_check_are_not_cached_as_checked(monkeypatch, capsys, loader):
     config, collection = settings.load("auto", KEYS), Collection()
 
     def cached_as():
-        return document_inputs(config, [], document_rows._checker(config.refine, collection))
+        return document_inputs(config, [], document_rows._checks(config.refine, collection))
 
     def unavailable(name):
         raise ModelError(f"{name}: the hub does not answer")
 
-    monkeypatch.setattr(document_rows, "nli_model", unavailable)
-    unchecked = cached_as()
-    monkeypatch.setattr(document_rows, "nli_model", str)
+    checked = cached_as()
+    monkeypatch.setattr(document_rows, loader, unavailable)
 
-    assert cached_as() != unchecked
+    assert cached_as() != checked
+    assert "the hub does not answer" in " ".join("".join(capsys.readouterr()).split())

@@ -1,7 +1,5 @@
 """A stage's hash follows its inputs, and has the value that stored runs hold."""
 
-from types import SimpleNamespace
-
 import pytest
 
 from raft_ray.config import DomainMetric, settings
@@ -25,13 +23,11 @@ def test_the_hashes_are_those_that_stored_runs_hold(tmp_path):
     config = settings.load("raft", KEYS)
     config.model.path = str(tmp_path)
     (tmp_path / "model.safetensors").write_bytes(b"weights")
-    passages = [SimpleNamespace(where="a.md", text="Ada built it.")]
     validation = ValidationSet([Question("domain", [3], 4, ["yes"])], DomainMetric.auto, 10)
     test = [Row(0, 1, [{"role": "user", "content": "Which?"}], "iron", ["iron"])]
 
     assert refine_hash().startswith("7f45748ef42da30d")
     assert joint_hash(stage_inputs.gap_inputs(config, [])).startswith("2a56479f2309b0e7")
-    assert joint_hash(stage_inputs.document_inputs(config, passages, "nli")).startswith("9af7f52372afd9f8")
     assert joint_hash(stage_inputs.validation_inputs(validation)).startswith("a6af50e106b26286")
     assert hashed(stage_inputs.evaluation_inputs(config, test), repr) == {
         "data.test": "0aa80316b526",

@@ -119,7 +119,8 @@ def test_the_pool_labels_free_messages_with_a_row_or_the_refusal():
 def test_the_pool_trains_the_tokens_that_tell_a_reply_from_all_others():
     synthesis = written_faq()
     rows = encode_stream(POOL.stream(synthesis.config), synthesis, Path(), len(FAQ))
-    trained = {(line["row"], tuple(row.answer)) for line, row in zip(synthesis.written["pool"], rows, strict=True)}
+    lines = POOL.select(synthesis.config, synthesis.written["pool"])
+    trained = {(line["row"], tuple(row.answer)) for line, row in zip(lines, rows, strict=True)}
 
     for row, ids in trained:
         assert not any(other != row and longer[: len(ids)] == ids for other, longer in trained)

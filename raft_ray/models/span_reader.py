@@ -1,0 +1,94 @@
+"""Finds the words of a text that answer a question, with an extractive model that was trained on SQuAD 2.0.
+
+Unlike a language model, it can only point at the text, and it points at nothing if the text has no answer.
+
+Shapes: B pairs, L tokens.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+import numpy as np
+
+from raft_ray.errors import ModelError, first_line
+from raft_ray.models.library_notices import without_progress_bars
+from raft_ray.system.hub import fetch
+
+ENGLISH_READER = "deepset/tinyroberta-squad2"
+MAX_TOKENS = 512
+MAX_SPAN_TOKENS = 60
+BATCH_PAIRS = 16
+
+
+class Span(NamedTuple):
+    """The words that answer a question."""
+
+    sentence: int
+    """The place of the sentence that has them."""
+    text: str
+    probability: float
+    """The probability that the answer begins in that sentence."""
+
+
+def reader_folder(name: str) -> str:
+    """Returns the folder of a reader, which is downloaded if necessary. Raises `ModelError`."""
+    try:
+        return fetch(name, (".json", ".safetensors", ".txt"), lambda done, total: None)
+    except Exception as error:  # The hub's client can raise anything.
+        raise ModelError(f"{name} cannot be downloaded ({first_line(error)})") from error
+
+
+class SpanReader:
+    """The extractive model of the given name, on the CPU."""
+
+    def __init__(self, name: str) -> None:
+        import torch
+        from transformers import AutoModelForQuestionAnswering, AutoTokenizer
+
+        folder = reader_folder(name)
+        with without_progress_bars():
+            self._tokenizer = AutoTokenizer.from_pretrained(folder)
+            self._model = AutoModelForQuestionAnswering.from_pretrained(folder, dtype=torch.float32).eval()
+
+    def read(self, asked: Sequence[tuple[str, str, Sequence[str]]]) -> Iterator[Span]:
+        """Yields the likeliest answer for each question, heading and list of sentences. No answer is in a heading."""
+        import torch
+
+        for first in range(0, len(asked), BATCH_PAIRS):
+            batch = asked[first : first + BATCH_PAIRS]
+            texts = [" ".join([heading, *sentences]) for _, heading, sentences in batch]
+            inputs = self._tokenizer(
+                [question for question, _, _ in batch],
+                texts,
+                padding=True,
+                truncation=True,
+                max_length=MAX_TOKENS,
+                return_offsets_mapping=True,
+                return_tensors="pt",
+            )
+            offsets_BL2 = inputs.pop("offset_mapping").numpy()
+            with torch.inference_mode():
+                output = self._model(**inputs)
+            logits_B2L = torch.stack([output.start_logits, output.end_logits], dim=1)
+            for row, (_, heading, sentences) in enumerate(batch):
+                starts = np.cumsum([len(part) + 1 for part in (heading, *sentences[:-1])])
+                is_text_L = np.array([part == 1 for part in inputs.sequence_ids(row)])
+                sentence_L = np.where(is_text_L, np.searchsorted(starts, offsets_BL2[row, :, 0], "right") - 1, -1)
+                # The first token stands for "no answer".
+                is_barred_L = torch.from_numpy((sentence_L < 0) & (np.arange(len(sentence_L)) > 0))
+                start_L, end_L = logits_B2L[row].masked_fill(is_barred_L, -torch.inf).softmax(-1).numpy()
+                yield _likeliest(start_L, end_L, sentence_L, offsets_BL2[row], texts[row])
+
+
+def _likeliest(
+    start_L: np.ndarray, end_L: np.ndarray, sentence_L: np.ndarray, offsets_L2: np.ndarray, text: str
+) -> Span:
+    """Returns the likeliest span within the likeliest sentence. `sentence_L` is -1 outside the sentences."""
+    in_sentences = np.bincount(sentence_L + 1, start_L, minlength=2)[1:]
+    sentence = int(in_sentences.argmax())
+    is_own_L = sentence_L == sentence
+    spans_LL = np.tril(np.triu(np.outer(start_L * is_own_L, end_L * is_own_L)), MAX_SPAN_TOKENS)
+    start, end = np.unravel_index(spans_LL.argmax(), spans_LL.shape)
+    return Span(sentence, text[offsets_L2[start, 0] : offsets_L2[end, 1]], float(in_sentences[sentence]))
