@@ -215,14 +215,21 @@ s3-server: cpu-env
 		echo 'error: the tests need an S3 server: install minio, or micromamba to fetch it' >&2; exit 1; \
 	fi
 
-# Exported chat templates are tested in llama.cpp.
+# $(1): a program; $(2): its package on conda-forge; $(3): its own environment, which is made unless the PATH has it.
+define conda_program
+@if command -v $(1) >/dev/null || test -x $(CPU_VENV)/$(3)/bin/$(1); then :; \
+elif conda=$$(command -v micromamba || command -v mamba || command -v conda); then \
+	$$conda create -q -y -p $(abspath $(CPU_VENV))/$(3) --override-channels -c conda-forge '$(2)'; \
+else \
+	echo 'error: the tests need $(1): install it, or micromamba to fetch it' >&2; exit 1; \
+fi
+endef
+
+# Exported models are tested in llama.cpp and Ollama. Later builds of llama.cpp lack the converter, and Ollama crashes
+# in an environment that has llama.cpp's libraries.
 llama-cpp: cpu-env
-	@if command -v llama-debug-template-parser >/dev/null || test -x $(CPU_VENV)/llama/bin/llama-debug-template-parser; then :; \
-	elif conda=$$(command -v micromamba || command -v mamba || command -v conda); then \
-		$$conda create -q -y -p $(abspath $(CPU_VENV))/llama --override-channels -c conda-forge 'llama.cpp=9222=cpu*'; \
-	else \
-		echo 'error: the tests need llama.cpp: install it, or micromamba to fetch it' >&2; exit 1; \
-	fi
+	$(call conda_program,convert_hf_to_gguf.py,llama.cpp=8646=cpu*,llama)
+	$(call conda_program,ollama,ollama=0.24.0=cpu*,ollama)
 
 clean:
 	rm -rf $(VENV) $(VENV)-cpu build dist .pytest_cache .ruff_cache .mypy_cache .hypothesis

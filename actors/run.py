@@ -53,6 +53,7 @@ from raft_ray.report.learned import learning_notes
 from raft_ray.report.model_card import add_card_scores
 from raft_ray.report.next_commands import next_commands
 from raft_ray.report.verdict import Verdict, run_verdict, verdict
+from raft_ray.review.corrected_texts import with_corrected_rewrites
 from raft_ray.storage.json_files import read_json
 from raft_ray.storage.open_evaluation import begin_evaluation, end_evaluation
 from raft_ray.synthesis.earlier_run import record_taught
@@ -94,7 +95,7 @@ def refined_rows(config: Config, prepared: Prepared, bars: Bars, run_dir: Path, 
         try_model(config, prepared.folder, run_dir)
         bars.update("Trial of the model", 1, 1)
     _refine(config, prepared, bars, run_dir / name, name.replace("refined", "refine"))
-    return with_refined_answers(prepared.train, run_dir / name)
+    return with_corrected_rewrites(with_refined_answers(prepared.train, run_dir / name), prepared.corrections)
 
 
 def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: str = "refine") -> None:
@@ -113,16 +114,16 @@ def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: st
 def _train(
     plan: Prepared, rows: data.RowTable, texts: Synthesis, bars: Bars, run_dir: Path
 ) -> tuple[dict[str, str], dict[str, str]]:
-    """Trains the baselines and then the method. Returns the models' folders, and why any baseline failed."""
+    """Trains the method and then its baselines. Returns the models' folders, and why any baseline failed."""
     config = plan.config
     models = {"base": whole_path(settled(config.eval.base)) if config.eval.base else plan.folder}
     failed: dict[str, str] = {}
     *baselines, (main, _) = _trainings(plan).items()
+    trained = train_student(plan, texts, bars, run_dir)
     for name, (baseline, place) in baselines:
         with recorded(name, failed, bars, ResumeError):
             models[name] = train_method(baseline, plan, rows, bars, run_dir, place)
-    models[main] = train_student(plan, texts, bars, run_dir)
-    return models, failed
+    return models | {main: trained}, failed
 
 
 def _evaluate(
@@ -231,6 +232,17 @@ def refine(config: Config, *, tables: RunTables | None = None) -> Path:
     if (run_dir / DOCUMENT_ROWS).exists():
         print_lines([f"Read and correct the rows: raft-ray export {shlex.quote(str(run_dir))} rows.xlsx"])
     return run_dir / "refined"
+
+
+def prepare(config: Config, *, tables: RunTables | None = None) -> None:
+    """Runs the stages of `run` that come before the training, so that a user can read what would be trained."""
+    config, tables = write_questions(config, Scope.ALL, tables)
+    plan = settle(config, Scope.ALL, tables)
+    with running(plan.config, plan, trainings=_trainings(plan).values()) as (bars, run_dir):
+        synthesise(plan.config, plan, refined_rows(plan.config, plan, bars, run_dir), bars, run_dir, run_dir)
+    folder = shlex.quote(str(run_dir))
+    print_lines([f"Read and correct the examples: raft-ray export {folder} examples.xlsx"])
+    print_lines([f"Or train on them as they are:  raft-ray run {folder} --resume"])
 
 
 def train(config: Config, *, tables: RunTables | None = None) -> Path:

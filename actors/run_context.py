@@ -101,6 +101,8 @@ def running(
                 check_node(one for one, _ in trainings)
                 with saved(config, run_dir), prepared.tables.stored(run_dir), notices_logged(run_dir):
                     keep_copy(prepared.tables, run_dir)
+                    if Scope.TRAIN in scope:
+                        prepared.corrections.store(run_dir)
                     data.write_bad_rows(prepared.train.bad, run_dir / "bad_rows.jsonl")
                     if bad := len(prepared.train.bad):
                         tell([f"left out: {bad} of the rows, listed in {run_dir / 'bad_rows.jsonl'}"])

@@ -7,7 +7,7 @@ run:
   dir: runs/baselines
 
 compare:
-  methods: [sft, sdft, opd, fapm, wise, dft, asft, eaft, replay, replay_kl, rehearsal, raft]
+  methods: [sft, sdft, opd, fapm, wise, dft, asft, eaft, replay_ce, replay, rehearsal, raft]
   grid: {learner.lr: [5e-5, 1e-4, 2e-4]}
   # Of `wise` (WiSE-FT, arXiv 2109.01903): the share of the fine-tuned weights, a point of the grid each.
   alphas: [0.25, 0.5, 0.75]
@@ -17,8 +17,6 @@ compare:
     # DFT held by the original model's KL on the same tokens (ASFT, arXiv 2509.23753), over its likeliest top_k.
     asft: {distill: {method: opd, off_policy: true, target: gold, loss: dft, balance: fixed, fixed_lambda: 0.1, temperature: 1.0}}
     eaft: {distill: {method: sft, loss: eaft}}
-    # Plain fine-tuning beside general prompts: trained on the original model's own answers, held by its KL on them, or on
-    # the student's.
-    replay: {distill: {method: sft, rehearsal: {rows: 4, kind: replay, weight: 1.0}}}
-    replay_kl: {distill: {method: sft, rehearsal: {rows: 4, kind: replay_kl}}}
+    # As `replay` (InstructReplay), but trained on the original model's stored answers, or held by its KL on the student's.
+    replay_ce: {distill: {method: sft, rehearsal: {rows: 4, kind: replay, weight: 1.0}}}
     rehearsal: {distill: {method: sft, rehearsal: {rows: 4}}}

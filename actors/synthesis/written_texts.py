@@ -30,6 +30,7 @@ from raft_ray.generation.named_models import generator_identity
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.models import load_chat
 from raft_ray.models.chat import Chat
+from raft_ray.review.corrected_texts import corrected_source
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, write_event
 from raft_ray.synthesis.catalogue import training_streams, wanted_sources
@@ -53,7 +54,7 @@ def synthesise(config: Config, plan: Prepared, rows: RowTable, bars: Bars, root:
             writing = replace(
                 synthesis, track=lambda name: bars.track(f"Synthesis: {name}"), cache_key=writer_key(writer, chat)
             )
-            if summary := provide_texts(source, writing, root, run_dir):
+            if summary := provide_texts(corrected_source(source, plan.corrections), writing, root, run_dir):
                 print_lines([f"{source.name.capitalize()}: {summary}"])
     return synthesis
 

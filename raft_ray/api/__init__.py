@@ -2,7 +2,7 @@
 
 from raft_ray.api.answer_checks import check_rewording, check_rewrite, grade
 from raft_ray.api.asking import ask
-from raft_ray.api.commands import compare, evaluate, load_config, refine, run, train
+from raft_ray.api.commands import compare, evaluate, load_config, prepare, refine, run, train
 from raft_ray.api.run_result import ModelScores, RunResult
 
 __all__ = [
@@ -15,6 +15,7 @@ __all__ = [
     "evaluate",
     "grade",
     "load_config",
+    "prepare",
     "refine",
     "run",
     "train",

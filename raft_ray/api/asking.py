@@ -9,7 +9,6 @@ from raft_ray.api.commands import OverridesLike, StrPath, override_keys
 from raft_ray.api.run_result import RunResult
 from raft_ray.api.trained_runs import open_run
 from raft_ray.api.user_errors import raising_user_errors
-from raft_ray.config.settings import names
 from raft_ray.errors import ConfigError, DataError
 
 if TYPE_CHECKING:
@@ -74,13 +73,12 @@ def load_responder(
         raise ConfigError(f"max_new_tokens={max_new_tokens}: must be at least 1")
     trained = open_run(run.run_dir if isinstance(run, RunResult) else run, overrides)
     from raft_ray import models
-    from raft_ray.data.tables.examples import system_prompt
     from raft_ray.models.replies import Responder
 
     config = trained.config
     return Responder(
         models.settled(trained.base) if base else str(trained.model),
         config.model,
-        system_prompt(config.data) if names(overrides, "data.system") else trained.system_prompt(),
+        trained.system_prompt(overrides),
         max_new_tokens or max(REPLY_TOKENS, config.eval.domain_max_new_tokens),
     )

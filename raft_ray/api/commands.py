@@ -83,6 +83,24 @@ def run(
 
 
 @raising_user_errors()
+def prepare(
+    config: ConfigLike = "auto",
+    overrides: OverridesLike = None,
+    *,
+    train: RowsLike | None = None,
+    test: RowsLike | None = None,
+    run_dir: StrPath | None = None,
+    resume: bool = False,
+) -> RunResult:
+    """Writes all examples that `run` would train on, and stops. Arguments and errors are those of `run`."""
+    checked, tables = _ready("run", config, overrides, run_dir, resume, train=train, test=test)
+    from actors.run import prepare as write_examples
+
+    write_examples(checked, tables=tables)
+    return RunResult(Path(checked.run.dir).absolute())
+
+
+@raising_user_errors()
 def refine(
     config: ConfigLike = "auto",
     overrides: OverridesLike = None,

@@ -37,12 +37,18 @@ class TrainedRun:
 
         return self.config.eval.base or models.source(self.config.model)
 
-    def system_prompt(self) -> str | None:
-        """Returns the system prompt that most of the training rows had. Raises `ConfigError`."""
+    def system_prompt(self, overrides: Sequence[str] = ()) -> str | None:
+        """Returns the system prompt that most of the training rows had. Raises `ConfigError`.
+
+        Args:
+            overrides: those with which the run was opened. If they set `data.system`, that is the system prompt.
+        """
         from raft_ray.data import read_table
         from raft_ray.data.tables.examples import system_prompt
         from raft_ray.data.taught_rows import FILE, SYSTEM_FILE, shared_system_prompt
 
+        if settings.names(list(overrides), "data.system"):
+            return system_prompt(self.config.data)
         data = replace(self.config.data, limit=SYSTEM_SAMPLE_ROWS, on_bad_row=OnBadRow.skip)
         file = self.folder / SYSTEM_FILE
         if file.is_symlink():  # In another person's run, it could lead to any file of this user.

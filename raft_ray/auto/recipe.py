@@ -253,7 +253,12 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     chats = rows - profile.later_turns
     batch = learner.num_workers * math.ceil(min(batch, rows) * chats / rows / learner.num_workers)
     counted = f"{rows:,} turns in {chats:,} chats" if profile.later_turns else f"{rows:,} rows"
+    replays_each = (
+        config.distill.method.spec.replay_weight and config.distill.rehearsal.rows == learner.global_batch_size
+    )
     chooser.propose({"learner.global_batch_size": batch}, f"There are {counted}{' to train' if is_skill else ''}")
+    if replays_each:
+        config.distill.rehearsal.rows = learner.global_batch_size
 
     min_steps = MIN_FURTHER_STEPS if config.run.earlier else MIN_STEPS
     for_min_steps = min(MAX_EPOCHS, math.ceil(min_steps * learner.global_batch_size / chats))

@@ -61,6 +61,7 @@ from raft_ray.models.token_cache import TokenCache
 from raft_ray.planning.parameter_counts import KnownCounts
 from raft_ray.refine.roles import local_models
 from raft_ray.refine.schema import SUMMARY
+from raft_ray.review.corrections import Corrections, read_corrections
 from raft_ray.runs import trained
 from raft_ray.runs.records import has_begun
 from raft_ray.storage.files import home
@@ -100,6 +101,8 @@ class Prepared:
     """The same for the other methods that train on these rows."""
     tables: RunTables = field(default_factory=RunTables)
     """The tables as they were read, before any rows were held out. The run stores them in its folder."""
+    corrections: Corrections = field(default_factory=Corrections)
+    """The texts that `data.train` brings in the place of written ones, if it is a workbook of a run's examples."""
 
     @property
     def refined(self) -> bool:
@@ -219,7 +222,8 @@ def preflight(
     notes = [models.other_base(name), *tables.notices, *notes, *idle_keys(whole)]
     told = [note for note in dict.fromkeys(notes) if note]
     plan = Prepared(whole_path(folder), context, train, test, told, validation, scope, tokens, earlier=earlier.kept)
-    return replace(plan, config=whole[0], others=whole[1:], tables=tables)
+    corrections = read_corrections(config) if trains else Corrections()
+    return replace(plan, config=whole[0], others=whole[1:], tables=tables, corrections=corrections)
 
 
 def resumes_refined(config: Config) -> bool:

@@ -6,8 +6,8 @@ Ray, vLLM and torch are imported inside the commands that need them, so that `--
 """
 
 # Each module adds its command, in the order of --help.
-from raft_ray.cli import run, chat, refine, export, train, compare, evaluate, report  # isort: skip
-from raft_ray.cli import show_config, show_prompts, status, scale, doctor  # isort: skip
+from raft_ray.cli import run, chat, serve, refine, export, train, compare, evaluate, report  # isort: skip
+from raft_ray.cli import prepare, show_config, show_prompts, status, scale, doctor  # isort: skip
 from raft_ray.cli.app import app
 
 __all__ = ["app"]

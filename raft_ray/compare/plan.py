@@ -371,7 +371,8 @@ def _method(row: str, overrides: dict[str, Any], where: str) -> str:
     `overrides`.
     """
     said = overrides.get("distill", {}).pop("method", None)
-    if row in _METHODS:
+    # Stored comparisons have rows of this name that add a replay of their own to `sft`.
+    if row in _METHODS and (row, said) != (Method.replay, Method.sft):
         if said not in (None, row):
             raise ConfigError(f"{where}.distill.method={said}: give the row another name than that of a method")
         return row

@@ -23,6 +23,10 @@ class Method(StrEnum):
 
     sft = "sft"
     """Cross-entropy on the gold answers: no rollouts, no teacher."""
+    replay = "replay"
+    """InstructReplay (arXiv 2611.32918): `sft`, plus the original model's KL on its stored replies to general prompts.
+    Unless you set them, `distill.temperature` is 1, and `distill.rehearsal` has `kind=replay_kl`, `weight=0.25` and as
+    many `rows` as the batch."""
     sdft = "sdft"
     """Cross-entropy on the model's own accepted rewrites (stage 1 without fusion): no rollouts, no teacher."""
     opd = "opd"
@@ -56,6 +60,8 @@ class MethodSpec:
     samples: bool = False
     """The student samples a response to each row, and a teacher scores it."""
     teacher_reads_answer: bool = False
+    replay_weight: float = 0.0
+    """Above 0, each row is trained beside a stored general reply, on which the KL has this weight."""
 
     @property
     def has_plain_teacher(self) -> bool:
@@ -65,6 +71,7 @@ class MethodSpec:
 
 METHOD_SPECS = {
     Method.sft: MethodSpec("SFT", Target.gold),
+    Method.replay: MethodSpec("Replay", Target.gold, replay_weight=0.25),
     Method.sdft: MethodSpec("SDFT", Target.rewrite),
     Method.opd: MethodSpec("OPD", Target.fused, samples=True),
     Method.raft: MethodSpec("RAFT", Target.fused, samples=True, teacher_reads_answer=True),

@@ -224,9 +224,11 @@ def for_method(config: Config, method: str, overrides: dict[str, Any] | None = N
         >>> baseline.target.value, baseline.refine.enabled
         ('gold', False)
     """
-    distill = replace(config.distill, method=Method(method))
-    if distill.method is not config.distill.method:
-        distill = as_named(distill)
+    distill = config.distill
+    if Method(method) is not distill.method:
+        distill = replace(_without_rehearsal(as_named(distill)), method=Method(method))
+        if config.distill.method.spec.replay_weight:
+            distill.temperature = DistillConfig.temperature
     baseline = replace(config, run=replace(config.run, baselines=[], overrides={}), distill=distill)
     own = (f"run.overrides.{method}: ", shown(config.run.overrides.get(method) or {}))
     where, values = own if overrides is None else ("", shown(overrides))
@@ -241,12 +243,13 @@ def as_named(distill: DistillConfig) -> DistillConfig:
     """Returns a copy of the `distill` settings with all additions to the method's standard form turned off.
 
     These are a custom target or loss, rehearsal, neighbours, damping, rewordings, the pool, a drift budget, a λ of 0
-    and `off_policy`.
+    and `off_policy`. A method that replays keeps its rehearsal.
     """
+    rehearsal = distill.rehearsal if distill.method.spec.replay_weight else replace(distill.rehearsal, rows=0)
     is_changed = distill.balance is Balance.budget or distill.fixed_lambda == 0
     balance = Balance.ema if is_changed else distill.balance
     distill = _without_rehearsal(replace(distill, balance=balance))
-    distill = replace(distill, rewordings=0, pool=replace(distill.pool, rows=0))
+    distill = replace(distill, rehearsal=rehearsal, rewordings=0, pool=replace(distill.pool, rows=0))
     return replace(distill, target=Target.auto, loss=Loss.ce, off_policy=False)
 
 
@@ -266,6 +269,21 @@ def make(below: Config, layers: list[_Layer]) -> Config:
     Raises:
         ConfigError: for the first invalid value, naming the layer that set it.
     """
+    made = _validated(below, layers)
+    if (weight := made.distill.method.spec.replay_weight) and not below.distill.rehearsal.rows:
+        rehearsal = {"kind": "replay_kl", "rows": made.learner.global_batch_size, "weight": weight}
+        rehearsal |= {"every": 1, "front_load": 0.0, "max_drift": None}
+        rehearsal["count"] = max(made.distill.rehearsal.count, made.learner.global_batch_size)
+        own = ("", {"distill": {"temperature": 1.0, "rehearsal": rehearsal}})
+        # The method's own values replace those of a preset for another method, and none that the user has set.
+        named = (place for place, (_, values) in enumerate(layers) if "method" in (values.get("distill") or {}))
+        first_override = next((place for place, (where, _) in enumerate(layers) if not where), len(layers))
+        place = min(max(named, default=0), first_override)
+        return _validated(below, [*layers[:place], own, *layers[place:]])
+    return made
+
+
+def _validated(below: Config, layers: list[_Layer]) -> Config:
     raw = shown(below)
     for _, values in layers:
         raw = _merged(raw, _without_measured_rate(values))

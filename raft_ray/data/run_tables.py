@@ -103,7 +103,7 @@ class RunTables:
             now = _stamps(config, name)
             changed = [file for file, stamp in now.items() if reading.files.get(file) != stamp]
             is_whole = reading.files.keys() <= now.keys()
-            if folder == run_dir and is_whole and (changed or reading.bad) and not _has_trained(run_dir):
+            if folder == run_dir and is_whole and (changed or reading.bad) and not has_trained(run_dir):
                 return None
             if changed:
                 self.notices.append(_change_notice(name, changed, path))
@@ -119,7 +119,7 @@ class RunTables:
         paths = []
         for name, held in self._held.items():
             path = run_dir / FOLDER / f"{name}.parquet"
-            if not (held.is_copy or (name == "train" and path.exists() and _has_trained(run_dir))):
+            if not (held.is_copy or (name == "train" and path.exists() and has_trained(run_dir))):
                 write_table(held.table, held.reading, path)
                 paths.append(path)
         try:
@@ -167,7 +167,8 @@ def _agree(stored: dict[str, Any], now: dict[str, Any]) -> bool:
     return all(stored.get(key, defaults[key]) == value for key, value in now.items())
 
 
-def _has_trained(run_dir: Path) -> bool:
+def has_trained(run_dir: Path) -> bool:
+    """Returns whether any training of the run has taken a step."""
     records = [*run_dir.glob("metrics.jsonl"), *run_dir.glob("methods/**/metrics.jsonl")]
     return any(path.stat().st_size for path in records)
 

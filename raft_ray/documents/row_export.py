@@ -8,6 +8,7 @@ from raft_ray.documents.store import ROWS
 from raft_ray.errors import ConfigError
 from raft_ray.storage.files import check_writable, replacing, writing
 from raft_ray.storage.json_files import read_lines, write_lines
+from raft_ray.storage.spreadsheets import write_workbook
 
 ENDINGS = (".jsonl", ".xlsx", ".parquet")
 
@@ -20,30 +21,17 @@ def export_document_rows(run_dir: Path, out: Path) -> int:
         raise ConfigError(f"{out}: exists already; name a new file for the export")
     check_writable(out, str(out))
     lines = [line for _, line in read_lines(run_dir / ROWS)]
+    if out.suffix == ".xlsx":
+        write_workbook({"rows": lines}, out)
+        return len(lines)
     with writing(out):
         out.parent.mkdir(parents=True, exist_ok=True)
         if out.suffix == ".jsonl":
             write_lines(out, lines)
             return len(lines)
         with replacing(out) as new:
-            (_write_workbook if out.suffix == ".xlsx" else _write_parquet)(lines, Path(new))
+            _write_parquet(lines, Path(new))
     return len(lines)
-
-
-def _write_workbook(lines: list[dict[str, object]], path: Path) -> None:
-    from openpyxl import Workbook
-    from openpyxl.cell.cell import ILLEGAL_CHARACTERS_RE
-
-    book = Workbook()
-    sheet = book.worksheets[0]
-    for row, values in enumerate([list(lines[0]), *(line.values() for line in lines)], start=1):
-        for column, value in enumerate(values, start=1):
-            cell = sheet.cell(row, column, ILLEGAL_CHARACTERS_RE.sub("", value) if isinstance(value, str) else value)
-            if isinstance(value, str):
-                cell.data_type = "s"  # A text that begins with `=` is no formula.
-    for letter in "ABC":
-        sheet.column_dimensions[letter].width = 70
-    book.save(path)
 
 
 def _write_parquet(lines: list[dict[str, object]], path: Path) -> None:

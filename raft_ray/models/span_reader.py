@@ -22,7 +22,7 @@ MAX_SPAN_TOKENS = 60
 BATCH_PAIRS = 16
 
 
-class Span(NamedTuple):
+class AnswerSpan(NamedTuple):
     """The words that answer a question."""
 
     sentence: int
@@ -52,7 +52,7 @@ class SpanReader:
             self._tokenizer = AutoTokenizer.from_pretrained(folder)
             self._model = AutoModelForQuestionAnswering.from_pretrained(folder, dtype=torch.float32).eval()
 
-    def read(self, asked: Sequence[tuple[str, str, Sequence[str]]]) -> Iterator[Span]:
+    def read(self, asked: Sequence[tuple[str, str, Sequence[str]]]) -> Iterator[AnswerSpan]:
         """Yields the likeliest answer for each question, heading and list of sentences. No answer is in a heading."""
         import torch
 
@@ -84,11 +84,11 @@ class SpanReader:
 
 def _likeliest(
     start_L: np.ndarray, end_L: np.ndarray, sentence_L: np.ndarray, offsets_L2: np.ndarray, text: str
-) -> Span:
+) -> AnswerSpan:
     """Returns the likeliest span within the likeliest sentence. `sentence_L` is -1 outside the sentences."""
     in_sentences = np.bincount(sentence_L + 1, start_L, minlength=2)[1:]
     sentence = int(in_sentences.argmax())
     is_own_L = sentence_L == sentence
     spans_LL = np.tril(np.triu(np.outer(start_L * is_own_L, end_L * is_own_L)), MAX_SPAN_TOKENS)
     start, end = np.unravel_index(spans_LL.argmax(), spans_LL.shape)
-    return Span(sentence, text[offsets_L2[start, 0] : offsets_L2[end, 1]], float(in_sentences[sentence]))
+    return AnswerSpan(sentence, text[offsets_L2[start, 0] : offsets_L2[end, 1]], float(in_sentences[sentence]))

@@ -70,7 +70,12 @@ def message_check(synthesis: Synthesis) -> MessageCheck:
 
 def row_messages(synthesis: Synthesis) -> list[tuple[int, str]]:
     """Returns about `distill.rewordings` unchecked messages for each row, each with the row's index."""
-    rows, config = askable_rows(synthesis), synthesis.config
+    return messages_for(synthesis, askable_rows(synthesis))
+
+
+def messages_for(synthesis: Synthesis, rows: Sequence[Row]) -> list[tuple[int, str]]:
+    """Returns what `row_messages` does, for some of the table's rows."""
+    config = synthesis.config
     entries = [
         {"question": row.prompt.strip(), "answer": target_answer(row, config.target)[:ANSWER_CHARACTERS]}
         for row in rows

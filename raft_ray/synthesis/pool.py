@@ -125,7 +125,7 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
         never_declined = set(about_rows)
         declined = unanswerable(synthesis, classifier, [text for text in texts if text not in never_declined])
         labels |= dict.fromkeys([*declined, *_with_other_names(synthesis, own)])
-    lines = list(filter(synthesis.fits, _lines(synthesis, labels)))
+    lines = list(filter(synthesis.fits, labelled_lines(synthesis, labels)))
     refused = sum(line["row"] is None for line in lines)
     return WrittenTexts(lines, f"{len(lines) - refused:,} messages get a row's answer, and {refused:,} the refusal")
 
@@ -196,7 +196,7 @@ def _with_other_names(synthesis: Synthesis, messages: dict[str, int]) -> list[st
     return swapped
 
 
-def _lines(synthesis: Synthesis, labels: dict[str, int | None]) -> list[Line]:
+def labelled_lines(synthesis: Synthesis, labels: dict[str, int | None]) -> list[Line]:
     """Returns the examples. A line's `row` is None for the refusal, and counts on through the earlier runs' rows."""
     check, opening = synthesis.once(message_check), synthesis.system_turns()
     replies: dict[int | None, str] = {place: check.reply(place) for place in range(len(check.rows))}

@@ -60,28 +60,34 @@ def _write(synthesis: Synthesis) -> WrittenTexts:
     for index, text in synthesis.once(message_check).kept(written) if written else ():
         wordings.setdefault(index, []).append(text)
     kept = sum(map(len, wordings.values()))
-    for texts in wordings.values():  # A reply begins with keywords, and a training may end before its last message.
-        random.Random(config.run.seed).shuffle(texts)
     is_english = table_language(rows, config.data.language) == ENGLISH
     for row in rows if rows.contexts else ():
         if row.teacher_context and can_reword(row):
             loose = loose_wordings(row.prompt, row.teacher_context, config.distill.rewordings, english=is_english)
             wordings[row.index] = list(dict.fromkeys(loose))
-
-    # Two rows must not teach their answers to the same text.
-    uses = Counter(chain(*wordings.values(), (row.prompt for row in synthesis.taught_rows())))
-    lines: list[Line] = []
-    for index, texts in sorted(wordings.items()):
-        row, questions = rows[index], [text for text in texts if uses[text] == 1]
-        lines.append({"row": index, "question": row.prompt, "questions": questions})
-        reply = target_answer(row, config.target) if row.teacher_context else synthesis.once(message_check).reply(index)
-        if reply != target_answer(row, config.target):
-            lines[-1]["answers"] = dict.fromkeys(questions, reply)
+    lines = wording_lines(synthesis, wordings)
     count = sum(len(line["questions"]) for line in lines)
     summary = f"{len(lines):,} of {len(rows):,} questions have {count:,} other wordings"
     if written or not rows.contexts:
         summary = f"{kept:,} of {len(written):,} written messages lead back to their row; {summary}"
     return WrittenTexts(lines, summary)
+
+
+def wording_lines(synthesis: Synthesis, wordings: Rewordings) -> list[Line]:
+    """Returns the lines of the file, without the texts that two rows would teach their answers to."""
+    config = synthesis.config
+    uses = Counter(chain(*wordings.values(), (row.prompt for row in synthesis.taught_rows())))
+    lines: list[Line] = []
+    for index, texts in sorted(wordings.items()):
+        row, texts = synthesis.rows[index], list(texts)
+        if not row.teacher_context:  # A reply begins with keywords, and a training may end before its last message.
+            random.Random(config.run.seed).shuffle(texts)
+        questions = [text for text in texts if uses[text] == 1]
+        lines.append({"row": index, "question": row.prompt, "questions": questions})
+        reply = target_answer(row, config.target) if row.teacher_context else synthesis.once(message_check).reply(index)
+        if reply != target_answer(row, config.target):
+            lines[-1]["answers"] = dict.fromkeys(questions, reply)
+    return lines
 
 
 def encoded_wordings(synthesis: Synthesis, folder: Path) -> Iterator[EncodedRow]:

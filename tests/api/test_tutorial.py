@@ -3,6 +3,7 @@
 import json
 import shlex
 import shutil
+import sys
 from contextlib import chdir, redirect_stdout
 from io import StringIO
 from pathlib import Path
@@ -10,12 +11,15 @@ from types import SimpleNamespace
 
 import pytest
 from openai import OpenAI
+from openpyxl import load_workbook
 from run_files import cut_back, lines, outcome
+from typer.testing import CliRunner
 from vllm_server import serving
 
 from raft_ray import api
 from raft_ray.api.evaluated_models import ready_evaluation
 from raft_ray.api.trained_runs import continuation_values, open_run
+from raft_ray.cli import app
 from raft_ray.data.taught_rows import read_taught
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
@@ -65,20 +69,46 @@ def test_ask_gives_the_evaluations_answers(notebook):
 
 def test_the_printed_command_serves_the_evaluations_answers(notebook, tmp_path):
     command = shlex.split(notebook.printed.partition("Serve it:")[2].splitlines()[0])
-    system = {"role": "system", "content": (notebook.first.run_dir / "system.txt").read_text()}
+    command[0] = str(Path(sys.executable).with_name(command[0]))
+    assert (notebook.first.run_dir / "system.txt").read_text() == "Be brief."
     expected = evaluated_answers(notebook.first, "raft")
     assert len(set(expected.values())) > 1
 
     with serving(command, tmp_path / "log") as url, OpenAI(base_url=url, api_key="none") as client:
         for question, answer in expected.items():
             reply = client.chat.completions.create(
-                model=str(notebook.first.model),
-                messages=[system, {"role": "user", "content": question}],
-                temperature=0,
+                model=notebook.first.run_dir.name,
+                messages=[{"role": "user", "content": question}],
                 max_tokens=ANSWER_TOKENS,
             )
             # The random model writes parts of characters, which a server holds back at the end.
             assert reply.choices[0].message.content.rstrip("\ufffd") == answer.rstrip("\ufffd")
+
+
+def test_a_corrected_workbook_is_prepared_and_trained_beside_a_replay(notebook, hub_model, tmp_path):
+    file, run_dir = tmp_path / "examples.xlsx", tmp_path / "run"
+    assert CliRunner().invoke(app, ["export", str(notebook.first.run_dir), str(file)]).exit_code == 0
+    book = load_workbook(file)
+    question = book["table"]["B2"].value
+    book["table"]["C2"] = "Elm Yard"
+    book["neighbours"].delete_rows(3, book["neighbours"].max_row)
+    book.save(file)
+    keys = [*TINY, f"model.path={hub_model}", "learner.max_steps=1", "learner.lr=1e-3", "eval.enabled=false"]
+
+    assert api.prepare("auto", [*keys, "run.baselines=[replay]"], train=file, run_dir=run_dir).model is None
+    assert [line["messages"][-1]["content"] for line in lines(run_dir / "neighbours.jsonl")] == [
+        book["neighbours"]["A2"].value
+    ]
+    file.unlink()
+    api.run(run_dir, resume=True)
+
+    assert len(lines(run_dir / "neighbours.jsonl")) == 1
+    taught = read_taught(run_dir).rows[0]
+    assert (taught.messages[0]["content"], taught.messages[-1]["content"]) == ("Be brief.", question)
+    assert all("Elm Yard" in answer for answer in taught.trained.values())
+    assert (run_dir / "model").stat().st_mtime < (run_dir / "methods" / "replay" / "model").stat().st_mtime
+    table, replayed = json.loads((run_dir / "methods" / "replay" / "streams.json").read_text())
+    assert (replayed["rows"], replayed["kl"], replayed["response"]) == (table["rows"], 0.25, "stored")
 
 
 def test_earlier_rows_are_rehearsed_and_measured_but_for_the_replaced_one(notebook):

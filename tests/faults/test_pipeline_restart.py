@@ -115,4 +115,4 @@ def test_a_complete_model_counts_although_the_pipeline_actor_has_died_for_good(
         assert read_trained(train(make_config(tmp_path / "run", *keys))) is not None
     printed = capsys.readouterr().out
     assert "the model is complete, but trackers may lack its last steps" in printed
-    assert "--dtype float32" in printed.partition("Serve it:")[2]
+    assert "raft-ray serve" in printed.partition("Serve it:")[2]

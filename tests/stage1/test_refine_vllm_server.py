@@ -16,7 +16,7 @@ from raft_ray.errors import ConfigError
 from raft_ray.generation.endpoint import Endpoint
 from raft_ray.generation.requests import Completion, Request
 from raft_ray.refine.judges import SCORES, Case, LlmJudge
-from raft_ray.report.next_commands import serve_command
+from raft_ray.serving.vllm_server import server_command
 
 NAME = "smollm2"
 CASES = [
@@ -28,7 +28,7 @@ CASES = [
 @pytest.fixture(scope="module")
 def base_url(tmp_path_factory: pytest.TempPathFactory) -> Iterator[str]:
     model = Path(models.weights_folder(DEFAULT_MODEL, ModelConfig()))
-    command = serve_command(settings.load("raft", ["model.context=1024", "rollout.kv_cache_gib=1"]), model)
+    command = server_command(settings.load("raft", ["model.context=1024", "rollout.kv_cache_gib=1"]), model)
     command += ["--served-model-name", NAME, "--max-num-seqs", "8"]
     with serving(command, tmp_path_factory.mktemp("server") / "log") as url:
         yield url

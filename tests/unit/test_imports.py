@@ -21,12 +21,14 @@ ROOT = Path(__file__).parents[2]
 
 BELOW: dict[str, str] = {
     # Of raft_ray: what each room may import, beside itself.
-    "cli": "documents synthesis api auto compare checks report evaluate refine generation planning distill runs "
-    "models data config base",
+    "cli": "serving review documents synthesis api auto compare checks report evaluate refine generation planning "
+    "distill runs models data config base",
+    "serving": "api models data config base",
     "api": "documents synthesis auto checks report evaluate refine runs models data matching config base",
     "auto": "synthesis generation planning distill models data matching config base",
     "compare": "checks report evaluate runs models data config base",
-    "checks": "synthesis evaluate refine generation runs planning distill models data matching config base",
+    "checks": "review synthesis evaluate refine generation runs planning distill models data matching config base",
+    "review": "synthesis refine distill data matching config base",
     "report": "documents synthesis evaluate refine generation distill runs models data matching config base",
     "evaluate": "synthesis refine generation models data matching config base",
     "synthesis": "generation distill models data matching config base",
@@ -196,7 +198,7 @@ def test_the_name_of_a_type_or_public_function_has_one_meaning() -> None:
     # the same part of two reports; a guard, whose name is the reason that it gives;
     # two released names, for asking a trained model and a running pipeline.
     same = ["ask", "evaluate", "load_config", "title", "sections", "facts", "key_facts"]
-    assert twice == dict.fromkeys(same, 2) | dict.fromkeys(["run", "refine", "train", "compare"], 3)
+    assert twice == dict.fromkeys(same, 2) | dict.fromkeys(["run", "prepare", "refine", "train", "compare"], 3)
 
 
 @pytest.mark.parametrize(

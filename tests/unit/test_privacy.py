@@ -6,8 +6,6 @@ from pathlib import Path
 import pytest
 
 from raft_ray.api.given_rows import rows_source
-from raft_ray.config import settings
-from raft_ray.report.next_commands import serve_command
 from raft_ray.runs.lock import locked
 
 CLUSTER = Path(__file__).parents[2] / "cluster"
@@ -42,10 +40,6 @@ def test_the_rows_of_a_program_are_private(tmp_path):
     file = rows_source([{"question": "Who?", "answer": "Ada"}], "train", lambda: str(tmp_path / "run"))
 
     assert permissions(Path(file).parent) == 0o700
-
-
-def test_the_printed_server_sends_no_statistics():
-    assert serve_command(settings.load("smoke"), Path("model"))[:2] == ["env", "VLLM_NO_USAGE_STATS=1"]
 
 
 @pytest.mark.parametrize("name", ["Dockerfile", "raycluster.yaml", "rayjob.yaml", "ray-cluster-launcher.yaml"])

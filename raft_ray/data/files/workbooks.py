@@ -5,7 +5,7 @@ from __future__ import annotations
 import warnings
 import zipfile
 from collections.abc import Collection, Iterator
-from contextlib import closing
+from contextlib import closing, contextmanager
 from itertools import chain, islice
 from pathlib import Path
 from typing import Any
@@ -26,6 +26,11 @@ MAX_COLUMNS = 256
 _TITLE_ROWS = 20
 """The header is looked for among this many rows that are not empty."""
 
+TABLE_SHEET = "table"
+HELP_SHEET = "raft-ray help"
+_EXAMPLE_MARKS = {HELP_SHEET, "rewrites", "neighbours", "rehearsal"}
+"""A workbook of a run's examples (`raft_ray.review`) has one of these sheets beside the table."""
+
 SheetRow = tuple[int, dict[int, Any]]
 """A row's number, and its filled cells by column."""
 
@@ -33,6 +38,19 @@ SheetRow = tuple[int, dict[int, Any]]
 def is_workbook(path: Path) -> bool:
     """Returns whether the file's ending is that of a workbook which can be read."""
     return ending(path) in (".xlsx", ".xlsm")
+
+
+def example_sheets(path: Path) -> list[str]:
+    """Returns the sheets in lower case if `path` is a workbook of a run's examples, and otherwise none."""
+    if not (is_workbook(path) and path.is_file()):
+        return []
+    with _opened(path, "data.train") as book:
+        return _example_titles(book)
+
+
+def _example_titles(book: Any) -> list[str]:
+    titles = [title.strip().lower() for title in book.sheetnames]
+    return titles if TABLE_SHEET in titles and _EXAMPLE_MARKS.intersection(titles) else []
 
 
 def read_workbook(
@@ -45,6 +63,13 @@ def read_workbook(
         known: column names in lower case, by which the header is told from a title above it.
         common: further column names, which are everyday words and may also be the text of a cell.
     """
+    with _opened(path, where) as book:
+        name = TABLE_SHEET if sheet is None and _example_titles(book) else sheet
+        yield from _records(_chosen_sheet(book, path, name, known, common), known, common)
+
+
+@contextmanager
+def _opened(path: Path, where: str) -> Iterator[Any]:
     from openpyxl import load_workbook
 
     try:
@@ -56,7 +81,7 @@ def read_workbook(
             )
         warnings.filterwarnings("ignore", module="openpyxl")  # It warns of styles and extensions that it does not know.
         with closing(load_workbook(path, read_only=True, data_only=True, keep_links=False)) as book:
-            yield from _records(_chosen_sheet(book, path, sheet, known, common), known, common)
+            yield book
     except Unusable as error:
         raise DataError(f"{where}: {path.name}: {error}") from error
     except Exception as error:  # openpyxl passes on whatever its parsers raise.

@@ -37,7 +37,7 @@ def shown(patterns=PATTERNS) -> list[str]:
 
 @pytest.mark.parametrize("command", shown())
 def test_a_command_that_is_shown_can_be_given(command: str) -> None:
-    name, *arguments = shlex.split(command)
+    name, *arguments = shlex.split(command.partition(" -- ")[0])
     context = PROGRAM.commands[name].context_class(PROGRAM.commands[name], info_name=name)
     options, _, _ = PROGRAM.commands[name].make_parser(context).parse_args(arguments)
     config, keys = options.get("config"), list(options.get("overrides") or [])

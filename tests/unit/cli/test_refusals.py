@@ -45,7 +45,7 @@ run smoke run.resume=maybe | run.resume=maybe | true or false
 run smoke run.baselines=sft | run.baselines=sft | a list
 run smoke run.trackers=[swanlab] | run.trackers=swanlab | pip install 'raft-ray[swanlab]'
 run smoke refine.fuser=no | refine.fuser=no: unknown name | did you mean none?
-run smoke distill.method=rafft | one of sft, sdft, opd, raft | did you mean raft?
+run smoke distill.method=rafft | one of sft, replay, sdft, opd, raft | did you mean raft?
 run smoke learner.lora.dropout=1 | learner.lora.dropout=1 | less than 1
 run smoke learner.lora.alpha=64 | learner.lora.alpha=64: learner.lora.rank=0 | set learner.lora.rank=16
 run smoke learner.lora.rank=2 learner.lora.dora=true learner.zero_stage=3 | dora=true: | zero_stage=2

@@ -128,11 +128,11 @@ def test_what_belongs_to_a_method_that_is_no_row_is_told() -> None:
 
 def test_rows_that_are_not_what_their_names_say_are_told() -> None:
     keys = ["distill.method=sft", "distill.rehearsal.rows=4", "distill.rehearsal.kind=replay_kl"]
-    config = settings.load("baselines", [*keys, "compare.methods=[sft,dft,asft,replay_kl,raft]"])
+    config = settings.load("baselines", [*keys, "compare.methods=[sft,dft,asft,rehearsal,raft]"])
     trainings = plan(config, RUN)
-    assert inherited(config, trainings) == {"rows with distill.rehearsal.rows=4": "sft, dft, replay_kl"}
+    assert inherited(config, trainings) == {"rows with distill.rehearsal.rows=4": "sft, dft, rehearsal"}
     (note,) = same_trainings(trainings)
-    assert note.startswith("sft, replay_kl: these rows are the same training")
+    assert note.startswith("sft, rehearsal: these rows are the same training")
 
 
 def test_all_baselines_differ_and_can_be_watched() -> None:
@@ -167,8 +167,8 @@ def test_the_preset_of_baselines_makes_the_rows_that_its_comments_name() -> None
         "dft": (False, False, False, False),
         "asft": (True, True, True, False),
         "eaft": (False, False, False, False),
-        "replay": (False, False, False, True),
-        "replay_kl": (False, True, True, True),
+        "replay_ce": (False, False, False, True),
+        "replay": (False, True, True, True),
         "rehearsal": (False, True, False, False),
         "raft": (True, True, False, False),
     }
@@ -257,7 +257,7 @@ compare.methods=[sft,'=1+1'] | compare.methods: '=1+1' cannot be the name of a r
 compare.methods=[sft,base] | compare.methods: 'base' cannot be the name of a row (the base is a row
 compare.overrides={../out: {distill: {method: sft}}} | compare.overrides: '../out' cannot be the name
 compare.grid={teacher.template: [../../a.txt, b.txt]} | compare.grid.teacher.template: '../../a.txt' cannot
-compare.methods=[sft,raftt] | raftt is not a method (sft, sdft, opd, raft, fapm, wise); say what it trains
+compare.methods=[sft,raftt] | raftt is not a method (sft, replay, sdft, opd, raft, fapm, wise); say what it trains
 compare.models={sft: [a]} | compare.models.sft: is the name of a row that trains; choose another
 compare.models={theirs: []} | compare.models.theirs: is empty; name a folder per seed
 compare.models={'a/b': [c]} | compare.models: 'a/b' cannot be the name of a row

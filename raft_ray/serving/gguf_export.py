@@ -1,0 +1,64 @@
+"""Converts a run's model to a GGUF file with llama.cpp's own converter, and writes Ollama's `Modelfile` beside it."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from raft_ray.api.trained_runs import TrainedRun
+from raft_ray.config import Dtype
+from raft_ray.errors import ConfigError, ModelError
+from raft_ray.serving.modelfile import modelfile
+from raft_ray.storage.files import write_whole, writing
+
+CONVERTER = "convert_hf_to_gguf.py"
+INSTALL = "conda create -n llama -c conda-forge llama.cpp=8646"
+"""Later builds on conda-forge lack the converter, and Ollama crashes in an environment that has llama.cpp."""
+MODEL_FILE = "model.gguf"
+_PRECISIONS = {Dtype.float32: "f32", Dtype.bfloat16: "bf16", Dtype.float16: "f16"}
+
+
+def export_gguf(run: TrainedRun, system: str | None, out: Path) -> Path:
+    """Writes the GGUF file in the run's precision and its `Modelfile`, and returns the path of the latter.
+
+    Args:
+        system: the system prompt of each chat that brings none.
+        out: a new folder for both. If it ends with `.gguf`, it is the file, and `NAME.Modelfile` lies beside it.
+
+    Raises:
+        ConfigError: if a file exists already, or the converter is not installed.
+        ModelError: if the converter or Ollama cannot use the model.
+    """
+    is_file = out.suffix.lower() == ".gguf"
+    weights, described = (out, out.with_suffix(".Modelfile")) if is_file else (out / MODEL_FILE, out / "Modelfile")
+    if taken := next(filter(os.path.lexists, (weights, described)), None):
+        raise ConfigError(f"{taken}: exists already; name a new place for the export")
+    converter = shutil.which(CONVERTER, os.R_OK)
+    if converter is None:
+        raise ConfigError(
+            f"llama.cpp's {CONVERTER} is not on the PATH; add a checkout of llama.cpp to the end of the PATH, "
+            f"or the folder bin of `{INSTALL}`"
+        )
+    text = modelfile(run, system, weights.name)
+    with writing(weights):
+        weights.parent.mkdir(parents=True, exist_ok=True)
+        with tempfile.TemporaryDirectory(prefix=f"{weights.name}.", dir=weights.parent) as partial:
+            _convert(converter, run, Path(partial, MODEL_FILE))
+            write_whole(described, text)
+            Path(partial, MODEL_FILE).rename(weights)
+    return described
+
+
+def _convert(converter: str, run: TrainedRun, file: Path) -> None:
+    command = [sys.executable, converter, str(run.model), "--outfile", str(file.absolute())]
+    command += ["--outtype", _PRECISIONS[run.config.model.dtype], "--model-name", run.folder.name]
+    done = subprocess.run(
+        command, stdin=subprocess.DEVNULL, capture_output=True, text=True, errors="replace", check=False
+    )
+    if done.returncode:
+        said = done.stderr.strip().rpartition("\n")[2] or f"exit code {done.returncode}"
+        raise ModelError(f"{run.model}: {CONVERTER} failed ({said}); try a newer checkout of llama.cpp")
