@@ -75,7 +75,8 @@ def final_config(
     if overrides is not None and scope is Scope.ALL and not (compares or chooses_recipe(config.run)):
         check_values(config)  # Before the model and the rows are read for their limits.
     suggests = not settings.names(overrides or [], "model.path")
-    print_choices(config, scope, joined_machine(config), compares=compares, suggests_model=suggests, tables=tables)
+    machine = joined_machine(config)
+    print_choices(config, scope, machine, compares=compares, suggests_model=suggests, tables=tables, brief=True)
     if scope is Scope.ALL and not compares:  # A stage 1 that will not run needs no models and no API keys.
         if overrides is not None:
             check_values(config)

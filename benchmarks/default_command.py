@@ -1,12 +1,13 @@
-"""Times the whole default command, in turn with an earlier release and TRL's plain SFT (`make bench`).
+"""Times the whole default command, in turn with TRL (`make bench`).
 
-    python benchmarks/default_command.py [KEY=VALUE ...] [--train FILE --test FILE] [--release COMMIT]
+    python benchmarks/default_command.py [KEY=VALUE ...] [--train FILE --test FILE]
                                          [--rounds 1] [--trainers ...] [--out FILE] [--keep FOLDER]
 
 A cold run begins with an empty cache of generations, and the warm run after it finds what the cold one has left.
 Neither downloads a model that this machine has used before. TRL trains all weights on the same rows, with the batch
 size and steps that `auto` chooses. It has no rewordings, rehearsal, teacher, checkpoints or evaluation. The
 trainer `sft` does the same in raft-ray. The trainer `trl lora` trains an adapter, and is the yardstick for peak memory.
+The trainer `trl replay` gets all examples of the latest `cold` run, and holds the model by a replayed KL.
 Every ratio is this checkout's figure divided by the other's.
 """
 
@@ -15,7 +16,6 @@ from __future__ import annotations
 import argparse
 import json
 import shutil
-import subprocess
 import sys
 import tempfile
 from functools import partial
@@ -43,22 +43,11 @@ from raft_ray.config.scope import Scope
 from raft_ray.storage.files import cached_models
 
 ROOT = Path(__file__).parents[1]
-TRAINERS = ("cold", "release cold", "warm", "release warm", "sft", "trl", "trl lora")
+TRAINERS = ("cold", "trl replay", "warm", "sft", "trl", "trl lora")
 WHOLE = "whole command, s"
 WRITTEN = "until the model is written, s"
 MEMORY = "peak memory, GiB"
 SFT = ["distill.method=sft", "distill.rehearsal.rows=0", "distill.rewordings=0", "eval.enabled=false"]
-
-
-def checked_out(commit: str, folder: Path) -> Path:
-    """Returns a folder with the files of `commit`. Raises `TrainerFailed` if this repository lacks it."""
-    if not folder.exists():
-        archive = folder.with_suffix(".tar")
-        done = subprocess.run(["git", "archive", "-o", archive, commit], cwd=ROOT, capture_output=True, text=True)
-        if done.returncode:
-            raise TrainerFailed(f"--release {commit}: {done.stderr.strip()}; run it in a whole clone")
-        shutil.unpack_archive(archive, folder)
-    return folder
 
 
 def prepare_cache(cache: Path, *, cold: bool) -> None:
@@ -75,13 +64,17 @@ def prepare_cache(cache: Path, *, cold: bool) -> None:
             (cache / entry.name).symlink_to(entry)
 
 
-def measure(trainer: str, keys: list[str], release: str, folder: Path) -> Figures:
+def measure(trainer: str, keys: list[str], folder: Path) -> Figures:
     """Runs one trainer in `folder`, and returns the figures by the names of the table's rows."""
     run_dir = Path(tempfile.mkdtemp(prefix=f"{trainer.replace(' ', '-')}-", dir=folder)) / "run"
     keys = [*keys, f"run.dir={run_dir}"]
     keys += SFT if trainer == "sft" else []
-    checkout = checked_out(release, folder / "release") if trainer.startswith("release") else None
-    if trainer.startswith("trl"):
+    if trainer == "trl replay":
+        if not (own := max(folder.glob("cold-*/run/model"), key=lambda model: model.stat().st_mtime, default=None)):
+            raise TrainerFailed("no cold run has written its examples; measure both, or use the same --keep FOLDER")
+        command = [sys.executable, str(ROOT / "benchmarks" / "peers" / "trl_replay.py"), str(own.parent), str(run_dir)]
+        variables = cpu_environment(keep_memory=True)
+    elif trainer.startswith("trl"):
         config = settings.load("auto", keys)
         choose_settings(config, Scope.ALL)
         settings.save(config, run_dir.with_suffix(".yaml"))
@@ -90,11 +83,11 @@ def measure(trainer: str, keys: list[str], release: str, folder: Path) -> Figure
         # An allocator that keeps freed memory is faster, but raises the peak.
         variables = cpu_environment(keep_memory=trainer == "trl")
     else:
-        cache = folder / ("release-cache" if checkout else "sft-cache" if trainer == "sft" else "cache")
+        cache = folder / ("sft-cache" if trainer == "sft" else "cache")
         prepare_cache(cache, cold=not trainer.endswith("warm"))
         command = [sys.executable, "-m", "raft_ray", "run", "auto", *keys]
         variables = {"RAFT_RAY_CACHE": str(cache), "RAFT_RAY_REUSE": "1"}
-    seen = watch(command, variables, run_dir / "metrics.jsonl", checkout)
+    seen = watch(command, variables, run_dir / "metrics.jsonl", None)
     steps = [json.loads(line) for line in (run_dir / "metrics.jsonl").read_text().splitlines()]
     before = seen.first_line - steps[0]["seconds"]["total"]
     return {
@@ -128,11 +121,11 @@ def quality(path: Path) -> Figures:
 
 def show(rounds: Rounds) -> None:
     table = medians_table("default command", rounds)
-    of_release = (median_ratio(WHOLE, own, rounds.get(f"release {name}", [])) for name, own in rounds.items())
-    table.add_row("time against the release", *of_release)
     for title, name, other in (
-        ("until the model is written, against TRL", WRITTEN, "trl"),
-        ("step against TRL's", "step, s", "trl"),
+        ("until the model is written, against TRL with a replayed KL", WRITTEN, "trl replay"),
+        ("step against TRL's with a replayed KL", "step, s", "trl replay"),
+        ("until the model is written, against TRL's SFT", WRITTEN, "trl"),
+        ("step against TRL's SFT", "step, s", "trl"),
         ("step against that of sft", "step, s", "sft"),
         ("peak memory against TRL's with LoRA", MEMORY, "trl lora"),
     ):
@@ -147,7 +140,6 @@ def main() -> None:
     parser.add_argument(
         "--test", help="the test questions; a built-in domain has its own, and a table is asked its rows"
     )
-    parser.add_argument("--release", default="727770ec", help="the commit to measure beside this checkout")
     parser.add_argument("--rounds", type=int, default=1)
     parser.add_argument("--trainers", nargs="+", choices=TRAINERS, default=TRAINERS)
     parser.add_argument("--out", type=Path, help="a JSON file that keeps the measurements")
@@ -156,15 +148,15 @@ def main() -> None:
     own_test = arguments.train if arguments.train.startswith("domain:") else "null"
     sources = {"train": arguments.train, "test": arguments.test or own_test}
     keys = [f"data.{split}={Path(name).absolute() if Path(name).exists() else name}" for split, name in sources.items()]
-    keys += [f"model.path={DEFAULT_MODEL}", *arguments.overrides]  # Releases choose different models.
-    options = {"overrides": arguments.overrides, "rows": Path(arguments.train).name, "release": arguments.release}
+    keys += [f"model.path={DEFAULT_MODEL}", *arguments.overrides]
+    options = {"overrides": arguments.overrides, "rows": Path(arguments.train).name}
     saved = Measurements(arguments.out, options)
     turns = list(product(range(arguments.rounds), arguments.trainers))
     with tempfile.TemporaryDirectory() as temporary:
         folder = Path(arguments.keep or temporary).absolute()
         folder.mkdir(parents=True, exist_ok=True)
         for index, trainer in track(turns, "measuring", refresh_per_second=1):
-            saved.take(index, "auto", trainer, partial(measure, trainer, keys, arguments.release, folder))
+            saved.take(index, "auto", trainer, partial(measure, trainer, keys, folder))
     show(saved.workloads["auto"])
     saved.exit_if_incomplete()
 

@@ -1,6 +1,6 @@
 # RAFT+, which is RAFT with rehearsal, written messages and damped updates, fitted to your data, model and machine (docs/auto.md):
 #   raft-ray run auto data.train=train.csv data.test=test.csv
-# The run's first lines say what was chosen and why. Any key that you set wins.
+# `raft-ray show-config` says what is chosen and why. Any key that you set wins.
 run:
   dir: runs/auto
   auto:

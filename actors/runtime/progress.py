@@ -1,4 +1,4 @@
-"""Progress of a run: one bar per phase on a terminal, and a line now and then in a file or a CI log."""
+"""Progress of a run: one bar per stage on a terminal, and a line now and then in a file or a CI log."""
 
 from __future__ import annotations
 
@@ -77,7 +77,9 @@ class _Bars(Progress):
 
 
 class Bars:
-    """A context manager that shows a progress bar for each phase of a run.
+    """A context manager that shows a progress bar for each stage of a run.
+
+    A phase that is named `STAGE: PART` takes the place of that stage's finished parts.
 
     Without a terminal, each phase prints a line at its first start and at each end, and occasionally in between,
     sooner if it advances.
@@ -114,10 +116,11 @@ class Bars:
         one.
         """
         if phase in self._tasks and done == 0 and self._progress.tasks[self._tasks[phase]].finished:
+            self._fit(phase)
             self._progress.reset(self._tasks[phase], visible=True)
             self._said[phase] = self._clock(), 0  # A log says only once that the phase has started.
         if phase not in self._tasks:
-            self._fit()
+            self._fit(phase)
             self._tasks[phase] = self._progress.add_task(phase, total=max(total, 1), note=note)
         self._progress.update(self._tasks[phase], completed=done, total=max(total, 1), note=note)
         if not self.console.is_terminal:
@@ -155,8 +158,12 @@ class Bars:
         self._said[phase] = now, done
         self.console.print(plain(f"{phase}: {line}".rstrip()))
 
-    def _fit(self) -> None:
-        """Hide the oldest finished bars where the terminal has no line for one more: it would cut off the newest."""
+    def _fit(self, phase: str) -> None:
+        """Hides the finished bars of the stage of `phase`, and the oldest others if the terminal has no line for it."""
+        stage = phase.partition(":")[0]
+        for task in self._progress.tasks:
+            if task.finished and task.description.partition(":")[0] == stage:
+                self._progress.update(task.id, visible=False)
         shown = [task for task in self._progress.tasks if task.visible]
         finished = (task for task in shown if task.finished)
         for task in islice(finished, max(0, len(shown) - self.console.height + 3)):

@@ -46,6 +46,7 @@ def choose_settings(
     compares: bool = False,
     suggests_model: bool = True,
     tables: RunTables | None = None,
+    brief: bool = False,
 ) -> list[str]:
     """Fills in the keys of `config.run.auto` in place and empties that list. A resumed run keeps its stored values.
 
@@ -56,6 +57,7 @@ def choose_settings(
         compares: the command is a comparison, whose other methods must fit into memory as well.
         suggests_model: name a larger model that the GPUs have room for, if the run trains a default model.
         tables: receives the tables that are read.
+        brief: leave out the lines that a user need not read before a run.
 
     Returns:
         One line for each group of chosen keys, with their values and the reason.
@@ -110,7 +112,7 @@ def choose_settings(
     choose_batches(chooser, profile)
     choose_rate(chooser, profile)
     config.run.auto = []
-    return chooser.lines
+    return chooser.main_lines() if brief else chooser.lines
 
 
 def _is_changed(config: Config, key: str) -> bool:

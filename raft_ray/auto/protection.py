@@ -38,7 +38,8 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
     if not profile.rows or not (distill.rehearsal.rows or "distill.rehearsal.rows" in config.run.auto):
         return
     if obstacle := _damping_obstacle(config.learner, profile):
-        chooser.propose({"distill.damping.rank": 0}, f"Updates are not damped, so more facts may be lost ({obstacle})")
+        reason = f"Updates are not damped, so more facts may be lost ({obstacle})"
+        chooser.propose({"distill.damping.rank": 0}, reason, matters=True)
     else:
         rank = min(DAMPING_RANK, profile.mlp_width // 2)
         chooser.propose({"distill.damping.rank": rank}, "Updates avoid the directions that other text uses")

@@ -256,7 +256,11 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     replays_each = (
         config.distill.method.spec.replay_weight and config.distill.rehearsal.rows == learner.global_batch_size
     )
-    chooser.propose({"learner.global_batch_size": batch}, f"There are {counted}{' to train' if is_skill else ''}")
+    chooser.propose(
+        {"learner.global_batch_size": batch},
+        f"There are {counted}{' to train' if is_skill else ''}",
+        matters=bool(profile.later_turns),
+    )
     if replays_each:
         config.distill.rehearsal.rows = learner.global_batch_size
 

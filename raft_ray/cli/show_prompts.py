@@ -21,6 +21,7 @@ from raft_ray.system.printable import plain, printable
 
 if TYPE_CHECKING:
     from raft_ray.checks.preflight import Prepared
+    from raft_ray.data.run_tables import RunTables
     from raft_ray.models.chat import Chat
     from raft_ray.models.prompts import EncodedRow
 
@@ -58,9 +59,11 @@ def show_prompts(
 def _show(loaded: Config, row: int, *, as_json: bool) -> None:
     for model in loaded.refine.models.values():
         model.api_key_env = None  # No endpoint is asked.
-    left_to_choose = set(loaded.run.auto)
+    from raft_ray.data.run_tables import RunTables
+
+    left_to_choose, tables = set(loaded.run.auto), RunTables()
     with redirect_stdout(sys.stderr if as_json else sys.stdout):
-        print_choices(loaded, _SHOWN)
+        print_choices(loaded, _SHOWN, tables=tables, brief=True)
     check(loaded, _SHOWN)
     # The rows that `auto` would hold out are shown too, since the user checks here how the whole table is read.
     if "eval.table_rows" in left_to_choose:
@@ -68,18 +71,18 @@ def _show(loaded: Config, row: int, *, as_json: bool) -> None:
     if "eval.every" in left_to_choose:
         loaded.eval.every = 0
     if as_json:
-        print_examples(loaded)
+        print_examples(loaded, tables)
     else:
-        print_prompts(loaded, row, Console())
+        print_prompts(loaded, row, Console(), tables)
 
 
-def print_examples(config: Config) -> None:
+def print_examples(config: Config, tables: RunTables | None = None) -> None:
     """Prints each training example as a line of JSON, and the run's notices on standard error."""
     from raft_ray import models
     from raft_ray.checks.preflight import preflight
     from raft_ray.distill.encoding import encode
 
-    prepared = preflight(config, _SHOWN)
+    prepared = preflight(config, _SHOWN, tables=tables)
     _print_notices(prepared, Console(stderr=True))
     decode = models.load_chat(prepared.folder, config.model).tokenizer.decode
     encoded, _ = encode(config, prepared.folder, prepared.train, prepared.tokens)
@@ -104,7 +107,7 @@ def _print_notices(prepared: Prepared, console: Console) -> None:
         console.print(Text(printable(notice), "yellow"), soft_wrap=True)
 
 
-def print_prompts(config: Config, row: int, console: Console) -> None:
+def print_prompts(config: Config, row: int, console: Console, tables: RunTables | None = None) -> None:
     """Prints the prompts of student, teacher and rewriter for one training row.
 
     Uses the row's fused answer or rewrite if the file has one, otherwise its gold answer. Raises as `preflight` does.
@@ -117,7 +120,7 @@ def print_prompts(config: Config, row: int, console: Console) -> None:
     from raft_ray.refine.rewrite_prompts import rewrite_chat
     from raft_ray.refine.roles import load_templates
 
-    prepared = preflight(config, _SHOWN)
+    prepared = preflight(config, _SHOWN, tables=tables)
     if not 0 <= row < len(prepared.train):
         raise ConfigError(f"--row {row}: the training set has rows 0 to {len(prepared.train) - 1}")
     _print_notices(prepared, console)

@@ -10,6 +10,12 @@ from raft_ray.config import Config, settings
 from raft_ray.config.keys import assigned
 from raft_ray.config.references import shown
 
+MAIN_KEYS = {
+    *("model.path", "distill.target", "distill.refusal", "refine.fallback_model", "refine.entailment_model"),
+    *("learner.epochs", "eval.table_rows", "eval.keep", "rollout.num_gpus", "teacher.path"),
+}
+"""A run shows the choices of these keys. They decide what is trained and measured, and on which devices."""
+
 
 @dataclass
 class Chooser:
@@ -23,13 +29,28 @@ class Chooser:
     compares: bool = False
     """The config is that of a comparison."""
 
-    def propose(self, values: Mapping[str, Any], reason: str) -> None:
+    details: set[str] = field(default_factory=set)
+    """Those of `lines` that a user need not read before a run."""
+
+    def propose(self, values: Mapping[str, Any], reason: str, *, matters: bool = False) -> None:
         """Applies automatically chosen settings to the config, and records them with `reason` in a line for the user.
 
         `values` maps dotted config keys to values. Only the keys that `run.auto` leaves to automatic choice are set.
+        The line is a detail, unless it `matters` or sets one of `MAIN_KEYS`.
         """
         taken = {key: value for key, value in values.items() if key in self.config.run.auto}
         for key, value in taken.items():
             settings.set_value(self.config, key, value)
         if taken:
             self.lines.append(f"{reason}: {' '.join(assigned(key, shown(value)) for key, value in taken.items())}")
+            if not matters and MAIN_KEYS.isdisjoint(taken):
+                self.details.add(self.lines[-1])
+
+    def main_lines(self) -> list[str]:
+        """Returns the lines that are no details, and one that says where to find the others."""
+        if not self.details:
+            return self.lines
+        more = (
+            f"{len(self.details)} more choices are in the run's config.yaml; `raft-ray show-config` gives their reasons"
+        )
+        return [*(line for line in self.lines if line not in self.details), more]

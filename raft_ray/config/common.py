@@ -116,7 +116,8 @@ class ModelConfig:
     dtype: Dtype = Dtype.bfloat16
     """The precision of rollout and teacher weights; the learner computes in it, with master weights in float32."""
     context: PositiveInt | None = None
-    """Longest prompt + response; null takes the model's own limit."""
+    """The most tokens of a prompt and its response. The presets fit it to your rows (`run.auto`), and otherwise null
+    takes the model's own limit."""
     thinking: bool = False
     """The model thinks before it answers, where its chat template knows that choice: in rollouts, teacher, stage 1 and
     evaluation, and by default once it is exported. What it thought is never scored. Rows without thinking train an

@@ -173,8 +173,9 @@ class DampingConfig:
     """Restricts updates to input directions that the table uses and rehearsed text does not."""
 
     rank: NonNegativeInt = 0
-    """The number of such directions in each layer. Only the upper MLPs' output matrices are trained then, or the
-    layers of `learner.lora`. It needs rehearsal. 0 is off."""
+    """The number of input directions to which each layer's update is confined: those that the table uses and rehearsed
+    text does not. Only the upper MLPs' output matrices are trained then, or the layers of `learner.lora`. It needs
+    rehearsal. 0 is off."""
 
 
 @dataclass

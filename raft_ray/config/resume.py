@@ -43,7 +43,7 @@ _CHECKPOINT = {
 _FROM_FIRST_STEP = {
     *("learner.beta1", "learner.beta2", "distill.ema_beta", "distill.rewordings"),
     *("distill.reworder", "distill.neighbours.count", "distill.neighbours.general"),
-    *("distill.pool.count", "distill.refusal"),
+    *("distill.pool.count", "distill.refusal", "distill.rehearsal.count"),
     *("teacher.template", "teacher.reference", "teacher.reference_turns"),
 }
 """Keys that cannot change after the first step. A moving average's bias correction needs its original β, and the

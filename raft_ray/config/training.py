@@ -233,7 +233,8 @@ class LoraConfig:
     """An adapter of low rank is trained instead of the weights: `W + s B A`, with frozen W (peft)."""
 
     rank: NonNegativeInt = 0
-    """The LoRA rank; 0 trains all weights. An adapter needs about ten times the `learner.lr` of full fine-tuning."""
+    """The LoRA rank. With 0, the weights themselves are trained: all of them, or with `distill.damping.rank` the upper
+    MLPs' output matrices. An adapter needs about ten times the `learner.lr` of full fine-tuning."""
     alpha: PositiveInt = 32
     """Sets the adapter's scale: s = alpha / rank."""
     dropout: DecayRate = 0.0

@@ -177,13 +177,7 @@ def _settings(config: Config) -> Stream:
 
 def _select(config: Config, lines: list[Line]) -> list[Line]:
     """Cuts the answers at their token limit, which encoding them again may exceed."""
-    rehearsal = config.distill.rehearsal
-    if len(lines) != rehearsal.count:
-        raise RaftError(
-            f"{FILE}: {len(lines)} prompts, not distill.rehearsal.count={rehearsal.count}; go on with what the run "
-            "began with"
-        )
-    return [line | {"answer_tokens": rehearsal.max_new_tokens} for line in lines]
+    return [line | {"answer_tokens": config.distill.rehearsal.max_new_tokens} for line in lines]
 
 
 REHEARSAL = StreamSource(

@@ -1,8 +1,10 @@
 """The tutorial's notebook on the tiny model, and the ways to use the two models that it trains."""
 
 import json
+import re
 import shlex
 import shutil
+import subprocess
 import sys
 from contextlib import chdir, redirect_stdout
 from io import StringIO
@@ -83,6 +85,24 @@ def test_the_printed_command_serves_the_evaluations_answers(notebook, tmp_path):
             )
             # The random model writes parts of characters, which a server holds back at the end.
             assert reply.choices[0].message.content.rstrip("\ufffd") == answer.rstrip("\ufffd")
+
+
+def test_a_run_shows_its_main_choices_and_counts_the_others(notebook):
+    assert "data.teaches=knowledge" in notebook.printed
+    assert "learner.beta2" not in notebook.printed
+    assert "more choices are in the run's config.yaml" in notebook.printed
+
+
+def test_the_peer_with_a_replayed_kl_trains_on_the_steps_of_a_run(notebook, tmp_path):
+    peer = EXAMPLES.with_name("benchmarks") / "peers" / "trl_replay.py"
+    run_dir = notebook.first.run_dir
+    done = subprocess.run(
+        [sys.executable, peer, run_dir, tmp_path], cwd=notebook.folder, capture_output=True, text=True
+    )
+
+    assert done.returncode == 0, done.stderr[-2000:]
+    assert len(lines(tmp_path / "metrics.jsonl")) == len(lines(run_dir / "metrics.jsonl"))
+    assert 0 < float(re.search(r"'train_loss': '?([\d.]+)", done.stdout)[1]) < 10
 
 
 def test_a_corrected_workbook_is_prepared_and_trained_beside_a_replay(notebook, hub_model, tmp_path):

@@ -44,6 +44,23 @@ def test_work_on_few_items_has_no_bar() -> None:
     assert out.getvalue().strip().splitlines() == ["many: started", "many: 25/25 in 0 s"]
 
 
+def test_a_terminal_has_one_bar_for_each_stage():
+    out = io.StringIO()
+    with Bars(Console(file=out, width=100, force_terminal=True, color_system=None)) as bars:
+        for phase in (
+            "Ray starts",
+            "Synthesis: subjects",
+            "Synthesis: messages",
+            "Synthesis: subjects",
+            "Stage 2: raft",
+        ):
+            bars.update(phase, 0, 1)
+            bars.update(phase, 1, 1)
+    last_frame = out.getvalue().rpartition("\x1b[2K")[2]
+
+    assert re.findall(r"Ray starts|\w[\w ]*: \w+", last_frame) == ["Ray starts", "Synthesis: subjects", "Stage 2: raft"]
+
+
 def test_a_terminal_keeps_the_newest_bars_and_those_that_go_on() -> None:
     out = io.StringIO()
     with Bars(Console(file=out, width=100, height=6, force_terminal=True)) as bars:

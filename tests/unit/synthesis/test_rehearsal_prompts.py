@@ -156,16 +156,13 @@ def test_the_asked_for_share_of_the_prompts_ends_with_a_form_by_seed() -> None:
 # The file and the rows
 
 
-def test_the_file_must_have_all_prompts_and_its_answers_keep_their_token_limit(tmp_path: Path, chat: Chat) -> None:
+def test_stored_answers_keep_their_token_limit(tmp_path: Path, chat: Chat) -> None:
     made = config("distill.rehearsal={count: 2, kind: replay_kl, max_new_tokens: 2}")
     line = {"messages": [{"role": "user", "content": "What is rain?"}], "answer": "Water that falls."}
     rows = partial(encode_stream, REHEARSAL.stream(made), Synthesis(made, chat, 512, None, None), tmp_path, 7)
 
     write_lines(tmp_path / FILE, [line, line])
     assert [(row.row, len(row.response), row.answer) for row in rows()] == [(7, 2, []), (8, 2, [])]
-    write_lines(tmp_path / FILE, [line])
-    with pytest.raises(RaftError, match=r"distill\.rehearsal\.count=2"):
-        list(rows())
 
 
 def test_answers_that_end_while_the_model_thinks_are_not_replayed() -> None:
