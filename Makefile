@@ -4,20 +4,16 @@
 #   DEVICE       cpu or gpu: the build of torch and vLLM. An environment keeps its build, and a new one takes gpu where a
 #                usable GPU is. Naming the other build replaces the environment.
 #   VENV         the environment's folder
-#   PYTHON       the interpreter that .venv is made with; by default the system's Python 3.11, 3.12 or 3.13 if it has venv
-#                and headers, else one of these versions on the PATH, else python3
+#   PYTHON       the interpreter that .venv is made with; by default the version in .python-version
 #   BYTECODE     `make BYTECODE=` compiles no package beforehand; what make's commands import is compiled then.
 #   TORCH_INDEX  an extra package index that holds torch's CPU build. Where the ordinary index has it already,
 #                an index that cannot be reached does no harm; `make TORCH_INDEX=` leaves it out.
 #   JOBS         test processes side by side; each starts a Ray of its own and takes up to 6 GiB. 0 is no process but
 #                make's own, for a debugger.
 
-# Distributions build Python with profile-guided optimisation and pyenv does not; most of a short run is imports.
-PYTHONS := python3.11 python3.12 python3.13
-CANDIDATES := $(foreach name,$(PYTHONS),$(if $(wildcard /usr/include/$(name)/Python.h),/usr/bin/$(name))) $(PYTHONS)
+PYTHON_VERSION := $(file < .python-version)
 # An activated environment leads to its base interpreter, which outlives the environment's replacement.
-PYTHON ?= $(shell for python in $(CANDIDATES) python3; do \
-	$$python -c 'import ensurepip, sys; print(sys._base_executable)' 2>/dev/null && exit; done; echo python3)
+PYTHON ?= $(shell python$(PYTHON_VERSION) -c 'import sys; print(sys._base_executable)' 2>/dev/null || echo python3)
 BYTECODE ?= --compile-bytecode
 TORCH_INDEX ?= https://download.pytorch.org/whl/cpu
 
@@ -46,6 +42,8 @@ CPU_VENV := $(VENV)$(if $(filter gpu,$(DEVICE)),-cpu)
 LOCK := requirements/$(DEVICE).lock
 CPU_LOCK := requirements/cpu.lock
 GPU_LOCK := requirements/gpu.lock
+# What the standard build of torch needs beside the CPU lock.
+CUDA_LOCK := requirements/cuda.lock
 # Beside the environment, for the test of what exports say to it.
 OLD_LOCK := requirements/transformers4.lock
 # Beside it as well, for the tests of trackers and embedders.
@@ -163,10 +161,13 @@ remove-other-build:
 	@echo '$(VENV) has the $(OTHER_BUILD) build, and is made again with the $(DEVICE) build'
 	rm -rf $(VENV)
 
-$(STAMP): $(LOCK) $(OLD_LOCK) $(EXTRAS_LOCK) $(PEERS_LOCK) $(DOCS_LOCK) pyproject.toml $(if $(OTHER_BUILD),remove-other-build)
-	@$(PYTHON) -c 'import sys; sys.exit(sys.version_info < (3, 11))' || \
-		{ echo 'error: $(PYTHON) is older than Python 3.11; set it with make PYTHON=/path/to/python3.11' >&2; exit 1; }
+$(STAMP): $(LOCK) $(CUDA_LOCK) $(OLD_LOCK) $(EXTRAS_LOCK) $(PEERS_LOCK) $(DOCS_LOCK) pyproject.toml $(if $(OTHER_BUILD),remove-other-build)
+	@$(PYTHON) -c 'import sys; sys.exit(not sys.version.startswith("$(PYTHON_VERSION)."))' || \
+		{ echo 'error: $(PYTHON) is not Python $(PYTHON_VERSION); set it with make PYTHON=/path/to/python$(PYTHON_VERSION)' >&2; exit 1; }
 	test -x $(BIN)/pip || $(PYTHON) -m venv $(VENV)
+	@test -d $(VENV)/lib/python$(PYTHON_VERSION) || \
+		{ echo 'error: $(VENV) was made with another Python than $(PYTHON_VERSION); run make clean first' >&2; exit 1; }
+	$(PIP) uv
 	@touch $(VENV)/.$(DEVICE)
 ifeq ($(DEVICE),gpu)
 	@echo 'installing the packages of $(LOCK), with several GB of CUDA libraries'
@@ -175,12 +176,11 @@ else
 # torch goes first and by itself, so that only this one package is looked for in TORCH_INDEX.
 	$(PIP) $(if $(BYTECODE),,--no-compile) --retries 1 $(if $(TORCH_INDEX),--extra-index-url $(TORCH_INDEX)) \
 		$$(grep '^torch==' $(LOCK))
-# Another build of torch works only if its own libraries were installed beforehand. If not, it must not block a retry.
-	@test -d $(PACKAGES)/torch-*+cpu.dist-info || $(BIN)/python -c 'import torch' 2>/dev/null || { \
-		$(BIN)/python -m pip uninstall -qq -y torch; \
-		echo "error: pip found no CPU build of torch; give an index that has one with make TORCH_INDEX=..." >&2; exit 1; }
+# The standard build of torch runs on a CPU as well, but it cannot be imported without its CUDA libraries.
+	@test -d $(PACKAGES)/torch-*+cpu.dist-info || { \
+		echo 'no index has the CPU build of torch; installing 3 GB of CUDA libraries for the standard build'; \
+		$(call install,-r $(CUDA_LOCK)); }
 endif
-	$(PIP) uv
 	@$(call install,-r $(LOCK),$(BYTECODE))
 	@$(call install,--upgrade --target $(VENV)/transformers4 -r $(OLD_LOCK),$(BYTECODE))
 	@$(call install,--upgrade --target $(VENV)/extras -r $(EXTRAS_LOCK))
@@ -189,13 +189,10 @@ endif
 	$(PIP) --no-build-isolation -e .
 	@touch $@
 
-# Run in an environment that was resolved by hand (see CONTRIBUTING.md).
+# ARGS=--upgrade takes the latest release of every package.
 lock:
-	$(CPU_VENV)/bin/python requirements/lock.py cpu > $(CPU_LOCK).new && mv $(CPU_LOCK).new $(CPU_LOCK)
-	PATH=$(abspath $(BIN)):$$PATH python requirements/lock.py gpu > $(GPU_LOCK).new
-	PATH=$(abspath $(BIN)):$$PATH python requirements/overlaps.py $(GPU_LOCK).new && mv $(GPU_LOCK).new $(GPU_LOCK)
-	PATH=$(abspath $(BIN)):$$PATH python requirements/lock.py extras > $(EXTRAS_LOCK).new && \
-		mv $(EXTRAS_LOCK).new $(EXTRAS_LOCK)
+	PATH=$(abspath $(BIN)):$$PATH python requirements/lock.py $(ARGS)
+	PATH=$(abspath $(BIN)):$$PATH python requirements/overlaps.py $(GPU_LOCK)
 
 # The report's test opens it in a real browser.
 browser:

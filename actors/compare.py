@@ -11,8 +11,6 @@ recorded and the others go on; a resumed comparison tries it again, and takes fi
 they are. A finished training keeps its model and loses its checkpoints.
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 from dataclasses import dataclass, field, replace

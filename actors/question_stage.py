@@ -4,8 +4,6 @@ It comes before the run is settled, since the number and the lengths of the rows
 with documents imports Ray here.
 """
 
-from __future__ import annotations
-
 from functools import partial
 from pathlib import Path
 

@@ -7,8 +7,6 @@ leaves its result in the run folder. A resumed run takes up that result instead 
 inputs (`raft_ray.runs.stage_inputs`) are the same.
 """
 
-from __future__ import annotations
-
 import shlex
 import time
 from dataclasses import replace

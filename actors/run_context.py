@@ -1,7 +1,5 @@
 """Holds a run's folder, its cluster and its progress bars for as long as its stages work."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
 from itertools import chain

@@ -5,8 +5,6 @@ the engine's log-probabilities with the learner's. The last check is a whole run
 chooses. Without a GPU, the checks that need none run on the CPU.
 """
 
-from __future__ import annotations
-
 import math
 import shutil
 from collections.abc import Callable, Iterator

@@ -1,7 +1,5 @@
 """Runs stage 2 of one method from the driver: starts the pipeline and the learners, and reports how they ended."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from contextlib import suppress
 from dataclasses import dataclass, replace

@@ -1,7 +1,5 @@
 """Encodes the rows of one training: the table, and the texts that a model writes for it."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from pathlib import Path
 

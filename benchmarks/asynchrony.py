@@ -8,8 +8,6 @@ over all rounds and writes JSON. Where all roles share the same few cores, overl
 sum of its work; with an accelerator for each role it can.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import statistics

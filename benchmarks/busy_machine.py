@@ -5,8 +5,6 @@
 By default it trains twelve steps of SFT. The busy process is an endless loop at the training's own priority.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

@@ -7,8 +7,6 @@ with an error unless every row was trained exactly once per epoch and the result
 run without deaths. The seed decides who dies when; it is printed and written with the result.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

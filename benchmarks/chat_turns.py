@@ -5,8 +5,6 @@
 The learner's pass is that of the cross-entropy on every turn. Its memory is what the graph keeps for the backward pass.
 """
 
-from __future__ import annotations
-
 import argparse
 import pickle
 import tempfile

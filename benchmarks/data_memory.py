@@ -6,8 +6,6 @@ Prints, for each format, the process's resident memory after the first 1,000 row
 read back, in MiB. It must grow by less than 10%: exits with 1 where it does not.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import multiprocessing

@@ -11,8 +11,6 @@ The trainer `trl replay` gets all examples of the latest `cold` run, and holds t
 Every ratio is this checkout's figure divided by the other's.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

@@ -5,8 +5,6 @@
 The file's pages are repeated to 200 and to 2,000 pages, and the two are read in turn.
 """
 
-from __future__ import annotations
-
 import argparse
 import tempfile
 import time

@@ -9,8 +9,6 @@ the domains' own make together, which is too narrow where two RUNs are seeds of 
 domain has are averaged; the others are named.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 from collections.abc import Mapping, Sequence

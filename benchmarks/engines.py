@@ -6,8 +6,6 @@ On the GPU, or on the CPU where there is none. The last line that it prints is a
 weights are after three steps from those of the first one, as a share of the way that these went; or why it is left out.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

@@ -7,8 +7,6 @@ exchanging two numbers, and must be refused. The others put in a synonym and mus
 written by a model, and an edit's label follows from its list. Every rule is used about equally often.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import random

@@ -7,8 +7,6 @@ finished training is added to `results.json`, and the table and the picture are 
 The same command continues after an interruption, also on another machine that has that file.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

@@ -5,8 +5,6 @@
 `llama-server` must be on the PATH. The questions are the run's test questions. `docs/serving.md` shows the conversion.
 """
 
-from __future__ import annotations
-
 import argparse
 import subprocess
 import sys

@@ -11,8 +11,6 @@ attention, the losses and what checkpointing computes again. `--tiny` does all o
 be, and says what is left out there. Prints a table and writes `benchmark-gpu.json`.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import json

@@ -7,8 +7,6 @@ models. Each line names its training row in FOLDER, which `result_tables.py` des
 `faithful` rewrites, and refuse the `changed` and the `false` ones. The keys go to the preset `auto`.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 from collections import Counter

@@ -5,8 +5,6 @@
 Each file is the `compare.json` of one seed. Where two files of a domain have the same seed and row, the first counts.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 from pathlib import Path

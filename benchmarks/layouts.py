@@ -5,8 +5,6 @@
 It needs no GPU and no download, since the planner reads only the models' shapes.
 """
 
-from __future__ import annotations
-
 import json
 import re
 import tempfile

@@ -3,8 +3,6 @@
 Knows nothing about what runs.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import statistics

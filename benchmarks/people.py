@@ -6,8 +6,6 @@ A run sees only its table. Each finished one is added to `people.json`, and the 
 interruption.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import shutil

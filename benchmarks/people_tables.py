@@ -1,7 +1,5 @@
 """The tables of `people.py`, each with questions that were written without regard to this project's recipe."""
 
-from __future__ import annotations
-
 import csv
 import json
 import random

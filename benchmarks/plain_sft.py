@@ -7,8 +7,6 @@ cheap on a CPU. Answers are generated greedily by transformers and graded as the
 base model's answers that the run has stored. Each rate prints one line of JSON.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 from dataclasses import replace
@@ -66,7 +64,7 @@ def accuracy(model: Any, config: Config, test: list[Row]) -> float:
         ids = model.generate(**inputs, max_new_tokens=limit, do_sample=False, eos_token_id=chat.stop_ids)
         responses += chat.tokenizer.batch_decode(ids[:, inputs["input_ids"].shape[1] :], skip_special_tokens=True)
     grader = Grader(written_metric(config.eval, test), config.eval.entailment_model)
-    return fmean(map(grader, responses, [row.answers for row in test], options_of(test)))
+    return fmean(map(grader, responses, [row.answers for row in test], options_of(test), strict=False))
 
 
 def main() -> None:

@@ -8,8 +8,6 @@ own model and takes three steps or scores three batches: by how much its residen
 the plan's number, and written to `benchmark-plan.json`.
 """
 
-from __future__ import annotations
-
 import argparse
 import gc
 import json

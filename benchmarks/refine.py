@@ -9,8 +9,6 @@ filter and the guards included; what both need once (start of the engine) is lef
 call of the engine to the last file. Tokens are those generated.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import statistics

@@ -7,8 +7,6 @@ guards, embeddings and the filter; no fusion, no gap. Prints each process's memo
 written, and at the end, and writes a picture and JSON.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import re

@@ -9,8 +9,6 @@ longer answers; other keys can be overridden. Runs lie in `--work`, and a second
 Prints the table, and writes it to `OUT/benchmark-refinement.md` and all numbers to `OUT/benchmark-refinement.json`.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -5,8 +5,6 @@ prose are tested on the training rows, in questions that a language model reword
 `document` and the `questions` that people wrote about it.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

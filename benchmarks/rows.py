@@ -10,8 +10,6 @@ question have at most so many words. `--sentence` says the answers in a sentence
 answer must state (`answers`).
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 from collections.abc import Iterator

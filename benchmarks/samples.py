@@ -1,7 +1,5 @@
 """Made-up rows of random tokens and what a rollout and a teacher made of them: the data of a training step."""
 
-from __future__ import annotations
-
 import numpy as np
 
 from raft_ray.distill.order import SampleId

@@ -10,8 +10,6 @@ which has IFEval as well.
 What is there already is not trained again, and is refused if it was trained with other keys.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import subprocess

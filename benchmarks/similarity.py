@@ -9,8 +9,6 @@ guards, which need no embedder. Answers of one or two words are left out: the fi
 (`refine.similarity_on`).
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 from pathlib import Path

@@ -10,8 +10,6 @@ of a run. In `scaling` a few processes wait for all rollout actors, since a thou
 called as if it were alone. Prints a table and writes JSON and a picture to --out (benchmarks/results/).
 """
 
-from __future__ import annotations
-
 import argparse
 import asyncio
 import json

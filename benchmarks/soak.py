@@ -6,8 +6,6 @@ Trains RAFT on the tiny model with `max_staleness=1` and two rollout actors. Pri
 training, when a fifth of its steps were done, and at its end, and writes a picture and JSON.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import tempfile

@@ -9,8 +9,6 @@ and each ratio the median of the rounds' ratios. Memory is the peak of the propo
 Every measurement is printed at once. With `--out` it is also saved, and the same command continues after the last one.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

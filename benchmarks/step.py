@@ -8,8 +8,6 @@ all of them. Prints seconds of forward + backward and of the optimizer, each var
 ratio to the first variant.
 """
 
-from __future__ import annotations
-
 import argparse
 import os
 import statistics

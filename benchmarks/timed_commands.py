@@ -1,7 +1,5 @@
 """Runs whole commands for the speed benchmarks, and keeps and shows their figures."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

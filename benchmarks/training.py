@@ -1,7 +1,5 @@
 """A training by itself: on gold answers, without refinement, baselines or an evaluation."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from actors.run import train

@@ -7,8 +7,6 @@ sender holds bfloat16 and sends float32, so that it copies each tensor, as it do
 bytes plus the growth of the sender's heap. The engine's own weights are not counted.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import os

@@ -5,26 +5,25 @@ ARG VARIANT=gpu
 
 # A devel image: vLLM and DeepSpeed compile some of their GPU operations when they are first used.
 FROM nvidia/cuda:13.0.1-devel-ubuntu24.04 AS base-gpu
-# python3.12 here and python3.11 below: the locks are for both. vLLM's operations for the CPU need libnuma, and Ray's
-# launcher sets workers up by the head's ssh and rsync.
-RUN apt-get update \
-    && apt-get install -y --no-install-recommends python3 python3-dev python3-venv \
-        g++ git libnuma1 openssh-client rsync wget \
-    && rm -rf /var/lib/apt/lists/*
 
-FROM python:3.11-slim-bookworm AS base-cpu
-RUN apt-get update \
-    && apt-get install -y --no-install-recommends g++ git libnuma1 openssh-client rsync wget \
-    && rm -rf /var/lib/apt/lists/*
+FROM debian:bookworm-slim AS base-cpu
 
 FROM base-${VARIANT} AS image
 ARG VARIANT
+ARG PYTHON=3.14
 ARG TORCH_INDEX=https://download.pytorch.org/whl/cpu
 ENV PATH=/opt/venv/bin:$PATH PIP_NO_CACHE_DIR=1 PIP_DISABLE_PIP_VERSION_CHECK=1 RAY_AUTH_MODE=token
 # Ray and vLLM would send usage statistics to their makers.
 ENV RAY_USAGE_STATS_ENABLED=0 VLLM_NO_USAGE_STATS=1
+# vLLM's operations for the CPU need libnuma, and Ray's launcher sets workers up by the head's ssh and rsync.
+RUN apt-get update \
+    && apt-get install -y --no-install-recommends ca-certificates g++ git libnuma1 openssh-client rsync wget \
+    && rm -rf /var/lib/apt/lists/*
+# Neither distribution has this version of Python, so uv installs it where every user can read it.
+COPY --from=ghcr.io/astral-sh/uv:0.14 /uv /usr/local/bin/uv
+RUN UV_PYTHON_INSTALL_DIR=/opt/python uv venv --seed --managed-python --python "$PYTHON" /opt/venv
 # KubeRay 1.3 and Ray's launcher start login shells, which Debian gives a PATH of its own.
-RUN python3 -m venv /opt/venv && echo 'PATH=/opt/venv/bin:$PATH' > /etc/profile.d/raft-ray.sh
+RUN echo 'PATH=/opt/venv/bin:$PATH' > /etc/profile.d/raft-ray.sh
 WORKDIR /opt/raft-ray
 
 # Requirements first, so that a change of the code does not install them again.

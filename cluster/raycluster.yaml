@@ -15,7 +15,7 @@ kind: RayCluster
 metadata:
   name: raft-ray
 spec:
-  rayVersion: 2.60.0
+  rayVersion: 2.61.0
   # Ray's ports run code for whoever reaches them: every pod, every client and the operator need the token.
   authOptions: { mode: token, secretName: raft-ray-token }
   headGroupSpec:

@@ -21,7 +21,7 @@ spec:
   # The run restarts what dies by itself, but its head: then a new cluster goes on from the last checkpoint.
   backoffLimit: 2
   rayClusterSpec:
-    rayVersion: 2.60.0
+    rayVersion: 2.61.0
     # Ray's ports run code for whoever reaches them: every pod, every client and the operator need the token.
     authOptions: { mode: token, secretName: raft-ray-token }
     headGroupSpec:

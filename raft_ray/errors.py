@@ -4,8 +4,6 @@ Every message is one clear line that names the key, row, file, actor or node, an
 line prints it without a traceback; anything that is not a `RaftError` is a defect and keeps its traceback.
 """
 
-from __future__ import annotations
-
 
 class RaftError(Exception):
     """A failure during a run that the user can understand: names actor, node and cause. Exit code 1."""

@@ -5,8 +5,6 @@
 Only each wheel's table of contents is downloaded. Packages without a wheel are not checked.
 """
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import tomllib
@@ -25,7 +23,7 @@ UNUSED = {"build_backend.py"}
 def wheel_urls(lock: str) -> dict[str, str]:
     """Returns the address of each package's wheel for Linux x86-64."""
     command = ["uv", "pip", "compile", lock, "--quiet", "--no-deps", "--format", "pylock.toml"]
-    command += ["--python-version", "3.11", "--python-platform", "x86_64-manylinux_2_34"]
+    command += ["--python-platform", "x86_64-manylinux_2_34"]
     listing = tomllib.loads(subprocess.run(command, check=True, stdout=subprocess.PIPE, text=True).stdout)
     return {package["name"]: package["wheels"][0]["url"] for package in listing["packages"] if package.get("wheels")}
 

@@ -4,8 +4,6 @@ The tests that use Ray share one local cluster in each test process (`pytest -n 
 one config that they vary. Tests that need a cluster of their own end the shared one, and so come after the others.
 """
 
-from __future__ import annotations
-
 import gc
 import os
 import runpy

@@ -13,8 +13,6 @@ while it restarts one, a failed call does not tell whether the old process, with
 Knows nothing about what they work on; `actors.distill.flow` drives each actor in a loop of its own.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import logging

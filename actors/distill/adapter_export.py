@@ -4,8 +4,6 @@ A finished run has already written its adapter. For an unfinished run or an earl
 from a checkpoint, without loading the base weights.
 """
 
-from __future__ import annotations
-
 import contextlib
 import sys
 import tempfile

@@ -10,8 +10,6 @@ forward passes, whose roundings padding decides. Who waits for whom: under ZeRO-
 from all ranks, so that ranks with fewer passes add idle ones.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from typing import Any

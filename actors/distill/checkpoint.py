@@ -14,8 +14,6 @@ into a folder of its own, checking the seal of every file on the way, and the ot
 unpickled that was not sealed. A rank that dies in between takes the group with it.
 """
 
-from __future__ import annotations
-
 import contextlib
 import logging
 import os

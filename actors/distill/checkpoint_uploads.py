@@ -10,8 +10,6 @@ in TMPDIR, and Ray Train uploads it. The ranks' threads meet in `ray.train.repor
 A rank that dies before the registration leaves the checkpoint before as the newest.
 """
 
-from __future__ import annotations
-
 import shutil
 import tempfile
 from concurrent.futures import Future, wait

@@ -1,7 +1,5 @@
 """Computes the bases of `raft_ray.distill.damping` before step 0, in a Ray task that has the teacher's resources."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from functools import partial
 from pathlib import Path

@@ -7,8 +7,6 @@ moves. The optimizer takes no part, so the training is the same as that of learn
 Shapes: n answer tokens, V vocabulary.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from contextlib import ExitStack
 from functools import partial

@@ -17,8 +17,6 @@ one's place, within its budget; what no restart can mend ends all loops. Batches
 steps, so the oldest step never starves.
 """
 
-from __future__ import annotations
-
 import logging
 from dataclasses import replace
 from functools import partial

@@ -14,8 +14,6 @@ On a restart of the worker group (Ray Train does it) the loop starts again from 
 the pipeline to start over from there.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from contextlib import nullcontext, suppress
@@ -23,7 +21,7 @@ from dataclasses import replace
 from functools import cached_property, partial
 from pathlib import Path
 from time import monotonic
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import ray
@@ -64,7 +62,6 @@ from raft_ray.planning.graph_room import GraphRoom, plan_graph_room
 from raft_ray.system.announce import announce
 from raft_ray.system.machine import this_machine
 
-T = TypeVar("T")
 PATIENCE = 1.5
 """A rank's timeout for calls to the pipeline actor, as a multiple of `learner.timeout`."""
 BACKGROUND_BYTES = 2**28
@@ -248,7 +245,7 @@ class Rank:
         if self.config.eval.keep is Keep.best and self.rank == 0:
             self._call(partial(self.task.pipeline.adopt.remote, self.trained))
 
-    def _unless_interrupted(self, answer: T | None, step: int) -> T:
+    def _unless_interrupted[T](self, answer: T | None, step: int) -> T:
         """Returns `answer`, or saves a checkpoint and raises `Interrupted` if it is None on any rank.
 
         The ranks must agree, since some may have asked the pipeline before the interrupt.

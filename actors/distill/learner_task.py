@@ -1,7 +1,5 @@
 """What the driver gives every learner rank."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from typing import Any, NamedTuple
 

@@ -14,8 +14,6 @@ frozen beside an adapter, under ZeRO-3 no optimizer of PyTorch's, and nothing wi
 and filled again in its place: every view of it, and DeepSpeed has many, stays what it is.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from typing import Any

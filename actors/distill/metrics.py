@@ -3,8 +3,6 @@
 Knows nothing about rows or calls; `actors.distill.pipeline` tells it what begins and ends, and a learner its `Clock`.
 """
 
-from __future__ import annotations
-
 import time
 from collections import defaultdict, deque
 from collections.abc import Callable, Iterator, Mapping

@@ -4,8 +4,6 @@ DeepSpeed joins the parameters of a group into one tensor, of which ranks have a
 that.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from typing import Any
 

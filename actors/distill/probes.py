@@ -5,8 +5,6 @@ reproduce. At evaluations they measure drift on the original model's own answers
 second copy of the model.
 """
 
-from __future__ import annotations
-
 import math
 import sys
 from collections.abc import Callable, Iterator, Sequence

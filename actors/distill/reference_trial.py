@@ -1,7 +1,5 @@
 """Runs the trial of `raft_ray.distill.reference` before step 0, in a Ray task that has the teacher's resources."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 from pathlib import Path

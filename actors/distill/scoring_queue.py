@@ -1,7 +1,5 @@
 """The queue of sampled rollout batches that wait for a teacher. Small ones share a call when teachers fall behind."""
 
-from __future__ import annotations
-
 import asyncio
 from collections import deque
 from typing import NamedTuple

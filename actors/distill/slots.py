@@ -5,8 +5,6 @@ its successor asks for it. So only actors that fit are started; what is missing 
 one.
 """
 
-from __future__ import annotations
-
 import asyncio
 import contextlib
 import math

@@ -1,8 +1,6 @@
 """The start of a training's processes: the pipeline actor, which is given how to make rollout and teacher actors, and
 the learners, Ray Train's workers."""
 
-from __future__ import annotations
-
 import math
 import os
 import tempfile

@@ -18,8 +18,6 @@ the pipeline actor read it there, and learners ask the pipeline actor, so that i
 It knows nothing of what a checkpoint holds (`actors.distill.checkpoint` does).
 """
 
-from __future__ import annotations
-
 import hashlib
 import hmac
 import json
@@ -78,7 +76,7 @@ class RankManifest:
             value: dict[str, Any] = json.loads(text)
             mac = value.pop("mac")
             part = cls(**value)
-        except (ValueError, TypeError, KeyError, AttributeError):
+        except ValueError, TypeError, KeyError, AttributeError:
             return None
         return part if hmac.compare_digest(ascii(mac), ascii(part._mac(key))) else None
 

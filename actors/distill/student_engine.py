@@ -1,8 +1,5 @@
 """Loads and checks the student model, and wraps it in a DeepSpeed engine."""
 
-from __future__ import annotations
-
-import copyreg
 import logging
 from functools import partial
 from typing import Any
@@ -95,10 +92,7 @@ def make_engine(
         bases: the bases of `distill.damping`, if that is on.
     """
     import deepspeed
-    from deepspeed.runtime.zero.config import ZeroStageEnum
 
-    # Python 3.11.2, which Debian 12 has, pickles it as a call of `getattr`. Sealed checkpoints need no such call.
-    copyreg.pickle(ZeroStageEnum, lambda stage: (ZeroStageEnum, (stage.value,)))
     learner = config.learner
     on_gpu = learner.num_gpus > 0
     # Otherwise DeepSpeed tests a compiler on all its ops and builds an inference op, for half a minute or more.

@@ -4,8 +4,6 @@ A restart changes no result. Gets trajectories as an object reference and return
 learners fetch just their own rows and nothing passes through the pipeline.
 """
 
-from __future__ import annotations
-
 import time
 from pathlib import Path
 

@@ -3,8 +3,6 @@
 Both run as a task on the driver's node, whose processes have the environment that the pipeline actor has.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping
 from pathlib import Path
 from typing import Any

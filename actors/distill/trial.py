@@ -2,8 +2,6 @@
 `sync.adapter=hot`, its adapter on an engine. Each is a Ray task whose process ends with it and gives its memory back.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import ray

@@ -1,7 +1,5 @@
 """Answers the requests of `raft_ray.generation.requests` with a vLLM engine."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
 from typing import Unpack

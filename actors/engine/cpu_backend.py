@@ -1,7 +1,5 @@
 """Patches to vLLM's CPU back end that make it match the learner's results and start faster."""
 
-from __future__ import annotations
-
 import logging
 import platform
 from functools import cache

@@ -8,8 +8,6 @@ A factor is named after its layer, as in `model.layers.3.mlp.down_proj.B`. A dam
 `learner.lora` makes it a trained product.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping
 from typing import Any
 

@@ -6,8 +6,6 @@ allocations, and hand them back to the allocator. Allocations that may hold anyt
 kernels' indices, are copied each time.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

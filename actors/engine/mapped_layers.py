@@ -7,8 +7,6 @@ by their values, which works for every architecture and never mistakes a trained
 Shapes: I inputs and O outputs of a layer, P outputs of a part.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterable, Sequence
 from functools import partial

@@ -1,7 +1,5 @@
 """Checks that vLLM can serve a model, before a vLLM engine starts."""
 
-from __future__ import annotations
-
 import re
 import subprocess
 import sys

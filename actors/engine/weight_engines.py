@@ -4,8 +4,6 @@ vLLM's workers import this file as their extension, and so come to know the engi
 are processes that Ray does not know: they are sent packed weights, not references.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import re

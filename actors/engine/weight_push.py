@@ -19,8 +19,6 @@ call; actors never for the pipeline, so there is no circle. A failure is a `Raft
 learner, and Ray Train starts the group of learners again.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping
 from concurrent.futures import FIRST_COMPLETED, FIRST_EXCEPTION, Future, wait
 from typing import Any

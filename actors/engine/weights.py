@@ -1,7 +1,5 @@
 """A model's named tensors as they travel: gathered under ZeRO, packed for Ray's object store, checksummed."""
 
-from __future__ import annotations
-
 import re
 import warnings
 import zlib

@@ -3,8 +3,6 @@
 Measures computed from probabilities are in `actors.generation.score_actor`.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Sequence
 from itertools import groupby
@@ -240,9 +238,9 @@ class EvalActor:
             parts["text"] = text_part(grader.text_score, [marks.text_value for marks in self.marks])
             for sample, marks in zip(samples, self.marks, strict=True):
                 sample["text"] = {grader.text_score.value: marks.text_value}
-        graded = list(map(GradedResponse, asked.domain, texts, grades[grader.metric]))
+        graded = list(map(GradedResponse, asked.domain, texts, grades[grader.metric], strict=False))
         if asked.recall:
-            written = list(map(GradedResponse, asked.recall, self._texts(RECALL), self.recalled))
+            written = list(map(GradedResponse, asked.recall, self._texts(RECALL), self.recalled, strict=False))
             parts["recall"] = recall_part(written, graded)
         elif asked.are_trained:
             parts["recall"] = recall_part(graded, [])

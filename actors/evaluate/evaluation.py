@@ -17,8 +17,6 @@ An actor's process has ended before the next one starts, so no two models are in
 the driver, which passes answers on.
 """
 
-from __future__ import annotations
-
 import json
 import logging
 import time

@@ -1,7 +1,5 @@
 """Asks each model about the facts that the base model knows, on the evaluation's engine."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Sequence
 from dataclasses import dataclass
@@ -37,7 +35,7 @@ def earlier_near_facts(run: RunConfig) -> list[KnownFact]:
         return []
     try:
         return _STORED.validate_json(file.read_bytes()).get("near", FactSet(0, [])).known
-    except (OSError, ValueError):
+    except OSError, ValueError:
         _log.warning("%s: cannot be read, so near facts are measured for the new rows only", file)
         return []
 

@@ -1,7 +1,5 @@
 """Gives a run that teaches knowledge, and has no test file, its test questions in wordings that a model wrote."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from dataclasses import replace
 from pathlib import Path

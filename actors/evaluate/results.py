@@ -1,7 +1,5 @@
 """Writes `eval.json`, and finds which of its results a resumed run can reuse."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -9,8 +9,6 @@ engine is held against transformers before any of them writes; other models are 
 are.
 """
 
-from __future__ import annotations
-
 import asyncio
 import math
 import time

@@ -4,8 +4,6 @@ It has the teacher's resources, and holds one transformers model at a time. A pl
 CPU, three times as fast as vLLM's `prompt_logprobs`.
 """
 
-from __future__ import annotations
-
 import contextlib
 from dataclasses import asdict, replace
 from pathlib import Path

@@ -5,8 +5,6 @@
 The actor also hears from stage 1's workers that they live: Ray Data would wait without end for one that hangs.
 """
 
-from __future__ import annotations
-
 import logging
 import threading
 import time

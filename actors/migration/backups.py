@@ -1,7 +1,5 @@
 """Keeps the files that a migration replaces, so that it can be repeated after a kill."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

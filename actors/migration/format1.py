@@ -5,8 +5,6 @@ config and the rows, after checking the rows against what format 1 did record. E
 which it first copies to `format-1/`, so the whole migration can be repeated.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Iterator, Mapping

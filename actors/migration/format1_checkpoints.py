@@ -3,8 +3,6 @@
 Its files are copied as bytes. Like every checkpoint, the copy is later read as tensors and plain data only.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path
@@ -61,6 +59,6 @@ def _state_if_whole(storage: Storage, name: str) -> dict[str, Any] | None:
     try:
         state: dict[str, Any] = read("state.json")
         parts = [read(f"part-{rank}.json")["files"] for rank in range(state["ranks"])]
-    except (FileNotFoundError, ValueError, KeyError, TypeError):
+    except FileNotFoundError, ValueError, KeyError, TypeError:
         return None
     return state if state.keys() == _STATE and all(part.items() <= sizes.items() for part in parts) else None

@@ -4,8 +4,6 @@ The rows are stored by the command that resumes the run, since only its checks c
 It reads them by the rules that the original `config.yaml` names (`actors.migration.old_readers`).
 """
 
-from __future__ import annotations
-
 from contextlib import closing
 from pathlib import Path
 

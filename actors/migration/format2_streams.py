@@ -1,7 +1,5 @@
 """Gives a training of format 2 its table of streams, which may have reverse questions and practice."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from pathlib import Path
 

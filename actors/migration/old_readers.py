@@ -11,8 +11,6 @@ was trained on. An evaluation reads them in memory. The stored key `data.reader`
 | 1 | also tools, reasoning, earlier turns and Windows-1252 |
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass, replace
 from pathlib import Path

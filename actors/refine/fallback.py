@@ -1,7 +1,5 @@
 """Fetches `refine.fallback_model` once the original model has failed stage 1's trial."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from actors.runtime.downloads import fetch_weights

@@ -5,8 +5,6 @@
 The driver gives each actor one batch, and waits for all of them before it reads the next ones.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import time

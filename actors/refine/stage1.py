@@ -11,8 +11,6 @@ result does not depend on how many workers and engines there are. Ray Data moves
 ahead, and starts dead workers again; no model lives in a worker.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 import warnings

@@ -6,8 +6,6 @@ pipeline actor, and what `scale` has asked for. No token is in it: Ray takes tha
 address must be known from elsewhere, too.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import sys

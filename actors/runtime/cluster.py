@@ -5,8 +5,6 @@ A run joins the cluster it is told of (`run.ray_address`) or the one whose job i
 It authenticates by token, as the clusters of `cluster/` do: whoever reaches Ray's ports can run code.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

@@ -1,7 +1,5 @@
 """The environment variables with which a process computes quickly on the CPU."""
 
-from __future__ import annotations
-
 from raft_ray.config import Config
 from raft_ray.system.machine import SPIN_COUNT
 

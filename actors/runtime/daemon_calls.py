@@ -1,16 +1,11 @@
 """Runs a call that may never return, such as one that waits for a process that has died."""
 
-from __future__ import annotations
-
 import threading
 from collections.abc import Callable
 from concurrent.futures import Future
-from typing import TypeVar
-
-T = TypeVar("T")
 
 
-def call_in_daemon(work: Callable[[], T], name: str) -> Future[T]:
+def call_in_daemon[T](work: Callable[[], T], name: str) -> Future[T]:
     """Returns the future of `work` in a new daemon thread. An executor's thread would keep the process from ending."""
     future: Future[T] = Future()
 

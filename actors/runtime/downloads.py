@@ -1,8 +1,6 @@
 """Brings the weights of hub models to every node before a process waits for them: a download may take an hour, and the
 start of an engine or learner has a time limit."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Iterable, Iterator
 from functools import partial

@@ -1,7 +1,5 @@
 """Tells the user how long a run will take: roughly at its start, and again once its first steps are timed."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean

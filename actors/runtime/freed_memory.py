@@ -3,8 +3,6 @@
 Processes on a CPU keep freed memory (`actors.runtime.cpu_settings`), since new pages would slow a short step down.
 """
 
-from __future__ import annotations
-
 import ctypes
 import time
 from collections.abc import Iterator

@@ -3,8 +3,6 @@
 Whoever waits here is woken by `notify` and by a failure, which they then raise.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 from collections.abc import Callable, Coroutine

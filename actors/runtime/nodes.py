@@ -1,7 +1,5 @@
 """Runs a function or check once on each cluster node that may get work."""
 
-from __future__ import annotations
-
 import os
 import tempfile
 import time

@@ -5,8 +5,6 @@ with process("EvalActor", EvalActor, (folder, config, asked), options, timeout) 
     actor.work("answer", sizes, lambda done, total: report("answers", done, total))
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, nullcontext

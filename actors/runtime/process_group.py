@@ -4,8 +4,6 @@ On a local Ray the rendezvous uses a file. Ray Train's default, PyTorch's TCP st
 authentication.
 """
 
-from __future__ import annotations
-
 import uuid
 from contextlib import suppress
 from dataclasses import dataclass

@@ -1,12 +1,9 @@
 """Progress of a run: one bar per stage on a terminal, and a line now and then in a file or a CI log."""
 
-from __future__ import annotations
-
 import threading
 import time
 from collections.abc import Callable, Iterable, Iterator
 from itertools import islice
-from typing import TypeVar
 
 from rich.console import Console
 from rich.progress import (
@@ -26,8 +23,6 @@ from rich.table import Column, Table
 from rich.text import Text
 
 from raft_ray.system.printable import plain
-
-T = TypeVar("T")
 
 LINE_SECONDS, LINE_SHARE = 10.0, 0.05
 """Without a terminal, the minimum seconds and the minimum change in progress between two lines of a phase."""
@@ -169,7 +164,7 @@ class Bars:
         for task in islice(finished, max(0, len(shown) - self.console.height + 3)):
             self._progress.update(task.id, visible=False)
 
-    def over(self, phase: str, items: Iterable[T], total: int, every: int) -> Iterator[T]:
+    def over[T](self, phase: str, items: Iterable[T], total: int, every: int) -> Iterator[T]:
         """Yields `items`, updating the phase's bar after each `every` of them. Shows no bar if `total` is below
         `every`.
         """

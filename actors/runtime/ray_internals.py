@@ -4,8 +4,6 @@ Import them from here. Each is resolved at its first use, so importing this modu
 `tests/unit/runtime/test_ray_internals.py` checks them, and the private attributes that are read or overridden.
 """
 
-from __future__ import annotations
-
 from pkgutil import resolve_name
 from typing import Any
 

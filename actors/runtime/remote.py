@@ -14,8 +14,6 @@ Errors of `get`, whose caller cannot: a `RaftError`, or a defect as the actor ra
 `as_raft_error` summarises an uncaught Ray error in one line.
 """
 
-from __future__ import annotations
-
 import asyncio
 import re
 import time

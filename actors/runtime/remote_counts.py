@@ -3,8 +3,6 @@
 The count travels through Ray's key-value store, so the callee needs no second thread and the run no further process.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass

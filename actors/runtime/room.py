@@ -10,8 +10,6 @@ Of two runs that claim at once, each sees the other's. Claims are placement grou
 for: Ray removes them with the process that made them, however that ends.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import sys

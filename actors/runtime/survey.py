@@ -1,7 +1,5 @@
 """Describes the cluster that a run will join, so that the preset `auto` plans for all its nodes."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 import ray

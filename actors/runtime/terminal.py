@@ -1,7 +1,5 @@
 """The console on which the driver prints."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 
 from rich.console import Console

@@ -9,8 +9,6 @@ One of the two that does not answer is killed. Ray starts the pipeline actor aga
 last checkpoint; without its controller the training ends, with a line that says so.
 """
 
-from __future__ import annotations
-
 import threading
 import time
 from collections import Counter
@@ -109,7 +107,7 @@ class Watch:
         def unsaved(in_doubt: bool) -> bool:
             try:
                 return bool(ray.get(self._pipeline.interrupt.remote(), timeout=10) > max(saved(), default=0))
-            except (ray.exceptions.GetTimeoutError, RaftError):
+            except ray.exceptions.GetTimeoutError, RaftError:
                 return in_doubt
             except ray.exceptions.RayError:
                 return False

@@ -5,8 +5,6 @@ The run folder does not exist yet, so the texts and the rows are cached beside i
 interruption, and an edited passage renews only its own rows. Once the run has stored the rows, it needs no cache.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable

@@ -5,8 +5,6 @@
 Stage 1's cache keeps every text, for a run that is resumed and for all rows of a comparison.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Mapping, Sequence
 from contextlib import ExitStack, contextmanager
 from dataclasses import dataclass, replace

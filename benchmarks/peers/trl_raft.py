@@ -7,8 +7,6 @@ folder. `benchmarks/speed.py` runs it. The settings are TRL's fastest: no gradie
 importance weights, and cross-entropy logits for the answers only. On a CPU it samples with transformers.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -8,8 +8,6 @@ has its precision, steps and rate. It trains all weights, with the cross-entropy
 padding, a step is sorted by length and read in groups of eight. `OUT` gets `metrics.jsonl` and the model.
 """
 
-from __future__ import annotations
-
 import argparse
 import sys
 from copy import deepcopy

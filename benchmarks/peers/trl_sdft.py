@@ -10,8 +10,6 @@ answer per question, a constant rate after a warm-up, AdamW, clipping); what TRL
 divergence and its teacher's template too, unless `--template` gives a file with `{prompt}` and `{answer}`.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -8,8 +8,6 @@ adapter of rank 16 on weights in the config's precision, with gradient checkpoin
 is enough to reach its peak memory.
 """
 
-from __future__ import annotations
-
 import argparse
 import json
 import sys

@@ -1,7 +1,5 @@
 """Grades a single response, or checks a single rewrite or rewording, as a run does."""
 
-from __future__ import annotations
-
 import warnings
 from collections.abc import Sequence
 from functools import cache

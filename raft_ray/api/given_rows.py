@@ -1,7 +1,5 @@
 """Writes rows that a program holds in memory to a file, so that they are read, checked and resumed like any others."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 import os

@@ -1,7 +1,5 @@
 """Opens a run folder that has a trained model, in order to talk to that model or to teach it more."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Sequence
 from contextlib import suppress

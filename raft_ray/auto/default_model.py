@@ -3,8 +3,6 @@
 The candidates are the models of `docs/results.md`, and a run takes the largest that its machine trains in minutes.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from operator import attrgetter
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Measures a sample of a run's rows, and its model, for the preset `auto`. No weights are loaded."""
 
-from __future__ import annotations
-
 from contextlib import suppress
 from heapq import nlargest
 

@@ -1,7 +1,5 @@
 """Chooses how a run measures what it learned: questions from its own table, and the validation of a skill."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Chooses what teaches a table to answer people's own questions: the written messages, the pool and the refusal."""
 
-from __future__ import annotations
-
 import math
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Chooses what keeps the original model's facts and manner: rehearsal, neighbours, damping and the brake."""
 
-from __future__ import annotations
-
 from raft_ray import models
 from raft_ray.config import Balance, LearnerConfig, RehearsalKind, Teaches
 from raft_ray.config.choices import Chooser

@@ -1,7 +1,5 @@
 """Chooses a run's target, token limits, batch size, passes and learning rate (`docs/auto.md`)."""
 
-from __future__ import annotations
-
 import math
 from operator import attrgetter
 

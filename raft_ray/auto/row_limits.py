@@ -1,7 +1,5 @@
 """Fits the context, the KV cache and the length of rewrites to the rows, for the presets that choose nothing else."""
 
-from __future__ import annotations
-
 import math
 
 from raft_ray import models

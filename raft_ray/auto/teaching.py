@@ -9,8 +9,6 @@ Uganda, so that a table of countries and continents would look like a classifica
 Shapes: N rows.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections import Counter, defaultdict

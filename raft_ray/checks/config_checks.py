@@ -5,8 +5,6 @@ Each group of rules yields a line for a rule that is broken, with key and fix; t
 `raft_ray.checks.preflight` then reads the model and the rows themselves.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from datetime import date

@@ -1,7 +1,5 @@
 """One-line warnings about a run that can start but may not do what the user expects."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

@@ -3,8 +3,6 @@
 Loads tokenizers, configs and the embedder, never a language model's weights. What it returns is what a run starts from.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Callable, Iterable, Iterator, Sequence
 from contextlib import contextmanager

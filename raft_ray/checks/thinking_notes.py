@@ -1,7 +1,5 @@
 """Warns where a training would change whether the model thinks, without the user having asked for that."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 from raft_ray.data import RowTable

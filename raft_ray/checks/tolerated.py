@@ -1,7 +1,5 @@
 """Doubtful settings, which run with a warning instead of being refused."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from operator import attrgetter
 

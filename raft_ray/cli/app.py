@@ -1,7 +1,5 @@
 """The Typer application and the parts that all commands share: arguments, options and one-line errors."""
 
-from __future__ import annotations
-
 import gc
 import os
 import sys

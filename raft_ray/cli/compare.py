@@ -1,7 +1,5 @@
 """`raft-ray compare`: several methods on the same data."""
 
-from __future__ import annotations
-
 from raft_ray import api
 from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, say
 

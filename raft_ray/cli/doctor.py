@@ -229,7 +229,8 @@ def _vllm() -> Finding:
         if not for_cpu:
             return Finding("fail", finding.what, wrong, INSTALL_GPU_BUILD)
         # torch's CUDA build computes on the CPU as well, but cannot be imported without its libraries.
-        return Finding("warn" if _version("nvidia-cublas") else "fail", finding.what, wrong, "make clean env")
+        if not _version("nvidia-cublas"):
+            return Finding("fail", finding.what, wrong, "make clean env")
     return finding
 
 
@@ -258,8 +259,7 @@ def _packages() -> Iterator[Finding]:
 def _machine() -> Iterator[Finding]:
     """Checks the Python version, cores, memory, disk and GPUs."""
     python = ".".join(map(str, sys.version_info[:3]))
-    fix = "the locked versions are tested with Python 3.11, 3.12 and 3.13"
-    yield _warn_unless(sys.version_info < (3, 14), "Python", python, fix)
+    yield Finding("ok", "Python", python)
     yield _warn_unless(cores() >= 2, "cores", str(cores()), "the demo wants 2")
     free = memory()[1] / GIB
     fix = f"the demo takes 12 to {DEMO_GIB} GiB (the latter in float32); close other programs"

@@ -1,7 +1,5 @@
 """`raft-ray doctor --gpu`: prints the results of `actors.self_test` as they come."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import tempfile

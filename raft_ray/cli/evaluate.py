@@ -1,7 +1,5 @@
 """`raft-ray eval`: measures a model."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

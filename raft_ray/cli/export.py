@@ -1,7 +1,5 @@
 """`raft-ray export`: rows, an adapter or a GGUF file, for other tools."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 from typing import Annotated

@@ -1,7 +1,5 @@
 """`raft-ray prepare`: everything of a run before its training."""
 
-from __future__ import annotations
-
 from raft_ray import api
 from raft_ray.cli.app import BEFORE, ConfigArgument, Overrides, Resume, RunDir, command
 

@@ -1,7 +1,5 @@
 """`raft-ray refine`: stage 1."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """`raft-ray report`: a run's pages, written anew."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Annotated
 

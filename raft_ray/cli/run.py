@@ -1,7 +1,5 @@
 """`raft-ray run`: a whole run."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,7 +1,5 @@
 """Reads from a run's folder how far the run has come, for `raft-ray status` while no training can be asked."""
 
-from __future__ import annotations
-
 import shlex
 from enum import StrEnum
 from pathlib import Path

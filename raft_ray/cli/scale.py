@@ -1,7 +1,5 @@
 """`raft-ray scale`: more or fewer rollout actors in a run that goes on."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 import typer

@@ -1,7 +1,5 @@
 """`raft-ray serve`: an OpenAI-compatible server for a run's trained model."""
 
-from __future__ import annotations
-
 from itertools import takewhile
 from typing import Annotated
 

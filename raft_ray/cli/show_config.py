@@ -1,7 +1,5 @@
 """`raft-ray show-config`: all keys and their values."""
 
-from __future__ import annotations
-
 import sys
 from typing import Annotated
 

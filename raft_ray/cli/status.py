@@ -1,7 +1,5 @@
 """`raft-ray status`: what a run is doing."""
 
-from __future__ import annotations
-
 import json
 from typing import Annotated
 

@@ -1,7 +1,5 @@
 """`raft-ray train`: stage 2."""
 
-from __future__ import annotations
-
 from raft_ray import api
 from raft_ray.cli.app import ConfigArgument, Overrides, Resume, RunDir, command, say
 

@@ -3,8 +3,6 @@
 The headline comes from `raft_ray.report.verdict`.
 """
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -3,8 +3,6 @@
 Every number carries its interval where it has one.
 """
 
-from __future__ import annotations
-
 import csv
 import io
 import json

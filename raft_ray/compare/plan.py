@@ -3,8 +3,6 @@
 Reads configs, tokenizers and headers of weight files, never a tensor.
 """
 
-from __future__ import annotations
-
 import copy
 import os
 import re

@@ -4,8 +4,6 @@ A stored config, checkpoint or model that lacks one of these keys was made with 
 default is.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 ADDED_KEYS: dict[str, Any] = {

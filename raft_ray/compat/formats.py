@@ -3,8 +3,6 @@
 Releases before that file existed are told apart by the keys of their `config.yaml`.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any
@@ -39,7 +37,10 @@ def write_format(folder: Path, number: int = FORMAT) -> None:
 
 def config_format(stored: dict[str, Any]) -> int:
     """Infers a run folder's layout version from its parsed `config.yaml`, for a folder without `format.json`."""
-    learner, data = (stored[name] if isinstance(stored.get(name), dict) else {} for name in ("learner", "data"))
+    sections: list[dict[str, Any]] = [
+        stored[name] if isinstance(stored.get(name), dict) else {} for name in ("learner", "data")
+    ]
+    learner, data = sections
     if {"batch", "workers", "tokens"} <= learner.keys():
         return 1
     # `data.turns` came together with `data.reader`, and has outlived it.

@@ -1,7 +1,5 @@
 """Prints warnings about settings and files. A config is read many times in a run, but each line appears once."""
 
-from __future__ import annotations
-
 import sys
 from functools import cache
 

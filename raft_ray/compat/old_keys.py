@@ -1,7 +1,5 @@
 """Translates the keys and values of a stored `config.yaml` into today's. A later rename is one line in a table."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import deepcopy
 from typing import Any

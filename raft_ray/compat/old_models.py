@@ -1,7 +1,5 @@
 """Finds the built-in model that a run of the first release was trained from, and that run's thinking mode."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

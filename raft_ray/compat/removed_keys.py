@@ -1,7 +1,5 @@
 """The config keys of features that no longer exist, which stored configs still have."""
 
-from __future__ import annotations
-
 from typing import Any
 
 _IN_REWORDINGS = "reverse questions are among the messages of distill.rewordings"

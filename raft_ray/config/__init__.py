@@ -7,8 +7,6 @@ run, and everybody imports them from here; that loads neither pydantic nor Omega
 Lengths are tokens, times are seconds, memory is GiB, unless a key says otherwise.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from typing import ClassVar
 

@@ -1,7 +1,5 @@
 """Applies proposed values to a config, except for the keys that the user has set, and records the reasons."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any

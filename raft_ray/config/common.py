@@ -1,7 +1,5 @@
 """Sections that all methods of a run share: `run`, `model`, `data` and `eval`; and `compare`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import StrEnum
 from typing import Any

@@ -4,8 +4,6 @@ In a message `$learner.lr` stands for `learner.lr=5e-06`, with the value that th
 back to the default of the key that the message begins with.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from dataclasses import replace

@@ -3,8 +3,6 @@
 A pydantic error becomes one line with the key, its value, the accepted values and the nearest valid key.
 """
 
-from __future__ import annotations
-
 import ast
 import difflib
 import inspect

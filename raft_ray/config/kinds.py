@@ -1,7 +1,5 @@
 """The kinds of numbers that keys take: each with its range, which pydantic holds, and that range in words."""
 
-from __future__ import annotations
-
 from typing import Annotated
 
 from annotated_types import Ge, Gt, Le, Lt, Predicate

@@ -1,7 +1,5 @@
 """Generates `docs/configuration.md` from the keys and their docstrings: `python -m raft_ray.config.manual_page`."""
 
-from __future__ import annotations
-
 from itertools import groupby
 
 from raft_ray.config import Config, Dtype, ModelConfig, settings

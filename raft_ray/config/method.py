@@ -1,7 +1,5 @@
 """Section `distill`: what stage 2 computes. The processes that compute it are in `training`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import StrEnum
 

@@ -1,7 +1,5 @@
 """Values that came from the environment (`${oc.env:NAME}`): resolved in memory, and written as a reference."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections.abc import Iterable, Iterator, Mapping

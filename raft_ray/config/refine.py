@@ -1,7 +1,5 @@
 """Section `refine`: stage 1, its models and guards."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 from enum import StrEnum
 

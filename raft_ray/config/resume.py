@@ -5,8 +5,6 @@ the report under a config that they do not follow. A model may be trained on, fo
 A checkpoint remembers the values with which it was made (`model_settings`), also where `config.yaml` was edited since.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Collection, Mapping
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """The parts of a run that a command does: it asks for the API keys, models, downloads and room of these alone."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from enum import Flag, auto
 

@@ -5,8 +5,6 @@ A file may name another to start from: `extends: NAME`. OmegaConf reads and reso
 together is for `checks`.
 """
 
-from __future__ import annotations
-
 import re
 import sys
 from collections.abc import Iterator
@@ -290,7 +288,12 @@ def _validated(below: Config, layers: list[_Layer]) -> Config:
 
     def where(path: tuple[Any, ...]) -> str:
         """Returns the error message prefix of the last file or override that sets `path`, its parent or a child."""
-        sets = (where for where, values in reversed(layers) for at, _ in leaves(values) if all(map(eq, at, path)))
+        sets = (
+            where
+            for where, values in reversed(layers)
+            for at, _ in leaves(values)
+            if all(map(eq, at, path, strict=False))
+        )
         return next(sets, "")
 
     resolved: Any = raw

@@ -1,7 +1,5 @@
 """Resolves `sync.backend=auto` and `sync.adapter=auto` to the way that a training tries first."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import replace
 

@@ -1,7 +1,5 @@
 """Sections of stage 2's processes: `rollout`, `teacher`, `learner` and `sync`."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field, replace
 from enum import StrEnum
 

@@ -3,8 +3,6 @@
 A resumed run may change them, the grid of a comparison does not train them twice, and whoever sets one is told.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 
 from raft_ray.config import Balance, Config, ShowReference, Target, Teaches

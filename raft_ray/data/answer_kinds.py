@@ -1,7 +1,5 @@
 """Tells labels, terse facts and prose apart. Stage 1, the evaluation and the preset `auto` treat each kind its way."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from enum import StrEnum

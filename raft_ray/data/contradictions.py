@@ -1,7 +1,5 @@
 """Finds the rows of a table that give different answers to the same prompt."""
 
-from __future__ import annotations
-
 from array import array
 from collections.abc import Callable
 

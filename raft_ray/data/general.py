@@ -6,8 +6,6 @@ domains. Sixty lie in `general_prompts.jsonl` beside this module; `eval.general`
 The general-knowledge questions of `general_facts.jsonl` are the far facts. Their answers are model-labelled.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import NamedTuple

@@ -4,8 +4,6 @@ Only the table's owner knows the answers within its domain, so whatever the orig
 public facts, the model knows other facts of the same kind, and must keep them.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence

@@ -4,8 +4,6 @@ Good rows go into an Arrow file as they are checked. Memory use therefore stays 
 checked rows even if the source changes. The digest of a slice shows whether its rows have changed between runs.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import random

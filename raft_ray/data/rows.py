@@ -6,8 +6,6 @@
 Knows nothing about models: lengths come from a function that the caller passes.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Iterable, Iterator, Sized
 from dataclasses import dataclass, field, replace

@@ -8,8 +8,6 @@ A copy serves while the keys of `table_keys` keep their values. From the first t
 change of the user's files. Until then a resumed run reads changed files again, so that a user can still repair them.
 """
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager

@@ -4,8 +4,6 @@ A sign is a clause that tells the user the reason. The signs decide what a table
 which rows of a skill's table may be held out.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Sequence
@@ -107,9 +105,9 @@ def sign_in_answers(questions: list[str], answers: list[str], kind: AnswerKind) 
     """Returns the sign that enough answers show beside their questions, if any."""
     if kind is AnswerKind.formal:
         return "the answers are code, formulas or worked solutions"
-    if fmean(map(_is_calculated, questions, answers)) >= MOST_ROWS:
+    if fmean(map(_is_calculated, questions, answers, strict=False)) >= MOST_ROWS:
         return "the answers are calculated from the questions"
-    if fmean(map(_is_copied, questions, answers)) >= MOST_ROWS:
+    if fmean(map(_is_copied, questions, answers, strict=False)) >= MOST_ROWS:
         return "the answers are drawn from the prompts"
     if kind is AnswerKind.labels:
         return None

@@ -1,7 +1,5 @@
 """Stamps the local files of a source, so that a run can name the ones that have changed since it read them."""
 
-from __future__ import annotations
-
 import glob
 import hashlib
 import os

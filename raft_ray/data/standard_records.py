@@ -7,8 +7,6 @@ The roles are decided once for each file, from its first rows. Built-in domains 
 steps.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator
 from dataclasses import dataclass, field, replace

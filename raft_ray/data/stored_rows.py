@@ -3,8 +3,6 @@
 The file's metadata says what the table was read from, so that a run notices when its keys or the user's files change.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Decides a table's language from the words that are not names. A single question is often too short to tell."""
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 

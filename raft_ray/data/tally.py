@@ -1,7 +1,5 @@
 """Counts the changes made while reading a source, and formats them as notices for the user."""
 
-from __future__ import annotations
-
 from collections import Counter
 from enum import StrEnum
 

@@ -4,8 +4,6 @@ Users edit, move and delete their tables after a training. `raft-ray chat` and `
 these files instead of `data.train`.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from collections import Counter

@@ -1,7 +1,5 @@
 """Balancers give λ, the weight of the KL beside the cross-entropy (arXiv 2606.00147, Eqs. 11-12)."""
 
-from __future__ import annotations
-
 import math
 
 from raft_ray.config import Balance, DistillConfig

@@ -1,7 +1,5 @@
 """Lowers the learning rate while the rehearsed rows move too far (`distill.rehearsal.max_drift`)."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from dataclasses import dataclass
 

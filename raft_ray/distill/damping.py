@@ -13,8 +13,6 @@ number of tokens.
 Shapes: N tokens, I inputs of a layer, R rank, M principal directions.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import sys

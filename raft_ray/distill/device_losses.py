@@ -1,7 +1,5 @@
 """Compares the losses and their gradients on a device with those on the CPU."""
 
-from __future__ import annotations
-
 import torch
 
 from raft_ray.distill.losses import sft_loss, topk_kl_from_hidden

@@ -5,8 +5,6 @@ rollouts are the bottleneck, one less where learners are and fewer rollout actor
 watches `patience` steps before the next, since a new engine takes a while to show.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from dataclasses import dataclass

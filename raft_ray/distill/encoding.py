@@ -1,7 +1,5 @@
 """Encodes training rows as the token ids that a method's student and teacher read."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress
 from dataclasses import replace

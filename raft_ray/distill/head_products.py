@@ -3,8 +3,6 @@
 Shapes: n positions, C positions of a chunk, K tokens kept by the teacher, V vocabulary, D hidden size.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from functools import partial
 from typing import Any

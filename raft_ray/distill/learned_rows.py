@@ -11,8 +11,6 @@ A row is asked again after its rest, since later steps may have overwritten it. 
 their cross-entropy can be learned, and a training does not end before it has seen each of them once.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping
 from typing import Any, NamedTuple

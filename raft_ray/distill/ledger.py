@@ -19,8 +19,6 @@ steps are admitted, and with it the staleness bound (see `raft_ray.distill.order
 neither be lost nor trained twice. A row quarantined keeps its slot too, until its step is done.
 """
 
-from __future__ import annotations
-
 from collections import deque
 from collections.abc import Iterable
 from dataclasses import dataclass, field, replace

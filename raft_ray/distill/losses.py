@@ -6,8 +6,6 @@ D hidden size. A reduction is always "mean over a row's tokens, then mean over r
 whole batch.
 """
 
-from __future__ import annotations
-
 import math
 from functools import partial
 

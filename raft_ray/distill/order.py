@@ -13,8 +13,6 @@ died keeps its slot while it waits to be made again, so the same holds for it (`
 skip a stream (`Stream.every`) have fewer rows than slots, so the ledger also holds `t - v ≤ S` itself.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
 from enum import StrEnum

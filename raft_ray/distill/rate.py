@@ -12,8 +12,6 @@ steps are taken and undone, and the rate is scaled until D · G has a set size:
     η = probe's rate · ∛(wanted effect / probe's D · G)
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Callable, Sequence

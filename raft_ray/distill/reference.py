@@ -4,8 +4,6 @@ A teacher that does not say the answer it was shown pulls the student away from 
 Small models often ignore the paper's template, but repeat an answer that appears as their own earlier turn.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from dataclasses import asdict, dataclass

@@ -9,8 +9,6 @@ teacher reads that answer, so its targets serve every wording of the question. A
 rows, so sampled responses are kept only with `sync.max_staleness` above 0, where no run is repeated bit for bit.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import replace
 from functools import partial

@@ -15,13 +15,11 @@ of the holding streams by its λ. Either way the gradient is exactly that of the
 The engine is DeepSpeed's, or anything that has its call, `backward` and `step`.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import islice
-from typing import Any, Generic, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor
@@ -32,10 +30,8 @@ from raft_ray.distill.streams import Stream
 from raft_ray.distill.student import MEASURES, MicroBatch
 from raft_ray.errors import RaftError
 
-Scalar = TypeVar("Scalar", float, Tensor)
 
-
-class Measures(NamedTuple, Generic[Scalar]):
+class Measures[Scalar: (float, Tensor)](NamedTuple):
     """The student's losses and diagnostics on one stream.
 
     `drift` is the KL at temperature 1, and `mass` is the student's probability of the teacher's top-K tokens.
@@ -103,7 +99,7 @@ def train_step(
     holding_factor = budget.weight if budget else 1.0
     measured = {part.stream: [0.0] * MEASURES for batch in batches for part in batch.parts}
 
-    def weighted(stream: Stream, losses: Measures[Scalar], balance: float) -> Scalar:
+    def weighted[Scalar: (float, Tensor)](stream: Stream, losses: Measures[Scalar], balance: float) -> Scalar:
         factor = 1.0 if stream.teaches else holding_factor
         kl_weight = balance if stream.balanced else factor * stream.kl
         return factor * stream.cross_entropy * losses.cross_entropy + kl_weight * losses.kl
@@ -152,7 +148,7 @@ def train_step(
             for batch in balanced:
                 states.append(random_state())
                 first.append(counted(batch))
-        graphs = _kept_graphs(engine, first) if keeps else map(again, balanced, states)
+        graphs = _kept_graphs(engine, first) if keeps else map(again, balanced, states, strict=False)
         totals = reduced()
         weight = ema.update(totals[table].cross_entropy, totals[table].kl)
     for batch, losses in zip(balanced, graphs, strict=True):

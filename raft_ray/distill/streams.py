@@ -14,8 +14,6 @@ The trainer reads a stream's properties, and uses its name only to label metrics
 examples of all streams but the table.
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass, replace
 from enum import StrEnum
 

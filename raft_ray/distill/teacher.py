@@ -5,8 +5,6 @@ Only `CHUNK_SIZE` positions at a time have logits over the whole vocabulary.
 Shapes: L response tokens, n positions of all responses in one list, D hidden, V vocabulary, K kept.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 

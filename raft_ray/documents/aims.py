@@ -1,7 +1,5 @@
 """Chooses the parts of a passage at which questions are aimed, so that every name, number and sentence is asked for."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Iterator

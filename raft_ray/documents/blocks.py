@@ -1,7 +1,5 @@
 """The common form of all document formats: a list of headings, paragraphs, lists, tables and code."""
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Sequence
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Reads all documents of a run into passages, and says what was read and what was left out."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import contextmanager, suppress
 from dataclasses import dataclass, field

@@ -1,7 +1,5 @@
 """Removes a printed table of contents, whose page numbers would be trained as facts."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from dataclasses import replace

@@ -4,8 +4,6 @@ An answer can follow from its passage and still be wrong: "It was built in 2011"
 that the question names. The evidence is therefore found from the question alone.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

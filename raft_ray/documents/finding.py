@@ -1,7 +1,5 @@
 """Tells the documents among the sources of `data.train` from its tables of questions."""
 
-from __future__ import annotations
-
 import glob
 import re
 from collections import Counter

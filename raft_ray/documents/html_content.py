@@ -1,7 +1,5 @@
 """Removes from a parsed page what is no content: furniture, and the text that is hidden or struck."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

@@ -4,8 +4,6 @@ A reader wraps raised text with `raised`, begins a footnote's own paragraph with
 where it cannot tell what a document says. `resolve_marks` turns these signs into plain text.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """Converts Markdown, MDX and reStructuredText to HTML, without the markup that only a site generator reads."""
 
-from __future__ import annotations
-
 import html
 import re
 from typing import Any

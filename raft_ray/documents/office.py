@@ -3,8 +3,6 @@
 anydoc reads a copy of the file, from which hidden text is removed and in which raised text is marked.
 """
 
-from __future__ import annotations
-
 import io
 import re
 import zipfile

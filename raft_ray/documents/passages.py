@@ -1,7 +1,5 @@
 """Cuts a document into passages, each short enough for a small teacher to read and headed by its title and headings."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -3,8 +3,6 @@
 words (`pdf_words`) ── tables (`pdf_tables`) ── regions (`pdf_pages`) ── without running lines ──> blocks
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import replace

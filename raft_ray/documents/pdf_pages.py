@@ -3,8 +3,6 @@
 OCR is off, so nothing is downloaded.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Iterator, Sequence
 from contextlib import closing

@@ -4,8 +4,6 @@ liteparse says where a table without rules is. Its own cells are not used, since
 wrapped cell. Word processors and TeX draw a table cell by cell, which shows where each cell ends.
 """
 
-from __future__ import annotations
-
 import math
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence

@@ -4,8 +4,6 @@ liteparse finds the layout, but its text has lost what tells "$14¹" from "$141"
 valid one. So the words come from here. Places are in points from the top left corner of the shown page.
 """
 
-from __future__ import annotations
-
 import ctypes
 import math
 from collections.abc import Iterator, Sequence

@@ -1,7 +1,5 @@
 """Reads a plain text as blocks. Only the lines that were wrapped are joined."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from itertools import groupby, pairwise

@@ -1,7 +1,5 @@
 """Gives the commands that start no model stand-ins for the rows that a run would write about its documents."""
 
-from __future__ import annotations
-
 import tempfile
 from collections.abc import Iterator
 from contextlib import contextmanager

@@ -1,7 +1,5 @@
 """Checks the questions that a model writes about a passage, and its answers. A wrong row would teach a false fact."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -6,8 +6,6 @@
 The model writes plain text, one question or answer at a time, since small models cannot write JSON.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace

@@ -1,7 +1,5 @@
 """Reads a file as a `Document`, and names what is left out of it. The libraries are imported when they are needed."""
 
-from __future__ import annotations
-
 import codecs
 import io
 import re
@@ -62,7 +60,7 @@ def read_document(path: Path, encoding: str | None = None) -> Document:
         if not path.stat().st_size:
             raise UnreadableError("is empty")
         document = READERS[path.suffix.lower()](path, encoding)
-    except (UnreadableError, TooLargeError):
+    except UnreadableError, TooLargeError:
         raise
     except Unusable as error:
         raise UnreadableError(str(error).partition(" (in Excel")[0]) from error

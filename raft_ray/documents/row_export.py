@@ -1,7 +1,5 @@
 """Exports the rows that were written about a run's documents, so that users can read and correct them."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raft_ray.documents.store import ROWS

@@ -8,8 +8,6 @@
 They are written into a cache beside the run folder, which runs on the same documents share. Each run copies them.
 """
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections import Counter, defaultdict

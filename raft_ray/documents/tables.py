@@ -1,7 +1,5 @@
 """Writes a table of any format as lines of Markdown in which each value stands under its own header."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass

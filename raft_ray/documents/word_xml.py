@@ -1,7 +1,5 @@
 """Writes into a Word file's XML what anydoc does not report: hidden and raised text, symbols, and fields of forms."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from copy import copy
 from typing import Any

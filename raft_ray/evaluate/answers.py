@@ -1,7 +1,5 @@
 """Holds a model's answers and measures their length, which often collapses when fine-tuning damages a model."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass, field
 from statistics import fmean, median

@@ -1,7 +1,5 @@
 """Tokenises the multiple-choice questions of the domain and of MMLU, and scores the choices that a model makes."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Mapping, Sequence
 from itertools import pairwise
 from typing import Any

@@ -4,8 +4,6 @@ Reads blocks as `eval.json` has them (`docs/files.md`) and returns plain data: t
 score is summarised separately. A score that a method lacks is None, never 0.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict
 from typing import Any

@@ -1,7 +1,5 @@
 """Tells whether a response declines a question by saying that it lacks the information or cannot answer."""
 
-from __future__ import annotations
-
 from difflib import SequenceMatcher
 
 from raft_ray.matching.normalise import token_keys

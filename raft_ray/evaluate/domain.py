@@ -4,8 +4,6 @@ A written response is matched by `contains` or `exact` (`raft_ray.matching.right
 model's choice can be read off its log-likelihoods instead (`raft_ray.models.likelihood`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from statistics import fmean
 from typing import Any

@@ -1,7 +1,5 @@
 """Grades a model's responses to the test questions as right, declined or wrong, and grades search on the same ones."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Sequence
 from dataclasses import dataclass, field, replace
@@ -108,7 +106,7 @@ class DomainGrader:
 
     def grade_all(self, responses: Sequence[Answer], first: int = 0) -> list[bool]:
         """Returns whether each response is right, for the test questions from the index `first` on."""
-        return list(map(self.is_right, responses, self.asked.domain[first:], self._options[first:]))
+        return list(map(self.is_right, responses, self.asked.domain[first:], self._options[first:], strict=False))
 
     def _text_value(self, response: Answer, row: Row) -> float:
         if self.text_score is None:

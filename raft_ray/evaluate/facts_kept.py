@@ -7,8 +7,6 @@ table has a system prompt, the far facts are also asked under it. A model that i
 that its table does not answer (`distill.refusal`) has no near facts to keep.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass, replace
 from statistics import fmean

@@ -4,8 +4,6 @@ The rules of `contains` and `exact` are in `raft_ray.matching.right_answers`, an
 `raft_ray.evaluate.inference`. This module compares lists as sets, and gives no credit for a copied passage.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

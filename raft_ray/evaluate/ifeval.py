@@ -7,8 +7,6 @@ The scores are lm-eval's, with two sources of chance fixed, so that a response's
 the other prompts nor on the call: the random letter that the verifier draws for two prompts, and language detection.
 """
 
-from __future__ import annotations
-
 import importlib
 import random
 import sys

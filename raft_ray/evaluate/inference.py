@@ -10,8 +10,6 @@ response, its probability is averaged with that of the statement, which ties the
 A plain match needs no model. Neither does a changed number, unit, symbol or address, which NLI models overlook.
 """
 
-from __future__ import annotations
-
 import re
 from itertools import pairwise
 from statistics import fmean

@@ -6,8 +6,6 @@
 A judge's score of one answer is in [0, 1], or none where it failed or answered nonsense; nobody guesses in its place.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass

@@ -1,7 +1,5 @@
 """Builds the parts of a model's scores in `eval.json` that stand beside its domain accuracy."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from statistics import fmean
 from typing import Any, NamedTuple

@@ -7,8 +7,6 @@ A *block* is one model's entry under `methods` in `eval.json`. A *part* is the o
 measure's value, such as `block["ifeval"]`.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from dataclasses import dataclass, replace
 from enum import Enum, Flag, auto

@@ -10,8 +10,6 @@ Prompts and scores are lm-eval's (`tests/comparison/test_lm_eval.py`), not its t
 takes `answer` as an index alone and names no line.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass

@@ -5,16 +5,13 @@ split once, by a seed: points are chosen on one part and reported on the other. 
 as drift and general scores, are reported in full.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass
-from typing import Any, TypeVar
+from typing import Any
 
 from raft_ray.errors import ConfigError
 
-Name = TypeVar("Name")
 Block = dict[str, Any]
 Grid = Mapping[str, Mapping[str, Sequence[Block]]]
 """By method and point, the evaluation of every seed."""
@@ -37,7 +34,7 @@ class ParetoPoint:
         return self.gain >= other.gain and self.loss <= other.loss and self != other
 
 
-def pareto_front(points: Mapping[Name, ParetoPoint]) -> list[Name]:
+def pareto_front[Name](points: Mapping[Name, ParetoPoint]) -> list[Name]:
     """The methods that no other dominates, by falling gain; methods at the same point are all on it."""
     free = [name for name, point in points.items() if not any(one.dominates(point) for one in points.values())]
     return sorted(free, key=lambda name: (-points[name].gain, points[name].loss))

@@ -10,8 +10,6 @@ Open questions, which have no one right answer, are read from a JSONL file of th
 Other fields (`question_id`) are passed over.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple

@@ -4,8 +4,6 @@ A model that was taught an FAQ mostly replies with one row's answer word for wor
 the question's answer, and wrong if it is another row, however much the two answers have in common.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Sequence
 
 from raft_ray.data import Row

@@ -1,18 +1,13 @@
 """Draws seeded subsets of questions or answers, and splits them into batches."""
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Sequence
-from typing import TypeVar
 
 from raft_ray.errors import ConfigError
 
-T = TypeVar("T")
 
-
-def subset(items: Sequence[T], count: int | None, seed: int, refusal: str | None = None) -> list[T]:
+def subset[T](items: Sequence[T], count: int | None, seed: int, refusal: str | None = None) -> list[T]:
     """Draws a seeded subset of at most `count` items, in their original order. `count=None` takes all.
 
     Raises:
@@ -25,7 +20,7 @@ def subset(items: Sequence[T], count: int | None, seed: int, refusal: str | None
     return [items[index] for index in sorted(random.Random(seed).sample(range(len(items)), count))]
 
 
-def equal_parts(items: Sequence[T], size: int) -> list[Sequence[T]]:
+def equal_parts[T](items: Sequence[T], size: int) -> list[Sequence[T]]:
     """Parts of about `size` items, for calls of an engine: a small last one would run at a fraction of the speed."""
     step = math.ceil(len(items) / max(1, round(len(items) / size))) or 1
     return [items[start : start + step] for start in range(0, len(items), step)]

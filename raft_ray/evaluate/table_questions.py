@@ -5,8 +5,6 @@ wordings. Rows are drawn by the hash of their text, so every seed, method and la
 A change to the draw, or to the signs of `skill_examples`, would give stored runs other training rows.
 """
 
-from __future__ import annotations
-
 import math
 from collections import Counter, defaultdict
 from collections.abc import Sequence

@@ -4,8 +4,6 @@
 alone are called accuracy, are in `raft_ray.evaluate.grading`.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

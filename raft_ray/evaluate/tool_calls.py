@@ -9,8 +9,6 @@ Each model family writes calls its own way. These notations are read:
     dim{"room": "hall"}                                                 newer Mistral, without its special tokens
 """
 
-from __future__ import annotations
-
 import ast
 import json
 import re
@@ -59,7 +57,7 @@ def _equal(said: Any, right: Any) -> bool:
     if isinstance(said, dict) and isinstance(right, dict):  # Arrow fills in null for other rows' arguments.
         return all(_equal(said.get(name), right.get(name)) for name in said.keys() | right.keys())
     if isinstance(said, list) and isinstance(right, list):
-        return len(said) == len(right) and all(map(_equal, said, right))
+        return len(said) == len(right) and all(map(_equal, said, right, strict=False))
     return bool(said == right) and isinstance(said, bool) == isinstance(right, bool)
 
 

@@ -7,8 +7,6 @@ A resumed run thus regenerates nothing, and a changed setting regenerates only t
 one SQLite file with one writer. `across_runs` also keeps an original model's texts in the user's cache.
 """
 
-from __future__ import annotations
-
 import fcntl
 import json
 import sqlite3

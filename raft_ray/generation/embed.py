@@ -4,8 +4,6 @@ on their cosine: does a rewrite still mean what the gold answer means?
 Long texts are never truncated. The libraries are imported when an embedder is made.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 import os

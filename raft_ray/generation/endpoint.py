@@ -11,8 +11,6 @@ key is read from the environment at every call: it is in no attribute, log line 
 A request's token limit is for the answer. A model that thinks first gets further tokens, and its thinking is removed.
 """
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,7 +1,5 @@
 """Builds chats in which examples show a model how to reword a text."""
 
-from __future__ import annotations
-
 from functools import cache
 from itertools import takewhile
 from typing import Any

@@ -1,7 +1,5 @@
 """Looks up the models that a config names: `self`, or an entry of `refine.models`."""
 
-from __future__ import annotations
-
 import os
 from socket import gethostname
 

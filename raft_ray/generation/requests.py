@@ -1,7 +1,5 @@
 """The text generation interface, which both local engines and endpoints implement."""
 
-from __future__ import annotations
-
 import json
 import math
 from collections.abc import Sequence

@@ -6,8 +6,6 @@ transformers would then import in every process of a run.
 Shapes: B texts, L tokens, D dimensions.
 """
 
-from __future__ import annotations
-
 from functools import cache
 
 import numpy as np

@@ -4,8 +4,6 @@ Punctuation matters here, unlike in prose (`raft_ray.matching.normalise`). Code 
 typical line beginnings and endings.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator
@@ -117,7 +115,7 @@ def _values(text: str) -> Iterator[tuple[Any, str]]:
             yield value, text[opening.start() : end]
         except json.JSONDecodeError as error:
             end = max(error.pos, opening.end())
-        except (ArithmeticError, RecursionError):  # Caused by degenerate, repetitive model output.
+        except ArithmeticError, RecursionError:  # Caused by degenerate, repetitive model output.
             return
 
 

@@ -1,7 +1,5 @@
 """Detects a response that copies the prompt's passage, which contains the answer, instead of answering."""
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

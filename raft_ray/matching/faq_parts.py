@@ -1,7 +1,5 @@
 """Compares the parts of an answer that an NLI model cannot: web and email addresses, and the order of steps."""
 
-from __future__ import annotations
-
 import re
 
 from raft_ray.matching.normalise import token_keys

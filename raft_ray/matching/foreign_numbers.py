@@ -3,8 +3,6 @@
 The rules only spell numbers, so a table is made of the spellings of the usual numbers and read backwards.
 """
 
-from __future__ import annotations
-
 from contextlib import suppress
 from functools import cache
 

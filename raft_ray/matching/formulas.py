@@ -6,8 +6,6 @@ As in the MATH benchmark (arXiv 2103.03874), spelling is unified and no algebra 
 Numbers with units are left to `raft_ray.matching.normalise`.
 """
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Iterator
 from fractions import Fraction

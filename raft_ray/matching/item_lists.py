@@ -1,7 +1,5 @@
 """Reads answers that list several items, such as the tags of a ticket, so that they can be compared as sets."""
 
-from __future__ import annotations
-
 import json
 import re
 
@@ -176,6 +174,6 @@ def _array_items(text: str) -> list[str] | None:
         return None
     try:
         values = json.loads(text)
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return None
     return [str(value) for value in values] if all(isinstance(value, str | int | float) for value in values) else None

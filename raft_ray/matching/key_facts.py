@@ -4,8 +4,6 @@ Facts are numbers, names, code and quoted strings; of a terse answer, which is a
 does not see them: `1868` and `1886` embed alike. Rules only.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator, Sequence
 from functools import lru_cache

@@ -1,7 +1,5 @@
 """Detects the language of a text, and with it the thousands separator of its numbers."""
 
-from __future__ import annotations
-
 import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable

@@ -1,7 +1,5 @@
 """Finds words of another language that a model has mixed into a text, which an NLI model does not notice."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raft_ray.matching.key_facts import content_words

@@ -4,8 +4,6 @@ These rules find a negation that stands directly before the denied words. An NLI
 (`raft_ray.evaluate.inference`, `raft_ray.refine.meaning`).
 """
 
-from __future__ import annotations
-
 import re
 
 import regex

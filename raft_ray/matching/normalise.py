@@ -32,8 +32,6 @@ so that a fact which stage 1 keeps is one that the evaluation finds.
 | other punctuation | separates words | `card_arrival` is `card arrival` |
 """
 
-from __future__ import annotations
-
 import unicodedata
 from collections.abc import Iterable, Sequence
 from dataclasses import dataclass

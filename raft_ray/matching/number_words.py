@@ -1,7 +1,5 @@
 """Words for numbers and units, for `raft_ray.matching.normalise`, which compares them by value."""
 
-from __future__ import annotations
-
 from decimal import Decimal
 from itertools import pairwise, takewhile, zip_longest
 from string import ascii_letters, digits

@@ -18,8 +18,6 @@ counts. Likewise a stated number ("The answer is 4") decides over the numbers of
 Whether a response means the answer that it contains is decided by a model, in `raft_ray.evaluate.inference`.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 

@@ -3,8 +3,6 @@
 ICU keeps the vowel signs of Indic scripts inside their words, and splits Chinese, Japanese and Thai with dictionaries.
 """
 
-from __future__ import annotations
-
 from functools import lru_cache
 
 import regex

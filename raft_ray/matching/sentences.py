@@ -1,7 +1,5 @@
 """Splits a text in any script into sentences, with Wikimedia's `sentencex`, and into the statements that it makes."""
 
-from __future__ import annotations
-
 import re
 
 import regex

@@ -1,7 +1,5 @@
 """Compares sequences of tokens or messages."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable
 from itertools import takewhile
 from operator import eq
@@ -9,4 +7,4 @@ from operator import eq
 
 def common_prefix_length(first: Iterable[object], second: Iterable[object]) -> int:
     """Returns the number of leading items that two sequences have in common."""
-    return sum(takewhile(bool, map(eq, first, second)))
+    return sum(takewhile(bool, map(eq, first, second, strict=False)))

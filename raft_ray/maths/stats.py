@@ -12,8 +12,6 @@ points between seeds, two seeds miss three in ten differences of 25 points to th
 Shapes: S seeds, Q questions.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from dataclasses import asdict, dataclass

@@ -3,8 +3,6 @@
 An unlisted peculiarity causes an error at model loading or after the first weight sync, never a wrong result.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 LOGIT_FACTORS = {"logit_scale": 1, "lm_head_multiplier": 1, "output_multiplier": 1, "logits_scaling": -1}

@@ -3,8 +3,6 @@
 `random:tiny`, a two-layer model with its own tokenizer, is made on the spot for tests and smoke runs.
 """
 
-from __future__ import annotations
-
 import os
 import shutil
 import time

@@ -6,8 +6,6 @@
 S is a buffer that ZeRO does not shard and checkpoints do not hold. The training's folder stores it once.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Places a frozen model on one device, or spreads its layers over several."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from typing import Any
 

@@ -7,8 +7,6 @@ other text that share the most words with it.
 The default model reads English. A table in another language gets `MULTILINGUAL_MODEL` (`model_for`).
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from enum import StrEnum
 from functools import cache, lru_cache

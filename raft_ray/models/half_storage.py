@@ -7,8 +7,6 @@ then stay mapped from the model's files, and all processes of a machine share th
 Shapes: I inputs and O outputs of a layer, B rows of a block of its weight.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -7,8 +7,6 @@ tensor, so they cannot call the model's own forward. This is the one place that 
 Shapes: n positions of all rows in one list, B rows, L tokens, D hidden size, V vocabulary.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, replace

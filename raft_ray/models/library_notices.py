@@ -1,7 +1,5 @@
 """Hides the libraries' warnings about which a user of raft-ray has nothing to do."""
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Iterator
 from contextlib import contextmanager

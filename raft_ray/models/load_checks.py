@@ -5,8 +5,6 @@ all options of the layers. `raft_ray.models.head` checks the logits. The learner
 checkpointing, Liger kernels) are applied here too.
 """
 
-from __future__ import annotations
-
 import logging
 from collections.abc import Callable, Collection
 from contextlib import AbstractContextManager, suppress

@@ -5,8 +5,6 @@ merges the two once (`raft_ray.models.loading.resolve`). The merged model uses t
 tokenizer if it has one.
 """
 
-from __future__ import annotations
-
 import hashlib
 import re
 import shutil

@@ -1,7 +1,5 @@
 """Identifies what a loaded model computes, so that its outputs can be kept in the user's cache."""
 
-from __future__ import annotations
-
 from importlib.metadata import version
 from typing import Any
 

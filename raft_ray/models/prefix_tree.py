@@ -14,8 +14,6 @@ This is exact for models whose layers mix tokens by attention alone, which `enab
 Shapes: N tokens of the flat sequence, H heads, D hidden size.
 """
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial

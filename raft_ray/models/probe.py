@@ -6,8 +6,6 @@ Example:
         raise ModelError(f"vLLM and transformers differ {by}")
 """
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 from statistics import fmean
 from typing import Any

@@ -8,8 +8,6 @@ again, so both read the same tokens at every response position.
 `raft_ray.models.chat` turns a chat into ids.
 """
 
-from __future__ import annotations
-
 import hashlib
 import sys
 from array import array

@@ -4,8 +4,6 @@
 receives the dequantised values.
 """
 
-from __future__ import annotations
-
 from contextlib import ExitStack
 from functools import partial
 from typing import Any

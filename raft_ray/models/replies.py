@@ -1,7 +1,5 @@
 """Generates a model's greedy replies with transformers, in the calling process and without Ray or vLLM."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import NamedTuple
 

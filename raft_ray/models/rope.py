@@ -7,8 +7,6 @@ gets other logits from each. Here they follow from `model.context` alone, for st
     context above it                      longrope: the long factors, for every row; dynamic NTK: refused
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from raft_ray.errors import ModelError

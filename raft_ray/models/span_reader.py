@@ -5,8 +5,6 @@ Unlike a language model, it can only point at the text, and it points at nothing
 Shapes: B pairs, L tokens.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 

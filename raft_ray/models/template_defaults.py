@@ -3,8 +3,6 @@
 Both stand before the template's own text, on its first line. They use only the part of Jinja that llama.cpp reads.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from datetime import date, datetime, time

@@ -4,8 +4,6 @@ Fields are replaced literally, in one pass: what a user's row contains (braces, 
 template.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Sequence
 from os.path import isfile

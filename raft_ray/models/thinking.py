@@ -4,8 +4,6 @@ Works on text only. A block may lack its opening tag, which chat templates often
 if generation hit the token limit.
 """
 
-from __future__ import annotations
-
 import re
 
 _NAMES = r"(?:seed:)?(?:think|thinking|thought|thoughts|reasoning|reflection|scratchpad)"

@@ -1,7 +1,5 @@
 """Caches the token ids computed while validating rows, so that training does not tokenize them again."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sqlite3

@@ -4,8 +4,6 @@ Version 4 looks for `rope_theta`, `rope_scaling`, `torch_dtype` and a tokenizer 
 defaults in silence: another base of the rotary embeddings, no scaling, float32. Version 5 reads both.
 """
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

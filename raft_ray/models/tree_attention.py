@@ -10,8 +10,6 @@ Token q attends to token k if `k <= q < ends[k]`. Neither layout below has an [N
 Shapes: N tokens of the flat sequence, Q queries and S keys, H heads, D head size.
 """
 
-from __future__ import annotations
-
 import logging
 import math
 from itertools import accumulate, pairwise

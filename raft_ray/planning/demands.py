@@ -12,8 +12,6 @@ which meets them all is expected to run. Stages follow one another, so each has 
 An engine that runs alone has at least the share that it has in training, so one demand covers all engines.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from dataclasses import dataclass
 

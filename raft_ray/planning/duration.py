@@ -4,8 +4,6 @@ The unit of work is one token's forward pass, which takes two operations per par
 correct the estimate (`actors.runtime.forecast`).
 """
 
-from __future__ import annotations
-
 import timeit
 from collections.abc import Sequence
 from dataclasses import dataclass

@@ -4,8 +4,6 @@ The kind of training decides first, since it affects the result: the configured 
 adapter on 4-bit weights. Speed decides within each kind: separate GPUs, then one GPU, then one GPU in turns.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from itertools import product
 from typing import Any

@@ -1,7 +1,5 @@
 """Decides for `learner.graphs=auto` whether the graphs of a step's micro-batches fit into memory together."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 

@@ -1,7 +1,5 @@
 """Finds the first GPU layout for which every stage of a run has room, and sizes vLLM's share of the memory."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterator
 from copy import copy, deepcopy

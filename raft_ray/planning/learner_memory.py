@@ -1,7 +1,5 @@
 """Estimates a learner rank's memory for weights, gradients and optimizer states at each DeepSpeed ZeRO stage."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raft_ray.config import LearnerConfig, Offload, Optimizer

@@ -8,8 +8,6 @@ one that keeps query, key, value and result.
 Shapes: B rows, L tokens, H heads, n predicting positions, K kept by the teacher, D hidden.
 """
 
-from __future__ import annotations
-
 import weakref
 from collections.abc import Callable
 from contextlib import nullcontext

@@ -19,8 +19,6 @@ a sleeping role release its GPU memory, and then the larger phase counts. The pl
 training will use.
 """
 
-from __future__ import annotations
-
 from collections import defaultdict
 from collections.abc import Callable
 from dataclasses import dataclass, field, replace

@@ -3,8 +3,6 @@
 Building a model takes up to a second, and the preset `auto` plans dozens of layouts, so a process keeps the counts.
 """
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

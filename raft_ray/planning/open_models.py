@@ -3,8 +3,6 @@
 All are licensed under Apache-2.0 and need no account.
 """
 
-from __future__ import annotations
-
 import json
 import tempfile
 from collections.abc import Iterator

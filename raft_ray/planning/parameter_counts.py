@@ -1,7 +1,5 @@
 """Keeps the parameter counts of a run's trainings, so that no model is built again merely to be counted."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass, field
 
 from raft_ray.config import Config

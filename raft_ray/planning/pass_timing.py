@@ -4,8 +4,6 @@ The time of a pass does not depend on the weights' values. So all of them are vi
 the largest matrix, and a 3B model is timed in 100 MB.
 """
 
-from __future__ import annotations
-
 import logging
 import time
 from typing import Any

@@ -1,7 +1,5 @@
 """Chooses the devices of a run's roles: the first layout that the memory plan finds room for."""
 
-from __future__ import annotations
-
 import math
 from copy import deepcopy
 from dataclasses import replace

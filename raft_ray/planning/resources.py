@@ -1,7 +1,5 @@
 """The processes of each stage of a run, and the CPUs and GPUs that they ask for."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, replace

@@ -4,8 +4,6 @@
 so the preset `auto` compares layouts by them. They err on the large side, and no run is refused because of them.
 """
 
-from __future__ import annotations
-
 from raft_ray.config import Config
 from raft_ray.distill.damping import RECORDED_TOKENS, TAUGHT_TOKENS
 from raft_ray.distill.head_products import CHUNK_SIZE, GPU_CHUNK_BYTES

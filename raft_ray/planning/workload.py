@@ -1,7 +1,5 @@
 """Describes the rows and the model for which a run is planned."""
 
-from __future__ import annotations
-
 from dataclasses import dataclass
 
 from raft_ray.config import Teaches

@@ -1,7 +1,5 @@
 """Tells a candidate's added claims from its courtesies, for `raft_ray.refine.meaning`."""
 
-from __future__ import annotations
-
 import re
 
 ADDED_CLAIM = "added_claim"

@@ -3,8 +3,6 @@
 1 is full agreement, 0 what chance would give, below 0 they contradict each other.
 """
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 

@@ -8,8 +8,6 @@ There is no column `prompt`: beside one, TRL takes a row as prompt and completio
 functions.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

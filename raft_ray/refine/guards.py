@@ -3,8 +3,6 @@
 Each guard is a function in `GUARDS`. It takes a `Case` and the `refine` config, and returns True to reject.
 """
 
-from __future__ import annotations
-
 import re
 import unicodedata
 from collections import Counter

@@ -1,7 +1,5 @@
 """Judges of the user's own, which `refine.judges` names by import path, as in `my_judges:brief`."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable, Sequence

@@ -3,8 +3,6 @@
 Three are rules; `LlmJudge` is a language model, whose text comes from a `Generate`. Another judge is another function.
 """
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from collections.abc import Callable, Sequence
@@ -86,7 +84,7 @@ def filter_cases(
         return f"{case.question}\n{answer}" if is_terse or on is SimilarityOn.question_answer else answer
 
     def embedded(answers: list[str]) -> npt.NDArray[np.float32]:
-        return embed(list(map(text_of, cases, answers)))
+        return embed(list(map(text_of, cases, answers, strict=False)))
 
     return semantic_filter(embedded([case.gold for case in cases]), embedded([case.candidate for case in cases]), tau)
 

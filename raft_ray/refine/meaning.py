@@ -9,8 +9,6 @@ The model is slow, so these guards run last, on all remaining candidates of a ba
 `benchmarks/guards.py` measures the thresholds.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from typing import NamedTuple
 
@@ -74,7 +72,7 @@ def unfaithful(cases: Sequence[Case], model: str | None, *, may_add: bool = Fals
             return CONTRADICTION
         return next((check.reason for check, of in results if of[Relation.entailment] < check.least), None)
 
-    return list(map(reason, cases, checks))
+    return list(map(reason, cases, checks, strict=False))
 
 
 def _language_sample(case: Case) -> str:

@@ -7,8 +7,6 @@ Engine-free: text comes from a `Generate` a role. What it returns for a batch de
 `run.seed`, never on who runs it or when.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping
 from dataclasses import dataclass
 from functools import cached_property, partial
@@ -100,7 +98,7 @@ class Refiner:
         if attempt and self.config.by_kind:
             temperature = max(temperature, RETRY_TEMPERATURE)
         completions = self._ask("rewriter", [Request(chat, attempt) for chat in chats], temperature)
-        cases = list(map(_case, rows, map(_text, completions), templates))
+        cases = list(map(_case, rows, map(_text, completions), templates, strict=False))
         config = self.config
         similarities, passed = filter_cases(cases, self.embed, config.similarity_on, config.tau, config.by_kind)
         # A text that is cut off counts as dissimilar here, which spares the NLI model.

@@ -1,7 +1,5 @@
 """Builds the chat that asks for a row's rewrite: from one prompt file, or with examples for the answer's kind."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping
 
 from raft_ray.data.answer_kinds import answer_kind

@@ -12,8 +12,6 @@ names:
 | `none` | nobody: no fusion |
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import replace
 

@@ -6,8 +6,6 @@
 `docs/files.md` ("A refined row") says what each column means.
 """
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections import Counter

@@ -1,7 +1,5 @@
 """Puts a batch of rewrites or fused answers through all guards: the rules first, and then the NLI model."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 from raft_ray.config import RefineConfig

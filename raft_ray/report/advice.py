@@ -1,7 +1,5 @@
 """Names the likely causes, and the settings to try, where a run lost facts or learned little."""
 
-from __future__ import annotations
-
 from statistics import fmean
 
 from raft_ray.evaluate.comparison import BASE, REFERENCE

@@ -1,7 +1,5 @@
 """Builds the section that shows the facts that training changed, with the old and new answers side by side."""
 
-from __future__ import annotations
-
 from raft_ray.evaluate.comparison import BASE
 from raft_ray.report.inputs import Blocks, Record, at
 from raft_ray.report.parts import Column, Example, Part, folded_examples

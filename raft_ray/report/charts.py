@@ -8,8 +8,6 @@ has one size on a page and on a phone. Hovering works without a script: up to `B
     line_chart([Series("SFT", "m-sft", steps, losses)], label="SFT loss") -> Figure("SFT loss", "", Markup("<svg ...>"))
 """
 
-from __future__ import annotations
-
 import io
 import math
 import re

@@ -4,8 +4,6 @@ They cover scores, alternative metrics, kinds of instructions, unanswered or unj
 sample answers side by side.
 """
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Collection, Mapping
 from typing import Any

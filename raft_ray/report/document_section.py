@@ -1,7 +1,5 @@
 """Reports what a model has learned from its documents, and lists the passages that were not covered or not learned."""
 
-from __future__ import annotations
-
 from collections import defaultdict
 from pathlib import Path
 

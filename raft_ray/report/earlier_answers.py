@@ -1,7 +1,5 @@
 """Reports how much of the earlier runs' rows a model still knows after it was taught more (`--from`)."""
 
-from __future__ import annotations
-
 from raft_ray.report.inputs import Blocks, Record, at
 from raft_ray.report.parts import Column, Example, Part, folded_examples
 from raft_ray.report.words import labelled

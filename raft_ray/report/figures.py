@@ -3,8 +3,6 @@
 Each has a title, a note on how to read it, and a legend. A figure without recorded values is omitted.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from typing import Any

@@ -4,8 +4,6 @@ The schemas are in docs/files.md. A missing file gives None or an empty value, s
 A malformed file raises a `RaftError` that names the file and the line, row or key.
 """
 
-from __future__ import annotations
-
 import reprlib
 from array import array
 from collections.abc import Callable
@@ -13,7 +11,7 @@ from contextlib import suppress
 from dataclasses import dataclass, field
 from datetime import UTC, datetime
 from pathlib import Path
-from typing import Annotated, Any, TypeVar
+from typing import Annotated, Any
 
 import numpy as np
 from annotated_types import MinLen
@@ -33,8 +31,6 @@ from raft_ray.runs.measured_rate import read_rate
 from raft_ray.runs.records import EVALUATIONS
 from raft_ray.runs.trained import read_trained
 from raft_ray.storage.json_files import read_json, read_lines
-
-T = TypeVar("T")
 
 ASIDE = {
     "bad_rows.jsonl": "could not be used",
@@ -127,7 +123,7 @@ def read_run(folder: Path) -> Run:
     main = shown_name(str(evaluation.get("main") or at(config, "distill.method") or "run"), config)
     folders = {**{path.name: path for path in sorted(folder.glob("methods/*/"))}, main: folder}
 
-    def each(read: Callable[[Path], T]) -> dict[str, T]:
+    def each[T](read: Callable[[Path], T]) -> dict[str, T]:
         return {name: found for name in in_order(folders) if (found := read(folders[name]))}
 
     metrics = each(lambda place: read_metrics(place / "metrics.jsonl"))

@@ -1,7 +1,5 @@
 """Says where a run's test questions came from, and lists the training rows that the model did not learn."""
 
-from __future__ import annotations
-
 from raft_ray.report.earlier_answers import describe_earlier
 from raft_ray.report.inputs import Blocks, Record, at
 from raft_ray.report.parts import UNFOLDED, Column, Example, Part, folded_examples

@@ -3,8 +3,6 @@
 A card is published, so it names no local path and quotes no row.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes the commands with which a user talks to a trained model and serves it."""
 
-from __future__ import annotations
-
 import shlex
 from pathlib import Path
 

@@ -4,8 +4,6 @@ A section whose files are missing says so in one line. The sections on changed f
 instructions and evaluations during training are omitted instead, since not every run has them.
 """
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The building blocks of a page: plain values that `report.html.j2` renders."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass
 from typing import Any

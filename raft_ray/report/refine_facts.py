@@ -3,8 +3,6 @@
 Memory does not grow with the number of rows. `docs/files.md` ("A refined row") lists the columns.
 """
 
-from __future__ import annotations
-
 import math
 import random
 import re
@@ -12,7 +10,7 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 from pathlib import Path
 from statistics import median_low
-from typing import Any, Generic, TypeVar
+from typing import Any
 
 from raft_ray.matching.normalise import words as words_of
 from raft_ray.matching.sentences import split_sentences
@@ -20,7 +18,6 @@ from raft_ray.refine.agreement import SAMPLE, Agreement, agreement
 from raft_ray.refine.gap import KINDS, VALUES
 from raft_ray.refine.schema import OFF, answer_source, part_files, read_refined
 
-T = TypeVar("T")
 Record = dict[str, Any]
 
 COLUMNS = ["row", "prompt", "answer", "rewrite", "similarity", "accepted", "refused", "candidates", "rounds", "fused"]
@@ -74,7 +71,7 @@ def used_range(many: Sequence[Histogram], every: int = 1) -> slice:
     return slice(used[0] // every * every, math.ceil((used[-1] + 1) / every) * every) if used else slice(0, 0)
 
 
-class Reservoir(Generic[T]):
+class Reservoir[T]:
     """A uniform sample of at most `size` items, in their original order. It is deterministic for a given seed."""
 
     def __init__(self, size: int, seed: int = 0) -> None:

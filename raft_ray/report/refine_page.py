@@ -1,7 +1,5 @@
 """Builds the sections on stage 1 for both reports. A section whose files are missing says so in one line."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

@@ -5,8 +5,6 @@ new weights (`REMOTE_PHASES`) happen on other actors: while the learner waits, o
 `teacher.place=learner` the teacher's work is part of the learner's step.
 """
 
-from __future__ import annotations
-
 import math
 from collections.abc import Mapping, Sequence
 from itertools import groupby

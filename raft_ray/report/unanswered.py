@@ -1,7 +1,5 @@
 """Reports how often a model declines or invents an answer, and how it compares with search for the nearest row."""
 
-from __future__ import annotations
-
 from dataclasses import asdict
 
 from raft_ray.maths.stats import paired

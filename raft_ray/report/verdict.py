@@ -8,8 +8,6 @@ Facts kept are tested against their aim instead of against the base, which keeps
 drift is never taken as evidence that nothing was lost.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Mapping, Sequence
 from dataclasses import dataclass
 from functools import partial

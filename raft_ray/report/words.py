@@ -1,7 +1,5 @@
 """Formats numbers for the report, and gives methods their labels, colours and order."""
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Iterable, Mapping

@@ -1,7 +1,5 @@
 """The report's samples of the texts that a model wrote for training."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 from raft_ray.errors import RaftError
@@ -24,7 +22,7 @@ def written_samples(folder: Path) -> list[Part]:
         try:
             lines = [line for _, line in read_lines(folder / source.file)]
             examples = [_example(source.show(line)) for line in subset(lines, SAMPLES, 0)]
-        except (RaftError, LookupError, TypeError):
+        except RaftError, LookupError, TypeError:
             parts.append(("absent", f"Left out: `{source.file}` is damaged."))
             continue
         if examples:

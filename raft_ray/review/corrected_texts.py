@@ -3,8 +3,6 @@
 A message names its row by an id and has no answer of its own, so it follows every correction of that row.
 """
 
-from __future__ import annotations
-
 from dataclasses import replace
 from functools import partial
 

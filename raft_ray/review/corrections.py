@@ -1,7 +1,5 @@
 """Reads the sheets that stand beside the table in a workbook which `raft-ray export` has written."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

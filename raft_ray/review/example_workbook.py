@@ -1,7 +1,5 @@
 """Exports a run's table and the texts that were written for it as one workbook."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator, Sequence
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Where a run writes: the run folder, and `run.storage` for its checkpoints."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager, suppress
 from pathlib import Path

@@ -4,8 +4,6 @@ The lease is filelock's, which takes the lock of a dead process of this machine 
 long as the file's time moves. A driver that finds its lock taken over, after its machine slept for instance, stops.
 """
 
-from __future__ import annotations
-
 import os
 import signal
 import socket

@@ -1,7 +1,5 @@
 """Stores the learning rate that was measured for a training (`learner.measure_lr`) in its folder."""
 
-from __future__ import annotations
-
 import json
 import math
 from pathlib import Path

@@ -1,8 +1,6 @@
 """A run's records: `metrics.jsonl`, `evaluations.jsonl`, `trace.jsonl` and `spans.jsonl`, written by one process, by
 line, and what its trackers get of them."""
 
-from __future__ import annotations
-
 import math
 from collections.abc import Collection, Mapping, Sequence
 from dataclasses import replace

@@ -7,8 +7,6 @@ arithmetic on spans and their file, `spans.jsonl`.
     -> {"rollout": Load(...), "teacher": Load(...), "learner": Load(...)}
 """
 
-from __future__ import annotations
-
 import math
 import re
 from array import array

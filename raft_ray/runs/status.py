@@ -1,7 +1,5 @@
 """Draws what a run is doing, as `PipelineActor.status` returns it, for the terminal."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from rich.console import Group, RenderableType

@@ -1,7 +1,5 @@
 """Words for the time that a run still needs, and for the keys that shorten it."""
 
-from __future__ import annotations
-
 from raft_ray.config import Config, ShowReference
 
 LONG_SECONDS = 3600

@@ -4,8 +4,6 @@ The file distinguishes a run's finished model from one trained for fewer steps, 
 Settings are stored as hashes, so that sharing a model does not reveal its user's paths.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Collection, Mapping
 from dataclasses import asdict, dataclass

@@ -1,7 +1,5 @@
 """Converts a run's model to a GGUF file with llama.cpp's own converter, and writes Ollama's `Modelfile` beside it."""
 
-from __future__ import annotations
-
 import os
 import shutil
 import subprocess

@@ -4,8 +4,6 @@ Ollama does not run a model's Jinja template. Its Go template is therefore made 
 writes around the messages of a sample chat.
 """
 
-from __future__ import annotations
-
 import json
 import re
 

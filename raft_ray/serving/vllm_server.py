@@ -1,7 +1,5 @@
 """Starts vLLM's OpenAI-compatible server for a run's model."""
 
-from __future__ import annotations
-
 import os
 import socket
 import sys

@@ -1,7 +1,5 @@
 """Atomic file writes, readable errors for failed writes, and the expansion of users' paths."""
 
-from __future__ import annotations
-
 import importlib.util
 import os
 import stat

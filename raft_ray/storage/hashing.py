@@ -1,7 +1,5 @@
 """Names and seeds that are derived from values. Run folders keep them, so they must be the same in every process."""
 
-from __future__ import annotations
-
 import hashlib
 import json
 from collections.abc import Callable, Mapping

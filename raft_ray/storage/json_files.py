@@ -1,7 +1,5 @@
 """Reads and writes JSON Lines files, for data sets and run records, and reads whole JSON files."""
 
-from __future__ import annotations
-
 import json
 import math
 import mmap
@@ -210,6 +208,6 @@ def _is_torn(line: bytes) -> bool:
     try:
         if not line.endswith(b"\n"):
             json.loads(line.decode("utf-8"))
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         return True
     return False

@@ -1,7 +1,5 @@
 """Records which models an evaluation was begun for, until it writes `eval.json`."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Writes tables as the sheets of an Excel workbook, in which every text stays a text."""
 
-from __future__ import annotations
-
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 

@@ -4,15 +4,13 @@ An entry is a JSON or safetensors file in `generations/` whose name is the hash 
 only saves time: an entry that cannot be read counts as missing, and one that cannot be written is dropped.
 """
 
-from __future__ import annotations
-
 import json
 import os
 from collections.abc import Callable
 from contextlib import suppress
 from pathlib import Path
 from tempfile import NamedTemporaryFile
-from typing import Any, TypeVar
+from typing import Any
 
 import numpy as np
 import safetensors.numpy
@@ -23,15 +21,13 @@ from raft_ray.errors import RaftError
 from raft_ray.storage.files import cached_models
 from raft_ray.storage.hashing import text_hash
 
-T = TypeVar("T")
-
 REUSE_VARIABLE = "RAFT_RAY_REUSE"
 """Setting this environment variable to 0 turns the cache off."""
 MAX_BYTES = 2**30
 """Above this size, the entries that were used least recently are removed."""
 
 
-def reused(key: Any, kind: type[T], compute: Callable[[], T]) -> T:
+def reused[T](key: Any, kind: type[T], compute: Callable[[], T]) -> T:
     """Returns the value that is stored under `key`, or computes and stores it.
 
     Args:
@@ -47,7 +43,7 @@ def reused_arrays(key: Any, compute: Callable[[], dict[str, np.ndarray]]) -> dic
     return _read_or_compute(_entry(key, "safetensors"), compute, safetensors.numpy.load, safetensors.numpy.save)
 
 
-def _read_or_compute(
+def _read_or_compute[T](
     path: Path | None, compute: Callable[[], T], decode: Callable[[bytes], T], encode: Callable[[T], bytes]
 ) -> T:
     if path is None:

@@ -1,7 +1,5 @@
 """Lists the sources of a training's streams, and keeps the table of streams with which a training began."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import replace
 from pathlib import Path

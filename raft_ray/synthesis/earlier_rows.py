@@ -4,8 +4,6 @@ If that model is the teacher, the student is held to it on the answers that it w
 not know those answers, so with that teacher they are trained again by their cross-entropy.
 """
 
-from __future__ import annotations
-
 import random
 from itertools import chain, cycle, islice, zip_longest
 

@@ -4,8 +4,6 @@ A new row takes the place of an earlier row that asks the same question. The ear
 tested, since its answer would work against the new one.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from pathlib import Path

@@ -11,8 +11,6 @@
 Other keys, such as the `row` that an example is about, are only kept in the file.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

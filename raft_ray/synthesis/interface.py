@@ -7,13 +7,11 @@ A file is written anew at each start until the training has taken a step. From t
 trains on the same texts whatever today's code would write.
 """
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
 from itertools import chain
 from pathlib import Path
-from typing import Any, NamedTuple, TypeVar
+from typing import Any, NamedTuple
 
 from raft_ray.config import Config
 from raft_ray.config.refine import SELF
@@ -29,8 +27,6 @@ from raft_ray.models.chat import Chat
 from raft_ray.storage.files import writing
 from raft_ray.storage.json_files import write_lines
 from raft_ray.synthesis.example_lines import Line, encode_example, show_example
-
-T = TypeVar("T")
 
 
 def _no_progress(phase: str) -> Callable[[int, int], None]:
@@ -60,7 +56,7 @@ class Synthesis:
     """The lines that the sources before the current one have written, by their name. The rewordings come first."""
     _memo: dict[Any, Any] = field(default_factory=dict)
 
-    def once(self, work: Callable[[Synthesis], T]) -> T:
+    def once[T](self, work: Callable[[Synthesis], T]) -> T:
         """Returns `work(self)`, which runs only at the first call. Several streams can thus share one pool of texts."""
         if work not in self._memo:
             self._memo[work] = work(self)

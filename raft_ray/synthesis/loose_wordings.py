@@ -4,8 +4,6 @@ A student that sees each question in one wording answers only that wording. It a
 a question, which users do not type. So later epochs move or drop the title, and leave words out.
 """
 
-from __future__ import annotations
-
 import random
 
 from raft_ray.matching.negation import ENGLISH_NEGATION, OTHER_NEGATION

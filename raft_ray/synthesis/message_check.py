@@ -6,8 +6,6 @@ A message must lead back to its row: of all rows, a sentence embedder must find 
 Shapes: N rows, M messages, D dimensions.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Sequence
 from functools import cache

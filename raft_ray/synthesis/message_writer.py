@@ -7,8 +7,6 @@
 `message_prompts.yaml` has the prompts, and `distill.reworder` names the model.
 """
 
-from __future__ import annotations
-
 import math
 import re
 from collections.abc import Mapping, Sequence

@@ -16,8 +16,6 @@ The questions of `general_questions.txt` are rehearsed in the same way. None of 
 the table has a system prompt, every second one is asked under it.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections.abc import Iterable, Sequence

@@ -11,8 +11,6 @@ The first tokens of a reply decide which reply it is, so only they are trained. 
 cheaper than a whole answer, which the table's own stream teaches.
 """
 
-from __future__ import annotations
-
 import math
 import random
 from collections import Counter, defaultdict

@@ -10,8 +10,6 @@ After its first step a run only reads the file, so that its rows stay the same w
 format instruction (a "form"), to cover layouts that a domain's answers never show. Their wordings are in `forms.yaml`.
 """
 
-from __future__ import annotations
-
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace

@@ -5,8 +5,6 @@ higher temperature than the others, so that prompts begin in many ways. A text d
 so later runs of the same model take it from the user's cache.
 """
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

@@ -5,8 +5,6 @@ only ever asked for in one wording is then recalled for that wording alone. So e
 messages that people might type.
 """
 
-from __future__ import annotations
-
 import random
 from collections import Counter
 from collections.abc import Iterator

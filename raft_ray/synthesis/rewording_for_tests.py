@@ -4,8 +4,6 @@ They are written apart from the trained messages: after the training, by another
 view. The check on them is looser too, since it would otherwise keep only what search finds easy.
 """
 
-from __future__ import annotations
-
 import random
 from collections.abc import Callable, Iterable
 from pathlib import Path

@@ -6,8 +6,6 @@ apart, so a word that all rows share, such as the product's name, brings a messa
 Shapes: N rows, M messages, D dimensions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 
 import numpy as np

@@ -1,7 +1,5 @@
 """Decides whether two wordings ask the same question, so that a new row can take the place of an earlier run's."""
 
-from __future__ import annotations
-
 import re
 
 from raft_ray.data.chats.messages import checked

@@ -3,8 +3,6 @@
 Shapes: N rows, M messages, D dimensions.
 """
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from dataclasses import dataclass, field
 

@@ -1,7 +1,5 @@
 """Finds the fact that a model's answer states, such as "yen", and whether the model is sure of it."""
 
-from __future__ import annotations
-
 import re
 
 import regex

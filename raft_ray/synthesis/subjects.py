@@ -1,7 +1,5 @@
 """Finds the subject of a question, such as "Peru" in "what is the capital of peru?", and the rows that mention one."""
 
-from __future__ import annotations
-
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Sequence
 from itertools import chain

@@ -4,8 +4,6 @@ Does nothing unless `RAFT_RAY_ANNOUNCE` names a Unix socket. Then every announce
 of its own, and the process goes on when the listener closes it: a listener that wants to stop it here kills it first.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -5,8 +5,6 @@ wheel is fetched from the package index at first use and checked against a pinne
 unpacked, into the user's cache.
 """
 
-from __future__ import annotations
-
 import hashlib
 import html
 import io

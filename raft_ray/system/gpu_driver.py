@@ -78,7 +78,7 @@ def _query_gpus(field: str) -> list[str]:
     command = ["nvidia-smi", f"--query-gpu={field}", "--format=csv,noheader"]
     try:
         listing = subprocess.run(command, capture_output=True, text=True, timeout=60).stdout
-    except (OSError, subprocess.TimeoutExpired):
+    except OSError, subprocess.TimeoutExpired:
         return []
     return re.findall(r"^\d+(?:\.\d+)+$", listing, re.MULTILINE)
 
@@ -88,7 +88,7 @@ def _cuda_major() -> int:
     try:
         # This call does not initialise CUDA, so the process can still be forked.
         ctypes.CDLL("libcuda.so.1").cuDriverGetVersion(ctypes.byref(version))
-    except (OSError, AttributeError):
+    except OSError, AttributeError:
         return 0
     return version.value // 1000
 

@@ -1,7 +1,5 @@
 """Hugging Face Hub helpers: revisions (`owner/name@COMMIT`), downloads with progress, and the offline fallback."""
 
-from __future__ import annotations
-
 import io
 import re
 from collections.abc import Callable, Iterable

@@ -15,8 +15,6 @@ SIGTERM's line comes first, not last. `timeout`, Slurm and systemd send it to a 
 may then end this one without a word, with status 1.
 """
 
-from __future__ import annotations
-
 import contextlib
 import os
 import signal

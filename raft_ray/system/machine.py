@@ -1,7 +1,5 @@
 """Detects the memory, cores and GPUs available to this process, respecting container and batch system limits."""
 
-from __future__ import annotations
-
 import ctypes
 import math
 import os

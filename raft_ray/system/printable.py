@@ -1,7 +1,5 @@
 """Sanitises untrusted text (rows, file names, model and program output) for terminals and one-line errors."""
 
-from __future__ import annotations
-
 import re
 from os.path import exists
 

@@ -6,8 +6,6 @@ Windows, rotary lengths and experts are so small that a row of a hundred tokens 
 their initial values, so that a lost one shows.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

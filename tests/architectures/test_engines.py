@@ -1,7 +1,5 @@
 """Every architecture: a vLLM engine finds likely what the learner does, with each way of getting weights."""
 
-from __future__ import annotations
-
 import gc
 import inspect
 from collections.abc import Callable, Iterator

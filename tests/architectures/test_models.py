@@ -1,7 +1,5 @@
 """Every architecture: what is trained, scored and exported is what the model itself computes."""
 
-from __future__ import annotations
-
 import copy
 from dataclasses import replace
 from pathlib import Path

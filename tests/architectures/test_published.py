@@ -1,7 +1,5 @@
 """Models in the form in which they were published: by transformers 4 or their makers, with other keys and names."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Whole runs on architectures with windows, caps and experts: engine, teacher and learner agree from the first step."""
 
-from __future__ import annotations
-
 import json
 import time
 from collections.abc import Callable

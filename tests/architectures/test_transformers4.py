@@ -1,7 +1,5 @@
 """What an exported model says to transformers 4, which `make env` installs beside (`.venv/transformers4`)."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

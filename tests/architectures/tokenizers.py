@@ -9,8 +9,6 @@ their text. `</think>` and the like are added tokens that are not special, as in
 This folder is a package: as a folder of plain modules its name `tokenizers` would hide the library's.
 """
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from functools import cache

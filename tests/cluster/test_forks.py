@@ -1,7 +1,5 @@
 """The processes that the tests' Ray takes its workers from."""
 
-from __future__ import annotations
-
 
 def test_no_two_workers_draw_the_same_ids(ray_cluster: None) -> None:
     import ray

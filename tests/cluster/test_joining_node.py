@@ -1,7 +1,5 @@
 """A node that joins the cluster takes the rollout actors that found no place, and runs that wait."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -1,7 +1,5 @@
 """A whole node dies: its actors start again on another, and the result is the one that nothing disturbed."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """The way users of a cluster take: `ray start --head`, then `ray job submit`, with token authentication."""
 
-from __future__ import annotations
-
 import json
 import os
 import re

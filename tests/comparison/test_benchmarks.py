@@ -1,7 +1,5 @@
 """Benchmarks run: the simulated pipeline, whose waiting actors answer as the real ones do, and other trainers."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -1,7 +1,5 @@
 """The whole comparison on a tiny model: every method, one that fails, and a resumed run."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

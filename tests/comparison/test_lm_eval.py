@@ -1,7 +1,5 @@
 """IFEval's and MMLU's numbers are those of lm-eval's own run of the same model on the same questions, item by item."""
 
-from __future__ import annotations
-
 import json
 import os
 import random

@@ -1,8 +1,6 @@
 """LoRA for real: learners killed and runs resumed end as the undisturbed one, merged model and adapter alike, with an
 adapter that is new and one that is given."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

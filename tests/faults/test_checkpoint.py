@@ -1,7 +1,5 @@
 """Checkpoints in Ray Train's hands: on another number of ranks, after a death in the middle of one, elsewhere."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

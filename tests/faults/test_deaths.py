@@ -1,7 +1,5 @@
 """Each way in which a process of a real Ray can end is told in one short line, whoever waited for it."""
 
-from __future__ import annotations
-
 import os
 import re
 import signal

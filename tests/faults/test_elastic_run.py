@@ -1,7 +1,5 @@
 """A run changes its number of rollout actors while it goes on, as its user or its policy wants."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Ctrl-C and SIGTERM at the command line, in one stage after the other: the run goes on to what it had been without."""
 
-from __future__ import annotations
-
 import os
 import signal
 from collections.abc import Callable

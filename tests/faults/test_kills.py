@@ -4,8 +4,6 @@
 row of an epoch was consumed exactly once.
 """
 
-from __future__ import annotations
-
 import os
 import re
 import signal

@@ -1,7 +1,5 @@
 """A learner dies before its training loop has begun, where Ray Train does not mend it as it mends later deaths."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable
 from pathlib import Path

@@ -1,8 +1,6 @@
 """The pipeline actor dies where no learner waits for it, or together with the learners: the next call then finds an
 actor that is still starting, or one that remembers nothing."""
 
-from __future__ import annotations
-
 import os
 import signal
 import time

@@ -3,8 +3,6 @@
 Runs that must equal another have other values of all keys which their method has no use for.
 """
 
-from __future__ import annotations
-
 import shutil
 from collections import Counter
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """A run that is stopped and resumed is the one that goes through, bit for bit."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Learners that are their own teacher have the run of teacher actors bit for bit, whoever dies."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Trackers have every step once, after their process was killed and the run resumed."""
 
-from __future__ import annotations
-
 import signal
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Evaluations while a method trains, for real: engines answer, the learner measures drift, and nothing else changes."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

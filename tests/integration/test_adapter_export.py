@@ -1,7 +1,5 @@
 """`raft-ray export` of LoRA runs: the adapter of a run that has ended and of a checkpoint, alone and merged."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

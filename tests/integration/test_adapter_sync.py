@@ -1,7 +1,5 @@
 """Adapters swapped in a running engine: it computes what merged weights do, and refuses what is not the learner's."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from dataclasses import replace

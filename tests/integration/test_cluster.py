@@ -1,7 +1,5 @@
 """A local Ray: closed to whoever has no token, refused when it cannot hold the roles, and what it says of a start."""
 
-from __future__ import annotations
-
 import asyncio
 import os
 import subprocess

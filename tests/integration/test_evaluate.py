@@ -1,7 +1,5 @@
 """Evaluation on a real Ray with a real vLLM engine: a tiny model, a perturbed copy, and the tiny model again."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

@@ -1,7 +1,5 @@
 """New weights in the middle of a rollout batch: vLLM pauses, keeps what it is writing, goes on with the new ones."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Callable, Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Language models judge the answers of a real engine: one behind an HTTP server, and the original model on its own."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Iterator

@@ -1,8 +1,6 @@
 """Learners with other optimizers, offloaded states, weights and activations: they train what the ordinary one does, and
 go on from their checkpoints bit for bit."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Callable
@@ -44,14 +42,11 @@ def rows() -> list[EncodedRow]:
 def trained(config: Config, folder: str, checkpoint: Path) -> list[torch.Tensor]:
     """All weights in a row: the original ones, those after three steps, and those after two, a checkpoint and one more.
     Each step has several micro-batches."""
-    from deepspeed.runtime.zero.config import ZeroStageEnum
 
     from actors.distill.checkpoint import weights_only
     from actors.distill.student_engine import make_engine
     from actors.engine.weights import full_tensors
 
-    # As in Python 3.11.2, whichever runs this.
-    ZeroStageEnum.__reduce_ex__ = lambda stage, _: (getattr, (ZeroStageEnum, stage.name))
     os.environ |= {"RANK": "0", "LOCAL_RANK": "0", "WORLD_SIZE": "1"}
     torch.distributed.init_process_group("gloo", init_method=f"file://{checkpoint}.store", rank=0, world_size=1)
 

@@ -1,7 +1,5 @@
 """Learners whose frozen base has 4 or 8 bits."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 from typing import Any

@@ -3,8 +3,6 @@
 Needs Chromium and its driver (Debian: `apt-get install chromium chromium-driver`).
 """
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Iterator
 from dataclasses import dataclass

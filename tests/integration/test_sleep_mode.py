@@ -1,8 +1,6 @@
 """Engines and learners that take turns (`rollout.sleep_mode`), for real: the run without turns bit for bit. Turns with
 evaluations and deaths are in `tests/faults/test_validation.py`."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Learners that are their own teacher, for real, under ZeRO-3."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Trackers show what metrics.jsonl has, in their own offline stores, which `make env` can read (`.venv/extras`)."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Stage 2 for real: Ray, vLLM, DeepSpeed and Ray Train on the tiny model, checked by what a run leaves behind."""
 
-from __future__ import annotations
-
 import json
 import re
 from collections import Counter

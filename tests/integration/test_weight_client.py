@@ -1,7 +1,5 @@
 """The rollout actors as vLLM's trainer sees them: places in the group, and failures by name instead of a wait."""
 
-from __future__ import annotations
-
 import os
 import sys
 import threading

@@ -1,8 +1,6 @@
 """`nccl` and `ipc` from two ZeRO-3 ranks into real vLLM engines, by vLLM's own code on both sides; only CUDA and NCCL
 themselves are replaced (`fake_gpu`)."""
 
-from __future__ import annotations
-
 import os
 import sys
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """The learner's weights as vLLM's trainers read them where no rank holds a part only; ZeRO-3 is in test_weight_push."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Weights through vLLM's transfer interface and Ray's object store: the engine answers as the new weights do."""
 
-from __future__ import annotations
-
 import sys
 from collections.abc import Iterator
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """What several modules compare with: rows that nothing disturbed, refined once in a test session."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

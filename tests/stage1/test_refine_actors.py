@@ -1,7 +1,5 @@
 """Stage 1 on real Ray Data and real vLLM."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

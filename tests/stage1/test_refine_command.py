@@ -1,7 +1,5 @@
 """`raft-ray refine --export` from a file to a data set: rows, measured gap, report and export in one command."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

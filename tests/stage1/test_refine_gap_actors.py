@@ -1,7 +1,5 @@
 """The gap on Ray: rows stream through the actors, the numbers lie beside them, and nothing is measured twice."""
 
-from __future__ import annotations
-
 import os
 import signal
 from functools import partial

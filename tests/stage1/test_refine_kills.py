@@ -1,7 +1,5 @@
 """SIGKILL in stage 1: the rows are those of an undisturbed run, and nothing that was finished is done again."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Stage 1 over several nodes: engines where there is room, files where the run is, and the rows of one engine."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

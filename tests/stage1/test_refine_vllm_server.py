@@ -1,7 +1,5 @@
 """The endpoint, a judge and all of stage 1 against a real vLLM server on loopback, with the default model."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """A peft adapter of other weights than none, as peft itself makes and saves it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The tiny model with a random adapter, and the two as a learner publishes them for `sync.adapter=hot`."""
 
-from __future__ import annotations
-
 from dataclasses import replace
 from typing import Any
 

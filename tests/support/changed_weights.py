@@ -1,7 +1,5 @@
 """The tiny model with other weights, and a prompt on which they show."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import torch

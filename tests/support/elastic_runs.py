@@ -1,7 +1,5 @@
 """A training in a thread of the test, so that the test can change it while it goes on, at the steps that it chooses."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 import threading

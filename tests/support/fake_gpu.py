@@ -5,8 +5,6 @@ vLLM's own code runs on both sides. Replaced are: streams (all is synchronous), 
 processes share as they share memory of a GPU: what one writes later, the other sees).
 """
 
-from __future__ import annotations
-
 import contextlib
 import math
 import os

@@ -1,7 +1,5 @@
 """A model and an embedder that tests of stage 1 and of judges make up."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Sequence
 from typing import Any
 

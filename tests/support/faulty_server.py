@@ -1,7 +1,5 @@
 """A chat endpoint that goes wrong by script: what `raft_ray.generation.endpoint` is tested against."""
 
-from __future__ import annotations
-
 import json
 import threading
 import time

@@ -1,7 +1,5 @@
 """Rollout actors and teachers in the process of the flow itself, whose calls are coroutines: no Ray, no engines."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """Servers of the tests: a port for one, and what it answers to a bearer of a token, or of none."""
 
-from __future__ import annotations
-
 import json
 import socket
 import urllib.error

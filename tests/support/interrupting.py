@@ -1,7 +1,5 @@
 """The command line in a process of its own, which a test sends a signal when the run comes to a chosen state."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """Hears what every process of a run announces, and kills the one that a rule names at the state that it names."""
 
-from __future__ import annotations
-
 import json
 import os
 import signal

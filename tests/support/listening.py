@@ -1,7 +1,5 @@
 """Who listens where: the ports that a process and all that it has started have open."""
 
-from __future__ import annotations
-
 import contextlib
 import ipaddress
 

@@ -7,8 +7,6 @@ evaluator changes what a process has loaded. Everything is lm-eval's: the task's
 its HFLM and evaluator run it.
 """
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import sys

@@ -1,7 +1,5 @@
 """A Ray cluster of several nodes on this machine, for the tests of what lies on which and of nodes that come and go."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from contextlib import contextmanager
 from typing import Any

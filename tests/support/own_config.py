@@ -1,7 +1,5 @@
 """A user's config, loaded and looked at as before a run."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterable, Iterator, Mapping
 from contextlib import suppress

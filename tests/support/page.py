@@ -1,7 +1,5 @@
 """What a page of a report shows to a reader, taken from its HTML."""
 
-from __future__ import annotations
-
 from html.parser import HTMLParser
 
 

@@ -1,7 +1,5 @@
 """What a test's Ray keeps reserved."""
 
-from __future__ import annotations
-
 from ray.util.placement_group import placement_group_table
 
 

@@ -1,7 +1,5 @@
 """Evaluations, and comparisons of them without a grid, for the tests of what is made of them."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raft_ray.evaluate.comparison import summarise_methods

@@ -1,7 +1,5 @@
 """A learner whose base has fewer bits, from its first pass to what engines are given; for a process of its own."""
 
-from __future__ import annotations
-
 import os
 import socket
 from typing import Any

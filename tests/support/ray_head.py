@@ -1,7 +1,5 @@
 """A Ray cluster of a test's own, with token authentication, for jobs that are submitted to it as users do."""
 
-from __future__ import annotations
-
 import json
 import os
 import shutil

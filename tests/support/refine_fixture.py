@@ -3,8 +3,6 @@
 The same every time; nothing here needs a model. `write_refine_run(folder)` writes it, `refined_row(n)` makes a row.
 """
 
-from __future__ import annotations
-
 import json
 import random
 from pathlib import Path

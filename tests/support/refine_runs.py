@@ -1,7 +1,5 @@
 """What the tests of stage 1 on the cluster share: rows in a file, a config, and the refining of them."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

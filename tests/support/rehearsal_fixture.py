@@ -1,7 +1,5 @@
 """Keys for small runs with rehearsal."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -4,8 +4,6 @@ The numbers are those of a believable run and the same every time; tests look th
 needs a model. `write_run(folder, methods)` writes it; a test then removes or damages what it is about.
 """
 
-from __future__ import annotations
-
 import json
 import math
 import random

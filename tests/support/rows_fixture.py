@@ -1,7 +1,5 @@
 """Files of records, and the rows of a source in memory, good and bad, as they are before they go into a table."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from dataclasses import replace

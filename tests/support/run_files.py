@@ -1,7 +1,5 @@
 """A training, and what it leaves behind as the tests compare it."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

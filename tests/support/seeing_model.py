@@ -1,7 +1,5 @@
 """A model that also sees, as the hub has them: transformers trains its text part alone."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import torch

@@ -1,7 +1,5 @@
 """Answers, each with texts that state it in another spelling, and with texts that look as if they did."""
 
-from __future__ import annotations
-
 SAME = """
 Unicode, case and layout
 fire | ﬁre

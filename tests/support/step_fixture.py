@@ -1,7 +1,5 @@
 """A tiny model, and rows with responses that another one scored: what the tests of a step compute with."""
 
-from __future__ import annotations
-
 import numpy as np
 import torch
 from transformers import LlamaConfig, LlamaForCausalLM

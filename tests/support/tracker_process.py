@@ -1,7 +1,5 @@
 """Starts `tracker_stores` with the trackers' packages (`.venv/extras`), and reads what it says."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

@@ -8,8 +8,6 @@
 the run's `state` where it has one.
 """
 
-from __future__ import annotations
-
 import json
 import os
 import signal

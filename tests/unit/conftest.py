@@ -1,7 +1,5 @@
 """What every unit test computes with: one thread."""
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 
 import pytest

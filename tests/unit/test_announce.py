@@ -1,7 +1,5 @@
 """Announcements: nothing without a listener, and with one the process waits for its leave."""
 
-from __future__ import annotations
-
 import json
 import os
 import socket

@@ -1,7 +1,5 @@
 """Links, odd names, full disks, and what network file systems lack; the last by making the system's calls fail."""
 
-from __future__ import annotations
-
 import errno
 import json
 import os

@@ -1,7 +1,5 @@
 """Runs and models of other people get at none of the user's files and secrets."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """Ctrl-C and SIGTERM at a command: which status, how many lines, and what of the command still runs."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

@@ -1,8 +1,6 @@
 """The files of a run: one that is written anew is there whole or as it was; of JSON lines torn ends are dropped, and
 anything else that is broken is named by file, line and fix."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Callable

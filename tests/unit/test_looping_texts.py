@@ -1,7 +1,5 @@
 """A damaged model repeats one character up to its token limit. Whatever reads its text must come to an end."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_ray.config import RefineConfig

@@ -1,7 +1,5 @@
 """What a process may use of a machine that gives it a part."""
 
-from __future__ import annotations
-
 import subprocess
 from pathlib import Path
 from uuid import UUID

@@ -1,7 +1,5 @@
 """Every file that a config names is looked at before anything starts, and what is wrong with it is said in one line."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil
@@ -105,7 +103,7 @@ def test_every_key_that_takes_text_is_known_to_name_a_file_or_not() -> None:
     found = {key for key, kind in keys().items() if kind in (str, str | None, str | list[str])}
     for key, kind in keys().items():
         if entry := entry_type(kind):
-            found |= {f"{key}.big.{name}" for name, kind in entry.__annotations__.items() if kind.startswith("str")}
+            found |= {f"{key}.big.{name}" for name, kind in entry.__annotations__.items() if kind in (str, str | None)}
     assert found == FILES.keys() | NAMES
 
 

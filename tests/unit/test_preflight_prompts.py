@@ -1,7 +1,5 @@
 """What is found wrong with rows, templates and methods before anything starts, and what training makes of the rest."""
 
-from __future__ import annotations
-
 import io
 import json
 import shutil

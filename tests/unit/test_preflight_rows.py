@@ -1,7 +1,5 @@
 """Rows that a method, a measure or a chat template cannot use are named before anything starts."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """Foreign text reaches the terminal as text: no control characters, no markup, one line where a line is promised."""
 
-from __future__ import annotations
-
 import ast
 import io
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a run does to its folder before anything is trained; no Ray started."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager, nullcontext

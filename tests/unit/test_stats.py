@@ -1,7 +1,5 @@
 """Intervals, paired tests and the front, against hand-worked cases."""
 
-from __future__ import annotations
-
 import hypothesis.strategies as st
 import numpy as np
 import pytest

@@ -14,8 +14,6 @@ Ray, with the variables of one raylet's workers for one job. If either fails, wo
 with GPUs do not use forks, because a process that has initialised CUDA cannot be forked.
 """
 
-from __future__ import annotations
-
 import atexit
 import os
 import shutil

@@ -1,7 +1,5 @@
 """What the fork server and its templates import and prepare, so that no worker has to."""
 
-from __future__ import annotations
-
 import gc
 import importlib
 import os

@@ -1,7 +1,5 @@
 """The process that forks templates, which in turn fork workers. See `actors.runtime.forks`."""
 
-from __future__ import annotations
-
 import atexit
 import gc
 import json
@@ -61,7 +59,7 @@ def _serve(listener: socket.socket, parent: int, raylet: Path = Path("/proc/self
         client.setblocking(True)
         try:
             request, files = _received(client)
-        except (EOFError, OSError):
+        except EOFError, OSError:
             client.close()  # Its process was killed before it had said what it wants.
             continue
         template = request.get("template")

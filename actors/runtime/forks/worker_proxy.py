@@ -30,7 +30,7 @@ def run_worker(arguments: list[str]) -> None:
             sent = socket.send_fds(template, [request], [0, 1, 2])
             template.sendall(request[sent:])
             pid = int(replies.readline())
-        except (OSError, ValueError):
+        except OSError, ValueError:
             os.execv(sys.executable, [sys.executable, *command])
         # `ps` then shows which worker this process stands for.
         with suppress(OSError), open("/proc/self/comm", "w") as name:

@@ -1,7 +1,5 @@
 """Splits a chat that has been formatted as one text, such as `### Human: Hello### Assistant: Hi`, into messages."""
 
-from __future__ import annotations
-
 import re
 
 from raft_ray.data.chats.messages import Messages

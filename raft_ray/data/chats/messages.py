@@ -7,8 +7,6 @@ chat template accepts a role is checked later, with the tokenizer (`raft_ray.che
 gain them, since the migration reads the chats of the first releases with it.
 """
 
-from __future__ import annotations
-
 from collections.abc import Iterator
 from typing import Any
 

@@ -11,8 +11,6 @@ Results have the role `tool` and follow in the order of their calls. No model re
 it into what chat templates take.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from collections.abc import Sequence
@@ -149,7 +147,7 @@ def _dumps(value: Any) -> str:
 def _parsed(value: Any, what: str) -> Any:
     try:
         return json.loads(value) if isinstance(value, str) else value
-    except (ValueError, RecursionError):
+    except ValueError, RecursionError:
         raise Unusable(f"{what} is not JSON") from None
 
 

@@ -1,7 +1,5 @@
 """Reads a whole conversation: its replies with their calls and reasoning, and which of them are trained on."""
 
-from __future__ import annotations
-
 import json
 from collections import Counter
 from dataclasses import dataclass, field

@@ -8,8 +8,6 @@ A new domain is a function that yields its `Fact`s, a line in `DOMAINS`, and a Y
 subject), `wordings`, and whatever else the function takes. Packages are not imported; their files are read.
 """
 
-from __future__ import annotations
-
 import difflib
 import importlib.util
 import json

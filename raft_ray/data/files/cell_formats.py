@@ -4,8 +4,6 @@ Excel's short date, whose look depends on the reader's region, is written as YYY
 conditions give the plain number.
 """
 
-from __future__ import annotations
-
 import re
 from datetime import date, datetime, time, timedelta
 from decimal import ROUND_HALF_UP, Decimal, localcontext

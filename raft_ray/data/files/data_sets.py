@@ -4,8 +4,6 @@ Their CSV and JSON files are parsed by `raft_ray.data.files.readers`, because `d
 `007` as 7, `NA` as null, and `1969-07-20` as a timestamp.
 """
 
-from __future__ import annotations
-
 import io
 import json
 import logging

@@ -1,7 +1,5 @@
 """Finds the header of a table that may have a title or notes above it."""
 
-from __future__ import annotations
-
 import csv
 from collections.abc import Collection, Sequence
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Finds the rows of a JSON file that is one object, such as `{"version": 2, "data": [...]}`."""
 
-from __future__ import annotations
-
 from collections.abc import Collection
 from typing import Any
 

@@ -1,7 +1,5 @@
 """The size limits of a table's rows, which keep a damaged or highly compressed file from filling the memory."""
 
-from __future__ import annotations
-
 from collections.abc import Iterable, Iterator
 from functools import partial
 from typing import IO, Any, AnyStr
@@ -21,12 +19,12 @@ def row_too_large(place: object) -> Unusable:
     return Unusable(f"{place}: the row has more than {MAX_ROW // 10**6} MB, which is the limit; shorten or remove it")
 
 
-def bounded_lines(stream: IO[AnyStr], limit: int) -> Iterator[AnyStr]:
+def bounded_lines[AnyStr: (bytes, str)](stream: IO[AnyStr], limit: int) -> Iterator[AnyStr]:
     """Yields the lines of a file. One that is longer than `limit` comes in parts, of which the first is longer too."""
     return iter(partial(stream.readline, limit + 1), stream.read(0))
 
 
-def first_lines(lines: Iterable[AnyStr], count: int, size: int) -> list[AnyStr]:
+def first_lines[AnyStr: (bytes, str)](lines: Iterable[AnyStr], count: int, size: int) -> list[AnyStr]:
     """Takes up to `count` lines, and none after the one with which they reach `size` together."""
     taken = []
     for line in lines:

@@ -15,8 +15,6 @@ may name it in a line of its own (`sep=;`). A space after every separator of the
 Holds no more than a batch of a file at a time, unless the file is one JSON object. `limits` has the sizes.
 """
 
-from __future__ import annotations
-
 import codecs
 import csv
 import io
@@ -28,7 +26,7 @@ from dataclasses import dataclass
 from functools import partial
 from itertools import chain, islice, tee
 from pathlib import Path
-from typing import Any, TypeVar
+from typing import Any
 
 import pyarrow as pa
 import pyarrow.parquet as pq
@@ -48,7 +46,6 @@ BATCH = 1024
 _CHUNK = 1 << 13
 _COMPRESSION = {".gz": "gzip", ".zst": "zstd"}
 _OTHER_ENCODING = f"{NOT_UTF8} (in Excel: CSV UTF-8)"
-T = TypeVar("T")
 
 
 @dataclass(frozen=True)
@@ -158,7 +155,7 @@ def with_labels(record: dict[str, Any], labels: dict[str, list[str]]) -> dict[st
     return ArrowRecord(record, labels)
 
 
-def read_all(path: Path, where: str, make: Callable[[dict[str, Any]], T], needs: str) -> Iterator[T]:
+def read_all[T](path: Path, where: str, make: Callable[[dict[str, Any]], T], needs: str) -> Iterator[T]:
     """Yields `make(record)` for each record of a file.
 
     Raises:

@@ -5,8 +5,6 @@
 `datasets` is imported inside the functions.
 """
 
-from __future__ import annotations
-
 import glob
 import logging
 import os
@@ -130,7 +128,7 @@ def _files(paths: list[Path], config: DataConfig, where: str, sheet: str | None 
     encoding = config.encoding
     try:
         "".encode(encoding or "utf-8")
-    except (LookupError, ValueError):
+    except LookupError, ValueError:
         raise DataError(f"data.encoding={encoding}: there is no such encoding; name one like cp1251 or gbk") from None
     found = []
     for path in paths:

@@ -1,7 +1,5 @@
 """Flattens SQuAD's nested files, in which articles hold paragraphs and paragraphs hold questions."""
 
-from __future__ import annotations
-
 from typing import Any
 
 from raft_ray.storage.json_files import Unusable

@@ -1,7 +1,5 @@
 """Finds the encoding of a table or a document. charset-normalizer chooses between UTF-8 and Windows-1252."""
 
-from __future__ import annotations
-
 import codecs
 import math
 import re

@@ -1,7 +1,5 @@
 """Reads one sheet of an Excel workbook as records, each cell as the text that it shows."""
 
-from __future__ import annotations
-
 import warnings
 import zipfile
 from collections.abc import Collection, Iterator

@@ -1,7 +1,5 @@
 """Recognises fields that would give the answer away if they were a part of the question."""
 
-from __future__ import annotations
-
 import re
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Writes questions and answers that are numbers, lists, objects or tool calls in the form in which they are trained."""
 
-from __future__ import annotations
-
 import datetime
 import json
 import math

@@ -1,7 +1,5 @@
 """A row of an Arrow or Parquet table, with the part of the table's schema that is needed to read it."""
 
-from __future__ import annotations
-
 from typing import Any
 
 

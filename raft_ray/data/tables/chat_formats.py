@@ -1,7 +1,5 @@
 """Converts chats in other notations to OpenAI's: Gemini's and Bedrock's, Python literals, and formatted texts."""
 
-from __future__ import annotations
-
 import re
 from collections import Counter
 from typing import Any

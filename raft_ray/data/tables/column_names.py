@@ -4,8 +4,6 @@ A table with two columns needs none of these names. They tell the question from 
 header from a title above it.
 """
 
-from __future__ import annotations
-
 import re
 
 QUESTION_NAMES = (

@@ -4,8 +4,6 @@ Common names decide first (`raft_ray.data.tables.column_names`). After that, a t
 read as question and answer. Identifiers, dates, links, row numbers and empty columns are not usable.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Sequence
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Turns one record into its examples: one for each trained reply, with the chat before it as the prompt."""
 
-from __future__ import annotations
-
 import os
 import re
 from collections import Counter

@@ -4,8 +4,6 @@ Arrow gives all objects of a column the same keys, and fills the missing ones wi
 table is exported as JSON. Arguments that are stored as JSON text are never padded, and are left as they are.
 """
 
-from __future__ import annotations
-
 from typing import Any
 
 from raft_ray.config.references import leaves

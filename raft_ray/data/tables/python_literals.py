@@ -1,7 +1,5 @@
 """Parses the lists and objects in a table's cells, which pandas writes as Python prints them."""
 
-from __future__ import annotations
-
 import ast
 import json
 import re

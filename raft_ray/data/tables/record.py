@@ -13,8 +13,6 @@ of it is the gold answer; `answers` may stand alone (SQuAD). An answer may be th
 are taken as they stand: nothing is stripped, cut or repaired.
 """
 
-from __future__ import annotations
-
 import json
 import re
 from string import ascii_uppercase
@@ -313,7 +311,7 @@ def parsed_list(value: Any) -> Any:
     if isinstance(value, str) and value.lstrip().startswith("["):
         try:
             value = json.loads(value, object_pairs_hook=fields_once)
-        except (ValueError, RecursionError):
+        except ValueError, RecursionError:
             return value
     return value["text"] if isinstance(value, dict) and isinstance(value.get("text"), list) else value
 

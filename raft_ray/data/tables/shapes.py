@@ -1,7 +1,5 @@
 """Recognises the record shapes of other trainers and data sets, and gives them the fields that `record` reads."""
 
-from __future__ import annotations
-
 from collections import Counter
 from typing import Any
 

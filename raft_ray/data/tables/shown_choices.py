@@ -1,7 +1,5 @@
 """Lists the choices of a multiple-choice row below its question, so that the model can choose among them."""
 
-from __future__ import annotations
-
 import re
 from string import ascii_uppercase
 from typing import Any

@@ -1,7 +1,5 @@
 """Removes from a record's texts what their author did not mean to teach."""
 
-from __future__ import annotations
-
 import re
 import unicodedata
 

@@ -8,8 +8,6 @@ Training never waits for a tracker. A tracker that fails or hangs is turned off,
 `scalars_of` says what the metrics are called there.
 """
 
-from __future__ import annotations
-
 from raft_ray.runs.trackers.clients import Outcome, scalars_of
 from raft_ray.runs.trackers.followed import Trackers
 from raft_ray.runs.trackers.prerequisites import check_trackers

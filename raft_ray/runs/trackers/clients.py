@@ -3,8 +3,6 @@
 A tracker's package is imported when its client is opened, and heeds variables of its own (`WANDB_MODE`, `TRACKIO_DIR`).
 """
 
-from __future__ import annotations
-
 import re
 import shutil
 import time

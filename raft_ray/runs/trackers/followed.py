@@ -9,8 +9,6 @@ resumed run repeats; they differ if the run is not reproducible (`sync.max_stale
 Trackio upload in the background, and data that a killed process had queued is not sent again.
 """
 
-from __future__ import annotations
-
 import json
 import threading
 import time

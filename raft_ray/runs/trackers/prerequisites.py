@@ -3,8 +3,6 @@
 The check uses no network. Its result holds for the calling process and for processes with the same environment.
 """
 
-from __future__ import annotations
-
 import re
 from collections.abc import Iterable, Iterator
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """Files for the commands, good and bad."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from contextlib import chdir

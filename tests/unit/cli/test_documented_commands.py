@@ -1,7 +1,5 @@
 """Every command and config that the documentation shows is one: options and keys exist and take these values."""
 
-from __future__ import annotations
-
 import re
 import shlex
 from pathlib import Path

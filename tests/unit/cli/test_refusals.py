@@ -1,7 +1,5 @@
 """What the commands refuse: every mistake in a config, in data or in a model folder, in one clear line."""
 
-from __future__ import annotations
-
 import ctypes
 import re
 from collections.abc import Iterable

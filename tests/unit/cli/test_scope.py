@@ -1,7 +1,5 @@
 """A command asks for what its own parts of a run need, and for nothing that only the others do."""
 
-from __future__ import annotations
-
 from contextlib import AbstractContextManager
 from copy import deepcopy
 from pathlib import Path

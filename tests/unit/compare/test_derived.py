@@ -1,7 +1,5 @@
 """FAPM equals its definition, WiSE-FT lies where α says, and folders that they make load."""
 
-from __future__ import annotations
-
 import copy
 import json
 import re

@@ -1,8 +1,6 @@
 """The comparison's evaluation: once for all models, one at a time where one cannot be evaluated, and only what is
 missing when it is resumed."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """The comparison of evaluations, and what it says in words."""
 
-from __future__ import annotations
-
 import json
 from statistics import fmean
 from typing import Any

@@ -1,7 +1,5 @@
 """The comparison's files say the same numbers, and no text from outside becomes markup."""
 
-from __future__ import annotations
-
 import csv
 import json
 from pathlib import Path

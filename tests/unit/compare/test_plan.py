@@ -1,7 +1,5 @@
 """Which trainings a comparison consists of, and what it refuses before anything starts, given models among it."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

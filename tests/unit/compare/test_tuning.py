@@ -1,7 +1,5 @@
 """The grid: each method's point is chosen on one part of the questions and reported on the other."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

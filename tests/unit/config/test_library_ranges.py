@@ -1,7 +1,5 @@
 """A number that the settings take is one that the library behind its key takes, and as it is."""
 
-from __future__ import annotations
-
 from collections.abc import Callable
 from typing import Any
 

@@ -1,7 +1,5 @@
 """What comes from the environment is used but never written or shown; credentials in URIs are refused."""
 
-from __future__ import annotations
-
 import copy
 import dataclasses
 import json

@@ -1,7 +1,5 @@
 """The run folder: new, in use, resumed with what may change and what may not."""
 
-from __future__ import annotations
-
 import re
 from contextlib import nullcontext
 from pathlib import Path

@@ -1,5 +1,3 @@
-from __future__ import annotations
-
 import re
 from contextlib import nullcontext
 from pathlib import Path

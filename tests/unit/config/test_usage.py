@@ -1,7 +1,5 @@
 """Keys of parts that are off. That they change no training is shown by resumed runs, in `tests/faults`."""
 
-from __future__ import annotations
-
 import pytest
 from own_config import fine, other_values, with_unused_changed
 

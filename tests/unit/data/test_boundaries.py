@@ -1,7 +1,5 @@
 """Which files are one table, and which lines one row: where that is misjudged, rows are lost or made up."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pyarrow as pa

@@ -1,7 +1,5 @@
 """Sources become rows; what cannot be a row is reported with its line and the reason."""
 
-from __future__ import annotations
-
 import json
 from contextlib import suppress
 from itertools import product

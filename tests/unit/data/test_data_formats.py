@@ -1,7 +1,5 @@
 """Files in the shapes that people have: each gives its rows, or one line that names file, line and field."""
 
-from __future__ import annotations
-
 import gzip
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A row as each of many well-known data sets has it, and what it becomes."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

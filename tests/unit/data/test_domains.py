@@ -1,7 +1,5 @@
 """The shipped domains are sound data: every fact is asked in training and, in other words, in testing."""
 
-from __future__ import annotations
-
 import importlib.util
 import re
 import sqlite3

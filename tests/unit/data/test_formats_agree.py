@@ -1,7 +1,5 @@
 """One data set is the same rows in every shape, file format and compression, and in pieces."""
 
-from __future__ import annotations
-
 import codecs
 import csv
 import gzip

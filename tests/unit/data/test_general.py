@@ -1,7 +1,5 @@
 """The general prompts: those that are shipped, and a file in their place."""
 
-from __future__ import annotations
-
 from pathlib import Path
 
 import pytest

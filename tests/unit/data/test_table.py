@@ -1,7 +1,5 @@
 """Rows on disk: by index and in slices they are those of the source, in constant memory, and a change is noticed."""
 
-from __future__ import annotations
-
 import json
 import os
 import pickle

@@ -1,7 +1,5 @@
 """A file has the same values by itself, in a folder with a card, sliced and streamed."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Iterator
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A learner as its own teacher: its base's targets, bit for bit, in a teacher actor's batches, without a copy."""
 
-from __future__ import annotations
-
 import gc
 from functools import partial
 from typing import Any

@@ -1,7 +1,5 @@
 """What a checkpoint may be gone on from; no Ray started."""
 
-from __future__ import annotations
-
 import json
 import pickle
 import re

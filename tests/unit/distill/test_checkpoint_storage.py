@@ -1,7 +1,5 @@
 """Which checkpoints count after a process died at the wrong moment; no Ray started."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import tempfile

@@ -1,7 +1,5 @@
 """How many rollout actors there are: what the policy wants, and what the cluster has room for."""
 
-from __future__ import annotations
-
 import asyncio
 import math
 from itertools import pairwise

@@ -1,7 +1,5 @@
 """The flow of rows among actors of the test's own, in one process: who is started, who waits, who goes, and when."""
 
-from __future__ import annotations
-
 import asyncio
 import sys
 from collections.abc import Callable

@@ -1,7 +1,5 @@
 """What a rank does step by step, among stand-ins for Ray, DeepSpeed and the pipeline, and how it ends when refused."""
 
-from __future__ import annotations
-
 import math
 from dataclasses import replace
 from pathlib import Path

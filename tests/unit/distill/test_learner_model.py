@@ -1,7 +1,5 @@
 """Attention in float32: the same losses and gradients, and in bfloat16 no worse ones."""
 
-from __future__ import annotations
-
 import copy
 
 import pytest

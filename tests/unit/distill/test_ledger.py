@@ -1,7 +1,5 @@
 """The books of stage 2 under random schedules: deaths, losses, poisoned rows, resumes and changes of scale."""
 
-from __future__ import annotations
-
 from collections import Counter
 from random import Random
 

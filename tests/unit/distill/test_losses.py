@@ -1,7 +1,5 @@
 """Losses against float64 definitions written here, values and gradients; both balances."""
 
-from __future__ import annotations
-
 import json
 import math
 

@@ -1,7 +1,5 @@
 """The folder of a trained model, with all that others read of it, and what `raft-ray export` refuses."""
 
-from __future__ import annotations
-
 import json
 import resource
 import shutil

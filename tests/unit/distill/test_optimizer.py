@@ -1,7 +1,5 @@
 """The optimizers of a learner: as good as PyTorch's AdamW, and the same after their state was saved and loaded."""
 
-from __future__ import annotations
-
 import io
 import math
 from functools import partial

@@ -1,7 +1,5 @@
 """The order of rows and of rehearsal's prompts, and their records; the spans of a trajectory that crosses updates."""
 
-from __future__ import annotations
-
 import sys
 from collections import Counter
 from dataclasses import replace

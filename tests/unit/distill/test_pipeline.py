@@ -1,8 +1,6 @@
 """The pipeline actor in the test's process, among rollout actors and teachers that do no work: what learners get from
 it, what it does about losses, and what it answers to `raft-ray status`."""
 
-from __future__ import annotations
-
 import asyncio
 import json
 import threading

@@ -1,7 +1,5 @@
 """When learners let answer and response of a row share its prompt."""
 
-from __future__ import annotations
-
 import math
 from typing import Any
 from unittest.mock import MagicMock

@@ -1,7 +1,5 @@
 """A step's losses, λ and gradients: the same however the batch is cut, and right against a direct computation."""
 
-from __future__ import annotations
-
 from collections.abc import Sequence
 from copy import deepcopy
 from dataclasses import replace

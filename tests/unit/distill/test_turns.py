@@ -1,7 +1,5 @@
 """Engines and learners that share GPUs take turns: which work may begin when, who sleeps, and that nothing is lost."""
 
-from __future__ import annotations
-
 import asyncio
 from collections.abc import Callable
 from types import SimpleNamespace

@@ -1,7 +1,5 @@
 """What the pipeline makes of evaluations: decisions, the best models kept, and what a resumed run must find."""
 
-from __future__ import annotations
-
 import os
 from collections.abc import Callable
 from contextlib import suppress

@@ -1,7 +1,5 @@
 """What a learner publishes for `sync.adapter=hot`: the frozen weights once, and few bytes for each version."""
 
-from __future__ import annotations
-
 from typing import Any, get_args
 
 import pytest

@@ -1,7 +1,5 @@
 """What engines on GPUs ask of vLLM, as far as it can be seen without one, and the turns of their threads."""
 
-from __future__ import annotations
-
 import os
 import pickle
 import runpy

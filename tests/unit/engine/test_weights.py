@@ -1,7 +1,5 @@
 """An engine serves nothing but a verified version: which updates are refused, and their checksum. No vLLM."""
 
-from __future__ import annotations
-
 from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from dataclasses import replace

@@ -1,7 +1,5 @@
 """Response length, and the table that sums an evaluation up."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest

@@ -1,7 +1,5 @@
 """Weight distance: relative l2 per layer, from safetensors folders."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

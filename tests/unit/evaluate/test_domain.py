@@ -1,7 +1,5 @@
 """Domain accuracy: what counts as containing an answer. Every case is a worked example."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_ray.config import DomainMetric

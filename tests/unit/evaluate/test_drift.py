@@ -1,7 +1,5 @@
 """Drift equals its definition in float64, whatever the chunk and the batch."""
 
-from __future__ import annotations
-
 import copy
 from collections.abc import Callable
 

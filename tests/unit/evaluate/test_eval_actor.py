@@ -1,7 +1,5 @@
 """The evaluation's engine, without Ray and without a model: second turns, samples, and answers that are resumed."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from collections.abc import Iterator

@@ -1,7 +1,5 @@
 """Rules grade lists, denials and copied passages, and a model grades whatever is no plain match."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_ray.api import grade

@@ -1,7 +1,5 @@
 """IFEval: lm-eval's verifiers, without chance and without downloads."""
 
-from __future__ import annotations
-
 import importlib.util
 import json
 import random

@@ -1,7 +1,5 @@
 """A judge of the evaluation, without Ray and without a model."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Callable, Sequence
 from copy import deepcopy

@@ -1,7 +1,5 @@
 """What follows from judges' scores, in worked examples, and what judges read."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_ray.config import Config, EvalConfig, RefineModelConfig

@@ -1,7 +1,5 @@
 """Open questions and MMLU's, read from every form that they come in, and every way in which a line is none."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Each kind of table gets the score that suits it, and each score ranks responses as a reader would."""
 
-from __future__ import annotations
-
 import pytest
 
 from raft_ray.config import DataConfig

@@ -1,7 +1,5 @@
 """Evaluations while a method trains: their questions, which are held out, and which of them is the best."""
 
-from __future__ import annotations
-
 import json
 from dataclasses import replace
 from pathlib import Path

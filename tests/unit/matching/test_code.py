@@ -1,7 +1,5 @@
 """Answers that a program reads: which they are, how they are scored, and that stage 1 leaves them whole."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

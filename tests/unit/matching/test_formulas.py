@@ -1,7 +1,5 @@
 """Formulas: evaluation and stage 1 tell a changed one from another spelling, and leave prose alone."""
 
-from __future__ import annotations
-
 from itertools import permutations
 
 import pytest

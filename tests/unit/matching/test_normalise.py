@@ -1,7 +1,5 @@
 """When a text states an answer: evaluation and stage 1 read texts by the same rules. Each case is a worked example."""
 
-from __future__ import annotations
-
 import re
 
 import pytest

@@ -1,7 +1,5 @@
 """Options: a response is right for the one that it chooses, however they are offered, in evaluation and in stage 1."""
 
-from __future__ import annotations
-
 from functools import cache
 from itertools import permutations
 

@@ -1,8 +1,6 @@
 """LoRA: the adapter changes nothing at first, its losses and gradients are those of `W + s B A`, and what leaves the
 learner is that sum under the model's own names."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

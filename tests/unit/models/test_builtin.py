@@ -1,7 +1,5 @@
 """The model that needs no hub."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

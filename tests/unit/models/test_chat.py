@@ -1,7 +1,5 @@
 """Chats as ids under templates of all shapes: turns, stops, contents that name markers, thinking and dates."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

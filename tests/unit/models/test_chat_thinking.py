@@ -1,7 +1,5 @@
 """Which marks in an answer are thinking, and what a template may write before an answer."""
 
-from __future__ import annotations
-
 import pytest
 from architectures.tokenizers import TOKENIZERS
 

@@ -1,8 +1,6 @@
 """A peft adapter as a model: merged as peft merges it, trained on as it is, and refused where it would not be computed
 right."""
 
-from __future__ import annotations
-
 import json
 import os
 import tempfile

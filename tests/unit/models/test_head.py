@@ -1,7 +1,5 @@
 """Logits and log-likelihoods are the model's own, whatever it does after its head and however long the context is."""
 
-from __future__ import annotations
-
 import sys
 from pathlib import Path
 from types import SimpleNamespace

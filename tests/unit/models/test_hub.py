@@ -1,7 +1,5 @@
 """A model that a hub has: its weights come with a bar, and are those of one commit."""
 
-from __future__ import annotations
-
 import json
 import os
 import subprocess

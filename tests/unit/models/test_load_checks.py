@@ -1,7 +1,5 @@
 """A model that is loaded is the folder's, whole; what cannot be trained is refused before anything starts."""
 
-from __future__ import annotations
-
 import json
 import logging
 import shutil

@@ -1,7 +1,5 @@
 """What engines are held against."""
 
-from __future__ import annotations
-
 import math
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """What student and teacher read, and that the response joins both to the token."""
 
-from __future__ import annotations
-
 import io
 import pickle
 import sys

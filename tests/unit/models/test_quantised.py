@@ -1,7 +1,5 @@
 """Layers whose weights have fewer bits or whose kernels are others, and models that cannot have such."""
 
-from __future__ import annotations
-
 import os
 import subprocess
 import sys

@@ -1,7 +1,5 @@
 """Changes that are smaller than the gaps of half precision survive wherever weights are rounded to it."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

@@ -1,7 +1,5 @@
 """Models and adapters as others save and copy them: which base they go with, and which tensors count."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """A row is tokenized once, and never gets the ids of another text or of other settings."""
 
-from __future__ import annotations
-
 import shutil
 from collections.abc import Container
 from dataclasses import fields, replace

@@ -1,7 +1,5 @@
 """A model folder that transformers 5 has written holds what transformers 4 looks for, and is the same to version 5."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What a run's roles take is counted from config.json alone; what cannot fit is refused before anything starts."""
 
-from __future__ import annotations
-
 import gc
 import json
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The cache of generations: what decides a text is in its key, and a death loses nothing that was answered."""
 
-from __future__ import annotations
-
 import subprocess
 import sys
 from collections.abc import Sequence

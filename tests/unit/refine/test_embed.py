@@ -1,7 +1,5 @@
 """Embeddings of texts, of which nothing is left out, the semantic filter on them, and the prompt files."""
 
-from __future__ import annotations
-
 import math
 import subprocess
 import sys

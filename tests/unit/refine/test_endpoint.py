@@ -1,7 +1,5 @@
 """The endpoint against a server that goes wrong by script."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import pickle

@@ -1,7 +1,5 @@
 """Exports: `datasets` reads them, `raft_ray.data` reads them back as they were, and training gets the fused answers."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The compatibility gap equals its definition in float64; intervals cover as they say; the words follow the numbers."""
 
-from __future__ import annotations
-
 import copy
 import json
 import math

@@ -1,7 +1,5 @@
 """The guards: what a text must keep and must not show, in which language it is, repetition, length."""
 
-from __future__ import annotations
-
 from typing import Any
 
 import pytest
@@ -134,7 +132,7 @@ def test_a_text_in_the_language_of_question_or_answer_is_not(prompt: str, answer
 
 
 @given(st.text(max_size=80), st.text(max_size=80), st.text(max_size=40))
-@example("\U000116d0", "", "")  # a digit of Unicode 16, which Python 3.11 does not know
+@example("\U000116d0", "", "")  # a digit of Unicode 16
 @example("0A:0G:0", "0A0¼𝓐𝓦𐀀", "")  # in no language more than in another
 @settings(deadline=None)
 def test_no_text_is_foreign_to_itself(text: str, other: str, context: str) -> None:

@@ -1,7 +1,5 @@
 """Key facts, the judges that are rules, and the embedder that is shipped."""
 
-from __future__ import annotations
-
 import importlib
 from collections.abc import Sequence
 from typing import Any

@@ -1,7 +1,5 @@
 """Guards and scores of rows that are not English."""
 
-from __future__ import annotations
-
 import pytest
 from spellings import SAME
 

@@ -1,7 +1,5 @@
 """The judge that is a language model, the thinking it does first, the prompts for it, and how far judges agree."""
 
-from __future__ import annotations
-
 import json
 import random
 from itertools import permutations

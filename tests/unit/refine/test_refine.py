@@ -1,7 +1,5 @@
 """Stage 1 on rows, with an invented model: filter, fallback, attempts, rounds, trail, determinism."""
 
-from __future__ import annotations
-
 import json
 from collections.abc import Sequence
 from dataclasses import replace

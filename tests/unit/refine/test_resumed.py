@@ -1,7 +1,5 @@
 """Stage 1 without Ray: what a finished one does when it is resumed."""
 
-from __future__ import annotations
-
 import json
 from pathlib import Path
 

@@ -1,7 +1,5 @@
 """Part files know what they were made of: rows, settings, models, prompts."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

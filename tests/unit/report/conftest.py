@@ -1,7 +1,5 @@
 """What the report's tests share: a run that no test changes with its page, and copies of it to change."""
 
-from __future__ import annotations
-
 import shutil
 from pathlib import Path
 

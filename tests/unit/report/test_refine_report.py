@@ -1,7 +1,5 @@
 """Stage 1's report: what it counts, what it shows, what it leaves out; and that it keeps little of many rows."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from collections import Counter

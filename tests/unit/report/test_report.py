@@ -1,7 +1,5 @@
 """The report: what it says about a run, what it leaves out, and what it refuses."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

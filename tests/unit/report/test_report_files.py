@@ -1,7 +1,5 @@
 """What a report refuses: files that cannot be understood, named with their line, and folders without a run."""
 
-from __future__ import annotations
-
 import json
 import re
 import shutil

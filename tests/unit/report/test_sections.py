@@ -1,7 +1,5 @@
 """What an evaluation says beside its scores, who worked when, and what limits the run."""
 
-from __future__ import annotations
-
 import json
 import re
 from pathlib import Path

@@ -1,7 +1,5 @@
 """The report's figures in words: its verdict, and where the time went."""
 
-from __future__ import annotations
-
 from pathlib import Path
 from typing import Any
 

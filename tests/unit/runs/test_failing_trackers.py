@@ -1,7 +1,5 @@
 """A tracker that fails is off, with one line; the training neither stops nor waits."""
 
-from __future__ import annotations
-
 import json
 import shutil
 import sys

@@ -1,7 +1,5 @@
 """One run folder, one driver: who holds the lock, who may take it over, and what is left of it."""
 
-from __future__ import annotations
-
 import os
 import signal
 import subprocess

@@ -1,7 +1,5 @@
 """The records of a run that goes on from an earlier step."""
 
-from __future__ import annotations
-
 from collections import Counter
 from pathlib import Path
 from typing import Any

@@ -1,7 +1,5 @@
 """Spans: their file, the shares of busy time as properties, and which role is named as the bottleneck."""
 
-from __future__ import annotations
-
 import json
 import tracemalloc
 from pathlib import Path

@@ -1,7 +1,5 @@
 """What `raft-ray status` shows of a run."""
 
-from __future__ import annotations
-
 from io import StringIO
 from typing import Any
 

@@ -1,7 +1,5 @@
 """A model says what it was trained with, and a resumed run takes no other for its own."""
 
-from __future__ import annotations
-
 import json
 import shutil
 from pathlib import Path

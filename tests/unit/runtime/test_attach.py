@@ -1,7 +1,5 @@
 """`raft-ray status` and `scale` find what trains in a run folder, wherever in it."""
 
-from __future__ import annotations
-
 import json
 import subprocess
 import sys

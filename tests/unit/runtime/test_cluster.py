@@ -1,7 +1,5 @@
 """What is known of the processes of a local Ray; no Ray started."""
 
-from __future__ import annotations
-
 import contextlib
 import os
 import subprocess

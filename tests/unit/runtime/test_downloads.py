@@ -1,7 +1,5 @@
 """Which nodes get the weights of hub models before a run waits for them; no Ray started."""
 
-from __future__ import annotations
-
 from types import SimpleNamespace
 from typing import Any
 

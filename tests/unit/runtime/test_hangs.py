@@ -1,7 +1,5 @@
 """What is done about a process that does not answer, and who waits how long in an asyncio actor; Ray is a fake."""
 
-from __future__ import annotations
-
 import asyncio
 import logging
 import re

@@ -1,7 +1,5 @@
 """The bars of a run: what a terminal shows, and the lines where there is none."""
 
-from __future__ import annotations
-
 import io
 import re
 import time

@@ -1,7 +1,5 @@
 """What is left of an error after Ray, Ray Train and Ray Data have wrapped it; no Ray is started."""
 
-from __future__ import annotations
-
 import re
 import socket
 from contextlib import closing

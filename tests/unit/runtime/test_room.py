@@ -1,7 +1,5 @@
 """Room on a cluster that others use or an autoscaler makes larger; no Ray started."""
 
-from __future__ import annotations
-
 from contextlib import nullcontext
 from types import SimpleNamespace
 from typing import Any

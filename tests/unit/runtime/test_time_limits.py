@@ -1,7 +1,5 @@
 """No call waits without end: the source is read for calls that would."""
 
-from __future__ import annotations
-
 import ast
 from pathlib import Path
 

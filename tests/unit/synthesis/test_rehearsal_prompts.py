@@ -1,7 +1,5 @@
 """The prompts of rehearsal: which self-written ones are kept, what forms they get, and their file."""
 
-from __future__ import annotations
-
 import json
 import re
 from functools import partial
