@@ -11,6 +11,7 @@ from raft_ray.config import Config, OnBadRow, settings
 from raft_ray.config.references import shown
 from raft_ray.errors import ConfigError, DataError
 from raft_ray.runs.folders import check_one_training
+from raft_ray.storage.files import exists
 from raft_ray.system.hub import COMMIT
 
 SYSTEM_SAMPLE_ROWS = 256
@@ -71,7 +72,7 @@ def open_run(run: str | os.PathLike[str], overrides: Sequence[str] = ()) -> Trai
     folder = Path(os.path.abspath(os.path.expanduser(run)))
     if folder.name == "model" and not (folder / "config.yaml").is_file():
         folder = folder.parent
-    if not (folder / "config.yaml").is_file():
+    if not exists(folder / "config.yaml"):
         raise ConfigError(f"{run}: is not the folder of a run; name the folder that holds config.yaml and model/")
     if not (folder / "model").is_dir():
         check_one_training(folder)

@@ -15,6 +15,7 @@ from raft_ray import __version__
 from raft_ray.api.command_configs import named_config, ready  # noqa: F401
 from raft_ray.api.user_errors import user_error
 from raft_ray.errors import ConfigError
+from raft_ray.storage.files import exists
 from raft_ray.system.interrupts import interrupts
 from raft_ray.system.machine import SPIN_COUNT
 from raft_ray.system.printable import one_line, printable
@@ -107,8 +108,11 @@ RunDir = Annotated[str | None, typer.Option("--run-dir", metavar="DIR", help="Th
 
 
 def existing_run(run: Path) -> Path:
-    """Typer callback that returns the run folder, or raises `ConfigError` if it does not exist."""
-    if not run.is_dir():
+    """Typer callback that returns the run folder, or raises `ConfigError` if it does not exist.
+
+    Raises `OSError` if the folder may not be entered.
+    """
+    if not (exists(run / "config.yaml") or run.is_dir()):
         raise ConfigError(f"{run}: no such run folder")
     return run
 

@@ -50,7 +50,7 @@ from raft_ray.config.references import (
     shown,
 )
 from raft_ray.errors import ConfigError, first_line
-from raft_ray.storage.files import home, write_whole
+from raft_ray.storage.files import exists, home, write_whole
 from raft_ray.system.machine import gpus_lack_bfloat16
 
 MISSING = "???"
@@ -387,7 +387,7 @@ def _find(preset_or_path: str) -> Path:
     for file in (path / "config.yaml", _preset(preset_or_path), path):
         if file and file.is_file():
             return file
-    if path.is_dir():
+    if not exists(path / "config.yaml") and path.is_dir():
         raise ConfigError(f"{path}: a folder without a config.yaml; name a preset, a YAML file or a run folder")
     if path.suffix in (".yaml", ".yml") or "/" in preset_or_path:
         raise ConfigError(f"{path}: no such config file{'' if path.suffix else ' or run folder'}")

@@ -3,6 +3,7 @@
 import os
 import socket
 import sys
+import tempfile
 from collections.abc import Sequence
 from importlib.metadata import distributions
 from pathlib import Path
@@ -93,8 +94,9 @@ def with_default_system(template: str, system: str) -> str:
 
 
 def _private_file(text: str) -> str:
-    """Returns the path of a file in memory, which outlives `execve` and ends with the process."""
-    descriptor = os.memfd_create("chat_template", flags=0)
-    with open(descriptor, "w", encoding="utf-8", closefd=False) as file:
+    """Returns the path of a file without a name, which outlives `execve` and ends with the process."""
+    with tempfile.TemporaryFile("w", encoding="utf-8") as file:
         file.write(text)
+        descriptor = os.dup(file.fileno())
+    os.set_inheritable(descriptor, True)
     return f"/proc/{os.getpid()}/fd/{descriptor}"

@@ -86,11 +86,25 @@ def package_folder(name: str) -> Path | None:
     return next(map(Path, (spec and spec.submodule_search_locations) or ()), None)
 
 
+def exists(path: Path) -> bool:
+    """Returns whether a path that a user has named exists.
+
+    Raises:
+        OSError: if the file system does not tell, as in another user's private folder. `Path.exists` would return
+            False there, and the user would look for a misspelt name.
+    """
+    try:
+        path.stat()
+    except FileNotFoundError, NotADirectoryError, ValueError:
+        return False
+    return True
+
+
 def check_writable(place: Path, where: str) -> None:
     """Refuse a folder, or a new file, that could not be written; leaves nothing behind. Raises `ConfigError`, beginning
     with `where`."""
     try:
-        parent = next(path for path in (place, *place.absolute().parents) if path.exists())
+        parent = next(path for path in (place, *place.absolute().parents) if exists(path))
         tempfile.TemporaryFile(dir=parent).close()
     except OSError as error:
         raise ConfigError(f"{where}: cannot write there ({error.strerror}); choose another folder") from error

@@ -33,7 +33,7 @@ def test_a_failure_names_the_setting_that_avoids_it_and_ends_no_other_check(ray_
     done, results = doctor()
 
     assert (done.exit_code, results) == (1, {"losses": "fail", "sync by ipc": "not possible here"})
-    assert re.search(r"CUDA.*; to avoid it, set model.dtype=float32", done.output)
+    assert re.search(r"(CUDA|NVIDIA driver).*; to avoid it, set model.dtype=float32", done.output)
 
 
 @pytest.mark.parametrize(

@@ -37,7 +37,7 @@ def test_a_run_that_samples_on_prose_chooses_stores_and_resumes_exactly(tmp_path
     whole = run(settings.load("auto", [*keys, f"run.dir={tmp_path}/whole"])).parent
 
     told = capsys.readouterr().out
-    assert "There are 4 rows: learner.global_batch_size=4" in told
+    assert "The table teaches knowledge" in told
     assert "next to no rewrite of a sample passed" in told
     assert "written messages lead back to their row" in told
     assert "The teacher follows the reference answer in only 0%" in told

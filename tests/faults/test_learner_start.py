@@ -59,7 +59,8 @@ def test_learners_that_die_while_they_start_again_go_on_from_the_checkpoint_and_
     assert [said["state"] for said in listener.killed] == ["backward", *STATES]
     assert [said["step"] for said in listener.heard if said["state"] == "begin"] == [0, 2]
     assert outcome(tmp_path / "run") == outcome(undisturbed_run)
-    assert sum("failed while starting" in event["text"] for event in lines(tmp_path / "run" / "events.jsonl")) == 2
+    # Ray Train itself restarts a learner that dies while it imports.
+    assert sum("failed while starting" in event["text"] for event in lines(tmp_path / "run" / "events.jsonl")) == 1
     assert held() == before
 
 

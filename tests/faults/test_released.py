@@ -68,7 +68,9 @@ def test_a_finished_comparison_keeps_its_models_scores_and_columns(release, tmp_
     def state():
         rows = list(csv.DictReader((folder / "compare.csv").read_text().splitlines()))
         written = sorted(path.stat().st_mtime for path in folder.glob("methods/**/model.safetensors"))
-        return set(rows[0]), {(row["method"], row["measure"]): row["mean"] for row in rows}, written
+        # Python's `sum` rounds otherwise than it did in the release's Python 3.11.
+        means = {(row["method"], row["measure"]): row["mean"] and round(float(row["mean"]), 9) for row in rows}
+        return set(rows[0]), means, written
 
     old_columns, old_means, old_models = state()
     compare(ready("compare", str(folder), [], True, None))

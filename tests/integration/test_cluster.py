@@ -28,7 +28,8 @@ JOINS_AN_OPEN_CLUSTER = """
 import os, subprocess, sys
 from ray.cluster_utils import Cluster
 
-head = Cluster(initialize_head=True, head_node_args={"num_cpus": 8, "include_dashboard": False})
+node = {"num_cpus": 8, "include_dashboard": False}
+head = Cluster(initialize_head=True, head_node_args=node, enable_token_auth=False)
 joins = "from actors.runtime import cluster; cluster.start(cluster.Config())"
 client = os.environ | {"RAY_ADDRESS": head.address, "RAY_AUTH_MODE": "token"}
 subprocess.run([sys.executable, "-c", joins], env=client, check=True, timeout=200)

@@ -11,7 +11,7 @@ from collections.abc import Iterator, Mapping
 from contextlib import contextmanager
 from dataclasses import dataclass
 from pathlib import Path
-from urllib.request import urlopen
+from urllib.request import Request, urlopen
 
 from http_status import free_port, read_json, status_of
 from prometheus_client.parser import text_string_to_metric_families
@@ -53,7 +53,7 @@ class Head:
 
     def gauges(self, run: Path) -> dict[str, float]:
         """What Prometheus would read of a run now, by name."""
-        with urlopen(self.metrics, timeout=60) as answer:
+        with urlopen(Request(self.metrics, headers={"Authorization": f"Bearer {self.token}"}), timeout=60) as answer:
             families = text_string_to_metric_families(answer.read().decode())
         samples = (sample for family in families for sample in family.samples)
         return {sample.name: sample.value for sample in samples if sample.labels.get("run") == str(run)}

@@ -23,7 +23,7 @@ from raft_ray.data.files.workbooks import is_workbook, read_workbook
 from raft_ray.data.tables.column_names import COMMON_NAMES
 from raft_ray.data.tables.record import USUAL_FIELDS, named_fields
 from raft_ray.errors import DataError, first_line
-from raft_ray.storage.files import home
+from raft_ray.storage.files import exists, home
 from raft_ray.system.hub import split_revision
 
 Source = str | list[str]
@@ -82,7 +82,7 @@ def source_parts(source: str, config: DataConfig, split: Split) -> list[tuple[st
         return _files([path], config, where, named_sheet["sheet"])
     if path.is_dir():
         return _folder(path, config, split, where)
-    if path.exists():
+    if exists(path):
         if _is_read(path):
             return _files([path], config, where)
         kind = f"unknown file type {ending(path)}" if path.suffix else "a file without an ending"

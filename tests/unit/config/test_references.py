@@ -136,7 +136,7 @@ def test_a_uri_without_credentials_passes() -> None:
     ],
 )
 def test_no_config_is_loaded_with_credentials_or_nested_too_deeply(override: str) -> None:
-    with pytest.raises(ConfigError, match=r"credentials|api_key_env: takes the name|nested too deeply") as caught:
+    with pytest.raises(ConfigError, match=r"credentials|api_key_env: takes the name|nesting depth") as caught:
         settings.load("smoke", [override])
     assert "hunter2" not in str(caught.value)
 
@@ -152,7 +152,7 @@ def test_no_config_is_loaded_with_credentials_or_nested_too_deeply(override: str
         ("a: b: hunter2\n", "not valid YAML"),
         ("\x00hunter2", "not valid YAML"),
         ("{" * 3000 + "}" * 3000, "nested too deeply|not valid YAML"),
-        ("learner: " + "{a: " * 2000 + "1" + "}" * 2000, "nested too deeply"),
+        ("learner: " + "{a: " * 2000 + "1" + "}" * 2000, "nesting depth"),
     ],
 )
 @pytest.mark.parametrize("extends", [True, False])

@@ -5,6 +5,7 @@ import os
 import subprocess
 import sys
 from collections.abc import Iterator
+from hashlib import sha256
 from http.server import BaseHTTPRequestHandler, ThreadingHTTPServer
 from pathlib import Path
 from threading import Thread
@@ -46,7 +47,7 @@ def hub(tiny_model: Path) -> Iterator[str]:
             self.send_response(404 if data is None else 200)
             self.send_header("Content-Length", str(len(data or b"")))
             self.send_header("Content-Type", "application/json")
-            self.send_header("ETag", f'"{path.rpartition("/")[2]}"')
+            self.send_header("ETag", f'"{sha256(data or b"").hexdigest()}"')
             self.send_header("X-Repo-Commit", OLD if OLD in path else COMMIT)
             if data is None:
                 self.send_header("X-Error-Code", "RepoNotFound")
@@ -75,6 +76,7 @@ def test_weights_are_fetched_once_without_their_copies_and_of_one_commit_and_tel
         return subprocess.run(command, capture_output=True, text=True, check=False, env=os.environ | own, timeout=300)
 
     first = fetch("acme/tiny")
+    assert first.returncode == 0, first.stderr[-1500:]
     *told, where = first.stdout.splitlines()
     done, total = map(int, told[-1].split())
     assert done == total == sum(path.stat().st_size for path in tiny_model.iterdir())
