@@ -3,7 +3,7 @@
     python benchmarks/guards.py FOLDER [KEY=VALUE ...] [--show]
 
 `results/labelled_rewrites.jsonl` has rewrites of MedQuAD (CC BY 4.0) and WebQuestions (CC BY 4.0) answers by five
-models. Each line names its training row in FOLDER, which `result_tables.py` describes. The guards shall pass the
+models. Each line names its training row in FOLDER, which has both data sets as JSON lines. The guards shall pass the
 `faithful` rewrites, and refuse the `changed` and the `false` ones. The keys go to the preset `auto`.
 """
 

@@ -1,4 +1,4 @@
-"""Writes the table of docs/gpu.md: the layout that the preset `auto` plans for each model size on each machine.
+"""Writes the table of docs/clusters.md: the layout that the preset `auto` plans for each model size on each machine.
 
     python benchmarks/layouts.py
 
@@ -23,7 +23,7 @@ from raft_ray.planning.placement import choose_placement
 from raft_ray.planning.workload import InputProfile, Lengths
 from raft_ray.system.machine import GIB, Machine
 
-PAGE = Path(__file__).parents[1] / "docs" / "gpu.md"
+PAGE = Path(__file__).parents[1] / "docs" / "clusters.md"
 
 SHAPES = {model.name.rpartition("-")[2]: model.hf_config() for model in OPEN_MODELS}
 SHAPES["30B MoE"] = SHAPES["8B"] | {

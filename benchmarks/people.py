@@ -1,9 +1,9 @@
-"""Runs the default command on four tables, and asks each model people's own questions.
+"""Trains the default command and its baselines, and asks each model people's own questions (`make results`).
 
     python benchmarks/people.py FOLDER [KEY=VALUE ...] [--only PATTERN] [--out FILE] [--runs FOLDER]
 
-A run sees only its table. Each finished one is added to `people.json`, and the same command continues after an
-interruption.
+Each finished run is added to `people.json`, and the same command continues after an interruption. The key
+`run.baselines=[]` leaves the baselines out.
 """
 
 import argparse
@@ -13,7 +13,6 @@ from fnmatch import fnmatch
 from pathlib import Path
 from typing import Any
 
-from full_results import MODELS
 from people_tables import TABLES, Table
 
 from raft_ray import api
@@ -21,7 +20,13 @@ from raft_ray.config import settings
 from raft_ray.runs.records import steps_done
 from raft_ray.storage.files import write_whole
 
-RUNS = (*(f"Granite/{table}" for table in TABLES), "360M/mattress", "360M/booking")
+MODELS = {"Granite": "ibm-granite/granite-4.0-350m", "360M": "HuggingFaceTB/SmolLM2-360M-Instruct"}
+RUNS = (
+    *(f"Granite/{table}" for table in TABLES),
+    *("Granite/mattress/paper", "Granite/booking/paper", "360M/mattress", "360M/booking"),
+)
+METHODS = {"": "RAFT+", "sft": "SFT", "replay": "InstructReplay", "paper": "RAFT"}
+"""The label of each method, by the last part of its entry's name."""
 COLUMNS = {
     "right": "right",
     "declined": "declined",
@@ -31,13 +36,44 @@ COLUMNS = {
     "near": "near facts",
     "far": "far facts",
 }
+PAPER_KEYS = (
+    "refine.by_kind",
+    "refine.guarded",
+    "refine.require_key_facts",
+    "refine.entailment_model",
+    "refine.tau",
+    "refine.attempts",
+    "refine.fuser",
+    "teacher.reference",
+    "distill.balance",
+    "distill.max_lambda",
+    "distill.target",
+)
+"""The keys in which the method of the preset `paper` differs from that of `auto` without its additions."""
+
+type Entries = dict[str, dict[str, Any]]
 
 
-def measure(model: str, table: Table, folder: Path, overrides: list[str]) -> dict[str, Any]:
-    """Trains, and returns the run's own scores beside those on people's questions."""
-    run = api.run("auto", [f"model.path={model}", *overrides], train=table.train, run_dir=folder, resume=True)
+def paper_overrides() -> list[str]:
+    """Returns the overrides that give `auto` the paper's method, and leave it the steps and the measured rate."""
+    preset = settings.flatten(settings.load("paper", []))
+    without_additions = ["distill.rehearsal.rows=0", "distill.rewordings=0", "sync.max_staleness=0"]
+    return [*without_additions, *(f"{key}={json.dumps(preset[key])}" for key in PAPER_KEYS)]
+
+
+def train(name: str, table: Table, folder: Path, overrides: list[str]) -> api.RunResult:
+    """Trains the run of this name, or continues it."""
+    method = paper_overrides() if name.endswith("/paper") else ["run.baselines=[sft,replay]"]
+    keys = [f"model.path={MODELS[name.partition('/')[0]]}", *method, *overrides]
+    test = table.people if table.is_run_test else None
+    run = api.run("auto", keys, train=table.train, test=test, run_dir=folder, resume=True)
     shutil.rmtree(folder / "checkpoints", ignore_errors=True)
-    config = settings.load(str(folder))
+    return run
+
+
+def ask_people(run_dir: Path, training: Path, table: Table) -> api.ModelScores:
+    """Returns the scores on people's questions of the model in `training`, the folder of the run or of a baseline."""
+    config = settings.load(str(run_dir))
     keys = {
         "data.train": config.data.train,
         "data.teaches": "knowledge",
@@ -45,6 +81,7 @@ def measure(model: str, table: Table, folder: Path, overrides: list[str]) -> dic
         "model.dtype": config.model.dtype.value,
         "model.context": config.model.context,
         "eval.domain_max_new_tokens": config.eval.domain_max_new_tokens,
+        "eval.entailment_model": config.eval.entailment_model,
         "eval.batch": config.eval.batch,
         "rollout.kv_cache_gib": config.rollout.kv_cache_gib,
         "eval.ifeval_rows": 0,
@@ -52,36 +89,51 @@ def measure(model: str, table: Table, folder: Path, overrides: list[str]) -> dic
         "eval.general_rows": 1,
         "eval.general_max_new_tokens": 1,
     }
-    asked = api.evaluate(folder / "model", keys, test=table.people, run_dir=f"{folder}-people", resume=True)
-    own, people = run.scores[run.evaluation["main"]], asked.scores["model"]
-    answerable = sum(bool(row["answer"]) for row in table.people)
-    return {
-        "steps": steps_done(folder),
-        "answerable": answerable,
-        "unanswerable": len(table.people) - answerable,
-        "right": people.accuracy,
-        "declined": people.declined,
-        "search": people.search_accuracy,
-        "admitted": None if people.invented is None else 1 - people.invented,
-        "own_test": own.accuracy,
-        "near": own.near_facts_kept,
-        "far": own.far_facts_kept,
-        "drift": own.drift,
-    }
+    folder = f"{run_dir}-people-{training.name}"
+    return api.evaluate(training / "model", keys, test=table.people, run_dir=folder, resume=True).scores["model"]
 
 
-def markdown(measured: dict[str, dict[str, Any]]) -> str:
+def measure(name: str, run: api.RunResult, table: Table) -> Entries:
+    """Returns an entry for the run's model and for each of its baselines."""
+    answerable = sum(bool(row.get("answer") or row.get("answers")) for row in table.people)
+    entries = {}
+    for method, own in run.scores.items():
+        if method == "base":
+            continue
+        is_main = method == run.evaluation["main"]
+        training = run.run_dir if is_main else run.run_dir / "methods" / method
+        people = own if table.is_run_test else ask_people(run.run_dir, training, table)
+        entries[name if is_main else f"{name}/{method}"] = {
+            "steps": steps_done(training),
+            "answerable": answerable,
+            "unanswerable": len(table.people) - answerable,
+            "right": people.accuracy,
+            "declined": people.declined,
+            "search": people.search_accuracy,
+            "admitted": None if people.invented is None else 1 - people.invented,
+            "own_test": None if table.is_run_test else own.accuracy,
+            "near": own.near_facts_kept,
+            "far": own.far_facts_kept,
+            "drift": own.drift,
+        }
+    return entries
+
+
+def markdown(measured: Entries) -> str:
     """Returns the table of `docs/results.md`."""
-    lines = [f"| run | {' | '.join(COLUMNS.values())} | drift |", f"|---|{'---:|' * (len(COLUMNS) + 1)}"]
-    for name in filter(measured.__contains__, RUNS):
-        shares = ("" if measured[name][key] is None else f"{measured[name][key]:.0%}" for key in COLUMNS)
-        lines.append(f"| {name.replace('/', ', ')} | {' | '.join(shares)} | {measured[name]['drift']:.3f} |")
+    lines = [f"| run | method | {' | '.join(COLUMNS.values())} | drift |", f"|---|---|{'---:|' * (len(COLUMNS) + 1)}"]
+    for run in RUNS:
+        for method, label in METHODS.items():
+            if run.endswith("/paper") or not (entry := measured.get(f"{run}/{method}" if method else run)):
+                continue
+            shares = ("" if entry[key] is None else f"{entry[key]:.0%}" for key in COLUMNS)
+            lines.append(f"| {run.replace('/', ', ')} | {label} | {' | '.join(shares)} | {entry['drift']:.3f} |")
     return "\n".join(lines)
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
-    parser.add_argument("data", type=Path, help="the folder with faq_mattress, faq_covid and facts_countries")
+    parser.add_argument("data", type=Path, help="the folder with the data sets that people_tables.py describes")
     parser.add_argument("overrides", nargs="*")
     parser.add_argument("--only", default="*", help="a pattern of runs, such as 'Granite/*'")
     parser.add_argument("--out", type=Path, default=Path(__file__).with_name("results") / "people.json")
@@ -91,9 +143,9 @@ def main() -> None:
     measured = json.loads(arguments.out.read_text()) if arguments.out.exists() else {}
     for name in RUNS:
         if name not in measured and fnmatch(name, arguments.only):
-            size, table = name.split("/")
-            rows = TABLES[table](arguments.data, arguments.runs)
-            measured[name] = measure(MODELS[size], rows, (arguments.runs / name).absolute(), arguments.overrides)
+            table = TABLES[name.split("/")[1]](arguments.data, arguments.runs)
+            folder = (arguments.runs / name.replace("/", "-")).absolute()
+            measured |= measure(name, train(name, table, folder, arguments.overrides), table)
             write_whole(arguments.out, json.dumps(measured, indent=1) + "\n")
     print(markdown(measured))
 

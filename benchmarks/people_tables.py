@@ -1,10 +1,16 @@
-"""The tables of `people.py`, each with questions that were written without regard to this project's recipe."""
+"""The tables of `people.py`, each with questions that were written without regard to this project's recipe.
+
+The folder of the data sets has the files that each function names. They are JSON lines with `question` and `answer`,
+unless the function reads other keys.
+"""
 
 import csv
 import json
 import random
 import re
+from collections import Counter
 from collections.abc import Callable
+from functools import partial
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -14,6 +20,7 @@ from raft_ray.storage.json_files import read_lines
 Rows = list[dict[str, Any]]
 EXAMPLES = Path(__file__).parents[1] / "examples"
 FACTS_PER_RELATION = 15
+MOST_FACTS_PER_ANSWER = 20
 CASUAL_WORDINGS = {
     "capital": "where does the government of {} sit",
     "calling": "trying to ring a friend in {} from abroad, which digits come first",
@@ -28,6 +35,8 @@ class Table(NamedTuple):
 
     train: Rows
     people: Rows
+    is_run_test: bool = False
+    """The run gets the questions as `data.test`, since its own test would hold training rows out."""
 
 
 def _lines(path: Path) -> Rows:
@@ -98,10 +107,59 @@ def _unknown_facts(rows: Rows) -> Rows:
     return unknown
 
 
+def _wiki_facts(data: Path, _: Path, count: int) -> Table:
+    """Takes up to `count` facts of WikiBigEdit, each asked in its paraphrase."""
+    seen: Counter[str] = Counter()
+    facts = []
+    for fact in _lines(data / "facts_wikibigedit" / "facts.jsonl"):
+        seen[fact["answer"]] += 1
+        if seen[fact["answer"]] <= MOST_FACTS_PER_ANSWER:
+            facts.append(fact)
+    return Table(
+        [{"question": fact["question"], "answer": fact["answer"]} for fact in facts[:count]],
+        [{"question": fact["paraphrases"][0], "answer": fact["answer"]} for fact in facts[:count]],
+    )
+
+
+def _labels(data: Path, _: Path) -> Table:
+    """Takes 240 training messages and 200 test messages of Banking77's first 20 labels."""
+    train, test = (_lines(data / "business_banking77" / f"{split}.jsonl") for split in ("train", "test"))
+    labels = list(dict.fromkeys(row["answer"] for row in train))[:20]
+
+    def sample(rows: Rows, count: int) -> Rows:
+        return random.Random(0).sample([row for row in rows if row["answer"] in labels], count)
+
+    return Table(sample(train, 240), sample(test, 200), is_run_test=True)
+
+
+def _documents(data: Path, _: Path) -> Table:
+    """Takes ten passages of Wikipedia and three stories, with the questions that make sense without them."""
+    passages = _lines(data / "documents_wiki" / "passages.jsonl")[:10]
+    stories = _lines(data / "documents_stories" / "stories.jsonl")[:3]
+    table = Table([], [], is_run_test=True)
+    for each in [*passages, *stories]:
+        title, text = each["title"], each["document"]
+        table.train.append({"title": title, "text": text})
+        table.people.extend(
+            {
+                "question": asked.get("standalone_question") or f"{title}: {asked['question']}",
+                "answers": asked["answers"],
+                "teacher_context": f"{title}\n\n{text}",
+            }
+            for asked in each["questions"]
+            if not asked.get("standalone_gives_answer")
+        )
+    return table
+
+
 TABLES: dict[str, Callable[[Path, Path], Table]] = {
     "mattress": _mattress,
     "booking": _booking,
     "covid": _covid,
     "countries": _countries,
+    "some-facts": partial(_wiki_facts, count=200),
+    "many-facts": partial(_wiki_facts, count=2000),
+    "labels": _labels,
+    "documents": _documents,
 }
 """Each function takes the folder of the data sets and that of the runs."""
