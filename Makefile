@@ -66,9 +66,9 @@ endef
 .PHONY: help demo bench results docs api-test test test-all unit integration faults-test cluster-test stage1-test compare-test chaos lint types format env cpu-env remove-other-build lock browser s3-server llama-cpp clean
 
 help:
-	@echo 'make demo         fine-tune a 135M model on chemistry facts with RAFT+ and SFT, and write the report'
+	@echo 'make demo         teach the example FAQ with RAFT+ and SFT, ask it in the words of customers, and write the report'
 	@echo 'make bench        measure raft-ray and TRL in turn'
-	@echo 'make results      compare the methods on three tables; DATA=FOLDER has the data sets'
+	@echo 'make results      compare the methods on people'\''s own questions; DATA=FOLDER has the data sets'
 	@echo 'make docs         build the manual into build/site'
 	@echo 'make test         unit and integration tests'
 	@echo 'make test-all     all tests: these and the suites below'
@@ -84,10 +84,7 @@ help:
 	@echo 'make env          only build .venv; DEVICE=cpu or DEVICE=gpu chooses the build'
 	@echo 'make clean        remove .venv, caches and builds; runs/ stays'
 
-# Few facts and a short evaluation, so that a first result comes soon.
-DEMO := data.train=domain:chemistry:16 data.test=domain:chemistry:16 "run.baselines=[sft]" run.dir=runs/demo
-DEMO += model.path=HuggingFaceTB/SmolLM2-135M-Instruct
-DEMO += learner.epochs=10 eval.ifeval_rows=0 eval.facts_rows=100 eval.general_rows=20 eval.general_max_new_tokens=64
+DEMO := data.train=examples/faq.csv data.test=examples/faq_questions.csv "run.baselines=[sft]" run.dir=runs/demo
 demo: env
 	$(BIN)/python -m raft_ray run auto $(DEMO) $(ARGS)
 
@@ -96,7 +93,7 @@ bench: cpu-env
 	$(CPU_VENV)/bin/python benchmarks/default_command.py $(AUTO_ARGS) && exit $$steps
 
 results: env
-	$(BIN)/python benchmarks/full_results.py $(DATA) $(ARGS)
+	$(BIN)/python benchmarks/people.py $(DATA) $(ARGS)
 
 docs: env
 	NO_MKDOCS_2_WARNING=1 PYTHONPATH=$(VENV)/docs $(BIN)/python -m mkdocs build --strict

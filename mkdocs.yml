@@ -15,31 +15,17 @@ validation:
   anchors: warn
   unrecognized_links: warn
 nav:
-  - Overview: index.md
+  - Overview and tutorial: index.md
   - Install: install.md
-  - Tutorial: tutorial.md
   - Training on your table: auto.md
-  - Training on documents: documents.md
-  - How knowledge is taught: knowledge.md
-  - How facts are kept: keeping-facts.md
-  - How learning is measured: measuring.md
   - Your data: data.md
-  - Other languages: languages.md
-  - Choosing a method: methods.md
   - Reading the report: report.md
   - Chat and serving: serving.md
-  - Adding rows: adding-rows.md
-  - Refining answers: refinement.md
-  - Comparing methods: comparison.md
-  - One GPU: gpu.md
-  - Clusters: clusters.md
-  - Stop and resume: resume.md
-  - Trackers: trackers.md
-  - Security: security.md
+  - Methods: methods.md
+  - GPUs and clusters: clusters.md
+  - Managing runs: runs.md
   - Python API: api.md
-  - Configuration: configuration.md
-  - Design: design.md
-  - Run files: files.md
   - Results: results.md
   - Benchmarks: benchmarks.md
-  - Upgrading: upgrading.md
+  - Run files: files.md
+  - Configuration: configuration.md

@@ -3,4 +3,4 @@
 Importing this package loads neither Ray, vLLM nor DeepSpeed; what runs on the cluster is in `actors`.
 """
 
-__version__ = "0.3.0"
+__version__ = "0.4.0"

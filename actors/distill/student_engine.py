@@ -167,7 +167,7 @@ def dither_masters(student: Student, zero_stage: int) -> None:
     Each master starts anywhere among the numbers that round to its bfloat16 weight.
 
     The model stays the same, bit for bit. Started on the weight itself, a master takes many steps to change it; the
-    optimizer sees no effect meanwhile and goes too far, which shows as drift (docs/design.md, "Half precision").
+    optimizer sees no effect meanwhile and goes too far, which shows as drift (DESIGN.md, "Half precision").
     """
     from deepspeed.utils import safe_get_local_fp32_param, safe_set_full_fp32_param, safe_set_local_fp32_param
 

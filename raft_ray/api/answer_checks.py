@@ -50,7 +50,7 @@ def check_rewrite(
 ) -> str | None:
     """Returns the reason for which stage 1's guards refuse a rewrite, or `None` if they accept it.
 
-    The cosine filter (`refine.tau`) is not applied. `docs/refinement.md` lists the reasons.
+    The cosine filter (`refine.tau`) is not applied. `docs/methods.md` lists the reasons.
 
     Args:
         question: the question that both texts answer.
@@ -75,7 +75,7 @@ def check_rewording(
 ) -> str | None:
     """Returns the reason for which `rewording` does not ask the same as `question`, or `None`.
 
-    `run --from` decides in this way whether a new row replaces an earlier one. `docs/adding-rows.md` lists the reasons.
+    `run --from` decides in this way whether a new row replaces an earlier one. `docs/auto.md` lists the reasons.
 
     Args:
         question: the row's question.

@@ -223,7 +223,7 @@ def check_rows(rows: Sized, bad: list[BadRow], config: DataConfig, source: Sourc
         if ending(Path(bad[0].file or str(source))).startswith((".csv", ".tsv")):
             fix += "; a table needs a header that names its columns"
         if all(row.reason.startswith(DOCUMENT) for row in bad):
-            fix = "a model writes questions about documents that data.train names as local files (docs/documents.md)"
+            fix = "a model writes questions about documents that data.train names as local files (docs/data.md)"
             if "," in bad[0].reason.removeprefix(DOCUMENT):
                 fix += "; if the rows have both, name them with data.columns.prompt=NAME data.columns.answer=NAME"
         elif all("chat template" in row.reason or "not trained on" in row.reason for row in bad):

@@ -273,7 +273,7 @@ def describe_summary(summary: dict[str, Any], folder: Path) -> str:
     if refused := ", ".join(f"{reason} {count:,}" for reason, count in summary["refused"].items()):
         said += f"; the others keep the gold answer ({refused})"
     if 2 * summary["refused"].get(BELOW_TAU, 0) > summary["rows"]:
-        said += "; most are below refine.tau: try 0.7 for English answers with wordllama (docs/refinement.md)"
+        said += "; most are below refine.tau: try 0.7 for English answers with wordllama (docs/methods.md)"
     if summary["refused"].get(CODE) == summary["rows"]:
         said += "; code and JSON are not reworded: refine.enabled=false distill.target=gold saves this stage"
     if LABEL in summary["refused"]:

@@ -32,15 +32,10 @@ OF_THE_MACHINE = shutil.ignore_patterns("logs", "tensorboard", "events.jsonl", "
 
 PLACES = {"Henry Knox": "Thomaston", "Helen Keller": "Easton", "Frank Baum": "Hollywood", "Ada Byron": "London"}
 DOCUMENT = "# Mill\n\n## Wheel\n\nAda Byron built the wheel in 1871.\n\n## Shop\n\nThe shop sells flour.\n"
-WITH_PASSING_TRIAL = (
-    "from raft_ray.synthesis import practice; from raft_ray.cli import app; "
-    "practice.try_teacher = lambda synthesis, kind, messages: (kind.showings[0], 0.8); app()"
-)
-"""The command line, in which the random model passes the trial for practice."""
 
 
 def start(work, *arguments):
-    return psutil.Popen([sys.executable, "-c", WITH_PASSING_TRIAL, *arguments], cwd=work)
+    return psutil.Popen([sys.executable, "-m", "raft_ray", *arguments], cwd=work)
 
 
 def finish(process):
@@ -86,7 +81,7 @@ def record_auto(work, kept):
     rows = (f"Where did {name} die?,{name} died in {place}.\n" for name, place in PLACES.items())
     (work / "train.csv").write_text("question,answer\n" + "".join(rows))
     keys = ["distill.neighbours.count=4", "distill.neighbours.general=8", "data.teaches=knowledge"]
-    keys += ["distill.practice.rows=2", "distill.reversals=2", "refine.attempts=1", "refine.fallback_model=null"]
+    keys += ["refine.attempts=1", "refine.fallback_model=null"]
     record_case(work, kept, "auto", "data.train=train.csv", *SMALL_AUTO, *keys)
 
 

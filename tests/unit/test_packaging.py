@@ -59,7 +59,7 @@ def test_the_wheel_holds_code_presets_prompts_and_templates_and_no_tests(wheel: 
         *(f"raft_ray/configs/prompts/{prompt}.txt" for prompt in ("rewrite", "fuse", "teacher", "judge_open")),
     ]:
         assert name in names
-    assert {name.split("/")[0] for name in names} == {"raft_ray", "actors", "raft_ray-0.3.0.dist-info"}
+    assert {name.split("/")[0] for name in names} == {"raft_ray", "actors", "raft_ray-0.4.0.dist-info"}
     assert any(name.endswith("licenses/LICENSE") for name in names)
 
 

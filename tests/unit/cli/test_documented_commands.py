@@ -42,9 +42,11 @@ def test_a_command_that_is_shown_can_be_given(command: str) -> None:
     check_values(settings.load(config if config in settings.presets() else "raft", keys), Scope.NONE)
 
 
-@pytest.mark.parametrize("name", ["refinement", "comparison"])
-def test_a_config_that_is_shown_can_be_loaded(tmp_path: Path, name: str) -> None:
-    for block in re.findall(r"```yaml\n(.*?)```", (ROOT / "docs" / f"{name}.md").read_text(), re.DOTALL):
+def test_a_config_that_is_shown_can_be_loaded(tmp_path):
+    blocks = re.findall(r"```yaml\n(.*?)```", (ROOT / "docs" / "methods.md").read_text(), re.DOTALL)
+
+    assert blocks
+    for block in blocks:
         (tmp_path / "shown.yaml").write_text(block)
         check_values(settings.load(str(tmp_path / "shown.yaml")), Scope.NONE)
 

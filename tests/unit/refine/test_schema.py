@@ -105,7 +105,7 @@ def test_the_summary_has_reasons_by_frequency(tmp_path: Path) -> None:
     assert found["refused"] == {"off": 4, "similarity": 3}
     assert describe_summary(found, tmp_path).endswith("the others keep the gold answer (off 4, similarity 3)")
     said = describe_summary(found | {"refused": {"similarity": 4}}, tmp_path)
-    assert said.endswith("; most are below refine.tau: try 0.7 for English answers with wordllama (docs/refinement.md)")
+    assert said.endswith("; most are below refine.tau: try 0.7 for English answers with wordllama (docs/methods.md)")
     before = {("rewriter self", "misses"): 4.0, ("rewriter self", "truncated"): 4.0}
     before |= {("fuser big", "misses"): 9.0, ("fuser big", "truncated"): 5.0}
     # The rewriter's limit was raised since.
