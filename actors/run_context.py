@@ -11,10 +11,9 @@ from actors.distill.trackers import check_node
 from actors.engine.support import check_packages
 from actors.runtime.cluster import cluster, here, is_on_cluster, notices_logged, own_tmp
 from actors.runtime.downloads import fetch_weights, models_of
-from actors.runtime.forecast import first_forecast
 from actors.runtime.nodes import check_shared, cluster_machine
 from actors.runtime.progress import Bars
-from actors.runtime.terminal import console, print_lines, tell
+from actors.runtime.terminal import console, tell
 from raft_ray import data
 from raft_ray.checks.preflight import Prepared
 from raft_ray.config import Config
@@ -78,8 +77,7 @@ def running(
         for one, place in trainings if config.run.resume else ():
             _check_kept(one, run_dir / place)
         console.print(f"{what}, {model}, run folder {plain(run_dir)}", highlight=False)
-        begins = is_new(run_dir)
-        if config.run.resume and begins:
+        if config.run.resume and is_new(run_dir):
             tell([f"{run_dir}: no run to resume there yet; a new one begins"])
         tell(prepared.notes)
         with Bars(console) as bars:
@@ -93,8 +91,6 @@ def running(
                     check_engine_memory(running_now, prepared.folder, cluster_machine())
                 if planned and on_cluster:
                     _check_memory(planned, prepared, cluster_machine())
-                if planned and begins:  # Only now, since Ray's start would slow the timed pass down.
-                    print_lines(first_forecast(planned, prepared))
                 fetch_weights(chain.from_iterable(models_of(each, scope) for each in configs), bars)
                 check_node(one for one, _ in trainings)
                 with saved(config, run_dir), prepared.tables.stored(run_dir), notices_logged(run_dir):

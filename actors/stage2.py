@@ -20,7 +20,6 @@ from actors.distill.storage import locate, make_key, read_key
 from actors.evaluate.results import described
 from actors.runtime import attach
 from actors.runtime.cluster import here, is_on_cluster
-from actors.runtime.forecast import Forecast
 from actors.runtime.freed_memory import release_freed_memory
 from actors.runtime.nodes import cluster_machine
 from actors.runtime.progress import Bars
@@ -49,6 +48,7 @@ from raft_ray.report.model_card import write_card
 from raft_ray.runs.measured_rate import prepare_rate
 from raft_ray.runs.records import missing_steps, write_event
 from raft_ray.runs.stage_inputs import selection_inputs, training_inputs
+from raft_ray.runs.time_left import forecast
 from raft_ray.runs.trained import Trained
 from raft_ray.storage.files import writing
 from raft_ray.storage.hashing import hashed
@@ -108,7 +108,7 @@ def train_student(
     if config.distill.damping.rank:
         training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, made.streams, run_dir, bars))
     prepare_rate(run_dir, is_measured=config.learner.measure_lr)
-    training.forecast = Forecast.of(config, prepared).corrected
+    training.forecast = partial(forecast, prepared.scope.of(config))
     rows_ref = ray.put(made.encoded)
     del made
     release_freed_memory()

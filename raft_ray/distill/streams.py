@@ -60,8 +60,6 @@ class Stream:
     """The damping protects the inputs of this holding stream more than those of others."""
     measures_drift: bool = False
     """Its KL at temperature 1 is the drift that the metrics, the brake and a drift budget read."""
-    usual_tokens: int = 32
-    """About how many tokens an example has beside the system prompt, for the forecast of a run's duration."""
 
     @property
     def scored(self) -> bool:

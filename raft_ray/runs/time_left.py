@@ -21,7 +21,20 @@ def rough_time(seconds: float) -> str:
     return f"{round(minutes / 30) / 2:g} hours" if minutes < 48 * 60 else f"{round(minutes / (24 * 60))} days"
 
 
-def shortening_keys(config: Config, steps: int) -> str:
+def forecast(config: Config, step: int, steps: int, seconds_left: float) -> list[str]:
+    """Returns the lines that say how long a training still takes, given the `seconds_left` of the steps from `step` on.
+
+    A run that is long together with its baselines also gets the keys that shorten it.
+    """
+    lines = [f"The remaining {steps - step:,} steps take about {rough_time(seconds_left)}"]
+    if baselines := config.run.baselines:
+        lines[0] += f", and the training of {' and '.join(baselines)} follows"
+    if seconds_left * (1 + len(baselines)) > LONG_SECONDS:
+        lines.append(_shortening_keys(config, steps))
+    return lines
+
+
+def _shortening_keys(config: Config, steps: int) -> str:
     """Returns a sentence that names the settings that would shorten this run, which has `steps` steps."""
     epochs = config.learner.epochs
     counts_epochs = epochs > 1 and config.learner.max_steps is None

@@ -26,8 +26,6 @@ TURN_TOKENS = 256
 """The token limit of a prompt, unless that is more than half of the context."""
 USUAL_TURN_TOKENS = 64
 """The limit that is tried first. A few long prompts would keep a nearly empty engine busy, and slow every step."""
-PROMPT_TOKENS = 48
-"""The usual tokens of a prompt."""
 SAMPLES_PER_PROMPT = 1.5
 """About how many texts it takes to get one usable prompt."""
 PATIENCE = 8
@@ -169,7 +167,6 @@ def _settings(config: Config) -> Stream:
         max_new_tokens=0 if config.keeps_answers else rehearsal.max_new_tokens,
         front_load=rehearsal.front_load,
         measures_drift=not config.uses_replay,
-        usual_tokens=PROMPT_TOKENS + rehearsal.max_new_tokens,
     ).holding(rehearsal.weight * rehearsal.every)
 
 

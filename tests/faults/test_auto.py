@@ -42,7 +42,7 @@ def test_a_run_that_samples_on_prose_chooses_stores_and_resumes_exactly(tmp_path
     assert "written messages lead back to their row" in told
     assert "The teacher follows the reference answer in only 0%" in told
     assert "Not learned: line 2, line 3, line 4, line 5." in told
-    assert told.index("takes roughly") < told.index("The model is in") < told.index("Evaluate: ")
+    assert told.index("The model is in") < told.index("Evaluate: ")
     summary = json.loads((whole / "refined" / "_summary.json").read_text())
     assert (summary["refused"], summary["cache"]["misses"]) == ({"trial": 4}, 4)
     assert list(read_reference_trial(whole).rates) == [0, 1, 2]
