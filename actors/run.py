@@ -118,6 +118,9 @@ def _train(
     failed: dict[str, str] = {}
     *baselines, (main, _) = _trainings(plan).items()
     trained = train_student(plan, texts, bars, run_dir)
+    if baselines or config.eval.enabled:
+        what = "its baselines follow" if baselines else "its evaluation follows"
+        console.print(f"The model is in {plain(run_dir / 'model')}; {what}", highlight=False)
     for name, (baseline, place) in baselines:
         with recorded(name, failed, bars, ResumeError):
             models[name] = train_method(baseline, plan, rows, bars, run_dir, place)
@@ -131,7 +134,6 @@ def _evaluate(
     config = plan.config
     trainings = {name: (method, run_dir / place) for name, (method, place) in _trainings(plan).items()}
     if config.eval.enabled:
-        console.print(f"The model is in {plain(run_dir / 'model')}; its evaluation follows", highlight=False)
         plan = with_new_wordings(config, plan, [folder for _, folder in trainings.values()], bars, run_dir)
     record_taught(config, rows, plan.test, plan.earlier, run_dir)
     if config.eval.enabled:
