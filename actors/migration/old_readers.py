@@ -136,7 +136,8 @@ def old_reader(folder: Path) -> OldReader | None:
     path = next(filter(Path.is_file, paths), None)
     if path is None or not settings.is_stored(path, stored := settings.read(path)):
         return None
-    data, refine = (stored[name] if isinstance(stored[name], dict) else {} for name in ("data", "refine"))
+    sections: dict[str, Any] = {name: values for name, values in stored.items() if isinstance(values, dict)}
+    data, refine = sections.get("data", {}), sections.get("refine", {})
     version = data.get("reader", 1) if config_format(stored) < 3 else None
     if not (isinstance(version, int) and version in _READERS):
         return None

@@ -111,7 +111,8 @@ def read_settings(path: str | Path) -> Any:
             for name, value in values.items()
             if name in defaults and name not in _WITHOUT_EFFECT and value is not None
         }
-        return peft.LoraConfig(**known | {"task_type": "CAUSAL_LM"})
+        known["task_type"] = "CAUSAL_LM"
+        return peft.LoraConfig(**known)
     except (TypeError, ValueError) as error:
         raise _refusal(path, f"{SETTINGS}: {first_line(error)}; save it anew with save_pretrained") from error
 

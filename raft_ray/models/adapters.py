@@ -138,11 +138,10 @@ def add_adapter(model: Any, lora: LoraConfig, seed: int, *, for_peft: bool = Tru
     import peft
 
     ends, others = target_modules(model, lora.target_modules, for_peft=for_peft)
+    fields = {name: getattr(lora, key) for key, name in FIELDS.items()}
+    fields["target_modules"] = ends
     settings = peft.LoraConfig(
-        task_type="CAUSAL_LM",
-        lora_dropout=lora.dropout,
-        exclude_modules=others or None,
-        **{name: getattr(lora, key) for key, name in FIELDS.items()} | {"target_modules": ends},
+        task_type="CAUSAL_LM", lora_dropout=lora.dropout, exclude_modules=others or None, **fields
     )
     with nullcontext() if for_peft else _literal_targets(model):
         _inject(settings, model, seed, f"{_KEY}={lora.target_modules}")

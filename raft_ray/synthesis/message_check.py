@@ -64,7 +64,7 @@ class MessageCheck:
         kept = []
         for (place, text), vector_D in zip(messages, self.search.vectors([text for _, text in messages]), strict=True):
             cosines_N = self._directions_ND @ vector_D
-            nearer = {self.rows[other].answer for other in np.flatnonzero(cosines_N > cosines_N[place])}
+            nearer = {self.rows[other].answer for other in np.flatnonzero(cosines_N > cosines_N[place]).tolist()}
             if cosines_N[place] >= MIN_COSINE and len(nearer - {self.rows[place].answer}) < among:
                 kept.append((place, text))
         return kept
