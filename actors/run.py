@@ -119,8 +119,8 @@ def _train(
     *baselines, (main, _) = _trainings(plan).items()
     trained = train_student(plan, texts, bars, run_dir)
     if baselines or config.eval.enabled:
-        what = "its baselines follow" if baselines else "its evaluation follows"
-        console.print(f"The model is in {plain(run_dir / 'model')}; {what}", highlight=False)
+        following = "its baselines follow" if baselines else "its evaluation follows"
+        print_lines([f"The model is in {run_dir / 'model'}; {following}"])
     for name, (baseline, place) in baselines:
         with recorded(name, failed, bars, ResumeError):
             models[name] = train_method(baseline, plan, rows, bars, run_dir, place)

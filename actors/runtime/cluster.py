@@ -265,8 +265,7 @@ def is_local() -> bool:
 
 
 def is_open(address: str) -> bool:
-    """Whether the cluster at HOST:PORT answers a call without a token. Ray's client does not tell: one that has a token
-    is let in either way."""
+    """Returns whether the cluster at HOST:PORT answers a call without a token."""
     return _status(address, CONNECT) == "OK"
 
 

@@ -45,7 +45,7 @@ def current_manual() -> str:
         if family.obstacle:
             tested = f"training without engines, since vLLM needs `{family.obstacle}` for it on a CPU"
         names.setdefault((family.damping, tested), []).append(name)
-    lines = ["| family | updates are [damped](keeping-facts.md) | tested |", "|---|---|---|"]
+    lines = ["| family | updates are [damped](auto.md#how-facts-are-kept) | tested |", "|---|---|---|"]
     lines += [f"| {', '.join(alike)} | {damping} | {tested} |" for (damping, tested), alike in names.items()]
     before, rest = MANUAL.read_text().split(START)
     return before + START + "\n".join(lines) + rest[rest.index("\n\n") :]

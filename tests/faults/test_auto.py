@@ -137,8 +137,11 @@ def test_an_faq_trains_a_pool_with_a_refusal_is_asked_unanswerable_questions_and
     assert not replies.keys() & {"yes", "Yes"}
     assert all(step["pool_ce"] > 0 and step["kl_loss"] is None for step in lines(whole / "metrics.jsonl"))
     assert not list(whole.glob("logs/rollout*"))
-    scores = RunResult(whole).scores["raft"]
-    assert (scores.search_accuracy, scores.invented) == (1, 1)
+    result = RunResult(whole)
+    (asked,) = result.evaluation["methods"]["raft"]["unanswerable"]["answers"]
+    assert asked["prompt"] == "Is there a pool?"
+    # The random model replies with noise, which the NLI model grades either way.
+    assert (result.scores["raft"].search_accuracy, result.scores["raft"].invented) == (1, 1 - asked["declined"])
 
     resumed = cut_back(whole, tmp_path / "resumed", 2)
     run(settings.load("auto", [*keys, f"run.dir={resumed}", "run.resume=true"]))

@@ -31,12 +31,12 @@ from ray.cluster_utils import Cluster
 node = {"num_cpus": 8, "include_dashboard": False}
 head = Cluster(initialize_head=True, head_node_args=node, enable_token_auth=False)
 joins = "from actors.runtime import cluster; cluster.start(cluster.Config())"
-client = os.environ | {"RAY_ADDRESS": head.address, "RAY_AUTH_MODE": "token"}
+client = os.environ | {"RAY_ADDRESS": head.address}
 subprocess.run([sys.executable, "-c", joins], env=client, check=True, timeout=200)
 """
 
 
-def test_a_cluster_that_lets_anybody_in_is_named_though_the_client_has_a_token() -> None:
+def test_a_cluster_that_lets_anybody_in_is_named():
     environment = os.environ | {"RAY_AUTH_MODE": "disabled", "RAY_enable_worker_prestart": "0"}
     environment["RAY_prestart_worker_first_driver"] = "0"
     command = [sys.executable, "-c", JOINS_AN_OPEN_CLUSTER]

@@ -82,7 +82,8 @@ def test_a_worker_that_dies_each_time_ends_the_stage(tmp_path: Path, socket_path
         pytest.raises(RaftError, match=r"^stage 1 failed: .*RewriteWorker.* died: .*; see .*refine-\*\.log$"),
     ):
         refine(doomed)
-    assert len(listener.killed) == 2
+    # Ray Data may start a replacement for the dead worker before its failure has ended the stage.
+    assert 2 <= len(listener.killed) <= 4
 
 
 @pytest.mark.timeout(1200)
