@@ -88,7 +88,8 @@ class FrozenWeights:
             given: the fixed and the trained factors, by name.
             whole: also yield the tensors of the layers that have no adapter.
         """
-        device = "cuda" if torch.cuda.is_initialized() else "cpu"
+        # A tensor-parallel engine has forked its workers by now, so this process may start CUDA too.
+        device = "cuda" if torch.cuda.is_available() else "cpu"
         for name, parameter in self._model.named_parameters():
             layer, _, part = name.rpartition(".")
             is_adapted = f"{layer}.B" in given

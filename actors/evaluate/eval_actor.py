@@ -27,10 +27,13 @@ from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.evaluate.table_questions import question_source
 from raft_ray.evaluate.versions import VLLM
 from raft_ray.generation.cache import CachedGenerate, Store, across_runs
+from raft_ray.generation.named_models import shared_identity
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.matching.options import options_of
 from raft_ray.models.chat import Chat
+from raft_ray.models.entailment import judged_together
 from raft_ray.models.probe import PROBE_TOKENS, Probe, shortened
+from raft_ray.models.small_models import share_gpu
 from raft_ray.models.templates import with_context
 from raft_ray.system.announce import announce
 
@@ -80,6 +83,8 @@ class EvalActor:
         self.context = min(sources.model_context(folder, model), needed)
         several = self.config.eval.ifeval_samples > 1
         self.engine = Engine(folder, model, self.config.lone_engine, context=self.context, own_seeds=several)
+        if self.config.rollout.tensor_parallel == 1:
+            share_gpu()
         self.loaded = self.folder
         groups = groupby(sorted(self.token_limits, key=self._group_of), key=self._group_of)
         self.batches = [batch for _, group in groups for batch in equal_parts(list(group), self.config.eval.batch)]
@@ -125,7 +130,7 @@ class EvalActor:
             generate = across_runs(generate, self.cache_key())
         for key, completion in zip(requests, self._cached(generate, list(requests.values()), sampling), strict=True):
             self.answers[key] = Answer(completion.text, completion.token_ids or [], completion.truncated)
-            self._grade(key)
+        judged_together(lambda: list(map(self._grade, requests)))
 
     def _request(self, key: AnswerId) -> Request | None:
         """Returns a question's request with its limit cut to the context, or None if its prompt leaves no room."""
@@ -146,9 +151,9 @@ class EvalActor:
 
     def cache_key(self) -> list[Any]:
         """Returns the loaded model's identity, vLLM settings and chat format, as a cache key for its answers."""
-        model, rollout = self.config.model, self.config.rollout
-        engine = [model.dtype.value, model.context, VLLM, rollout.num_gpus > 0, rollout.tensor_parallel]
-        return [self.identity, engine, self.chat.prompt([{"role": "user", "content": "?"}])]
+        rollout, prompt = self.config.rollout, self.chat.prompt([{"role": "user", "content": "?"}])
+        engine = [VLLM, rollout.num_gpus > 0, rollout.tensor_parallel]
+        return [shared_identity(self.loaded, self.config.model), engine, prompt]
 
     def complete(self, requests: Sequence[Request], sampling: Sampling) -> list[Completion]:
         """Generates a text for each request with the loaded model.

@@ -7,13 +7,15 @@ Engines start with the first call, since none is needed where the cache knows ev
 is started again by Ray, and its call repeated, unless it dies twice before it is ready. The original model's first
 engine is held against transformers before any of them writes; other models are taken as vLLM serves them, as endpoints
 are.
+
+Between their calls, the engines' processes compute the small models of their callers (`raft_ray.models.small_models`).
 """
 
 import asyncio
 import math
 import time
-from collections.abc import Iterator, Sequence
-from contextlib import contextmanager, suppress
+from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
+from contextlib import asynccontextmanager, contextmanager, suppress
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import count
@@ -32,6 +34,7 @@ from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.models import load_chat, model_context, settled, source
 from raft_ray.models.probe import reference_probe
+from raft_ray.models.small_models import Host, hosted_by, share_gpu
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.system.announce import announce
 from raft_ray.system.machine import GIB
@@ -142,6 +145,8 @@ class EngineActor:
                 f"model.path={plan.model.path}: vLLM and transformers compute it differently, {by}, so {self._name} on "
                 f"{here()} would not write as the model does; try other versions of the two"
             )
+        if plan.resources.tensor_parallel == 1:
+            share_gpu()
         return Completer(engine, chat, context)
 
     def ready(self) -> str:
@@ -154,6 +159,11 @@ class EngineActor:
         complete = self._completer
         announce(self._name, "generating", requests=len(requests))
         return complete(requests, **sampling)
+
+    def compute(self, work: Callable[[], list[Any]]) -> list[Any]:
+        """Returns the result of a small model's `work`. After a restart, the engine takes its memory first."""
+        _ = self._completer
+        return work()
 
 
 @dataclass(frozen=True)
@@ -190,30 +200,51 @@ class EnginePool:
         """Generates completions on a free vLLM engine. If retries fail, raises `RaftError` with engine, node and
         cause."""
         await self.start()
+        async with self._free_engine() as engine:
+            return await self._generated(engine, requests, options)
+
+    async def compute(self, work: Callable[[], list[Any]]) -> list[Any] | None:
+        """Returns the result of a small model's `work` from a free engine's process. It starts no engine for that."""
+        if not self._starting:
+            return None
+        most = self._plan.resources.timeout
+        async with self._free_engine() as engine:
+            return await self._result(engine, engine.handle.compute.remote(work), most, most, "checking texts")
+
+    @asynccontextmanager
+    async def _free_engine(self) -> AsyncIterator[_Handle]:
         engine = await self._free.get()
         try:
             if isinstance(engine, RaftError):
                 raise engine
-            return await self._generated(engine, requests, options)
+            yield engine
         finally:
             self._free.put_nowait(engine)
 
     async def _generated(
         self, engine: _Handle, requests: Sequence[Request], options: dict[str, Any]
     ) -> list[Completion]:
-        """Generates completions on one vLLM engine. If it hangs it is killed, and Ray restarts it and repeats the
-        call."""
-        own = self._plan.resources
-        call = engine.handle.generate.remote(requests, **options)
+        own, tokens = self._plan.resources, options["max_new_tokens"]
         # `rollout.timeout` is meant for answers of `rollout.max_new_tokens`. Votes say nothing of how long texts take.
-        tokens = options["max_new_tokens"]
         kind, most = f"generate {tokens}", own.timeout * max(1.0, tokens / own.max_new_tokens)
+        call, begun = engine.handle.generate.remote(requests, **options), time.monotonic()
+        completions = await self._result(engine, call, self._limits.of(kind, most, len(requests)), most, "generating")
+        self._limits.took(kind, time.monotonic() - begun, len(requests))
+        return completions
+
+    async def _result(self, engine: _Handle, call: Any, usual: float, most: float, doing: str) -> list[Any]:
+        """Waits for a call of one engine. If that hangs it is killed, and Ray restarts it and repeats the call.
+
+        Args:
+            usual: the seconds that the first attempt may take.
+            most: the seconds that each further attempt may take.
+        """
+        own = self._plan.resources
         # After a crash Ray starts it again within the call, unseen from here.
-        limit = self._limits.of(kind, most, len(requests)) + engine.start
+        limit = usual + engine.start
         for attempt in count():
-            begun = time.monotonic()
             try:
-                completions: list[Completion] = await within(call, limit, engine.who, "generating")
+                result: list[Any] = await within(call, limit, engine.who, doing)
                 break
             except Hung as hung:
                 ray.kill(engine.handle, no_restart=False)
@@ -222,8 +253,7 @@ class EnginePool:
                         f"{hung}; it was killed and started again {attempt} times; if it is slow, raise rollout.timeout"
                     ) from None
                 limit = most + own.timeout * self._plan.checked  # Allow time for the restart.
-        self._limits.took(kind, time.monotonic() - begun, len(requests))
-        return completions
+        return result
 
     async def ping(self) -> None:
         """Does nothing. Callers use the reply to check that the pool actor is alive during a long generation."""
@@ -288,9 +318,20 @@ def model_of(refine: RefineConfig, name: str, pools: dict[str, Any]) -> Generate
     return generate
 
 
+def small_model_host(pools: Mapping[str, Any]) -> Host | None:
+    """Returns a host for small models on the engines of the first pool, or None if there is no pool."""
+    if not pools:
+        return None
+    pool = next(iter(pools.values()))
+    return lambda work: patiently(pool.compute.remote(work), pool.ping.remote, PING, "an EnginePool")
+
+
 @contextmanager
 def single_model(config: Config, name: str, run_dir: str) -> Iterator[Generate]:
-    """Yields the generate function of the model `name`. A local model runs on one vLLM engine until the block ends."""
+    """Yields the generate function of the model `name`. A local model runs on one vLLM engine until the block ends.
+
+    The small models compute in that engine's process meanwhile.
+    """
     plans = [replace(plan_pool(config, name), engines=1)] if is_local_model(config.refine, name) else []
-    with engine_pools(plans, run_dir) as pools:
+    with engine_pools(plans, run_dir) as pools, hosted_by(small_model_host(pools)):
         yield model_of(config.refine, name, pools)

@@ -8,7 +8,8 @@
 The driver keeps the checked rows on disk, where slices of them are read, and writes what has become of each. A batch
 (`refine.batch` rows) is asked as a whole, and everything that decides its texts is in its rows and the config, so the
 result does not depend on how many workers and engines there are. Ray Data moves the slices, holds back whoever is
-ahead, and starts dead workers again; no model lives in a worker.
+ahead, and starts dead workers again. No model lives in a worker: the NLI model computes in the engines' processes,
+unless all writers are endpoints.
 """
 
 import logging
@@ -28,7 +29,7 @@ import ray
 from ray.data import ActorPoolStrategy, DataContext
 from ray.data.exceptions import UserCodeException
 
-from actors.generation.engines import engine_pools, model_of, plan_pool
+from actors.generation.engines import engine_pools, model_of, plan_pool, small_model_host
 from actors.generation.shared_cache import RemoteStore, cache_actor, hung_workers_killed, keep_beating, texts_counted
 from actors.runtime.cluster import here, log_to_file, no_cpu_options
 from actors.runtime.remote import as_raft_error, last_line, run_task, timeout_of, written
@@ -42,6 +43,7 @@ from raft_ray.generation.cache import CachedGenerate, Counts, spending
 from raft_ray.generation.embed import Embed, make_embedder
 from raft_ray.generation.named_models import generator_identity
 from raft_ray.generation.requests import Generate
+from raft_ray.models.small_models import hosted_by
 from raft_ray.refine.gap import GAP, VALUES
 from raft_ray.refine.refiner import Refiner, unrefined
 from raft_ray.refine.roles import NONE, load_templates, local_models, models_used
@@ -208,7 +210,8 @@ def _rewrite_sample(setup: Setup, sample: list[RefinedRow]) -> list[str]:
     log_to_file(Path(setup.run_dir), "refine-trial")
     model = partial(model_of, setup.config.refine, pools=setup.pools)
     # With the cache scope of the first batch, a small table's texts are not written twice.
-    setup.refiner(make_embedder(setup.config.refine.embedder), model, first=0).rewrite(sample)
+    with hosted_by(small_model_host(setup.pools)):
+        setup.refiner(make_embedder(setup.config.refine.embedder), model, first=0).rewrite(sample)
     return [row["refused"] or ACCEPTED for row in sample if row["refused"] != VERBATIM]
 
 
@@ -334,7 +337,8 @@ class _Worker:
         for _, some in groupby(rows, key=lambda row: row["row"] // size):
             batch = list(some)
             announce(f"refine-{self.stage}", "working", batch[0]["row"])
-            getattr(self._setup.refiner(self._embed, self._model, batch[0]["row"]), self.stage)(batch)
+            with hosted_by(small_model_host(self._setup.pools)):
+                getattr(self._setup.refiner(self._embed, self._model, batch[0]["row"]), self.stage)(batch)
         spent = {(self.stage, "rows"): len(rows), (self.stage, "seconds"): time.monotonic() - start}
         self._setup.store.put({}, spent)
         return refined_table(rows)

@@ -19,14 +19,14 @@ from actors.runtime.progress import Bars
 from actors.runtime.terminal import print_lines
 from raft_ray.checks.preflight import Prepared, check_targets
 from raft_ray.config import Config
-from raft_ray.config.refine import SELF
 from raft_ray.data import RowTable
 from raft_ray.errors import ResumeError
 from raft_ray.evaluate.versions import VLLM
 from raft_ray.generation.cache import CachedGenerate, Counts, Store
-from raft_ray.generation.named_models import generator_identity
+from raft_ray.generation.named_models import generator_identity, shared_identity
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.models import load_chat
+from raft_ray.models import source as model_source
 from raft_ray.models.chat import Chat
 from raft_ray.review.corrected_texts import corrected_source
 from raft_ray.runs.folders import is_comparison
@@ -114,7 +114,7 @@ def writer_key(config: Config, chat: Chat) -> list[object]:
     It consists of the model's identity, its chat format, vLLM's version and whether a GPU is used.
     """
     return [
-        generator_identity(config, SELF),
+        shared_identity(model_source(config.model), config.model),
         chat.prompt([{"role": "user", "content": "?"}]),
         VLLM,
         config.rollout.num_gpus > 0,

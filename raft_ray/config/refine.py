@@ -170,8 +170,8 @@ class RefineConfig:
     more."""
     entailment_model: str | None = DEFAULT_NLI_MODEL
     """The NLI model, by name or folder, that refuses a rewrite or fused answer which contradicts the gold answer or
-    drops one of its statements. Answers in a language that it does not read are not rewritten. It runs on the CPU in
-    each of `refine.workers`. Null turns this guard off."""
+    drops one of its statements. Answers in a language that it does not read are not rewritten. It runs in the
+    engines' processes, on their GPUs if these have room. Null turns this guard off."""
     refuse_added_claims: bool = True
     """With `refuse_invented`, also refuse a rewrite or fused answer with a statement that follows neither from the gold
     answer nor from the chat. `entailment_model` checks that."""

@@ -16,6 +16,7 @@ from raft_ray.evaluate.questions import Questions
 from raft_ray.evaluate.recitals import Recitals
 from raft_ray.evaluate.text_scores import TextScore, choose_text_score, score_responses
 from raft_ray.matching.options import Options, options_of
+from raft_ray.models.entailment import judged_together
 from raft_ray.synthesis.search import RowSearch
 
 _log = logging.getLogger(__name__)
@@ -106,7 +107,8 @@ class DomainGrader:
 
     def grade_all(self, responses: Sequence[Answer], first: int = 0) -> list[bool]:
         """Returns whether each response is right, for the test questions from the index `first` on."""
-        return list(map(self.is_right, responses, self.asked.domain[first:], self._options[first:], strict=False))
+        rows, options = self.asked.domain[first:], self._options[first:]
+        return judged_together(lambda: list(map(self.is_right, responses, rows, options, strict=False)))
 
     def _text_value(self, response: Answer, row: Row) -> float:
         if self.text_score is None:

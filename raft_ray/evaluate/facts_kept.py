@@ -8,7 +8,8 @@ that its table does not answer (`distill.refusal`) has no near facts to keep.
 """
 
 from collections.abc import Iterable, Sequence
-from dataclasses import dataclass, replace
+from dataclasses import astuple, dataclass, replace
+from itertools import compress
 from statistics import fmean
 from typing import Any
 
@@ -24,6 +25,8 @@ from raft_ray.generation.requests import Completion, Request
 from raft_ray.matching.key_facts import content_words
 from raft_ray.matching.options import Options
 from raft_ray.matching.segmentation import word_spans
+from raft_ray.models.entailment import judged_together
+from raft_ray.storage.user_cache import reused
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.neighbours import answered_neighbours, perhaps_taught
 from raft_ray.synthesis.stated_facts import SURE
@@ -81,14 +84,27 @@ def find_known_facts(base: Synthesis, earlier_near: Sequence[KnownFact] = ()) ->
     """
     found = {"far": _far_facts(base)}
     if not base.config.distill.refusal:
-        found["near"] = _all_near_facts(base, earlier_near)
+        near = _all_near_facts(base, earlier_near)
+        found["near"] = replace(near, known=_accepted(near.known, base, is_shared=False))
     if system := base.system_turns():
         found["system"] = _far_facts(base, system)
-    # An answer that the grader does not accept from the base would count as a loss of every trained model.
-    return {
-        kind: replace(facts, known=[fact for fact in facts.known if fact.is_kept_by(fact.base, base.config)])
-        for kind, facts in found.items()
-    }
+    return found
+
+
+def _accepted(facts: list[KnownFact], base: Synthesis, *, is_shared: bool) -> list[KnownFact]:
+    """Returns the facts whose base answer the grader accepts. Any other would count as a loss of every trained model.
+
+    Args:
+        is_shared: the facts hold nothing of the table, so their grades may be kept in the user's cache.
+    """
+
+    def grades() -> list[bool]:
+        return judged_together(lambda: [fact.is_kept_by(fact.base, base.config) for fact in facts])
+
+    if not is_shared:
+        return list(compress(facts, grades()))
+    key = ["grades", base.config.eval.entailment_model, list(map(astuple, facts))]
+    return list(compress(facts, reused(key, list[bool], grades)))
 
 
 def _all_near_facts(base: Synthesis, earlier_near: Sequence[KnownFact]) -> FactSet:
@@ -110,9 +126,10 @@ def _far_facts(base: Synthesis, system: Sequence[dict[str, str]] = ()) -> FactSe
     known = [
         KnownFact(request.chat, answer.text, fact.answers)
         for fact, request, answer in zip(facts, requests, answers, strict=True)
-        if fact.question not in taught and _is_sure(answer, fact.answers)
+        if _is_sure(answer, fact.answers)
     ]
-    return FactSet(len(facts), known)
+    known = _accepted(known, base, is_shared=not system)
+    return FactSet(len(facts), [fact for fact in known if fact.question not in taught])
 
 
 def _inherited_facts(base: Synthesis, earlier: Sequence[KnownFact], most: int | None) -> FactSet:
@@ -187,10 +204,12 @@ def score_facts(facts: FactSet, model: Synthesis | None, phase: str) -> dict[str
     if model is not None:
         requests = [Request(fact.messages) for fact in facts.known]
         answers = [each.text for each in model.ask(requests, phase, temperature=0.0, limit=_limit(model, TUNED_TOKENS))]
-    correct = [
-        model is None or answer == fact.base or fact.is_kept_by(answer, model.config)
-        for fact, answer in zip(facts.known, answers, strict=True)
-    ]
+    correct = judged_together(
+        lambda: [
+            model is None or answer == fact.base or fact.is_kept_by(answer, model.config)
+            for fact, answer in zip(facts.known, answers, strict=True)
+        ]
+    )
     changed = [
         {"prompt": fact.question, "fact": fact.facts[0], "base": fact.base, "answer": text, "row": None}
         for fact, text, is_kept in zip(facts.known, answers, correct, strict=True)

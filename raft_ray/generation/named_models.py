@@ -7,6 +7,10 @@ from raft_ray.config import Config, ModelConfig, RefineConfig, RefineModelConfig
 from raft_ray.config.refine import SELF
 from raft_ray.errors import ConfigError
 from raft_ray.models import model_context, model_identity, source
+from raft_ray.models.loading import stretched_context
+
+SHARED_CONTEXT = 512
+"""A request that does not depend on the table fits into this many tokens, or is made only where it has room."""
 
 
 def is_local_model(refine: RefineConfig, name: str) -> bool:
@@ -48,6 +52,12 @@ def local_identity(folder: str, model: ModelConfig) -> str:
     """Returns the `generator_identity` of the model in `folder`, which vLLM runs with the settings `model`."""
     thinks = " thinking" if model.thinking else ""
     return f"{model_identity(folder)} {model.dtype.value} {model_context(folder, model)}{thinks}"
+
+
+def shared_identity(folder: str, model: ModelConfig) -> list[object]:
+    """Identifies a model's texts in the user's cache, so that runs on tables with rows of other lengths share them."""
+    context = stretched_context(model) or min(model.context or SHARED_CONTEXT, SHARED_CONTEXT)
+    return [model_identity(folder), model.dtype.value, context, model.thinking]
 
 
 def api_key(key: str, config: RefineModelConfig) -> str:

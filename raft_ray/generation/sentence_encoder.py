@@ -6,7 +6,10 @@ transformers would then import in every process of a run.
 Shapes: B texts, L tokens, D dimensions.
 """
 
-from functools import cache
+from collections.abc import Sequence
+from functools import cache, partial
+from itertools import batched
+from typing import Any
 
 import numpy as np
 import numpy.typing as npt
@@ -15,6 +18,7 @@ from raft_ray.compat.notices import warn_once
 from raft_ray.errors import first_line
 from raft_ray.generation.embed import WORDLLAMA, Embed, make_embedder
 from raft_ray.models.library_notices import without_progress_bars
+from raft_ray.models.small_models import computed, forward, placed
 from raft_ray.system.hub import fetch
 
 ENGLISH_ENCODER = "sentence-transformers/all-MiniLM-L6-v2"
@@ -34,13 +38,14 @@ def message_embedder(embedder: str, *, english: bool) -> Embed:
         return make_embedder(embedder)
     name = ENGLISH_ENCODER if english else MULTILINGUAL_ENCODER
     try:
-        return _MeanPooled(encoder_folder(name))
+        _load_encoder(name)
     except Exception as error:  # The hub's client and a damaged folder can raise anything.
         warn_once(
             f"{name} cannot be loaded ({first_line(error)}), so the weaker {WORDLLAMA} matches messages with rows; "
             "download it, or name a folder in refine.embedder"
         )
         return make_embedder(WORDLLAMA)
+    return partial(_embed, name)
 
 
 def encoder_folder(name: str) -> str:
@@ -48,26 +53,28 @@ def encoder_folder(name: str) -> str:
     return fetch(name, (".json", ".safetensors", ".txt"), lambda done, total: None)
 
 
-class _MeanPooled:
-    """Embeds a text as the mean of an encoder's last hidden states."""
+def _embed(name: str, texts: list[str]) -> npt.NDArray[np.float32]:
+    by_length = sorted(set(texts), key=lambda text: (len(text), text))
+    vectors = dict(zip(by_length, computed(partial(_mean_pooled, name), by_length), strict=True))
+    return np.stack([vectors[text] for text in texts])
 
-    def __init__(self, folder: str) -> None:
-        from transformers import AutoModel, AutoTokenizer
 
-        with without_progress_bars():
-            self._tokenizer = AutoTokenizer.from_pretrained(folder)
-            self._model = AutoModel.from_pretrained(folder, use_safetensors=True).eval()
+def _mean_pooled(name: str, texts: Sequence[str]) -> list[np.ndarray]:
+    """Embeds each text as the mean of an encoder's last hidden states."""
+    tokenizer, model = _load_encoder(name)
+    vectors: list[np.ndarray] = []
+    for batch in batched(texts, BATCH, strict=False):
+        inputs = tokenizer(list(batch), padding=True, truncation=True, max_length=MAX_TOKENS, return_tensors="pt")
+        hidden_BLD = forward(model, inputs).last_hidden_state
+        mask_BL1 = inputs["attention_mask"][..., None]
+        vectors.extend(((hidden_BLD * mask_BL1).sum(1) / mask_BL1.sum(1)).cpu().numpy())
+    return vectors
 
-    def __call__(self, texts: list[str]) -> npt.NDArray[np.float32]:
-        import torch
 
-        by_length = sorted(set(texts), key=lambda text: (len(text), text))
-        vectors: dict[str, np.ndarray] = {}
-        for start in range(0, len(by_length), BATCH):
-            batch = by_length[start : start + BATCH]
-            inputs = self._tokenizer(batch, padding=True, truncation=True, max_length=MAX_TOKENS, return_tensors="pt")
-            with torch.inference_mode():
-                hidden_BLD = self._model(**inputs).last_hidden_state
-            mask_BL1 = inputs["attention_mask"][..., None]
-            vectors.update(zip(batch, ((hidden_BLD * mask_BL1).sum(1) / mask_BL1.sum(1)).numpy(), strict=True))
-        return np.stack([vectors[text] for text in texts])
+@cache
+def _load_encoder(name: str) -> tuple[Any, Any]:
+    from transformers import AutoModel, AutoTokenizer
+
+    folder = encoder_folder(name)
+    with without_progress_bars():
+        return AutoTokenizer.from_pretrained(folder), placed(AutoModel.from_pretrained(folder, use_safetensors=True))

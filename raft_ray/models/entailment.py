@@ -7,9 +7,12 @@ other text that share the most words with it.
 The default model reads English. A table in another language gets `MULTILINGUAL_MODEL` (`model_for`).
 """
 
-from collections.abc import Sequence
+from collections import defaultdict
+from collections.abc import Callable, Sequence
+from contextvars import ContextVar
 from enum import StrEnum
-from functools import cache, lru_cache
+from functools import cache, partial
+from itertools import batched
 from typing import Any
 
 from raft_ray.errors import ModelError, first_line
@@ -18,6 +21,7 @@ from raft_ray.matching.languages import LANGUAGE_NAMES, may_be_english, may_be_i
 from raft_ray.matching.normalise import token_keys
 from raft_ray.matching.sentences import split_yes_or_no, statements
 from raft_ray.models.library_notices import without_progress_bars
+from raft_ray.models.small_models import computed, forward, placed
 from raft_ray.storage.files import home
 from raft_ray.storage.json_files import read_json
 from raft_ray.system.hub import fetch
@@ -29,9 +33,14 @@ SAME_SUBJECT = 0.5
 tend to call unrelated sentences contradictory."""
 MAX_TOKENS = 512
 BATCH_PAIRS = 32
+KNOWN_PAIRS = 4096
+"""About the most pairs whose results a model remembers."""
 MULTILINGUAL_MODEL = "MoritzLaurer/mDeBERTa-v3-base-xnli-multilingual-nli-2mil7"
 MULTILINGUAL_VOCABULARY = 200_000
 """A model with at least this many tokens counts as multilingual. English models have up to 130,000."""
+
+type TextPair = tuple[str, str]
+"""A premise and a hypothesis."""
 
 
 class Relation(StrEnum):
@@ -45,7 +54,7 @@ class Relation(StrEnum):
 class NliModel:
     """A natural language inference (NLI) model, which labels a text pair as entailment, neutral or contradiction.
 
-    It runs on the CPU, and is loaded at its first use.
+    It is loaded at its first use, in the process that `raft_ray.models.small_models` chooses.
 
     Args:
         name: a Hugging Face name or folder with safetensors weights.
@@ -56,53 +65,47 @@ class NliModel:
 
     def __init__(self, name: str) -> None:
         try:
-            self._folder = nli_folder(name)
-            config = read_json(home(self._folder) / "config.json")
+            folder = home(nli_folder(name))
+            config = read_json(folder / "config.json")
             labels = config.get("id2label", {})
         except Exception as error:  # The hub's client and a damaged folder can raise anything.
             raise ModelError(f"the model cannot be loaded ({first_line(error)})") from error
         if {label.lower() for label in labels.values()} != set(Relation):
             raise ModelError(f"the model's labels are not {', '.join(Relation)}")
-        if not any(home(self._folder).glob("*.safetensors")):
+        if not any(folder.glob("*.safetensors")):
             raise ModelError("the model has no safetensors weights")
+        self._name = name
         self._relations = {int(index): Relation(label.lower()) for index, label in labels.items()}
         self.is_multilingual: bool = config.get("vocab_size", 0) >= MULTILINGUAL_VOCABULARY
-        self.relation = lru_cache(maxsize=4096)(self._classify)
+        self._known: dict[TextPair, list[float]] = {}
 
-    def _classify(self, premise: str, hypothesis: str) -> Relation:
-        """Returns whether `premise` most likely entails, contradicts or is neutral to `hypothesis`.
-
-        Pairs are classified one at a time, so a result never depends on a batch.
-        """
+    def relation(self, premise: str, hypothesis: str) -> Relation:
+        """Returns whether `premise` most likely entails, contradicts or is neutral to `hypothesis`."""
         if premise == hypothesis:
             return Relation.entailment
-        return self._relations[int(self._logits([(premise, hypothesis)])[0].argmax())]
+        (found,) = self.probabilities([(premise, hypothesis)])
+        return max(found, key=found.__getitem__)
 
     def entailment(self, premise: str, hypothesis: str) -> float:
         """Returns the probability that `premise` entails `hypothesis`."""
         return self.entailments([(premise, hypothesis)])[0]
 
-    def entailments(self, pairs: Sequence[tuple[str, str]]) -> list[float]:
+    def entailments(self, pairs: Sequence[TextPair]) -> list[float]:
         """Returns the probability of entailment for each (premise, hypothesis). Short pairs are faster in batches."""
         return [each[Relation.entailment] for each in self.probabilities(pairs)]
 
-    def probabilities(self, pairs: Sequence[tuple[str, str]]) -> list[dict[Relation, float]]:
+    def probabilities(self, pairs: Sequence[TextPair]) -> list[dict[Relation, float]]:
         """Returns the probability of each relation for each (premise, hypothesis), in batches of similar lengths."""
-        distinct = sorted(dict.fromkeys(pairs), key=lambda pair: sum(map(len, pair)))
-        found = {}
-        for start in range(0, len(distinct), BATCH_PAIRS):
-            batch = distinct[start : start + BATCH_PAIRS]
-            for pair, values in zip(batch, self._logits(batch).softmax(-1).tolist(), strict=True):
-                found[pair] = {relation: values[index] for index, relation in self._relations.items()}
-        return [found[pair] for pair in pairs]
-
-    def _logits(self, pairs: Sequence[tuple[str, str]]) -> Any:
-        import torch
-
-        tokenizer, model = _load_classifier(self._folder)
-        inputs = tokenizer(list(pairs), padding=True, truncation=True, max_length=MAX_TOKENS, return_tensors="pt")
-        with torch.inference_mode():
-            return model(**inputs).logits
+        if (noted := _noted.get(None)) is not None:
+            noted[self] += pairs
+            return [dict.fromkeys(Relation, 0.0) | {Relation.neutral: 1.0}] * len(pairs)
+        found = {pair: self._known.get(pair, []) for pair in pairs}
+        new = sorted((pair for pair, values in found.items() if not values), key=lambda pair: sum(map(len, pair)))
+        found |= zip(new, computed(partial(_label_probabilities, self._name), new), strict=True)
+        if len(self._known) > KNOWN_PAIRS:
+            self._known = {}
+        self._known |= found
+        return [{relation: found[pair][index] for index, relation in self._relations.items()} for pair in pairs]
 
     def compare(self, text: str, gold: str) -> Relation:
         """Returns `entailment` if `text` entails every statement of `gold` and contradicts none of them. Otherwise
@@ -149,6 +152,23 @@ class NliModel:
         return self.relation(nearest_premise(sentences, statement), statement)
 
 
+_noted: ContextVar[dict[NliModel, list[TextPair]]] = ContextVar("noted")
+
+
+def judged_together[Result](judge: Callable[[], Result]) -> Result:
+    """Returns `judge()`, for a function that asks NLI models about one pair after the other. It is called twice.
+
+    The first call only notes the pairs, and is told that all are neutral. They are then classified in batches, which is
+    several times faster, and the second call finds their results.
+    """
+    noted: dict[NliModel, list[TextPair]] = defaultdict(list)
+    with _noted.set(noted):
+        judge()
+    for model, pairs in noted.items():
+        model.probabilities(pairs)
+    return judge()
+
+
 def reads(model: str | None, text: str) -> bool:
     """Returns whether the NLI `model` reads the language of `text`. Every model is taken to read English."""
     if model is None:
@@ -193,12 +213,23 @@ def unload_nli_models() -> None:
     _load_classifier.cache_clear()
 
 
+def _label_probabilities(name: str, pairs: Sequence[TextPair]) -> list[list[float]]:
+    tokenizer, model = _load_classifier(name)
+    probabilities = []
+    for batch in batched(pairs, BATCH_PAIRS, strict=False):
+        inputs = tokenizer(list(batch), padding=True, truncation=True, max_length=MAX_TOKENS, return_tensors="pt")
+        probabilities += forward(model, inputs).logits.softmax(-1).tolist()
+    return probabilities
+
+
 @cache
-def _load_classifier(folder: str) -> tuple[Any, Any]:
+def _load_classifier(name: str) -> tuple[Any, Any]:
     import torch
     from transformers import AutoModelForSequenceClassification, AutoTokenizer
 
+    folder = name
     try:
+        folder = nli_folder(name)
         with without_progress_bars():
             tokenizer = AutoTokenizer.from_pretrained(folder, trust_remote_code=False)
             model = AutoModelForSequenceClassification.from_pretrained(
@@ -206,7 +237,7 @@ def _load_classifier(folder: str) -> tuple[Any, Any]:
             )
     except Exception as error:  # A damaged file can raise anything.
         raise ModelError(f"{folder}: the NLI model is damaged ({first_line(error)}); download it again") from error
-    return tokenizer, model.eval()
+    return tokenizer, placed(model)
 
 
 def claims(text: str) -> list[str]:

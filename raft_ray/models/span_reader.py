@@ -5,19 +5,25 @@ Unlike a language model, it can only point at the text, and it points at nothing
 Shapes: B pairs, L tokens.
 """
 
-from collections.abc import Iterator, Sequence
-from typing import NamedTuple
+from collections.abc import Sequence
+from functools import cache, partial
+from itertools import batched
+from typing import Any, NamedTuple
 
 import numpy as np
 
 from raft_ray.errors import ModelError, first_line
 from raft_ray.models.library_notices import without_progress_bars
+from raft_ray.models.small_models import computed, forward, placed
 from raft_ray.system.hub import fetch
 
 ENGLISH_READER = "deepset/tinyroberta-squad2"
 MAX_TOKENS = 512
 MAX_SPAN_TOKENS = 60
 BATCH_PAIRS = 16
+
+type ReaderInput = tuple[str, str, Sequence[str]]
+"""A question, a heading, and the sentences below that heading."""
 
 
 class AnswerSpan(NamedTuple):
@@ -39,45 +45,56 @@ def reader_folder(name: str) -> str:
 
 
 class SpanReader:
-    """The extractive model of the given name, on the CPU."""
+    """The extractive model of the given name, in the process that `raft_ray.models.small_models` chooses."""
 
     def __init__(self, name: str) -> None:
-        import torch
-        from transformers import AutoModelForQuestionAnswering, AutoTokenizer
+        self._name = name
 
-        folder = reader_folder(name)
-        with without_progress_bars():
-            self._tokenizer = AutoTokenizer.from_pretrained(folder)
-            self._model = AutoModelForQuestionAnswering.from_pretrained(folder, dtype=torch.float32).eval()
+    def read(self, asked: Sequence[ReaderInput]) -> list[AnswerSpan]:
+        """Returns the likeliest answer for each question. No answer is in a heading."""
+        return computed(partial(_read, self._name), asked)
 
-    def read(self, asked: Sequence[tuple[str, str, Sequence[str]]]) -> Iterator[AnswerSpan]:
-        """Yields the likeliest answer for each question, heading and list of sentences. No answer is in a heading."""
-        import torch
 
-        for first in range(0, len(asked), BATCH_PAIRS):
-            batch = asked[first : first + BATCH_PAIRS]
-            texts = [" ".join([heading, *sentences]) for _, heading, sentences in batch]
-            inputs = self._tokenizer(
-                [question for question, _, _ in batch],
-                texts,
-                padding=True,
-                truncation=True,
-                max_length=MAX_TOKENS,
-                return_offsets_mapping=True,
-                return_tensors="pt",
-            )
-            offsets_BL2 = inputs.pop("offset_mapping").numpy()
-            with torch.inference_mode():
-                output = self._model(**inputs)
-            logits_B2L = torch.stack([output.start_logits, output.end_logits], dim=1)
-            for row, (_, heading, sentences) in enumerate(batch):
-                starts = np.cumsum([len(part) + 1 for part in (heading, *sentences[:-1])])
-                is_text_L = np.array([part == 1 for part in inputs.sequence_ids(row)])
-                sentence_L = np.where(is_text_L, np.searchsorted(starts, offsets_BL2[row, :, 0], "right") - 1, -1)
-                # The first token stands for "no answer".
-                is_barred_L = torch.from_numpy((sentence_L < 0) & (np.arange(len(sentence_L)) > 0))
-                start_L, end_L = logits_B2L[row].masked_fill(is_barred_L, -torch.inf).softmax(-1).numpy()
-                yield _likeliest(start_L, end_L, sentence_L, offsets_BL2[row], texts[row])
+@cache
+def _load_reader(name: str) -> tuple[Any, Any]:
+    import torch
+    from transformers import AutoModelForQuestionAnswering, AutoTokenizer
+
+    folder = reader_folder(name)
+    with without_progress_bars():
+        model = AutoModelForQuestionAnswering.from_pretrained(folder, dtype=torch.float32)
+        return AutoTokenizer.from_pretrained(folder), placed(model)
+
+
+def _read(name: str, asked: Sequence[ReaderInput]) -> list[AnswerSpan]:
+    import torch
+
+    tokenizer, model = _load_reader(name)
+    texts = [" ".join([heading, *sentences]) for _, heading, sentences in asked]
+    spans = {}
+    for batch in batched(sorted(range(len(asked)), key=lambda place: len(texts[place])), BATCH_PAIRS, strict=False):
+        inputs = tokenizer(
+            [asked[place][0] for place in batch],
+            [texts[place] for place in batch],
+            padding=True,
+            truncation=True,
+            max_length=MAX_TOKENS,
+            return_offsets_mapping=True,
+            return_tensors="pt",
+        )
+        offsets_BL2 = inputs.pop("offset_mapping").numpy()
+        output = forward(model, inputs)
+        logits_B2L = torch.stack([output.start_logits, output.end_logits], dim=1).cpu()
+        for row, place in enumerate(batch):
+            _, heading, sentences = asked[place]
+            starts = np.cumsum([len(part) + 1 for part in (heading, *sentences[:-1])])
+            is_text_L = np.array([part == 1 for part in inputs.sequence_ids(row)])
+            sentence_L = np.where(is_text_L, np.searchsorted(starts, offsets_BL2[row, :, 0], "right") - 1, -1)
+            # The first token stands for "no answer".
+            is_barred_L = torch.from_numpy((sentence_L < 0) & (np.arange(len(sentence_L)) > 0))
+            start_L, end_L = logits_B2L[row].masked_fill(is_barred_L, -torch.inf).softmax(-1).numpy()
+            spans[place] = _likeliest(start_L, end_L, sentence_L, offsets_BL2[row], texts[place])
+    return [spans[place] for place in range(len(asked))]
 
 
 def _likeliest(

@@ -9,9 +9,9 @@ trains on the same texts whatever today's code would write.
 
 from collections.abc import Callable, Iterator, Sequence
 from dataclasses import dataclass, field, replace
-from itertools import chain
+from itertools import batched, chain
 from pathlib import Path
-from typing import Any, NamedTuple
+from typing import Any, NamedTuple, Unpack
 
 from raft_ray.config import Config
 from raft_ray.config.refine import SELF
@@ -102,16 +102,17 @@ class Synthesis:
         seed = self.config.run.seed if temperature else 0
         sampling = Sampling(temperature=temperature, max_new_tokens=limit, seed=seed, top_p=top_p)
         progress = self.track(phase) if phase else _no_progress("")
-        completions: list[Completion] = []
-        for start in range(0, len(requests), self.config.refine.batch):
-            progress(start, len(requests))
-            batch = requests[start : start + self.config.refine.batch]
-            generate = self.model(model)
-            if shared and self.cache_key is not None:
-                generate = across_runs(generate, self.cache_key)
-            completions += generate(batch, **sampling)
-            progress(len(completions), len(requests))
-        return completions
+
+        def in_batches(requests: Sequence[Request], **sampling: Unpack[Sampling]) -> list[Completion]:
+            completions: list[Completion] = []
+            for batch in batched(requests, self.config.refine.batch, strict=False):
+                progress(len(completions), len(requests))
+                completions += self.model(model)(list(batch), **sampling)
+                progress(len(completions), len(requests))
+            return completions
+
+        is_kept = shared and self.cache_key is not None
+        return (across_runs(in_batches, self.cache_key) if is_kept else in_batches)(requests, **sampling)
 
 
 class WrittenTexts(NamedTuple):

@@ -152,6 +152,29 @@ def test_an_engine_takes_the_cores_of_its_own_node_and_follows_a_schema(tmp_path
     ray.kill(engine)
 
 
+def test_small_models_compute_in_an_engines_process_with_all_its_cores_and_start_no_engine(tmp_path: Path) -> None:
+    import os
+
+    import torch
+
+    from actors.generation.engines import single_model
+    from raft_ray.models.small_models import computed
+    from raft_ray.system.machine import cores
+
+    def place() -> tuple[int, int]:
+        return computed(lambda _: [(os.getpid(), torch.get_num_threads())], [0])[0]
+
+    config = make_config(tmp_path / "run", [])
+    config.rollout.threads = None
+    with single_model(config, "self", config.run.dir) as generate:
+        assert place()[0] == os.getpid()
+        generate([Request([{"role": "user", "content": "a"}])], temperature=0.0, max_new_tokens=1, seed=0)
+        process, threads = place()
+
+    assert (process != os.getpid(), threads) == (True, cores())
+    assert place()[0] == os.getpid()
+
+
 def test_what_cannot_start_ends_stage_1_with_its_own_words(tmp_path: Path) -> None:
     (tmp_path / "model").mkdir()
     (tmp_path / "model" / "config.json").write_text("{}", encoding="utf-8")

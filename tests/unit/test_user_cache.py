@@ -1,10 +1,13 @@
 """The user's cache saves time, and nothing that happens to it fails a run."""
 
 import os
+from dataclasses import replace
 
 import pytest
+from scripted_writer import CAPITALS, scripted
 
-from raft_ray.generation.requests import Completion
+from actors.synthesis.written_texts import writer_key
+from raft_ray.generation.requests import Completion, Request
 from raft_ray.storage import user_cache
 from raft_ray.storage.user_cache import reused
 
@@ -40,3 +43,16 @@ def test_the_oldest_entry_makes_room(folder, monkeypatch):
     os.utime(oldest, (0, 0))
     monkeypatch.setattr(user_cache, "MAX_BYTES", oldest.stat().st_size)
     assert [text_of(2, "b"), text_of(2, "c"), oldest.exists()] == ["b", "b", False]
+
+
+@pytest.mark.usefixtures("workspace")
+def test_runs_with_another_context_and_batch_size_find_the_texts_that_depend_on_the_model_alone(folder):
+    def answers(text, *keys):
+        synthesis = scripted(CAPITALS, lambda _: text, *keys)
+        synthesis = replace(synthesis, cache_key=writer_key(synthesis.config, synthesis.chat))
+        requests = [Request([{"role": "user", "content": question}]) for question in CAPITALS]
+        return [each.text for each in synthesis.ask(requests, None, temperature=0.0, limit=8, shared=True)]
+
+    assert answers("first", "model.context=768", "refine.batch=1") == ["first"] * 2
+    assert answers("second", "model.context=1024", "refine.batch=64") == ["first"] * 2
+    assert answers("third", "model.context=256") == ["third"] * 2

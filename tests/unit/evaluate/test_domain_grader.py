@@ -43,7 +43,7 @@ def outcome(marks):
 
 @pytest.fixture
 def without_nli(monkeypatch):
-    monkeypatch.setattr(NliModel, "_logits", lambda *_: pytest.fail("The NLI model was asked."))
+    monkeypatch.setattr(NliModel, "probabilities", lambda *_: pytest.fail("The NLI model was asked."))
 
 
 @pytest.mark.usefixtures("without_nli")

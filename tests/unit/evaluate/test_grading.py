@@ -113,7 +113,7 @@ def test_a_model_that_sees_the_question_grades_what_is_no_plain_match(
 def test_a_plain_match_and_a_changed_amount_need_no_model(
     question: str, answer: str, right: list[str], wrong: list[str], monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(NliModel, "_logits", lambda *_: pytest.fail("The NLI model was asked."))
+    monkeypatch.setattr(NliModel, "probabilities", lambda *_: pytest.fail("The NLI model was asked."))
 
     assert [said for said in right + wrong if grade(question, said, answer)] == right
 
