@@ -48,8 +48,9 @@ def ask(
     chats = [[user_message(question, f"questions[{index}]")] for index, question in enumerate(questions)]
     responder = load_responder(run, override_keys(overrides), base=base, max_new_tokens=max_new_tokens)
     console = Console(stderr=True, force_jupyter=False)
-    chats_with_bar = track(chats, "Answers", console=console, transient=True, disable=not console.is_terminal)
-    return [responder.reply(chat).text for chat in chats_with_bar]
+    replies, is_quiet = responder.replies(chats), not console.is_terminal
+    found = dict(track(replies, "Answers", len(chats), console=console, transient=True, disable=is_quiet))
+    return [found[place].text for place in range(len(chats))]
 
 
 def user_message(question: object, name: str = "the question") -> dict[str, str]:

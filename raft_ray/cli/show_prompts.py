@@ -14,7 +14,7 @@ from rich.text import Text
 from raft_ray.auto import print_choices
 from raft_ray.checks import check, needs_stage1
 from raft_ray.cli.app import BEFORE, ConfigArgument, Overrides, command, named_config
-from raft_ray.config import Config, ShowReference
+from raft_ray.config import Config, EvalConfig, ShowReference
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
 from raft_ray.system.printable import plain, printable
@@ -70,6 +70,7 @@ def _show(loaded: Config, row: int, *, as_json: bool) -> None:
         loaded.eval.table_rows = 0
     if "eval.every" in left_to_choose:
         loaded.eval.every = 0
+        loaded.eval.best_by = EvalConfig.best_by
     if as_json:
         print_examples(loaded, tables)
     else:
@@ -82,8 +83,12 @@ def print_examples(config: Config, tables: RunTables | None = None) -> None:
     from raft_ray.checks.preflight import preflight
     from raft_ray.distill.encoding import encode
 
-    prepared = preflight(config, _SHOWN, tables=tables)
-    _print_notices(prepared, Console(stderr=True))
+    console = Console(stderr=True)
+    with console.status("checks the rows") as status:
+        prepared = preflight(
+            config, _SHOWN, checked=lambda rows: status.update(f"{rows:,} rows checked"), tables=tables
+        )
+    _print_notices(prepared, console)
     decode = models.load_chat(prepared.folder, config.model).tokenizer.decode
     encoded, _ = encode(config, prepared.folder, prepared.train, prepared.tokens)
     for row, ids in zip(prepared.train, encoded.values(), strict=True):

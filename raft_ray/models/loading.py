@@ -6,9 +6,9 @@ All functions take such names. Torch and transformers are imported inside the fu
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator
 from contextlib import contextmanager
-from functools import partial
+from functools import lru_cache, partial
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -168,9 +168,20 @@ def load_chat(folder: str, config: ModelConfig) -> Chat:
         raise model_error(
             locations.base_folder(folder), f"eos_token_id of its generation_config.json is {eos!r}; {fix}"
         )
-    tokenizer = load_tokenizer(folder, config)
+    files = Path(_local_folder(locations.tokenizer_folder(folder)))
+    stamps = sorted((str(file), file.stat().st_ctime_ns) for file in files.absolute().iterdir() if file.exists())
+    tokenizer = _shared_tokenizer(folder, config.thinking, config.trust_remote_code, config.allow_pickle, tuple(stamps))
     where = f"model.path={locations.tokenizer_folder(folder)}"
     return Chat(tokenizer, size=text.vocab_size, stops=stops, thinking=config.thinking, date=config.date, where=where)
+
+
+@lru_cache(maxsize=2)
+def _shared_tokenizer(
+    folder: str, thinking: bool, trust_remote_code: bool, allow_pickle: bool, stamps: Hashable
+) -> PreTrainedTokenizerBase:
+    """Loads a tokenizer once while the `stamps` of its files stay the same. A large one takes most of a second."""
+    config = ModelConfig(thinking=thinking, trust_remote_code=trust_remote_code, allow_pickle=allow_pickle)
+    return load_tokenizer(folder, config)
 
 
 def load_model(

@@ -1,6 +1,8 @@
 """Generates a model's greedy replies with transformers, in the calling process and without Ray or vLLM."""
 
-from collections.abc import Callable
+from collections import defaultdict
+from collections.abc import Callable, Iterator, Sequence
+from itertools import batched
 from typing import NamedTuple
 
 import torch
@@ -11,6 +13,9 @@ from raft_ray.config import ModelConfig
 from raft_ray.data.chats.messages import Messages
 from raft_ray.errors import DataError
 from raft_ray.models.loading import load_chat, load_frozen, model_context
+
+BATCH_TOKENS = 2**14
+"""The most tokens of a batch of prompts with their longest replies, which bounds the KV cache."""
 
 
 class Reply(NamedTuple):
@@ -70,17 +75,36 @@ class Responder:
         Raises:
             DataError: if the question alone fills the context, or the chat template refuses it.
         """
-        prompt = self._fitting_prompt(turns)
-        ids = torch.tensor([prompt], device=self._model.device)
+        streamer = on_text and _GrowingReply(lambda so_far: on_text(self._chat.text(so_far)))
+        return self._generate([self._fitting_prompt(turns)], streamer)[0]
+
+    def replies(self, chats: Sequence[Messages]) -> Iterator[tuple[int, Reply]]:
+        """Yields each chat's place and its `reply`, in any order. A chat that does not fit fails before the first.
+
+        Prompts of the same length are answered together. They need no padding, which not every architecture ignores.
+        """
+        prompts = list(map(self._fitting_prompt, chats))
+        by_length = defaultdict(list)
+        for place, prompt in enumerate(prompts):
+            by_length[len(prompt)].append(place)
+        for length, places in by_length.items():
+            for batch in batched(places, max(1, BATCH_TOKENS // (length + self._max_new_tokens)), strict=False):
+                yield from zip(batch, self._generate([prompts[place] for place in batch]), strict=True)
+
+    def _generate(self, prompts: list[list[int]], streamer: BaseStreamer | None = None) -> list[Reply]:
+        ids = torch.tensor(prompts, device=self._model.device)
         output = self._model.generate(
             ids,
             attention_mask=torch.ones_like(ids),
-            max_new_tokens=min(self._max_new_tokens, self._context - len(prompt)),
+            max_new_tokens=min(self._max_new_tokens, self._context - ids.shape[1]),
             use_cache=True,
-            streamer=on_text and _GrowingReply(lambda so_far: on_text(self._chat.text(so_far))),
+            streamer=streamer,
         )
-        written = output[0, len(prompt) :].tolist()
-        return Reply(self._chat.text(written), written[-1] not in self._chat.stop_ids)
+        replies = []
+        for written in output[:, ids.shape[1] :].tolist():
+            end = next((place for place, token in enumerate(written) if token in self._chat.stop_ids), None)
+            replies.append(Reply(self._chat.text(written[:end]), end is None))
+        return replies
 
     def _fitting_prompt(self, turns: Messages) -> list[int]:
         room = self._context - min(self._max_new_tokens, self._context // 4)

@@ -321,6 +321,7 @@ def read(tmp_path: Path, monkeypatch: pytest.MonkeyPatch, template: str, split: 
         return tokenizer
 
     monkeypatch.setattr(models.loading, "load_tokenizer", with_template)
+    monkeypatch.setattr(models.loading, "_shared_tokenizer", models.loading._shared_tokenizer.__wrapped__)
     chat = [("developer", "Be brief, please."), ("user", "What?"), ("assistant", "This.")]
     row = {"messages": [{"role": role, "content": content} for role, content in chat]}
     (tmp_path / "test.jsonl").write_text(json.dumps(row if split == "test" else PLAIN) + "\n")

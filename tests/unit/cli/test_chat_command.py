@@ -76,6 +76,14 @@ def test_a_reply_is_streamed_and_drops_the_turns_that_do_not_fit(run):
     assert [streamed[-1]] == [reply.text] == api.ask(run, "Why?", max_new_tokens=6)
 
 
+def test_questions_that_are_answered_together_get_the_answers_that_each_gets_alone(run):
+    questions, keys = ["Why?", "What is the time now?", "Who?", "Why?"], ["model.dtype=float32"]
+    responder = load_responder(run, keys, base=False, max_new_tokens=8)
+    alone = [responder.reply([user_message(question)]).text for question in questions]
+
+    assert api.ask(run, questions, keys, max_new_tokens=8) == alone
+
+
 def test_a_publishers_sampling_settings_change_no_answer(run):
     greedy = api.ask(run, "Why?", max_new_tokens=12)
     (run / "model/generation_config.json").write_text('{"do_sample": true, "repetition_penalty": 0.01}')

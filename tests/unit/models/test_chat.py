@@ -432,3 +432,13 @@ def test_code_keeps_the_indent_of_its_first_line(trims: str) -> None:
     chat = with_template("{% for m in messages %}{{ m.content" + trims + " }}{{ eos_token }}{% endfor %}")
     code = "    x = 1\n    return x"
     assert chat.tokenizer.decode(chat.turn([QUESTION], code)[:-1]) == code
+
+
+def test_a_tokenizer_is_loaded_once_and_again_after_its_files_have_changed(tiny_model, tmp_path):
+    folder = str(shutil.copytree(tiny_model, tmp_path / "model"))
+    first, second = (models.load_chat(folder, ModelConfig()) for _ in range(2))
+    (tmp_path / "model" / "chat_template.jinja").write_text(f"Hello. {first.tokenizer.get_chat_template()}")
+    changed = models.load_chat(folder, ModelConfig())
+
+    assert first.tokenizer is second.tokenizer
+    assert changed.text(changed.prompt([{"role": "user", "content": "?"}])).startswith("Hello.")
