@@ -1,17 +1,15 @@
-"""The first stage of a run, in which a model writes questions and answers about the documents among `data.train`.
+"""The first stage of a run, in which a model writes questions about the documents among `data.train`.
 
 It comes before the run is settled, since the number and the lengths of the rows decide the run's settings. Only a run
 with documents imports Ray here.
 """
 
 from functools import partial
-from pathlib import Path
 
 from actors.settle import joined_machine, pinned_config
 from raft_ray.config import Config
-from raft_ray.config.resume import stored_settings
 from raft_ray.config.scope import Scope
-from raft_ray.data.run_tables import DOCUMENTS_TEST, RunTables
+from raft_ray.data.run_tables import RunTables
 from raft_ray.documents.finding import sort_sources
 
 
@@ -24,7 +22,7 @@ def write_questions(
         overrides: those of a command, as for `final_config`.
 
     Returns:
-        A pinned copy of `config`, whose `data.test` says whether questions are held out, and the tables with the rows.
+        A pinned copy of `config`, and the tables with the rows.
 
     Raises:
         RaftError: if the documents cannot be read, or the model writes no usable question.
@@ -33,10 +31,7 @@ def write_questions(
     config = pinned_config(config, scope, overrides, tables)
     if not scope.reads_rows or tables.written or tables.old_reader:
         return config, tables
-    if tables.copy_of(config, "train"):
-        if config.data.test is None and stored_settings(Path(config.run.dir)).data.test == DOCUMENTS_TEST:
-            config.data.test = DOCUMENTS_TEST
-    elif (sources := sort_sources(config.data)).has_documents:
+    if not tables.copy_of(config, "train") and (sources := sort_sources(config.data)).has_documents:
         from actors.runtime.cluster import cluster, is_on_cluster
         from actors.runtime.nodes import check_shared
         from actors.synthesis.document_rows import write_document_rows

@@ -24,13 +24,15 @@ MODELS = {"Granite": "ibm-granite/granite-4.0-350m", "360M": "HuggingFaceTB/Smol
 RUNS = (
     *(f"Granite/{table}" for table in TABLES),
     *("Granite/mattress/paper", "Granite/booking/paper", "360M/mattress", "360M/booking"),
+    "Granite/news/teacher",
 )
-METHODS = {"": "RAFT+", "sft": "SFT", "replay": "InstructReplay", "paper": "RAFT"}
+METHODS = {"": "RAFT+", "sft": "SFT", "replay": "InstructReplay", "paper": "RAFT", "teacher": "RAFT+ with the teacher"}
 """The label of each method, by the last part of its entry's name."""
 COLUMNS = {
     "right": "right",
     "declined": "declined",
     "search": "search",
+    "open_book": "open book",
     "admitted": "admitted",
     "own_test": "the report's accuracy",
     "near": "near facts",
@@ -63,7 +65,8 @@ def paper_overrides() -> list[str]:
 
 def train(name: str, table: Table, folder: Path, overrides: list[str]) -> api.RunResult:
     """Trains the run of this name, or continues it."""
-    method = paper_overrides() if name.endswith("/paper") else ["run.baselines=[sft,replay]"]
+    variants = {"paper": paper_overrides(), "teacher": ["distill.balance=ema"]}
+    method = variants.get(name.rpartition("/")[2], ["run.baselines=[sft,replay]"])
     keys = [f"model.path={MODELS[name.partition('/')[0]]}", *method, *overrides]
     test = table.people if table.is_run_test else None
     run = api.run("auto", keys, train=table.train, test=test, run_dir=folder, resume=True)
@@ -109,6 +112,7 @@ def measure(name: str, run: api.RunResult, table: Table) -> Entries:
             "unanswerable": len(table.people) - answerable,
             "right": people.accuracy,
             "declined": people.declined,
+            "open_book": _open_book(run),
             "search": people.search_accuracy,
             "admitted": None if people.invented is None else 1 - people.invented,
             "own_test": None if table.is_run_test else own.accuracy,
@@ -119,14 +123,20 @@ def measure(name: str, run: api.RunResult, table: Table) -> Entries:
     return entries
 
 
+def _open_book(run: api.RunResult) -> float | None:
+    """Returns the base's accuracy with each question's passage in view, if the questions have passages."""
+    accuracy: float | None = run.evaluation["methods"]["base"].get("open_book", {}).get("accuracy")
+    return accuracy
+
+
 def markdown(measured: Entries) -> str:
     """Returns the table of `docs/results.md`."""
     lines = [f"| run | method | {' | '.join(COLUMNS.values())} | drift |", f"|---|---|{'---:|' * (len(COLUMNS) + 1)}"]
     for run in RUNS:
         for method, label in METHODS.items():
-            if run.endswith("/paper") or not (entry := measured.get(f"{run}/{method}" if method else run)):
+            if run.count("/") > 1 or not (entry := measured.get(f"{run}/{method}" if method else run)):
                 continue
-            shares = ("" if entry[key] is None else f"{entry[key]:.0%}" for key in COLUMNS)
+            shares = ("" if entry.get(key) is None else f"{entry[key]:.0%}" for key in COLUMNS)
             lines.append(f"| {run.replace('/', ', ')} | {label} | {' | '.join(shares)} | {entry['drift']:.3f} |")
     return "\n".join(lines)
 

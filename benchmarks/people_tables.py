@@ -132,24 +132,38 @@ def _labels(data: Path, _: Path) -> Table:
     return Table(sample(train, 240), sample(test, 200), is_run_test=True)
 
 
-def _documents(data: Path, _: Path) -> Table:
-    """Takes ten passages of Wikipedia and three stories, with the questions that make sense without them."""
-    passages = _lines(data / "documents_wiki" / "passages.jsonl")[:10]
-    stories = _lines(data / "documents_stories" / "stories.jsonl")[:3]
+def _passages(documents: Rows, *, has_titles: bool) -> Table:
+    """Returns the documents, with those of their questions that make sense without them."""
     table = Table([], [], is_run_test=True)
-    for each in [*passages, *stories]:
+    for each in documents:
         title, text = each["title"], each["document"]
-        table.train.append({"title": title, "text": text})
+        table.train.append({"title": title, "text": text} if has_titles else {"text": text})
         table.people.extend(
             {
                 "question": asked.get("standalone_question") or f"{title}: {asked['question']}",
                 "answers": asked["answers"],
-                "teacher_context": f"{title}\n\n{text}",
+                "teacher_context": f"{title}\n\n{text}" if has_titles else text,
             }
             for asked in each["questions"]
             if not asked.get("standalone_gives_answer")
         )
     return table
+
+
+def _shortest(documents: Rows, count: int) -> Rows:
+    """Returns the shortest documents, which have the most questions for the time that they take to train."""
+    return sorted(documents, key=lambda each: len(each["document"].split()))[:count]
+
+
+def _wiki(data: Path, _: Path) -> Table:
+    """Takes five passages of Wikipedia and a story."""
+    passages, stories = _lines(data / "documents_wiki/passages.jsonl"), _lines(data / "documents_stories/stories.jsonl")
+    return _passages([*_shortest(passages, 5), *_shortest(stories, 1)], has_titles=True)
+
+
+def _news(data: Path, _: Path) -> Table:
+    """Takes six of the first 20 passages of news, whose titles are only placeholders."""
+    return _passages(_shortest(_lines(data / "documents_news/passages.jsonl")[:20], 6), has_titles=False)
 
 
 TABLES: dict[str, Callable[[Path, Path], Table]] = {
@@ -160,6 +174,7 @@ TABLES: dict[str, Callable[[Path, Path], Table]] = {
     "some-facts": partial(_wiki_facts, count=200),
     "many-facts": partial(_wiki_facts, count=2000),
     "labels": _labels,
-    "documents": _documents,
+    "wiki": _wiki,
+    "news": _news,
 }
 """Each function takes the folder of the data sets and that of the runs."""

@@ -26,6 +26,7 @@ run:
     - distill.rewordings
     - distill.pool.rows
     - distill.pool.count
+    - distill.pool.weight
     - distill.refusal
     - distill.damping.rank
     - distill.neighbours.rows

@@ -7,10 +7,10 @@ interruption, and an edited passage renews only its own rows. Once the run has s
 
 import json
 import os
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from copy import deepcopy
 from pathlib import Path
-from typing import NamedTuple
+from typing import Any
 
 from actors.runtime.cluster import cluster, own_tmp
 from actors.runtime.downloads import fetch_weights
@@ -24,15 +24,15 @@ from raft_ray.checks import check_values
 from raft_ray.config import Config, RefineConfig, settings
 from raft_ray.config.refine import SELF
 from raft_ray.config.scope import Scope
-from raft_ray.data.run_tables import DOCUMENTS_TEST, RunTables
+from raft_ray.data.run_tables import RunTables
 from raft_ray.documents import store
 from raft_ray.documents.collection import Collection, read_collection
 from raft_ray.documents.finding import Sources
 from raft_ray.documents.question_writer import QuestionWriter
 from raft_ray.errors import DataError, ModelError
 from raft_ray.generation.named_models import is_local_model, model_config
+from raft_ray.generation.requests import Completion, Request
 from raft_ray.matching.languages import may_be_english
-from raft_ray.models.entailment import model_for, nli_model, reads
 from raft_ray.models.span_reader import ENGLISH_READER, SpanReader, reader_folder
 from raft_ray.refine.roles import check_model_judges
 from raft_ray.runs.folders import check_run_dir
@@ -44,22 +44,13 @@ from raft_ray.storage.json_files import read_json
 from raft_ray.system.machine import Machine
 
 WRITER_CONTEXT = 2048
-"""The longest passage, the examples and an answer fit into this many tokens."""
-
-
-class Checks(NamedTuple):
-    """The names of the models that check the written rows. None stands for a check that cannot run."""
-
-    nli_model: str | None
-    reader: str | None
+"""The longest passage, the examples and a question fit into this many tokens."""
 
 
 def write_document_rows(
     config: Config, sources: Sources, tables: RunTables, machine: Callable[[], Machine | None]
 ) -> None:
     """Has the rows of the documents written, unless they are, and names their files to `tables`.
-
-    If questions are held out, `data.test` is set to say so.
 
     Args:
         machine: returns the cluster that the engine is planned for, or None for this machine.
@@ -76,21 +67,13 @@ def write_document_rows(
     print_lines([f"Documents: {collection.describe()}"])
     tell(collection.notices)
     cache = _cache_folder(config)
-    checks = _checks(config.refine, collection)
-    folder = cache / joint_hash(document_inputs(config, collection.passages, checks))[:16]
+    reader = _reader(config.refine, collection)
+    folder = cache / joint_hash(document_inputs(config, collection.passages, reader))[:16]
     with locked(cache, console.print):
         if not (folder / store.SUMMARY).exists():
-            _write(_writer_config(config, machine()), collection, folder, checks)
-    summary = read_json(folder / store.SUMMARY)
-    print_lines([f"Documents: {store.describe_rows(summary)}"])
-    is_wanted = config.data.test == DOCUMENTS_TEST or (config.data.test is None and config.eval.enabled)
-    tests = is_wanted and bool(summary["test_passages"])
-    rows = str(folder / (store.TRAIN if tests else store.ROWS))
-    tables.written["train"] = [*sources.tables, rows]
-    if tests:
-        tables.written["test"] = str(folder / store.TEST)
-    if is_wanted:
-        config.data.test = DOCUMENTS_TEST if tests else None
+            _write(_writer_config(config, machine()), collection, folder, reader)
+    print_lines([f"Documents: {store.describe_rows(read_json(folder / store.SUMMARY))}"])
+    tables.written["train"] = [*sources.tables, str(folder / store.ROWS)]
 
 
 def _cache_folder(config: Config) -> Path:
@@ -113,20 +96,19 @@ def _writer_config(config: Config, machine: Machine | None) -> Config:
     return writer
 
 
-def _write(config: Config, collection: Collection, folder: Path, checks: Checks) -> None:
+def _write(config: Config, collection: Collection, folder: Path, reader: str | None) -> None:
     name = config.data.documents.writer
     thinks = config.model.thinking if name == SELF else config.refine.models[name].thinking
     with Bars(console) as bars, cluster(config, scope=Scope.REFINE), own_tmp(folder.parent):
         if is_local_model(config.refine, name):
             fetch_weights([(models.source(model := model_config(config, name)), model)], bars)
         with writing_models(config, folder.parent) as model_of:
+
+            def sample(requests: Sequence[Request], *, limit: int, **sampling: Any) -> list[Completion]:
+                return model_of(name)(requests, max_new_tokens=limit + THINKING_TOKENS * thinks, seed=0, **sampling)
+
             writer = QuestionWriter(
-                model_of(name),
-                config.data.documents.questions,
-                config.refine.batch,
-                checks.nli_model,
-                SpanReader(checks.reader) if checks.reader else None,
-                THINKING_TOKENS * thinks,
+                sample, config.data.documents.questions, config.refine.batch, SpanReader(reader) if reader else None
             )
             rows = writer.write(collection.passages, bars.track("Documents: questions"))
     if not rows:
@@ -137,31 +119,15 @@ def _write(config: Config, collection: Collection, folder: Path, checks: Checks)
     store.write_rows(folder, collection, rows, writer.refused)
 
 
-def _checks(refine: RefineConfig, collection: Collection) -> Checks:
-    """Returns the models that read the documents' language. Without an NLI model no reader is fetched either."""
+def _reader(refine: RefineConfig, collection: Collection) -> str | None:
+    """Returns the model that checks the questions, if one reads the language. Without an NLI model none is fetched."""
     step = max(1, len(collection.passages) // 32)
     sample = "\n".join(passage.body[:500] for passage in collection.passages[::step])
-    checker = _checker(refine, sample)
-    if checker is None or not may_be_english(sample):
-        return Checks(checker, None)
+    if refine.entailment_model is None or not may_be_english(sample):
+        return None
     try:
         reader_folder(ENGLISH_READER)
     except ModelError as error:
-        tell([f"{error}, so a question is matched with its passage by words alone, and more rows will be wrong"])
-        return Checks(checker, None)
-    return Checks(checker, ENGLISH_READER)
-
-
-def _checker(refine: RefineConfig, sample: str) -> str | None:
-    """Returns the NLI model that checks the answers against their passages, or None with a notice."""
-    name = refine.entailment_model
-    if name is not None and not reads(name, sample):
-        name = model_for(sample, name)
-    try:
-        if name is not None and nli_model(name) and reads(name, sample):
-            return name
-        why = "no NLI model reads the documents"
-    except ModelError as error:
-        why = f"refine.entailment_model={error}"
-    tell([f"{why}, so an answer is checked only for names and numbers that its passage lacks"])
-    return None
+        tell([f"{error}, so a question is matched with its sentence by words alone, and more rows will be wrong"])
+        return None
+    return ENGLISH_READER

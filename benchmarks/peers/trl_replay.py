@@ -1,6 +1,6 @@
 """Trains with TRL's `SFTTrainer` and a replayed KL, on the very examples that the steps of a finished run had.
 
-    python benchmarks/peers/trl_replay.py RUN OUT
+    python benchmarks/peers/trl_replay.py RUN OUT [--steps N]
 
 This is the trainer that a user would write in the place of raft-ray. It gets the run's written examples for free, and
 has its precision, steps and rate. It trains all weights, with the cross-entropy on the teaching streams, and with
@@ -98,9 +98,10 @@ def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("run", type=Path)
     parser.add_argument("out", type=Path)
+    parser.add_argument("--steps", type=int, help="train only this many of the run's first steps")
     options = parser.parse_args()
     config = settings.load(str(options.run), [f"run.dir={options.run}", "run.resume=true"])
-    steps = steps_of(config, options.run)
+    steps = steps_of(config, options.run)[: options.steps]
     folder = models.weights_folder(models.source(config.model), config.model)
     arguments = SFTConfig(
         output_dir=str(options.out),
@@ -112,6 +113,7 @@ def main() -> None:
         learning_rate=config.learner.lr,
         warmup_steps=config.learner.warmup_steps,
         optim="adamw_torch_fused",
+        train_sampling_strategy="sequential",
         gradient_checkpointing=False,
         save_strategy="no",
         report_to="none",

@@ -25,6 +25,8 @@ POOL_ROWS = 56
 SMALL_FAQ = 36
 """A larger FAQ has more steps, over which the pool is spread, down to `MIN_POOL_ROWS` in each."""
 MIN_POOL_ROWS = 16
+DOCUMENT_POOL_WEIGHT = 0.3
+"""At full weight, the pool's first tokens take most of each step, and the student blends a document's sentences."""
 _QUOTED_REPLY = re.compile(
     r"(?i)\b(?:(?:do not|don['’]t|cannot|can['’]t) (?:know|answer|find)|not sure|unsure|not covered)\b"
     r"[^\"“\n]{0,80}\b(?:say|reply|answer|respond)\b[^\"“\n.]{0,20}[\"“]([^\"”$\n]{8,300})[\"”]"
@@ -37,14 +39,14 @@ def choose_refusal(chooser: Chooser, profile: InputProfile) -> None:
     A run that continues another keeps that run's refusal, or its lack of one.
     """
     config = chooser.config
-    if profile.teaches is not Teaches.knowledge or profile.contexts or config.model.thinking:
+    if profile.teaches is not Teaches.knowledge or config.model.thinking:
         return
     if not config.distill.method.spec.teacher_reads_answer:
         return
     if "distill.rewordings" not in config.run.auto and not config.distill.rewordings:
         return
     earlier = stored_settings(home(config.run.earlier)).distill if config.run.earlier else None
-    has_domain = earlier.pool.rows > 0 if earlier else profile.has_own_domain
+    has_domain = earlier.pool.rows > 0 if earlier else profile.has_own_domain or profile.is_documents
     if not has_domain and config.distill.refusal is None:
         if "distill.refusal" in config.run.auto and not earlier:
             chooser.lines.append(
@@ -55,7 +57,9 @@ def choose_refusal(chooser: Chooser, profile: InputProfile) -> None:
     refusal = earlier.refusal if earlier else default_refusal(profile.language, profile.system)
     free = min(FREE_MESSAGES, FREE_PER_ADDED_ROW * profile.rows) if earlier else FREE_MESSAGES
     rows = min(POOL_ROWS, max(MIN_POOL_ROWS, POOL_ROWS * SMALL_FAQ // profile.rows))
-    values = {"distill.pool.rows": rows, "distill.pool.count": free, "distill.refusal": refusal}
+    values: dict[str, object] = {"distill.pool.rows": rows, "distill.pool.count": free, "distill.refusal": refusal}
+    if profile.is_documents:
+        values |= {"distill.pool.count": min(free, FREE_MESSAGES // 2), "distill.pool.weight": DOCUMENT_POOL_WEIGHT}
     chooser.propose(values, "The table has a domain of its own, in which the model admits what it was not taught")
     if config.distill.refusal is None and "distill.refusal" in config.run.auto and not earlier:
         chooser.lines.append(f"No refusal is shipped for the language '{profile.language}'; set distill.refusal")
@@ -86,5 +90,7 @@ def choose_messages(chooser: Chooser, profile: InputProfile) -> None:
     count = min(FACT_MESSAGES, 2 * config.learner.epochs)
     if config.distill.pool.rows:
         count = max(count, min(FAQ_MESSAGES, FAQ_BUDGET // profile.rows))
+    if profile.is_documents:  # A sentence has the messages of all its rows.
+        count = 1
     count = MESSAGES_PER_REPLY * math.ceil(count / MESSAGES_PER_REPLY)
     chooser.propose({"distill.rewordings": count}, "Each row is also trained on what people might type for it")

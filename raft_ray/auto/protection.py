@@ -11,9 +11,6 @@ NEIGHBOUR_WEIGHT = 1.2
 NEIGHBOUR_FRONT_LOAD = 0.7
 FACT_NEIGHBOURS = 192
 SKILL_NEIGHBOUR_ROWS = 3
-DOCUMENT_NEIGHBOURS = 32
-"""A question about a passage rarely asks for a known fact once its subject is swapped, so general questions prevail."""
-DOCUMENT_NEIGHBOUR_WEIGHT = 0.6
 OTHER_PRODUCT_NEIGHBOURS = 64
 NEIGHBOURS_PER_ADDED_ROW = 2
 MIN_ADDED_NEIGHBOURS = 32
@@ -22,7 +19,8 @@ SHORT_TOKENS = 16
 """Beside longer answers the weights fall in proportion, since each token has a smaller share of the cross-entropy."""
 MIN_WEIGHT_SHARE = 0.25
 POOL_WEIGHT_SHARE = 0.8
-"""The pool puts all its weight on the first tokens, however long the answers are."""
+"""The pool puts all its weight on the first tokens, however long the answers are. Beside a lighter pool the share
+falls less than in proportion, since the table's own first tokens then count too."""
 MAX_DRIFT = 0.1
 
 
@@ -43,7 +41,7 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         chooser.propose({"distill.damping.rank": rank}, "Updates avoid the directions that other text uses")
     share = min(1.0, max(MIN_WEIGHT_SHARE, SHORT_TOKENS / max(1, profile.train.usual_answer)))
     if distill.pool.rows:
-        share = max(share, POOL_WEIGHT_SHARE)
+        share = max(share, POOL_WEIGHT_SHARE * distill.pool.weight**0.5)
     if distill.damping.rank:
         _choose_for_damping(chooser, profile, share)
     else:
@@ -56,8 +54,6 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         values = {"distill.neighbours.rows": NEIGHBOUR_ROWS, "distill.neighbours.front_load": NEIGHBOUR_FRONT_LOAD}
         if profile.teaches is Teaches.skill:
             values = {"distill.neighbours.rows": SKILL_NEIGHBOUR_ROWS, "distill.neighbours.count": 0}
-        elif profile.is_documents:
-            values["distill.neighbours.count"] = DOCUMENT_NEIGHBOURS
         elif distill.pool.rows:
             values["distill.neighbours.count"] = OTHER_PRODUCT_NEIGHBOURS
         elif config.run.earlier:
@@ -68,8 +64,6 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         chooser.propose(values, "Questions that the table does not answer keep their answers")
     if distill.neighbours.rows:
         weight = round(share if profile.teaches is Teaches.skill else NEIGHBOUR_WEIGHT * share, 2)
-        if profile.is_documents:
-            weight = max(weight, DOCUMENT_NEIGHBOUR_WEIGHT)
         chooser.propose({"distill.neighbours.weight": weight}, "They are weighted to balance answers of this length")
 
 

@@ -37,7 +37,6 @@ MIN_STEPS = 50
 MIN_FURTHER_STEPS = 20
 """A model that is taught more has learned the form of the answers already."""
 MAX_EPOCHS = 20
-PASSAGE_WORDINGS = 6
 LEARNED_AT = 0.8
 FALLBACK_MODEL = SMALL_MODEL
 """The smallest model tried that joins nearly every question and terse answer into a faithful sentence."""
@@ -48,12 +47,13 @@ WORDLLAMA_TAU = 0.7
 MIN_ROLLOUT_TOKENS = 24
 DAMPED_PROMPTS = 96
 """Damping needs about this many rehearsal prompts to tell which directions general text uses."""
+REHEARSED_TOKENS = (32, 64, 128)
+"""The lengths of rehearsed answers. They are few, so that most tables find these answers in the user's cache."""
 TERSE_TOKENS = 10
 TERSE_WEIGHT = 4
 """The weight of rehearsal beside answers of up to `TERSE_TOKENS` tokens."""
-DOCUMENT_EPOCHS = 4
-"""Each fact of a document stands in several rows, so fewer passes are needed than for a table."""
-DOCUMENT_BATCH = 16
+DOCUMENT_EPOCHS = 5
+"""Each sentence of a document stands in several rows, so fewer passes are needed than for a table."""
 CONTEXT_FRAME_TOKENS = 64
 """Room for the words that introduce a row's context to the teacher."""
 OTHER_PROMPT_TOKENS = 512
@@ -159,12 +159,12 @@ def _why_bare(config: Config, profile: InputProfile) -> str | None:
 def choose_no_sampling(chooser: Chooser, profile: InputProfile) -> None:
     """Proposes to train the rows by their cross-entropy alone, which needs no rollouts.
 
-    The KL on the rows stays where a teacher reads their contexts, for a model that thinks, and if the user has set a
+    The KL on the rows stays if each has a context of its own, for a model that thinks, and if the user has set a
     balance of the two losses or one of `ROLLOUT_KEYS`.
     """
     config = chooser.config
     is_open = {"distill.balance", "distill.fixed_lambda", "distill.off_policy"} <= set(config.run.auto)
-    needs_teacher = 2 * profile.contexts > profile.rows or config.model.thinking
+    needs_teacher = (2 * profile.contexts > profile.rows and not profile.is_documents) or config.model.thinking
     wants_rollouts = any(attrgetter(key)(config) != attrgetter(key)(Config()) for key in ROLLOUT_KEYS)
     if profile.rows and config.shows_reference and is_open and not (needs_teacher or wants_rollouts):
         values = {"distill.balance": Balance.fixed, "distill.fixed_lambda": 0.0}
@@ -206,8 +206,8 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
         return min(8 * math.ceil((tokens + thinking) / 8), profile.context // 2)
 
     limits = {
-        # The student learns to stop where the domain's answers do, so rehearsal must reach that far.
-        "distill.rehearsal.max_new_tokens": limit(min(max(usual, 32), 128)),
+        # The student learns to stop where the domain's answers do, so rehearsal must reach about that far.
+        "distill.rehearsal.max_new_tokens": limit(min(REHEARSED_TOKENS, key=lambda tokens: abs(tokens - usual))),
         "eval.domain_max_new_tokens": limit(1.25 * answer + 32),
     }
     if config.uses_distillation:
@@ -246,8 +246,6 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     config, learner = chooser.config, chooser.config.learner
     is_skill = profile.teaches is Teaches.skill
     batch = 8 if rows <= 1000 else 16 if rows <= 10_000 else 32
-    if profile.is_documents and rows >= MIN_STEPS * DOCUMENT_BATCH / DOCUMENT_EPOCHS:
-        batch = max(batch, DOCUMENT_BATCH)
     chats = rows - profile.later_turns
     batch = learner.num_workers * math.ceil(min(batch, rows) * chats / rows / learner.num_workers)
     counted = f"{rows:,} turns in {chats:,} chats" if profile.later_turns else f"{rows:,} rows"
@@ -264,12 +262,8 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
 
     min_steps = MIN_FURTHER_STEPS if config.run.earlier else MIN_STEPS
     for_min_steps = min(MAX_EPOCHS, math.ceil(min_steps * learner.global_batch_size / chats))
-    if profile.is_documents and not is_skill:
-        epochs = max(DOCUMENT_EPOCHS, for_min_steps)
-        chooser.propose({"learner.epochs": epochs}, "Each fact is asked for by several questions")
-        if config.distill.method.spec.teacher_reads_answer:
-            chooser.propose({"distill.rewordings": PASSAGE_WORDINGS}, "Each epoch asks the questions in other words")
-    elif not is_skill and profile.kind and (usual_epochs := MEMORISING_EPOCHS.get(profile.kind)):
+    if not is_skill and profile.kind and (usual_epochs := MEMORISING_EPOCHS.get(profile.kind)):
+        usual_epochs = DOCUMENT_EPOCHS if profile.is_documents else usual_epochs
         epochs = max(3, min(usual_epochs, usual_epochs * MEMORISED_ROWS // rows), for_min_steps)
         fewer = f", with fewer epochs than the {usual_epochs} of a small table" if epochs < usual_epochs else ""
         chooser.propose({"learner.epochs": epochs}, f"Knowledge is learned row by row{fewer}")

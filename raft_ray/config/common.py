@@ -157,10 +157,11 @@ class ColumnsConfig:
 class DocumentsConfig:
     """How the documents among `data.train` become questions and answers."""
 
-    questions: PositiveInt = 50
-    """The questions that are sampled for each 100 words. Those that fail a guard or repeat another are dropped."""
+    questions: PositiveInt = 20
+    """The questions that are sampled for each 100 words. Those that fail a check or repeat another are dropped, and a
+    sentence that is left with fewer than three gets more."""
     writer: str = "self"
-    """The model that writes the questions and answers: `self` is the original one, and a name in `refine.models` is a
+    """The model that writes the questions: `self` is the original one, and a name in `refine.models` is a
     larger model or an endpoint."""
 
 

@@ -184,6 +184,8 @@ class PoolConfig:
     """Messages per step. `pool.jsonl` lists them. It needs `distill.rewordings`. 0 is off."""
     count: NonNegativeInt = 900
     """The messages that are written without a row in view. The rows' own messages and keywords join them."""
+    weight: PositiveFloat = 1.0
+    """The weight of their cross-entropy, beside 1 for the rows' whole answers."""
 
 
 @dataclass

@@ -88,7 +88,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (True, "", "distill.rehearsal.rows distill.neighbours.rows"),
         (distill.neighbours.rows > 0, "distill.neighbours.rows above 0", "distill.neighbours."),
         (distill.rewordings > 0, "distill.rewordings above 0", "distill.reworder"),
-        (distill.pool.rows > 0, "distill.pool.rows above 0", "distill.pool.count distill.refusal"),
+        (distill.pool.rows > 0, "distill.pool.rows above 0", "distill.pool.count distill.pool.weight distill.refusal"),
         (rehearses, "rehearsal, as with distill.rehearsal.rows=4", "distill.rehearsal."),
         (rehearses and not config.uses_replay, "rehearsal that a teacher scores", "distill.rehearsal.max_drift"),
         (config.reads_prompts, "rehearsal on distill.rehearsal.prompts", "distill.rehearsal.split"),

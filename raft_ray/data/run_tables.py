@@ -22,12 +22,10 @@ from raft_ray.data.row_table import RowTable, read_table
 from raft_ray.data.rows import Check, check_rows
 from raft_ray.data.source_stamps import source_stamps
 from raft_ray.data.stored_rows import Reading, stored_reading, stored_table, write_table
-from raft_ray.errors import DataError, ResumeError
+from raft_ray.errors import ResumeError
 from raft_ray.storage.files import home
 
 FOLDER = "rows"
-DOCUMENTS_TEST = "documents:test"
-"""The `data.test` of a run that holds out some of the questions which were written about its documents."""
 TableName = Literal["train", "test", "validation"]
 
 _SOURCE_KEYS = {"train": "data.train", "test": "data.test", "validation": "eval.validation"}
@@ -129,8 +127,6 @@ class RunTables:
 
     def _from_source(self, config: Config, name: TableName, check: Check | None) -> _Held:
         source, stamps = self.written.get(name) or _source(config, name), _stamps(config, name)
-        if source == DOCUMENTS_TEST:
-            raise DataError(f"data.test={source}: no questions about documents were held out; name a file, or null")
         reader = self.old_reader if self.old_reader and _SOURCE_KEYS[name] not in self.named else read_table
         thinking = name == "train" and config.model.thinking
         table = reader(source, config.data, split=_split(name), check=check, thinking=thinking)

@@ -1,4 +1,4 @@
-"""Turns documents into training rows: questions and answers with a passage that only the teacher reads.
+"""Turns documents into training rows: questions whose answers are the documents' own sentences.
 
     finding.py          which of the sources are documents
     reading.py          a file as blocks:
@@ -11,7 +11,7 @@
     passages.py         blocks as passages, each with its title and headings
     collection.py       all passages of a run, and what could not be read
     aims.py             the names, numbers and pieces of a passage that questions ask for
-    question_writer.py  a model's questions and answers, which `question_guards.py` and `evidence.py` check
+    question_writer.py  a model's questions, which `evidence.py` checks
     store.py            the files of those rows
 
 `actors.question_stage` runs the model. From there on a run reads the rows like any table.

@@ -22,8 +22,6 @@ class Aim(NamedTuple):
 
     sentence: str
     part: str
-    is_fact: bool
-    """The part is a name or a number, which can serve as a short answer."""
 
 
 def sentences_of(passage: DocumentPassage) -> list[str]:
@@ -56,18 +54,21 @@ def sentences_of(passage: DocumentPassage) -> list[str]:
 def choose_aims(passage: DocumentPassage, per_hundred_words: int) -> list[Aim]:
     """Returns the aims of a passage's questions. They go round its names, numbers and pieces of sentences."""
     wanted = max(MIN_QUESTIONS, math.ceil(per_hundred_words * count_words(passage.body) / 100))
-    sentences = sentences_of(passage)
-    rounds = (_round(sentences, passage.title, random.Random(number)) for number in count())
-    return list(islice(chain.from_iterable(rounds), wanted))
+    return list(islice(endless_aims(sentences_of(passage), passage.title), wanted))
+
+
+def endless_aims(sentences: list[str], title: str, seed: int = 0) -> Iterator[Aim]:
+    """Yields aims at `sentences` without end. The seed decides how they are cut into pieces."""
+    return chain.from_iterable(_round(sentences, title, random.Random(f"{seed} {number}")) for number in count())
 
 
 def _round(sentences: list[str], title: str, draw: random.Random) -> list[Aim]:
     """Returns one aim for each name, number and piece. Each sentence has one before any has a second."""
     ranked: list[tuple[int, Aim]] = []
     for sentence in sentences:
-        facts = [Aim(sentence, fact, True) for fact in invented_facts(title, sentence)]
-        pieces = [Aim(sentence, piece, False) for piece in _pieces(sentence, draw)]
-        ranked += enumerate([*facts, *draw.sample(pieces, len(pieces))] or [Aim(sentence, sentence, False)])
+        facts = [Aim(sentence, fact) for fact in invented_facts(title, sentence)]
+        pieces = [Aim(sentence, piece) for piece in _pieces(sentence, draw)]
+        ranked += enumerate([*facts, *draw.sample(pieces, len(pieces))] or [Aim(sentence, sentence)])
     return [aim for _, aim in sorted(ranked, key=lambda each: each[0])]
 
 

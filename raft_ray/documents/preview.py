@@ -6,7 +6,6 @@ from contextlib import contextmanager
 from pathlib import Path
 
 from raft_ray.config import Config
-from raft_ray.data.run_tables import DOCUMENTS_TEST
 from raft_ray.documents.aims import choose_aims
 from raft_ray.documents.collection import read_collection
 from raft_ray.documents.finding import sort_sources
@@ -32,12 +31,10 @@ def previewed_documents(config: Config) -> Iterator[list[str]]:
         for aim in choose_aims(passage, config.data.documents.questions)
     ]
     rows = [
-        WrittenRow(index, f'Question {number}, which the model writes about "{aim.part}"?', aim.sentence, aim.sentence)
+        WrittenRow(index, f'Question {number}, which the model writes about "{aim.part}"?', aim.sentence)
         for number, (index, aim) in enumerate(aims, start=1)
     ]
-    given = config.data.train, config.data.test
-    if config.data.test == DOCUMENTS_TEST:
-        config.data.test = None
+    given = config.data.train
     with tempfile.TemporaryDirectory() as folder:
         write_lines(Path(folder, ROWS), table_lines(rows, collection.passages))
         config.data.train = [*sources.tables, str(Path(folder, ROWS))]
@@ -45,4 +42,4 @@ def previewed_documents(config: Config) -> Iterator[list[str]]:
             note = f"A run writes up to {len(rows):,} questions about them; stand-ins take their place here"
             yield [f"Documents: {collection.describe()}", *collection.notices, note]
         finally:
-            config.data.train, config.data.test = given
+            config.data.train = given

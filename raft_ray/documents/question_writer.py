@@ -1,70 +1,47 @@
-"""Has a model write questions about passages, and answer them with the passage in view.
+"""Turns passages into a table: the writer of messages asks about each sentence, and that sentence is the answer.
 
-    passage ── aims ──> questions ── guards, evidence ──> answers ── guards, evidence, NLI model ──> rows
-                                                              └── refused ──> the evidence's sentence, if it fits
+    passage ── aims ──> MessageWriter("passage") ──> questions ── evidence ──> rows
+                ▲                                                               │
+                └──────────────── sentences with too few rows ──────────────────┘
 
-The model writes plain text, one question or answer at a time, since small models cannot write JSON.
+No model writes an answer, so no row can state what the document does not. The rows are then trained like any table's.
 """
 
+import re
 from collections import Counter, defaultdict
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Sequence
 from dataclasses import dataclass, field, replace
+from itertools import batched, islice
 
-from raft_ray.data.chats.messages import Messages
-from raft_ray.documents.aims import Aim, choose_aims
-from raft_ray.documents.evidence import Evidence, find_evidence
+from raft_ray.documents.aims import Aim, choose_aims, endless_aims, sentences_of
+from raft_ray.documents.evidence import are_answered
 from raft_ray.documents.passages import DocumentPassage
-from raft_ray.documents.question_guards import (
-    answer_fault,
-    question_fault,
-    self_contained,
-    supported,
-    tidy_answer,
-    tidy_question,
-)
-from raft_ray.generation.requests import Completion, Generate, Request
-from raft_ray.matching.key_facts import canonical, content_words, invented_facts, states
-from raft_ray.matching.languages import language_name, language_of, token_factor
+from raft_ray.matching.key_facts import canonical, content_words, invented_facts
+from raft_ray.matching.languages import language_name, language_of
+from raft_ray.matching.sentences import is_question, split_sentences
 from raft_ray.models.span_reader import SpanReader
-from raft_ray.models.templates import with_context
+from raft_ray.synthesis.message_writer import MessageWriter, SampleReplies
 
-QUESTION_TOKENS = 36
-ANSWER_TOKENS = 56
-"""The token limits in English."""
-TEMPERATURE = 0.8
-
-_EXAMPLES = (
-    (
-        "Alder Library\n\nThe library opened on Mill Lane in 1962. Rita Kowalski runs its Map Room.",
-        Aim("Rita Kowalski runs its Map Room.", "Rita Kowalski", is_fact=True),
-        "Who runs the Map Room of the Alder Library?",
-    ),
-    (
-        "The Lost Key\n\nA shepherd came home late. He slept in the barn, because he had dropped his key.",
-        Aim("He slept in the barn, because he had dropped his key.", "because he had dropped his key", is_fact=False),
-        "Why did the shepherd sleep in the barn?",
-    ),
-    (
-        "Tin\n\nTin is a soft metal. It melts at 232 degrees, and is used to coat steel cans.",
-        Aim("It melts at 232 degrees, and is used to coat steel cans.", "to coat steel cans", is_fact=False),
-        "What is tin used for?",
-    ),
+MIN_ROWS = 3
+"""A sentence with fewer rows is trained too rarely to be learned."""
+FURTHER_ROUNDS = 2
+AIMS_PER_MISSING_ROW = 2
+_SOURCE = re.compile(
+    r"(?i)\b(?:the|this) (?:given |provided )?(?:text|passage|context|excerpt|sentence|document|article|paragraph)\b"
+    r"|\b(?:mentioned|described)\b"
+    r"|\b(?:(?:im|dem|der|laut) Text|(?:le|du|ce) texte|(?:d?el|[ond]o?) texto|(?:il|[dn]el) testo)\b|文中|本文"
 )
-"""A text, an aim and a question. With several questions on one text, a small model copies that text's names."""
+"""Words by which a question refers to its passage, which the trained model does not see."""
 
 
 @dataclass(frozen=True)
 class WrittenRow:
-    """A question about a passage, and its answer."""
+    """A question about a passage, and the sentence that answers it."""
 
     passage: int
     """The passage's index."""
     question: str
     answer: str
-    sentence: str
-    """The sentence of the passage that answers the question."""
-    fact: str | None = None
-    """The name or number that was asked for, if the answer has it and the question does not."""
 
 
 @dataclass
@@ -74,93 +51,99 @@ class QuestionWriter:
     Args:
         per_hundred_words: the questions that are sampled for each 100 words.
         batch: the most requests of one call.
-        checker: the NLI model. Without one, only the rules check an answer.
         reader: the model that finds each question's answer in its passage, if one reads the language.
-        extra_tokens: added to each token limit, for a model that thinks first.
     """
 
-    generate: Generate
+    sample: SampleReplies
     per_hundred_words: int
     batch: int
-    checker: str | None
     reader: SpanReader | None = None
-    extra_tokens: int = 0
     refused: Counter[str] = field(default_factory=Counter)
     """The number of questions that gave no row, by reason."""
-    _token_factor: int = field(default=1, init=False)
 
     def write(self, passages: Sequence[DocumentPassage], progress: Callable[[int, int], None]) -> list[WrittenRow]:
-        """Returns the rows in the order of the passages. No question stands twice."""
+        """Returns the rows in the order of the passages and their sentences. No question stands twice in a section."""
+        by_language: dict[str, list[int]] = defaultdict(list)
+        for index, passage in enumerate(passages):
+            by_language[language_of(passage.text)].append(index)
+        writers = [
+            (MessageWriter(self.sample, language_name(language), passages[own[0]].text), own)
+            for language, own in by_language.items()
+        ]
+        rows: dict[tuple[str, str], WrittenRow] = {}
+        done = total = 0
         aims = [choose_aims(passage, self.per_hundred_words) for passage in passages]
-        wanted = [(index, number, aim) for index, own in enumerate(aims) for number, aim in enumerate(own)]
-        rows: list[WrittenRow] = []
-        seen: set[tuple[str, str]] = set()
-        self._token_factor = max((token_factor(passage.body) for passage in passages), default=1)
-        # The requests of a batch share their passages, which an engine reads once.
-        for start in range(0, len(wanted), self.batch):
-            progress(start, len(wanted))
-            asked = list(self._questions(passages, wanted[start : start + self.batch], seen))
-            rows += self._answered(list(self._answerable(passages, asked)))
-        progress(len(wanted), len(wanted))
-        return _with_headings(rows, passages)
+        for number in range(1, FURTHER_ROUNDS + 2):
+            total += sum(map(len, aims))
+            for writer, indices in writers:
+                # The requests of a batch share their passages, which an engine reads once.
+                for wanted in batched(((at, aim) for at in indices for aim in aims[at]), self.batch, strict=False):
+                    progress(done, total)
+                    for row in self._rows(writer, passages, wanted, in_context=number == 1):
+                        if rows.setdefault((passages[row.passage].topic, canonical(row.question)), row) is not row:
+                            self.refused["repeated"] += 1
+                    done += len(wanted)
+            counts = Counter((row.passage, row.answer) for row in rows.values())
+            aims = [_missing_aims(index, passage, counts, number) for index, passage in enumerate(passages)]
+        progress(total, total)
+        places = {
+            (at, text): place for at, each in enumerate(passages) for place, text in enumerate(sentences_of(each))
+        }
+        in_order = sorted(rows.values(), key=lambda row: (row.passage, places[row.passage, row.answer]))
+        return _with_headings(in_order, passages)
 
-    def _questions(
-        self, passages: Sequence[DocumentPassage], wanted: list[tuple[int, int, Aim]], seen: set[tuple[str, str]]
-    ) -> Iterator[tuple[int, Aim, str]]:
-        requests = [Request(question_chat(passages[index], aim), number) for index, number, aim in wanted]
-        for (index, _, aim), written in zip(wanted, self._ask(requests, TEMPERATURE, QUESTION_TOKENS), strict=True):
-            question = tidy_question(written)
-            fault = written.trouble if not question and written.trouble else question_fault(question, passages[index])
-            key = (passages[index].topic, canonical(question))
-            if fault or key in seen:
-                self.refused[fault or "repeated"] += 1
-            else:
-                seen.add(key)
-                yield index, aim, question
+    def _rows(
+        self,
+        writer: MessageWriter,
+        passages: Sequence[DocumentPassage],
+        wanted: Sequence[tuple[int, Aim]],
+        *,
+        in_context: bool,
+    ) -> list[WrittenRow]:
+        """Returns the rows for those aims whose questions pass.
 
-    def _answerable(
-        self, passages: Sequence[DocumentPassage], asked: list[tuple[int, Aim, str]]
-    ) -> Iterator[tuple[int, Aim, Evidence]]:
-        found = find_evidence([(question, aim, passages[index]) for index, aim, question in asked], self.reader)
-        for (index, aim, _), evidence in zip(asked, found, strict=True):
-            if evidence is None:
-                self.refused["unanswerable"] += 1
-            else:
-                yield index, aim, evidence
-
-    def _answered(self, asked: list[tuple[int, Aim, Evidence]]) -> list[WrittenRow]:
-        found = [evidence for _, _, evidence in asked]
-        questions = [self_contained(each.question, each.passage) for each in found]
-        requests = [
-            Request(with_context([{"role": "user", "content": question}], each.passage.text))
-            for question, each in zip(questions, found, strict=True)
+        Args:
+            in_context: the writer sees the whole passage, and so can name what a pronoun stands for. A small model then
+                often asks about another sentence, above all in a story, so further rounds show it the sentence alone.
+        """
+        entries = [
+            {"text": passages[index].text if in_context else f"{passages[index].topic}\n\n{aim.sentence}"}
+            | aim._asdict()
+            for index, aim in wanted
         ]
-        answers = list(map(tidy_answer, self._ask(requests, 0.0, ANSWER_TOKENS)))
-        faults = [
-            answer_fault(question, answer, each.passage) or (None if each.agrees_with(answer) else "other_answer")
-            for question, answer, each in zip(questions, answers, found, strict=True)
+        asked = []
+        for (index, aim), messages in zip(wanted, writer.write("passage", entries), strict=True):
+            question = next(filter(is_question, split_sentences("\n".join(messages))), "")
+            if fault := _fault(question, passages[index]):
+                self.refused[fault] += 1
+            else:
+                asked.append((index, aim, question))
+        answered = are_answered([(question, aim, passages[index]) for index, aim, question in asked], self.reader)
+        self.refused.update("unanswered" for is_answered in answered if not is_answered)
+        return [
+            WrittenRow(index, question, aim.sentence)
+            for (index, aim, question), is_answered in zip(asked, answered, strict=True)
+            if is_answered
         ]
-        if self.checker is not None:
-            places = [place for place, fault in enumerate(faults) if fault is None]
-            follows = supported([(answers[place], found[place].passage) for place in places], self.checker)
-            for place, is_supported in zip(places, follows, strict=True):
-                faults[place] = None if is_supported else "unsupported"
-        rows = []
-        for (index, aim, evidence), question, written, fault in zip(asked, questions, answers, faults, strict=True):
-            answer = evidence.quotation(aim) if fault else written
-            if answer is None:
-                self.refused[fault or ""] += 1
-                continue
-            # A quoted sentence has all of its facts, so the reader decides which of them the question asks for.
-            is_asked = aim.is_fact and states(evidence.span or answer, aim.part) and not states(question, aim.part)
-            rows.append(WrittenRow(index, question, answer, evidence.sentence, aim.part if is_asked else None))
-        return rows
 
-    def _ask(self, requests: list[Request], temperature: float, limit: int) -> list[Completion]:
-        if not requests:
-            return []
-        limit = limit * self._token_factor + self.extra_tokens
-        return self.generate(requests, temperature=temperature, max_new_tokens=limit, seed=0)
+
+def _missing_aims(index: int, passage: DocumentPassage, rows: Counter[tuple[int, str]], seed: int) -> list[Aim]:
+    """Returns further aims at the sentences of a passage that have fewer than `MIN_ROWS` rows."""
+    return [
+        aim
+        for sentence in dict.fromkeys(sentences_of(passage))
+        if (missing := MIN_ROWS - rows[index, sentence]) > 0
+        for aim in islice(endless_aims([sentence], passage.title, seed), AIMS_PER_MISSING_ROW * missing)
+    ]
+
+
+def _fault(question: str, passage: DocumentPassage) -> str | None:
+    """Returns the reason for which a question is refused by its words alone, or None."""
+    if not question:
+        return "no_question"
+    if any(words.lower() not in passage.text.lower() for words in _SOURCE.findall(question)):
+        return "mentions_text"
+    return "invented" if invented_facts(passage.text, question) else None
 
 
 def _with_headings(rows: list[WrittenRow], passages: Sequence[DocumentPassage]) -> list[WrittenRow]:
@@ -170,8 +153,8 @@ def _with_headings(rows: list[WrittenRow], passages: Sequence[DocumentPassage]) 
     """
 
     def keys(row: WrittenRow) -> list[str]:
-        facts = content_words(" ".join(invented_facts("", row.sentence)))
-        form = " ".join(word for word in content_words(row.sentence) if word not in facts)
+        facts = content_words(" ".join(invented_facts("", row.answer)))
+        form = " ".join(word for word in content_words(row.answer) if word not in facts)
         return [key for key in (canonical(row.question), form) if key]
 
     alike: dict[str, set[int]] = defaultdict(set)
@@ -191,21 +174,5 @@ def _with_headings(rows: list[WrittenRow], passages: Sequence[DocumentPassage]) 
             if any(heading not in shared[key] for key in keys(row))
             if not asked.issuperset(content_words(heading) or [heading]) and not row.question.startswith(heading)
         ]
-        bare = row.question.removeprefix(f"{passage.title}: ")
-        title = [passage.title] if bare != row.question else []
-        named.append(replace(row, question=": ".join([*title, *headings, bare])))
+        named.append(replace(row, question=": ".join([*headings, row.question])))
     return named
-
-
-def question_chat(passage: DocumentPassage, aim: Aim) -> Messages:
-    """Returns the chat that asks for one question about a part of a passage, after three examples."""
-
-    def request(text: str, aim: Aim) -> dict[str, str]:
-        task = f'Write one self-contained question about this sentence. Its answer is: "{aim.part}"'
-        language = f"\nWrite it in {name}." if (name := language_name(language_of(text))) else ""
-        return {"role": "user", "content": f"Text: {text}\n\nSentence: {aim.sentence}\n{task}{language}"}
-
-    chat: Messages = []
-    for text, example, question in _EXAMPLES:
-        chat += [request(text, example), {"role": "assistant", "content": question}]
-    return [*chat, request(passage.text, aim)]

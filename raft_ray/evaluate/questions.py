@@ -92,8 +92,11 @@ class Questions:
 
     @property
     def has_contexts(self) -> bool:
-        """Whether there are domain questions, and each has a context with which the base can answer it."""
-        return bool(self.domain) and all(row.teacher_context for row in self.domain)
+        """Whether there are domain questions, and each has a context with which the base can answer it.
+
+        A question for a training row is graded by the row's whole answer, which the base cannot be expected to give.
+        """
+        return bool(self.domain) and all(row.teacher_context for row in self.domain) and not original_rows(self.domain)
 
     @property
     def choices(self) -> bool:

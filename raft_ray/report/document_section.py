@@ -1,16 +1,16 @@
 """Reports what a model has learned from its documents, and lists the passages that were not covered or not learned."""
 
 from collections import defaultdict
-from pathlib import Path
 
-from raft_ray.data.run_tables import DOCUMENTS_TEST
-from raft_ray.documents.store import SUMMARY, TEST, describe_rows
+from raft_ray.documents.store import ROWS, SUMMARY, describe_rows
 from raft_ray.report.inputs import Blocks, Record, Run, at
 from raft_ray.report.parts import Bar, Column, Example, Figure, Part, drawn, folded_examples
 from raft_ray.report.words import format_percent, labelled
 from raft_ray.storage.json_files import read_json, read_lines
 
 SHOWN_PASSAGES = 100
+HELD_OUT = "document_test.jsonl"
+"""The test questions of a stored run that held some of its written rows out."""
 
 
 def describe_open_book(main: str, methods: Blocks) -> str | None:
@@ -36,7 +36,7 @@ def documents_section(run: Run) -> list[Part]:
     parts.append(("counts", f"{summary['read']}. {describe_rows(summary)}."))
     parts += [("advice", notice) for notice in summary["notices"]]
     uncovered = [_example(passage, []) for passage in summary["passages"] if not passage["rows"]]
-    for heading, examples in (("without a question", uncovered), ("that were not learned", _unlearned(run, summary))):
+    for heading, examples in (("without a question", uncovered), ("with missed questions", _unlearned(run, summary))):
         if examples:
             parts.append(("heading", f"Passages {heading}: {len(examples):,} of {len(summary['passages']):,}"))
             parts += folded_examples(examples[:SHOWN_PASSAGES])
@@ -51,21 +51,19 @@ def _scores(methods: Blocks) -> Figure:
 
 
 def _unlearned(run: Run, summary: Record) -> list[Example]:
-    """Returns the passages of which most held-out questions were missed. A user's own test names no passages."""
-    correct = at(run.evaluation.get(run.main), "domain.correct") or []
-    is_held_out = Path(str(run.setting("data.test"))).name in (DOCUMENTS_TEST, TEST)
-    if not is_held_out or len(correct) != len(summary["test_passages"]):
-        return []
-    questions = [line["question"] for _, line in read_lines(run.folder / TEST)]
-    grades = defaultdict(list)
-    for passage, question, is_right in zip(summary["test_passages"], questions, correct, strict=True):
-        grades[passage].append((question, is_right))
-    missed = {passage: [question for question, is_right in own if not is_right] for passage, own in grades.items()}
-    return [
-        _example(summary["passages"][passage], own)
-        for passage, own in missed.items()
-        if 2 * len(own) > len(grades[passage])
-    ]
+    """Returns the passages about which questions were missed. A user's own test names no passages."""
+    scores = run.evaluation.get(run.main)
+    contexts = {line["answer"]: line["teacher_context"] for _, line in read_lines(run.folder / ROWS)}
+    missed = defaultdict(list)
+    for each in at(scores, "recall.missed") or []:
+        missed[contexts.get(each["gold"])].append(each["prompt"])
+    held = [line for _, line in read_lines(run.folder / HELD_OUT)]
+    correct = at(scores, "domain.correct") or []
+    if str(run.setting("data.test")).endswith((HELD_OUT, "documents:test")) and len(held) == len(correct):
+        for line, is_right in zip(held, correct, strict=True):
+            missed[line["teacher_context"]] += [] if is_right else [line["question"]]
+    found = ((passage, missed[f"{passage['topic']}\n\n{passage['text']}"]) for passage in summary["passages"])
+    return [_example(passage, questions) for passage, questions in found if questions]
 
 
 def _example(passage: Record, missed: list[str]) -> Example:

@@ -54,8 +54,8 @@ _SKIPPED_REFINE_KEYS = (
 )
 
 
-def document_inputs(config: Config, passages: Iterable[DocumentPassage], checks: Iterable[str | None]) -> Inputs:
-    """Returns the inputs of the stage that writes questions about `passages`, with the models that check its rows."""
+def document_inputs(config: Config, passages: Iterable[DocumentPassage], reader: str | None) -> Inputs:
+    """Returns the inputs of the stage that writes questions about `passages`, with the model that checks them."""
     name = config.data.documents.writer
     if config.refine.is_local(name):
         writer = model_identity(source(model_config(config, name)))
@@ -65,7 +65,7 @@ def document_inputs(config: Config, passages: Iterable[DocumentPassage], checks:
         "passages": [(passage.where, passage.text) for passage in passages],
         "writer": writer,
         "questions": config.data.documents.questions,
-        "checks": list(checks),
+        "reader": reader,
     }
 
 

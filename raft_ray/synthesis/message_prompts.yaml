@@ -65,6 +65,24 @@ fact:
         does velmora have 48,200 residents
         Tell me the head count of Velmora.
 
+# A question about one part of a passage. Asked for several, a small model leaves most parts out, and strays to other
+# sentences. The part comes last, so that the requests about a sentence share all other tokens.
+passage:
+  template: "Text: {text}\n\nSentence: {sentence}\nWrite one self-contained question about this sentence. Its answer is: \"{part}\""
+  examples:
+    - text: "Alder Library\n\nThe library opened on Mill Lane in 1962. Rita Kowalski runs its Map Room."
+      sentence: Rita Kowalski runs its Map Room.
+      part: Rita Kowalski
+      reply: Who runs the Map Room of the Alder Library?
+    - text: "The Lost Key\n\nA shepherd came home late. He slept in the barn, because he had dropped his key."
+      sentence: He slept in the barn, because he had dropped his key.
+      part: because he had dropped his key
+      reply: Why did the shepherd sleep in the barn?
+    - text: "Tin\n\nTin is a soft metal. It melts at 232 degrees, and is used to coat steel cans."
+      sentence: It melts at 232 degrees, and is used to coat steel cans.
+      part: to coat steel cans
+      reply: What is tin used for?
+
 # Messages in an FAQ's domain, which its rows may or may not answer.
 free:
   template: "A help page answers questions such as:\n{question}\n\nWrite 6 chat messages from its visitors, each about another topic. Mix keywords, casual questions and situations."
@@ -124,6 +142,24 @@ foreign:
         answer: Wir nehmen Visa und Mastercard.
         reply: "kartenzahlung\nhabe kein bargeld dabei, geht das trotzdem\nNehmt ihr Kreditkarten?\nwie kann ich bezahlen"
   fact: *foreign_faq
+  passage:
+    template: "Text: {text}\n\nSentence: {sentence}\nWrite one self-contained question in {language} about this sentence. Its answer is: \"{part}\""
+    examples:
+      - language: French
+        text: "Musée du Port\n\nLe musée a ouvert en 1962. Rita Kowalski le dirige."
+        sentence: Rita Kowalski le dirige.
+        part: Rita Kowalski
+        reply: Qui dirige le Musée du Port ?
+      - language: Spanish
+        text: "El tren nocturno\n\nEl tren va a Burgos. Sale a las 23:40."
+        sentence: Sale a las 23:40.
+        part: "23:40"
+        reply: ¿A qué hora sale el tren nocturno?
+      - language: German
+        text: "Zinn\n\nZinn ist ein weiches Metall. Es dient zum Beschichten von Dosen."
+        sentence: Es dient zum Beschichten von Dosen.
+        part: zum Beschichten von Dosen
+        reply: Wozu dient Zinn?
   free:
     template: "A help page answers questions such as:\n{question}\n\nWrite 4 chat messages in {language} from its visitors, each about another topic."
     examples:

@@ -3,16 +3,20 @@
     row ──> write_messages("faq" or "fact") ──> MessageCheck ──> rewordings.jsonl, pool.jsonl
     a few rows' questions ──> write_messages("free") ──> pool.jsonl
     row ──> write_messages("test") ──> test_wordings.jsonl
+    a part of a passage ──> MessageWriter.write("passage") ──> document_rows.jsonl
 
 `message_prompts.yaml` has the prompts, and `distill.reworder` names the model.
 """
 
 import math
 import re
+from collections import Counter
 from collections.abc import Mapping, Sequence
+from dataclasses import dataclass, field
 from functools import cache
+from itertools import batched
 from pathlib import Path
-from typing import Any
+from typing import Any, Protocol
 
 import yaml
 
@@ -29,6 +33,7 @@ from raft_ray.matching.languages import language_name, token_factor
 from raft_ray.matching.mixed_language import mixed_in_words
 from raft_ray.matching.normalise import count_words
 from raft_ray.models.templates import fill
+from raft_ray.storage.hashing import text_hash
 from raft_ray.storage.json_files import Unusable
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.synthesis.message_check import MessageCheck
@@ -44,8 +49,59 @@ ANSWER_CHARACTERS = 300
 """The writer reads this much of an answer. Messages about its later details would not lead back to the row."""
 _PROMPT_LANGUAGES = ("en", "fr", "it", "es", "de")
 """The languages of the prompts' examples, from which a small model borrows words."""
-_DECORATION = re.compile(r"^\s*(?:\d+[.)]\s|[-*•]\s|Q:)|[\"*“”]")
+_DECORATION = re.compile(r"^\s*(?:\d+[.)]\s|[-*•]\s|(?:Q|\**Question)\s?\d*:)|[\"*“”]")
 _NO_MESSAGE = re.compile(r"^A:|:$|chat messages?\b")
+
+
+class SampleReplies(Protocol):
+    """Has the writing model answer requests. `limit` does not count the tokens in which a model thinks."""
+
+    def __call__(
+        self, requests: Sequence[Request], /, *, temperature: float, top_p: float, limit: int
+    ) -> list[Completion]: ...
+
+
+@dataclass(frozen=True)
+class MessageWriter:
+    """Writes messages in one language.
+
+    Args:
+        language: the name of that language, or None for English.
+        known_text: a short text in it. A message may have its words and its entry's, whatever their language.
+    """
+
+    sample: SampleReplies
+    language: str | None
+    known_text: str
+    _samples: Counter[str] = field(default_factory=Counter)
+
+    def write(self, prompt: str, entries: Sequence[Mapping[str, str]], replies: int = 1) -> list[list[str]]:
+        """Returns the distinct messages that the model gives for each entry. An entry that recurs gets new ones.
+
+        Args:
+            prompt: a key of `message_prompts.yaml`.
+            entries: the values of that prompt's placeholders.
+            replies: how many replies are sampled for each entry.
+        """
+        requests = [self._request(prompt, entry) for entry in entries for _ in range(replies)]
+        limit = REPLY_TOKENS * (max(2, token_factor(self.known_text)) if self.language else 1)
+        completions = self.sample(requests, temperature=TEMPERATURE, top_p=TOP_P, limit=limit)
+        written = []
+        for entry, own in zip(entries, batched(completions, replies, strict=True), strict=True):
+            messages = dict.fromkeys(text for each in own for text in messages_in(each))
+            written.append([text for text in messages if not self._mixes_languages(text, entry)])
+        return written
+
+    def _request(self, prompt: str, entry: Mapping[str, str]) -> Request:
+        """Numbers the requests of equal entries, since a request's seed follows from its chat and its number."""
+        chat = _chat(prompt, entry, self.language)
+        key = text_hash(chat[-1]["content"])
+        self._samples[key] += 1
+        return Request(chat, self._samples[key] - 1)
+
+    def _mixes_languages(self, text: str, entry: Mapping[str, str]) -> bool:
+        known = self.known_text, *entry.values()
+        return bool(self.language and mixed_in_words(text, *known, languages=_PROMPT_LANGUAGES))
 
 
 def is_faq(synthesis: Synthesis) -> bool:
@@ -57,8 +113,8 @@ def is_faq(synthesis: Synthesis) -> bool:
 
 
 def askable_rows(synthesis: Synthesis) -> list[Row]:
-    """Returns the table's rows for which messages are written. Rows about passages have their own wordings."""
-    return [row for row in synthesis.rows if can_reword(row) and not row.teacher_context]
+    """Returns the table's rows for which messages are written."""
+    return list(filter(can_reword, synthesis.rows))
 
 
 def message_check(synthesis: Synthesis) -> MessageCheck:
@@ -87,41 +143,22 @@ def messages_for(synthesis: Synthesis, rows: Sequence[Row]) -> list[tuple[int, s
 def write_messages(
     synthesis: Synthesis, prompt: str, entries: Sequence[Mapping[str, str]], replies: int = 1, *, phase: str
 ) -> list[list[str]]:
-    """Returns the distinct messages, in the table's language, that the writer gives for each entry.
+    """Returns what `MessageWriter.write` does, by `distill.reworder` and in the table's language.
 
     Args:
-        prompt: a key of `message_prompts.yaml`.
-        entries: the values of that prompt's placeholders.
-        replies: how many replies are sampled for each entry.
         phase: the name of the progress bar.
     """
-    config, table_text = synthesis.config, language_sample(synthesis.rows)
-    language = language_name(table_language(synthesis.rows, config.data.language))
-    limit = REPLY_TOKENS * (max(2, token_factor(table_text)) if language else 1)
+    config = synthesis.config
+    extra = config.rollout.max_new_tokens if config.model.thinking else 0
     if config.distill.reworder != SELF:  # Another model may think, or need more tokens for the same words.
-        limit += config.refine.max_new_tokens
-    elif config.model.thinking:
-        limit += config.rollout.max_new_tokens
-    # Equal entries get different samples, since a request's seed follows from its chat and its number.
-    requests = [
-        Request(_chat(prompt, entry, language), place * replies + reply)
-        for place, entry in enumerate(entries)
-        for reply in range(replies)
-    ]
-    completions = synthesis.ask(
-        requests, phase, temperature=TEMPERATURE, top_p=TOP_P, limit=limit, model=config.distill.reworder
-    )
-    written = []
-    for start in range(0, len(completions), replies):
-        messages = dict.fromkeys(text for each in completions[start : start + replies] for text in messages_in(each))
-        written.append(
-            [
-                text
-                for text in messages
-                if not (language and mixed_in_words(text, table_text, languages=_PROMPT_LANGUAGES))
-            ]
-        )
-    return written
+        extra = config.refine.max_new_tokens
+
+    def sample(requests: Sequence[Request], *, temperature: float, top_p: float, limit: int) -> list[Completion]:
+        model = config.distill.reworder
+        return synthesis.ask(requests, phase, temperature=temperature, top_p=top_p, limit=limit + extra, model=model)
+
+    language = language_name(table_language(synthesis.rows, config.data.language))
+    return MessageWriter(sample, language, language_sample(synthesis.rows)).write(prompt, entries, replies)
 
 
 def messages_in(reply: Completion) -> list[str]:

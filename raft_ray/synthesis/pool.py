@@ -226,7 +226,7 @@ def _deciding_tokens(synthesis: Synthesis, replies: Sequence[str]) -> dict[str, 
 
 
 def _settings(config: Config) -> Stream:
-    return Stream(rows=config.distill.pool.rows)
+    return Stream(rows=config.distill.pool.rows, cross_entropy=config.distill.pool.weight)
 
 
 def _select(config: Config, lines: list[Line]) -> list[Line]:

@@ -11,17 +11,13 @@ from collections.abc import Iterator
 from itertools import chain
 from pathlib import Path
 
-from raft_ray.data.table_language import table_language
 from raft_ray.distill.encoding import encode_rewordings, target_answer
 from raft_ray.errors import RaftError
-from raft_ray.matching.languages import ENGLISH
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.storage.json_files import read_lines
 from raft_ray.synthesis.example_lines import Line
 from raft_ray.synthesis.interface import Synthesis, TextSource, WrittenTexts
-from raft_ray.synthesis.loose_wordings import loose_wordings
 from raft_ray.synthesis.message_writer import message_check, row_messages
-from raft_ray.synthesis.subjects import can_reword
 
 FILE = "rewordings.jsonl"
 
@@ -52,23 +48,17 @@ def _checked_lines(folder: Path, rows: int) -> Iterator[Line]:
 
 
 def _write(synthesis: Synthesis) -> WrittenTexts:
-    config, rows = synthesis.config, synthesis.rows
     written = synthesis.once(row_messages)
     wordings: Rewordings = {}
     for index, text in synthesis.once(message_check).kept(written) if written else ():
         wordings.setdefault(index, []).append(text)
-    kept = sum(map(len, wordings.values()))
-    is_english = table_language(rows, config.data.language) == ENGLISH
-    for row in rows if rows.contexts else ():
-        if row.teacher_context and can_reword(row):
-            loose = loose_wordings(row.prompt, row.teacher_context, config.distill.rewordings, english=is_english)
-            wordings[row.index] = list(dict.fromkeys(loose))
     lines = wording_lines(synthesis, wordings)
-    count = sum(len(line["questions"]) for line in lines)
-    summary = f"{len(lines):,} of {len(rows):,} questions have {count:,} other wordings"
-    if written or not rows.contexts:
-        summary = f"{kept:,} of {len(written):,} written messages lead back to their row; {summary}"
-    return WrittenTexts(lines, summary)
+    kept, count = sum(map(len, wordings.values())), sum(len(line["questions"]) for line in lines)
+    return WrittenTexts(
+        lines,
+        f"{kept:,} of {len(written):,} written messages lead back to their row; "
+        f"{len(lines):,} of {len(synthesis.rows):,} questions have {count:,} other wordings",
+    )
 
 
 def wording_lines(synthesis: Synthesis, wordings: Rewordings) -> list[Line]:
@@ -78,11 +68,11 @@ def wording_lines(synthesis: Synthesis, wordings: Rewordings) -> list[Line]:
     lines: list[Line] = []
     for index, texts in sorted(wordings.items()):
         row, texts = synthesis.rows[index], list(texts)
-        if not row.teacher_context:  # A reply begins with keywords, and a training may end before its last message.
-            random.Random(config.run.seed).shuffle(texts)
+        # A reply begins with keywords, and a training may end before its last message.
+        random.Random(config.run.seed).shuffle(texts)
         questions = [text for text in texts if uses[text] == 1]
         lines.append({"row": index, "question": row.prompt, "questions": questions})
-        reply = target_answer(row, config.target) if row.teacher_context else synthesis.once(message_check).reply(index)
+        reply = synthesis.once(message_check).reply(index)
         if reply != target_answer(row, config.target):
             lines[-1]["answers"] = dict.fromkeys(questions, reply)
     return lines

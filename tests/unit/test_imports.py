@@ -32,7 +32,7 @@ BELOW: dict[str, str] = {
     "report": "documents synthesis evaluate refine generation distill runs models data matching config base",
     "evaluate": "synthesis refine generation models data matching config base",
     "synthesis": "generation distill models data matching config base",
-    "documents": "generation models data matching config base",
+    "documents": "synthesis generation models data matching config base",
     "refine": "generation models data matching config base",
     "generation": "models data config base",
     "runs": "evaluate refine generation distill models config base",
@@ -189,6 +189,7 @@ def test_the_name_of_a_type_or_public_function_has_one_meaning() -> None:
     for module, path in MODULES.items():
         for node in ast.parse(path.read_text()).body:
             name = ast.unparse(node.targets[0]) if isinstance(node, ast.Assign) else getattr(node, "name", "")
+            name = name.id if isinstance(name, ast.Name) else name  # A `type` statement names its alias by a node.
             public = isinstance(node, ast.FunctionDef | ast.AsyncFunctionDef) and not name.startswith("_")
             if public or (name[:1].isupper() and not name.isupper()):
                 defined.setdefault(name, []).append(module)

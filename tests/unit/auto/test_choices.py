@@ -308,3 +308,26 @@ def test_a_rehearsed_answer_that_recurs_weighs_no_more_than_a_row():
 
 def test_only_rows_of_knowledge_rest_once_they_are_learned():
     assert (chosen(FACTS)[0].learner.learned_at, chosen(LABELS)[0].learner.learned_at) == (0.8, None)
+
+
+def test_questions_about_passages_are_taught_like_an_faq_without_the_teacher():
+    rows = (
+        {"question": f"What about item {number}?", "answer": PROSE[number // 4], "teacher_context": "A manual."}
+        for number in range(120)
+    )
+    Path("train.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    config = settings.load("auto", ["model.path=random:tiny", "data.train=train.jsonl"])
+    choose_settings(config, Scope.ALL, CPU)
+
+    assert (config.target, config.uses_distillation, config.asks_table) == ("gold", False, True)
+    assert (config.distill.rewordings, bool(config.distill.refusal)) == (6, True)
+    assert 0 < config.distill.pool.weight < 1
+
+
+def test_tables_with_answers_of_similar_lengths_rehearse_the_same_answers():
+    limits = {
+        chosen([f"Room {number}{' on the left' * words}." for number in range(40)])[0].distill.rehearsal.max_new_tokens
+        for words in range(0, 24, 2)
+    }
+
+    assert limits == {32, 64, 128}

@@ -1,21 +1,21 @@
-"""Questions cover their passage, and only a self-contained question with a supported answer becomes a row."""
+"""Questions cover their passage, and only one that its sentence answers becomes a row."""
 
 import json
+from collections import Counter
 from functools import cache
 from pathlib import Path
 
 import pytest
 
 from raft_ray import models
-from raft_ray.config import DEFAULT_NLI_MODEL, DataConfig, settings
+from raft_ray.config import DataConfig, settings
 from raft_ray.data import read_table
 from raft_ray.distill.encoding import encode
 from raft_ray.documents import store
 from raft_ray.documents.aims import Aim, choose_aims
 from raft_ray.documents.collection import Collection
-from raft_ray.documents.evidence import find_evidence
+from raft_ray.documents.evidence import are_answered
 from raft_ray.documents.passages import DocumentPassage
-from raft_ray.documents.question_guards import question_fault
 from raft_ray.documents.question_writer import QuestionWriter, WrittenRow
 from raft_ray.documents.row_export import export_document_rows
 from raft_ray.errors import DataError
@@ -33,11 +33,16 @@ def reader():
     return SpanReader(ENGLISH_READER)
 
 
-def written(question, answer, passage=MILL, has_reader=True):
-    def generate(requests, temperature, **sampling):
-        return [Completion(question if temperature else answer) for _ in requests]
+def saying(text_for):
+    def sample(requests, **sampling):
+        return [Completion(text_for(request.chat[-1]["content"])) for request in requests]
 
-    writer = QuestionWriter(generate, 1, 64, DEFAULT_NLI_MODEL, reader() if has_reader else None)
+    return sample
+
+
+def written(question, passage=MILL, has_reader=True):
+    """Returns the rows if the model writes this question whatever the aim, and the reasons for the others."""
+    writer = QuestionWriter(saying(lambda _: question), 1, 64, reader() if has_reader else None)
     return [(row.question, row.answer) for row in writer.write([passage], lambda done, total: None)], writer.refused
 
 
@@ -49,35 +54,43 @@ def test_every_name_number_sentence_and_table_row_is_aimed_at():
     assert {aim.sentence for aim in aims} == {*MILL.body.replace(". ", ".\n").splitlines(), "Wheel: North; Height: 4 m"}
 
 
-@pytest.mark.parametrize(
-    ("question", "answer", "row"),
-    [
-        (f"{BUILT} And why?", "According to the text, Ada Byron built it.", (BUILT, "Ada Byron built it.")),
-        (f"**Question:** {BUILT}", "A: Ada Byron built it.", (BUILT, "Ada Byron built it.")),
-        (f"Q1: {BUILT}", "According to the document, Ada Byron built it.", (BUILT, "Ada Byron built it.")),
-        ("What does it grind?", "The mill grinds rye.", ("Eastby Mill: What does it grind?", "The mill grinds rye.")),
-    ],
-)
-def test_a_row_stands_by_itself_and_only_once(question, answer, row):
-    assert written(question, answer) == ([row], {"repeated": 3})
+@pytest.mark.parametrize("has_reader", [True, False])
+@pytest.mark.parametrize("reply", [f"{BUILT} And why?", f"**Question:** {BUILT}", f"Q1: {BUILT}\nA: Tom Reed."])
+def test_a_row_stands_once_and_has_the_documents_own_sentence_as_its_answer(reply, has_reader):
+    assert written(reply, has_reader=has_reader)[0] == [(BUILT, "Ada Byron built the mill in 1871.")]
 
 
 @pytest.mark.parametrize(
-    ("question", "answer", "reason"),
+    ("question", "reason"),
     [
-        ("Ada Byron built it.", "", "no_question"),
-        ("Who runs the mill of the Alder Library?", "", "invented"),
-        ("Which mill is named in the passage?", "", "mentions_text"),
-        ("What does the article say about the mill?", "", "mentions_text"),
-        (BUILT, "The text does not say who built it.", "mentions_text"),
-        (BUILT, "Tom Reed built it.", "invented"),
-        ("What about Eastby Mill on Mondays?", "It never grinds rye on Mondays.", "unsupported"),
+        ("Ada Byron built it.", "no_question"),
+        ("Who runs the mill of the Alder Library?", "invented"),
+        ("Which mill is named in the passage?", "mentions_text"),
+        ("What does the article say about the mill?", "mentions_text"),
+        ("How much flour does Eastby Mill sell each year?", "unanswered"),
     ],
 )
-def test_a_faulty_row_is_refused(question, answer, reason):
-    rows, refused = written(question, answer, has_reader=False)
+def test_a_faulty_question_is_refused(question, reason):
+    rows, refused = written(question)
 
-    assert (rows, reason in refused) == ([], True)
+    assert (rows, list(refused)) == ([], [reason])
+
+
+def test_a_sentence_whose_questions_failed_is_asked_about_again_until_it_has_three():
+    asked = Counter()
+
+    def question(request):
+        sentence = request.partition("Sentence: ")[2].partition("\n")[0]
+        asked[sentence] += 1
+        if "rye" in sentence and asked[sentence] <= 2:
+            return "None."
+        return f"{'What does it grind on Mondays' if 'rye' in sentence else BUILT[:-1]}{', please' * asked[sentence]}?"
+
+    rows = QuestionWriter(saying(question), 1, 64).write([MILL], lambda done, total: None)
+    counts = Counter(row.answer for row in rows)
+
+    assert list(counts) == ["Ada Byron built the mill in 1871.", "It grinds rye on Mondays."]
+    assert min(counts.values()) >= 3
 
 
 FLEET = DocumentPassage(
@@ -89,105 +102,96 @@ FLEET = DocumentPassage(
 def test_an_answer_that_is_true_of_something_else_is_not_trained(has_reader):
     question = "When was the Kittiwake built?"
 
-    assert written(question, "It was built in 2011.", FLEET, has_reader)[0] == [
-        (question, "Ferry: Kittiwake; Built: 1998")
-    ]
-    assert written(question, "The Kittiwake was built in 1998.", FLEET, has_reader)[0] == [
-        (question, "The Kittiwake was built in 1998.")
-    ]
+    assert written(question, FLEET, has_reader)[0] == [(question, "Ferry: Kittiwake; Built: 1998")]
 
 
-def test_a_question_that_its_passage_does_not_answer_is_dropped():
-    assert written("How much flour does Eastby Mill sell each year?", "It grinds rye on Mondays.") == (
-        [],
-        {"unanswerable": 1, "repeated": 3},
-    )
+def test_a_sentence_that_speaks_of_another_thing_by_a_pronoun_is_no_answer():
+    body = "The Kittiwake was built in 1998. The Grey Seal is smaller. It was built in 2011."
+    passage, aim = DocumentPassage("", None, "Fleet", (), body), Aim("It was built in 2011.", "2011")
+    asked = [(f"When was the {name} built?", aim, passage) for name in ("Kittiwake", "Grey Seal")]
+
+    assert are_answered(asked, reader()) == [False, True]
 
 
 def test_the_reader_finds_a_row_far_down_in_a_long_table():
     lines = [f"| Boat {number} | {1700 + number} |" for number in range(200)]
     passage = DocumentPassage("", None, "Fleet", (), "\n".join(["| Ferry | Built |", *lines, "| Kittiwake | 1998 |"]))
-    aim = Aim("Ferry: Kittiwake; Built: 1998", "1998", is_fact=True)
-    (found,) = find_evidence([("When was the Kittiwake built?", aim, passage)], reader())
+    aim = Aim("Ferry: Kittiwake; Built: 1998", "1998")
 
-    assert (found.sentence, found.span) == (aim.sentence, "1998")
+    assert are_answered([("When was the Kittiwake built?", aim, passage)], reader()) == [True]
 
 
 def test_the_reader_keeps_the_rows_of_a_table_apart():
     built = {"Puffin": "2011", "Kittiwake": "1998", "Gannet": "1987", "Tern": "2004"}
     lines = ["| Ferry | Built |", *(f"| {name} | {year} |" for name, year in built.items())]
     passage = DocumentPassage("", None, "Fleet", (), "\n".join(lines))
-    aim = Aim("Ferry: Puffin; Built: 2011", "2011", is_fact=True)
-    found = find_evidence([(f"When was the {name} built?", aim, passage) for name in built], reader())
+    for name, year in built.items():
+        aim = Aim(f"Ferry: {name}; Built: {year}", year)
+        asked = [(f"When was the {other} built?", aim, passage) for other in built]
 
-    assert [each.span for each in found] == list(built.values())
-
-
-@pytest.mark.parametrize("questions", [["What is the fee?"] * 2, ["What is the fee?", "How high is the yearly fee?"]])
-def test_sections_that_answer_a_question_differently_each_keep_it_under_their_heading(questions):
-    fees = {"Under 18": "The fee is 30 pounds.", "Adults": "The fee is 70 pounds."}
-    passages = [DocumentPassage("", None, "Chess Club", ("Fees", heading), body) for heading, body in fees.items()]
-
-    def generate(requests, temperature, **sampling):
-        is_adult = ["70" in str(request.chat) for request in requests]
-        return [Completion((questions if temperature else list(fees.values()))[index]) for index in is_adult]
-
-    rows = QuestionWriter(generate, 1, 64, None).write(passages, lambda done, total: None)
-
-    assert [(row.question, row.answer) for row in rows] == [
-        (f"Chess Club: {heading}: {question}", fee)
-        for (heading, fee), question in zip(fees.items(), questions, strict=True)
-    ]
+        assert are_answered(asked, reader()) == [other == name for other in built]
 
 
 @pytest.mark.parametrize(
-    ("body", "question", "fault"),
-    [
-        ("Eine Tageskarte kostet 4 Euro, und gilt auf allen Linien.", "Was kostet eine Tageskarte?", None),
-        ("Eine Tageskarte kostet 4 Euro, und gilt auf allen Linien.", "What kostet the Tageskarte?", "language"),
-        (
-            "Eine Tageskarte kostet 4 Euro, und gilt auf allen Linien.",
-            "Was kostet laut Text eine Tageskarte?",
-            "mentions_text",
-        ),
-        ("Il museo apre alle nove, e chiude sempre la domenica.", "In che giorno chiude il museo?", None),
-    ],
+    "questions", [["What is the yearly fee?"] * 2, ["What is the yearly fee?", "How high is the yearly fee?"]]
 )
-def test_a_foreign_question_is_checked_in_its_own_language(body, question, fault):
-    assert question_fault(question, DocumentPassage("", None, "Info", (), body)) == fault
+def test_sections_that_answer_a_question_differently_each_keep_it_under_their_heading(questions):
+    fees = {"Under 18": "The yearly fee is 30 pounds.", "Adults": "The yearly fee is 70 pounds."}
+    passages = [DocumentPassage("", None, "Chess Club", ("Fees", heading), body) for heading, body in fees.items()]
+    writer = QuestionWriter(saying(lambda request: questions["70" in request]), 1, 64)
+    rows = writer.write(passages, lambda done, total: None)
 
-
-def test_a_script_with_many_tokens_per_word_gets_higher_limits():
-    def limit(body):
-        limits = []
-
-        def generate(requests, max_new_tokens, **sampling):
-            limits.append(max_new_tokens)
-            return [Completion("") for _ in requests]
-
-        QuestionWriter(generate, 1, 64, None).write([DocumentPassage("", None, "Info", (), body)], lambda *_: None)
-        return limits[0]
-
-    assert limit("संग्रहालय हर दिन सुबह दस बजे खुलता है और रविवार को बंद रहता है।") >= 3 * limit(MILL.body)
-
-
-def test_the_passages_own_sentence_takes_the_place_of_a_refused_answer():
-    assert written("In which year did Ada Byron finish?", "In 1900.", has_reader=False)[0] == []
-    assert written("When did Ada Byron open Eastby Mill?", "In 1900.", has_reader=False)[0] == [
-        ("When did Ada Byron open Eastby Mill?", "Ada Byron built the mill in 1871.")
+    assert [(row.question, row.answer) for row in rows] == [
+        (f"{heading}: {question}", fee) for (heading, fee), question in zip(fees.items(), questions, strict=True)
     ]
 
 
+TICKET = "Eine Tageskarte kostet 4 Euro, und gilt auf allen Linien."
+
+
+@pytest.mark.parametrize(
+    ("body", "question", "is_kept"),
+    [
+        (TICKET, "Was kostet eine Tageskarte?", True),
+        (TICKET, "What kostet the Tageskarte?", False),
+        (TICKET, "Was kostet laut Text eine Tageskarte?", False),
+        ("Il museo apre alle nove, e chiude sempre la domenica.", "In che giorno chiude il museo?", True),
+    ],
+)
+def test_a_foreign_question_is_checked_in_its_own_language(body, question, is_kept):
+    rows, _ = written(question, DocumentPassage("", None, "Info", (), body), has_reader=False)
+
+    assert rows == [(question, body)] * is_kept
+
+
+def test_each_passage_is_asked_about_in_its_own_language_with_tokens_for_its_script():
+    hindi = "संग्रहालय हर दिन सुबह दस बजे खुलता है और रविवार को बंद रहता है।"
+    limits = {}
+
+    def sample(requests, limit, **sampling):
+        limits["in Hindi" in requests[0].chat[-1]["content"]] = limit
+        return [Completion("") for _ in requests]
+
+    QuestionWriter(sample, 1, 64).write([DocumentPassage("", None, "Info", (), hindi), MILL], lambda *_: None)
+
+    assert limits[True] >= 3 * limits[False]
+
+
+def test_a_sentence_without_a_question_is_counted_and_listed():
+    store.write_rows(Path(), Collection([MILL]), [WrittenRow(0, BUILT, "Ada Byron built the mill in 1871.")], {})
+    summary = json.loads(Path(store.SUMMARY).read_text())
+
+    assert summary["untrained"] == ["It grinds rye on Mondays."]
+    assert "not trained: 1," in store.describe_rows(summary)
+
+
 @pytest.mark.parametrize("name", ["rows.jsonl", "rows.xlsx", "rows.parquet"])
-def test_stored_rows_are_split_exported_and_read_again(name):
-    rows = [WrittenRow(0, f"=Question {n}?", f"It is {n}.", f"sentence {n % 5}", str(n % 30)) for n in range(50)]
+def test_stored_rows_are_exported_and_read_again(name):
+    rows = [WrittenRow(0, f"=Question {n}?", f"It is {n}.") for n in range(50)]
     store.write_rows(Path(), Collection([MILL]), rows, {})
     export_document_rows(Path(), Path(name))
-    train, test, exported = (read_table(file, DataConfig(), split="train") for file in (store.TRAIN, store.TEST, name))
+    exported = read_table(name, DataConfig(), split="train")
 
-    assert (len(train), len(test)) == (46, 4)
-    assert not {row.prompt for row in train} & {row.prompt for row in test}
-    assert all(int(row.answer) < 20 for row in test)  # The other numbers are asked for once.
     assert [(row.prompt, row.answer, row.teacher_context) for row in exported] == [
         (row.question, row.answer, MILL.text) for row in rows
     ]

@@ -1,7 +1,5 @@
 """The stage that writes the rows of documents reserves only its writer, and keeps unchecked rows apart."""
 
-import pytest
-
 from actors.synthesis import document_rows
 from raft_ray.config import settings
 from raft_ray.config.scope import Scope
@@ -21,18 +19,17 @@ def test_a_local_writer_has_the_only_gpu_to_itself():
     assert max(map(gpus_needed, stages(config, Scope.REFINE))) == 1
 
 
-@pytest.mark.parametrize("loader", ["nli_model", "reader_folder"])
-def test_rows_that_a_model_could_not_check_are_not_cached_as_checked(monkeypatch, capsys, loader):
+def test_rows_that_a_model_could_not_check_are_not_cached_as_checked(monkeypatch, capsys):
     config, collection = settings.load("auto", KEYS), Collection()
 
     def cached_as():
-        return document_inputs(config, [], document_rows._checks(config.refine, collection))
+        return document_inputs(config, [], document_rows._reader(config.refine, collection))
 
     def unavailable(name):
         raise ModelError(f"{name}: the hub does not answer")
 
     checked = cached_as()
-    monkeypatch.setattr(document_rows, loader, unavailable)
+    monkeypatch.setattr(document_rows, "reader_folder", unavailable)
 
     assert cached_as() != checked
     assert "the hub does not answer" in " ".join("".join(capsys.readouterr()).split())

@@ -11,7 +11,7 @@ from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
 from raft_ray.refine.refiner import Refiner, unrefined
 from raft_ray.refine.rewrite_prompts import rewrite_chat
 from raft_ray.refine.roles import load_templates
-from raft_ray.synthesis import rewording
+from raft_ray.synthesis import rewording, subjects
 
 OVEN = "Open the vent before you light the oven."
 
@@ -56,9 +56,9 @@ def test_a_reversed_statement_is_neither_a_rewrite_nor_a_fused_answer():
 
 
 def test_a_question_with_a_passage_is_not_reworded():
-    assert rewording.can_reword(row("Who signs?", "Ada"))
-    assert not rewording.can_reword(row("Ada signs.\n\nWho signs?", "Ada"))
-    assert not rewording.can_reword(row("word " * 40, "Ada"))
+    assert subjects.can_reword(row("Who signs?", "Ada"))
+    assert not subjects.can_reword(row("Ada signs.\n\nWho signs?", "Ada"))
+    assert not subjects.can_reword(row("word " * 40, "Ada"))
 
 
 def test_stored_rewordings_are_read_back_or_refused(tmp_path):
