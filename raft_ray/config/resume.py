@@ -15,7 +15,7 @@ from typing import Any
 from raft_ray.compat.added_keys import ADDED_KEYS, CHANGED_AFTER_FORMAT_1, CHANGED_IN_PRESETS
 from raft_ray.compat.formats import originals
 from raft_ray.compat.old_models import EMBEDDED
-from raft_ray.config import DEFAULT_MODEL, BestBy, Config, Keep, Schedule, ShowReference, Teaches, settings
+from raft_ray.config import DEFAULT_MODEL, BestBy, Config, Keep, Schedule, ShowReference, Target, Teaches, settings
 from raft_ray.config.keys import assigned, typed
 from raft_ray.config.method import BUILTIN
 from raft_ray.config.references import at_commit, texts
@@ -138,6 +138,7 @@ def keep_choices(config: Config) -> None:
             config.data.teaches = saved.data.teaches
         if (config.teacher.reference, saved.teacher.reference) == (ShowReference.auto, ShowReference.context):
             config.teacher.reference = ShowReference.context
+        if "distill.target" in config.run.auto and saved.distill.target is Target.gold:
             config.refine.enabled &= saved.refine.enabled  # The answers about documents are not rewritten.
         config.run.auto = []
 

@@ -28,7 +28,8 @@ DOCUMENT = "# Mill\n\n## Wheel\n\nAda Byron built the wheel in 1871.\n\n## Shop\
 def writes(number, body):
     request = body["messages"][-1]["content"]
     if request.startswith("Text:"):
-        return says("No question." if "Shop" in request else f"Who built the wheel of the mill{', please' * number}?")
+        question = f"Who built the wheel of the mill{', please' * (number % 8)}?"
+        return says("No question." if "Shop" in request else question)
     if "wheel" not in request or request.startswith("A help page"):
         return says("do you rent out canoes")
     return says("mill wheel builder name" if request.startswith("Someone") else "who made the mill wheel")
