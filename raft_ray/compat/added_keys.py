@@ -40,6 +40,7 @@ CHANGED_IN_GPU_PRESETS: dict[str, tuple[Any, Any]] = {
 _NLI_MODELS = ("cross-encoder/nli-deberta-v3-xsmall", "MoritzLaurer/DeBERTa-v3-base-mnli-fever-anli")
 CHANGED_IN_PRESETS = CHANGED_IN_GPU_PRESETS | {
     "eval.facts_rows": (None, 4),
+    "data.documents.questions": (50, 20),
     "refine.entailment_model": _NLI_MODELS,
     "eval.entailment_model": _NLI_MODELS,
 }
