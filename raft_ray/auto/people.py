@@ -39,7 +39,8 @@ def choose_refusal(chooser: Chooser, profile: InputProfile) -> None:
     A run that continues another keeps that run's refusal, or its lack of one.
     """
     config = chooser.config
-    if profile.teaches is not Teaches.knowledge or config.model.thinking:
+    has_own_contexts = profile.contexts and not profile.is_documents
+    if profile.teaches is not Teaches.knowledge or has_own_contexts or config.model.thinking:
         return
     if not config.distill.method.spec.teacher_reads_answer:
         return
@@ -91,6 +92,6 @@ def choose_messages(chooser: Chooser, profile: InputProfile) -> None:
     if config.distill.pool.rows:
         count = max(count, min(FAQ_MESSAGES, FAQ_BUDGET // profile.rows))
     if profile.is_documents:  # A sentence has the messages of all its rows.
-        count = 1
+        count = MESSAGES_PER_REPLY
     count = MESSAGES_PER_REPLY * math.ceil(count / MESSAGES_PER_REPLY)
     chooser.propose({"distill.rewordings": count}, "Each row is also trained on what people might type for it")

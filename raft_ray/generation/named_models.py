@@ -6,8 +6,8 @@ from socket import gethostname
 from raft_ray.config import Config, ModelConfig, RefineConfig, RefineModelConfig
 from raft_ray.config.refine import SELF
 from raft_ray.errors import ConfigError
-from raft_ray.models import model_context, model_identity, source
-from raft_ray.models.loading import stretched_context
+from raft_ray.models import load_config, model_context, model_identity, source
+from raft_ray.models.rope import original_length
 
 SHARED_CONTEXT = 512
 """A request that does not depend on the table fits into this many tokens, or is made only where it has room."""
@@ -56,7 +56,9 @@ def local_identity(folder: str, model: ModelConfig) -> str:
 
 def shared_identity(folder: str, model: ModelConfig) -> list[object]:
     """Identifies a model's texts in the user's cache, so that runs on tables with rows of other lengths share them."""
-    context = stretched_context(model) or min(model.context or SHARED_CONTEXT, SHARED_CONTEXT)
+    context = model_context(folder, model)
+    if original_length(load_config(folder, model).get_text_config()) is None:  # Otherwise it may change the logits.
+        context = min(context, SHARED_CONTEXT)
     return [model_identity(folder), model.dtype.value, context, model.thinking]
 
 
