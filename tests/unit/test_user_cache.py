@@ -1,7 +1,10 @@
 """The user's cache saves time, and nothing that happens to it fails a run."""
 
+import json
 import os
+import shutil
 from dataclasses import replace
+from pathlib import Path
 
 import pytest
 from scripted_writer import CAPITALS, scripted
@@ -46,9 +49,12 @@ def test_the_oldest_entry_makes_room(folder, monkeypatch):
 
 
 @pytest.mark.usefixtures("workspace")
-def test_runs_with_another_context_and_batch_size_find_the_texts_that_depend_on_the_model_alone(folder):
+def test_runs_with_another_context_and_batch_size_find_the_texts_that_depend_on_the_model_alone(folder, tiny_model):
+    file = Path(shutil.copytree(tiny_model, "longer"), "config.json")
+    file.write_text(json.dumps(json.loads(file.read_text()) | {"max_position_embeddings": 2048}))
+
     def answers(text, *keys):
-        synthesis = scripted(CAPITALS, lambda _: text, *keys)
+        synthesis = scripted(CAPITALS, lambda _: text, "model.path=./longer", *keys)
         synthesis = replace(synthesis, cache_key=writer_key(synthesis.config, synthesis.chat))
         requests = [Request([{"role": "user", "content": question}]) for question in CAPITALS]
         return [each.text for each in synthesis.ask(requests, None, temperature=0.0, limit=8, shared=True)]
