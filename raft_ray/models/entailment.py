@@ -158,8 +158,8 @@ _noted: ContextVar[dict[NliModel, list[TextPair]]] = ContextVar("noted")
 def judged_together[Result](judge: Callable[[], Result]) -> Result:
     """Returns `judge()`, for a function that asks NLI models about one pair after the other. It is called twice.
 
-    The first call only notes the pairs, and is told that all are neutral. They are then classified in batches, which is
-    several times faster, and the second call finds their results.
+    The first call only notes the pairs, and is told that all are neutral. They are then classified in batches, and the
+    second call finds their results.
     """
     noted: dict[NliModel, list[TextPair]] = defaultdict(list)
     with _noted.set(noted):
