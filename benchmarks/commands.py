@@ -39,7 +39,7 @@ FORMS = {
 class Timed(NamedTuple):
     """A command line or a Python statement, and the rows of its large input.
 
-    It may name the `table`, a file of its `questions`, the `run` that was trained on it, and a `new` path.
+    It may name the `table`, its `test`, a file of its `questions`, the `run` that was trained on it, and a `new` path.
     """
 
     line: str
@@ -57,7 +57,7 @@ TIMED = {
     "refine": Timed(f"refine {SMOKE} --run-dir {{new}}", 2000),
     "train": Timed(f"train {SMOKE} distill.target=gold --run-dir {{new}}", 2000),
     "compare": Timed(f"compare {SMOKE} compare.methods=[sft,sdft] --run-dir {{new}}", 2000),
-    "eval": Timed("eval {run} data.test={table} eval.domain_rows=null --run-dir {new}", 2000),
+    "eval": Timed("eval {run} data.test={test} eval.domain_rows=null --run-dir {new}", 2000),
     "report": Timed("report {run}", 2000),
     "status": Timed("status {run}", 2000),
     "export jsonl": Timed("export {run} {new}.jsonl", 2000),
@@ -91,11 +91,12 @@ def write_table(folder: Path, count: int) -> dict[str, str]:
 
     forms = generator.choices(list(FORMS), k=count)
     rows = [{"question": form.format(name()), "answer": FORMS[form].format(name())} for form in forms]
-    table, questions = folder / f"rows-{count}.jsonl", folder / f"questions-{count}.txt"
-    write_lines(table, rows)
-    questions.write_text("".join(f"{row['question']}\n" for row in rows))
-    new = Path(tempfile.mkdtemp(dir=folder), "new")
-    return {"table": str(table), "questions": str(questions), "run": str(folder / f"run-{count}"), "new": str(new)}
+    paths = {name: folder / f"{name}-{count}.jsonl" for name in ("table", "test")}
+    paths |= {"questions": folder / f"questions-{count}.txt", "run": folder / f"run-{count}"}
+    write_lines(paths["table"], rows)
+    write_lines(paths["test"], [row | {"question": f"Tell me: {row['question']}"} for row in rows])
+    paths["questions"].write_text("".join(f"{row['question']}\n" for row in rows))
+    return {name: str(path) for name, path in paths.items()} | {"new": f"{tempfile.mkdtemp(dir=folder)}/new"}
 
 
 def shell_line(timed: Timed, paths: dict[str, str]) -> str:

@@ -48,7 +48,7 @@ def ask(
     chats = [[user_message(question, f"questions[{index}]")] for index, question in enumerate(questions)]
     responder = load_responder(run, override_keys(overrides), base=base, max_new_tokens=max_new_tokens)
     console = Console(stderr=True, force_jupyter=False)
-    replies, is_quiet = responder.replies(chats), not console.is_terminal
+    replies, is_quiet = responder.replies(list(map(responder.prompt, chats))), not console.is_terminal
     found = dict(track(replies, "Answers", len(chats), console=console, transient=True, disable=is_quiet))
     return [found[place].text for place in range(len(chats))]
 

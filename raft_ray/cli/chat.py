@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import sys
+from collections import defaultdict
 from collections.abc import Iterable, Mapping
 from contextlib import suppress
 from functools import partial
 from importlib import import_module
 from io import TextIOWrapper
+from itertools import batched
 from typing import TYPE_CHECKING, Annotated
 
 import typer
@@ -24,9 +26,11 @@ from raft_ray.system.printable import one_line, printable
 
 if TYPE_CHECKING:
     from raft_ray.data.chats.messages import Messages
-    from raft_ray.models.replies import Responder
+    from raft_ray.models.replies import Reply, Responder
 
 CUT_OFF = "an answer was cut off; --max-new-tokens and model.context allow longer ones"
+FILE_LINES = 1024
+"""The questions of a file that are answered together. A program at a pipe may wait for each answer."""
 _ESCAPES = str.maketrans({"\\": r"\\", "\n": r"\n", "\t": r"\t"})
 
 
@@ -57,27 +61,37 @@ def chat(
         return
     if isinstance(sys.stdin, TextIOWrapper):  # Files from Windows begin with a byte order mark.
         sys.stdin.reconfigure(encoding="utf-8-sig", errors="surrogateescape", newline=None)
-    if not answer_lines(list(responders.values()), sys.stdin):
+    if not answer_lines(list(responders.values()), sys.stdin, FILE_LINES if sys.stdin.seekable() else 1):
         raise typer.Exit(DataError.exit_code)
 
 
-def answer_lines(responders: list[Responder], lines: Iterable[str]) -> bool:
+def answer_lines(responders: list[Responder], lines: Iterable[str], together: int = 1) -> bool:
     """Prints a line with the answers, separated by tabs, for each of `lines`. Returns whether all could be answered.
 
     A blank or unusable question gives an empty line, so that the output stays aligned with the input.
+
+    Args:
+        together: the number of lines that are read before any of them is answered.
     """
     is_complete = True
-    for number, line in enumerate(lines, 1):
-        replies = []
-        try:
-            if question := line.strip():
-                replies = [responder.reply([user_message(question)]) for responder in responders]
-        except DataError as error:
-            print(f"error: line {number}: {one_line(str(error))}", file=sys.stderr)
-            is_complete = False
-        print("\t".join(printable(reply.text.translate(_ESCAPES)) for reply in replies), flush=True)
-        if any(reply.truncated for reply in replies):
-            print(f"line {number}: {CUT_OFF}", file=sys.stderr)
+    for numbered in batched(enumerate(lines, 1), together, strict=False):
+        prompts = {}
+        for number, line in numbered:
+            try:
+                if question := line.strip():
+                    prompts[number] = [responder.prompt([user_message(question)]) for responder in responders]
+            except DataError as error:
+                print(f"error: line {number}: {one_line(str(error))}", file=sys.stderr)
+                is_complete = False
+        asked = list(prompts)
+        replies: dict[int, list[Reply]] = defaultdict(list)
+        for column, responder in enumerate(responders):
+            for place, reply in responder.replies([prompts[number][column] for number in asked]):
+                replies[asked[place]].append(reply)
+        for number, _ in numbered:
+            print("\t".join(printable(reply.text.translate(_ESCAPES)) for reply in replies[number]), flush=True)
+            if any(reply.truncated for reply in replies[number]):
+                print(f"line {number}: {CUT_OFF}", file=sys.stderr)
     return is_complete
 
 

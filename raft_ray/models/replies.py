@@ -76,14 +76,13 @@ class Responder:
             DataError: if the question alone fills the context, or the chat template refuses it.
         """
         streamer = on_text and _GrowingReply(lambda so_far: on_text(self._chat.text(so_far)))
-        return self._generate([self._fitting_prompt(turns)], streamer)[0]
+        return self._generate([self.prompt(turns)], streamer)[0]
 
-    def replies(self, chats: Sequence[Messages]) -> Iterator[tuple[int, Reply]]:
-        """Yields each chat's place and its `reply`, in any order. A chat that does not fit fails before the first.
+    def replies(self, prompts: Sequence[list[int]]) -> Iterator[tuple[int, Reply]]:
+        """Yields the place of each `prompt` and its reply, in any order.
 
         Prompts of the same length are answered together. They need no padding, which not every architecture ignores.
         """
-        prompts = list(map(self._fitting_prompt, chats))
         by_length = defaultdict(list)
         for place, prompt in enumerate(prompts):
             by_length[len(prompt)].append(place)
@@ -106,7 +105,8 @@ class Responder:
             replies.append(Reply(self._chat.text(written[:end]), end is None))
         return replies
 
-    def _fitting_prompt(self, turns: Messages) -> list[int]:
+    def prompt(self, turns: Messages) -> list[int]:
+        """Returns the token ids that `reply` would answer, and raises what it raises."""
         room = self._context - min(self._max_new_tokens, self._context // 4)
         for first in range(0, len(turns), 2):
             prompt = self._chat.prompt([*self._system, *turns[first:]])

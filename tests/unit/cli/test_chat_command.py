@@ -36,6 +36,12 @@ class Repeating:
         on_text(self.text)
         return Reply(self.text, False)
 
+    def prompt(self, turns):
+        return turns
+
+    def replies(self, prompts):
+        return enumerate(map(self.reply, prompts))
+
 
 def test_piped_answers_stay_aligned_with_blank_and_unusable_lines(run):
     piped = b"\xef\xbb\xbfWhy?\r\n\r\n" + b"very long " * 600 + b"\n\xff\nWhy?"
@@ -47,6 +53,27 @@ def test_piped_answers_stay_aligned_with_blank_and_unusable_lines(run):
     assert "error: line 3: the question has" in result.stderr
     assert "error: line 4: " in result.stderr
     assert "line 5: an answer was cut off" in result.stderr
+
+
+def test_a_file_is_answered_in_batches_as_a_pipe_is_line_by_line(run, capsys):
+    responder = load_responder(run, [], base=False, max_new_tokens=4)
+    lines = ["Why?", "What is the symbol of iron?", "", "How?", "Name a metal, please.", "Who?"]
+    answer_lines([responder], lines)
+    alone = capsys.readouterr().out
+
+    answer_lines([responder], lines, together=4)
+
+    assert capsys.readouterr().out == alone
+    assert len(set(alone.splitlines())) > 2
+
+
+def test_a_pipe_gets_each_answer_before_its_next_question_is_read(capsys):
+    def lines():
+        yield "One?"
+        assert capsys.readouterr().out == "So.\n"
+        yield "Two?"
+
+    assert answer_lines([Repeating("So.")], lines())
 
 
 def test_a_piped_answer_is_one_line_without_control_characters(capsys):
