@@ -72,19 +72,21 @@ class QuestionWriter:
         ]
         rows: dict[tuple[str, str], WrittenRow] = {}
         done = total = 0
-        aims = [choose_aims(passage, self.per_hundred_words) for passage in passages]
-        for number in range(1, FURTHER_ROUNDS + 2):
+        for further in range(FURTHER_ROUNDS + 1):
+            counts = Counter((row.passage, row.answer) for row in rows.values())
+            aims = [
+                _missing_aims(at, passage, counts, further) if further else choose_aims(passage, self.per_hundred_words)
+                for at, passage in enumerate(passages)
+            ]
             total += sum(map(len, aims))
             for writer, indices in writers:
                 # The requests of a batch share their passages, which an engine reads once.
                 for wanted in batched(((at, aim) for at in indices for aim in aims[at]), self.batch, strict=False):
                     progress(done, total)
-                    for row in self._rows(writer, passages, wanted, in_context=number == 1):
+                    for row in self._rows(writer, passages, wanted, in_context=not further):
                         if rows.setdefault((passages[row.passage].topic, canonical(row.question)), row) is not row:
                             self.refused["repeated"] += 1
                     done += len(wanted)
-            counts = Counter((row.passage, row.answer) for row in rows.values())
-            aims = [_missing_aims(index, passage, counts, number) for index, passage in enumerate(passages)]
         progress(total, total)
         places = {
             (at, text): place for at, each in enumerate(passages) for place, text in enumerate(sentences_of(each))
