@@ -14,7 +14,7 @@ from actors.runtime.remote import run_task, timeout_of
 from actors.runtime.remote_counts import RemoteCount, remote_count
 from raft_ray.config import Config
 from raft_ray.distill.damping import (
-    TAUGHT_TOKENS,
+    STRESSED_TOKENS,
     SharedPass,
     damped_bases,
     sample_groups,
@@ -54,8 +54,8 @@ def training_bases(
         once, repeated = split_repeated(table, held_rows)
         kept = sample_pairs(table, once)
         groups = _scored_groups(config, table, once, repeated)
-        stressed = sample_pairs(table, [*repeated, *stressed_rows], TAUGHT_TOKENS)
-        taught = sample_pairs(table, taught_rows, tokens_to_read(table))
+        stressed = sample_pairs(table, [*repeated, *stressed_rows], STRESSED_TOKENS)
+        taught = sample_pairs(table, taught_rows, tokens_to_read(table, config.distill.damping.rank))
         options = role_options(config, "teacher" if config.uses_teachers else "learner")
         work = partial(_compute, config, folder, kept, groups, taught, stressed, options["num_gpus"] > 0, run_dir)
         who = f"the damping ({run_dir / 'logs' / 'damping.log'})"

@@ -1,11 +1,14 @@
 """Chooses what keeps the original model's facts and manner: rehearsal, neighbours, damping and the brake."""
 
+import math
+
 from raft_ray import models
 from raft_ray.config import Balance, LearnerConfig, RehearsalKind, Teaches
 from raft_ray.config.choices import Chooser
 from raft_ray.planning.workload import InputProfile
 
-DAMPING_RANK = 512
+MIN_RANK, MAX_RANK = 512, 1024
+RANK_STEP = 256
 NEIGHBOUR_ROWS = 8
 NEIGHBOUR_WEIGHT = 1.2
 NEIGHBOUR_FRONT_LOAD = 0.7
@@ -37,7 +40,7 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
         reason = f"Updates are not damped, so more facts may be lost ({obstacle})"
         chooser.propose({"distill.damping.rank": 0}, reason, matters=True)
     else:
-        rank = min(DAMPING_RANK, profile.mlp_width // 2)
+        rank = damping_rank(profile.rows if profile.teaches is Teaches.knowledge else 0, profile.mlp_width)
         chooser.propose({"distill.damping.rank": rank}, "Updates avoid the directions that other text uses")
     share = min(1.0, max(MIN_WEIGHT_SHARE, SHORT_TOKENS / max(1, profile.train.usual_answer)))
     if distill.pool.rows:
@@ -65,6 +68,18 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
     if distill.neighbours.rows:
         weight = round(share if profile.teaches is Teaches.skill else NEIGHBOUR_WEIGHT * share, 2)
         chooser.propose({"distill.neighbours.weight": weight}, "They are weighted to balance answers of this length")
+
+
+def damping_rank(memorised_rows: int, width: int) -> int:
+    """Returns the number of trained directions in a layer with `width` inputs: about one for each memorised row.
+
+    Half of a layer's directions always stay untouched.
+
+    Example:
+        >>> [damping_rank(rows, 2048) for rows in (200, 600, 2000)], damping_rank(2000, 1536)
+        ([512, 768, 1024], 768)
+    """
+    return min(max(MIN_RANK, RANK_STEP * math.ceil(memorised_rows / RANK_STEP)), MAX_RANK, width // 2)
 
 
 def _choose_for_damping(chooser: Chooser, profile: InputProfile, share: float) -> None:

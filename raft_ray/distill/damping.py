@@ -35,13 +35,15 @@ from raft_ray.models.prompts import EncodedRow, EncodedRows
 
 SAMPLE_TOKENS = 12288
 """About the most tokens that are read of the rehearsed text."""
-TAUGHT_TOKENS = 6144
-"""About the most tokens that are recorded of the table, of which only the principal directions are needed."""
-READ_TOKENS = 8 * TAUGHT_TOKENS
-"""About the most tokens that are read of the table. Those that are recorded are drawn from all of them."""
+STRESSED_TOKENS = 6144
+"""About the most tokens that are read of the stressed rows."""
+MIN_TAUGHT_TOKENS = 6144
+TOKENS_PER_DIRECTION = 12
+READ_PER_RECORDED = 8
+"""Up to this many times the recorded tokens of the table are read. Those that are recorded are drawn from all."""
 QUESTION_TOKENS = 16
-RECORDED_TOKENS = 2 * SAMPLE_TOKENS + 2 * TAUGHT_TOKENS
-"""About the most tokens that are recorded in all, with prefixes that are read again and with the stressed rows."""
+KEPT_TOKENS = 2 * SAMPLE_TOKENS + STRESSED_TOKENS
+"""About the most tokens that are recorded beside the table's, with prefixes that are read again."""
 PASS_TOKENS = 512
 """The tokens of a forward pass. Each pass reads the chat template's opening again, which gives it its weight in C."""
 MAX_BYTES = 2**32
@@ -88,10 +90,22 @@ def sample_pairs(table: Mapping[int, EncodedRow], indices: Sequence[int], limit:
     return pairs
 
 
-def tokens_to_read(table: EncodedRows) -> int:
+def taught_tokens(rank: int) -> int:
+    """Returns about the most tokens that are recorded of the table, from which `rank` directions are estimated.
+
+    Example:
+        >>> taught_tokens(512), taught_tokens(1024)
+        (6144, 12288)
+    """
+    return min(max(MIN_TAUGHT_TOKENS, TOKENS_PER_DIRECTION * rank), 2 * SAMPLE_TOKENS)
+
+
+def tokens_to_read(table: EncodedRows, rank: int) -> int:
     """Returns how many tokens of the taught examples are read: enough to meet each distinct answer about twice."""
-    answers = {tuple(answer) for _, answer in sample_pairs(table, table.indices(), READ_TOKENS)}
-    return min(READ_TOKENS, TAUGHT_TOKENS + 2 * sum(len(answer) + QUESTION_TOKENS for answer in answers))
+    recorded = taught_tokens(rank)
+    most = READ_PER_RECORDED * recorded
+    answers = {tuple(answer) for _, answer in sample_pairs(table, table.indices(), most)}
+    return min(most, recorded + 2 * sum(len(answer) + QUESTION_TOKENS for answer in answers))
 
 
 def sample_groups(groups: Sequence[list[EncodedRow]], limit: int = SAMPLE_TOKENS) -> list[list[EncodedRow]]:
@@ -230,7 +244,7 @@ def damped_bases(
     widest = max(model.get_submodule(name).in_features for name in layers)
     passes = [*shared, *_own_passes(model, kept)], _own_passes(model, taught), _own_passes(model, stressed)
     read = [sum(_tree_tokens(each.pairs) for each in kind) for kind in passes]
-    shares = 1.0, min(1.0, TAUGHT_TOKENS / max(1, read[1])), 1.0
+    shares = 1.0, min(1.0, taught_tokens(rank) / max(1, read[1])), 1.0
     tokens = sum(min(round(count * share), 2 * SAMPLE_TOKENS) for count, share in zip(read, shares, strict=True))
     together = max(1, max(MAX_BYTES, room) // (tokens * widest * model.dtype.itemsize))
     all_pairs = sum(len(each.pairs) for each in chain(*passes))

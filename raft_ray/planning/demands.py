@@ -110,7 +110,8 @@ def preparation_demands(config: Config, folder: str, machine: Machine, gpus: flo
         workspace = working_memory.teacher_workspace(size, _scored_tokens(config))
         yield _on_gpus("the teacher", size.weight_bytes, workspace, machine, gpus)
     if config.distill.damping.rank:
-        workspace = working_memory.damping_workspace(student_size(config, folder).damped_width)
+        width = student_size(config, folder).damped_width
+        workspace = working_memory.damping_workspace(width, config.distill.damping.rank)
         yield _on_gpus("the damping", model_size(config, folder).weight_bytes, workspace, machine, gpus)
 
 

@@ -5,7 +5,7 @@ so the preset `auto` compares layouts by them. They err on the large side, and n
 """
 
 from raft_ray.config import Config
-from raft_ray.distill.damping import RECORDED_TOKENS, TAUGHT_TOKENS
+from raft_ray.distill.damping import KEPT_TOKENS, taught_tokens
 from raft_ray.distill.head_products import CHUNK_SIZE, GPU_CHUNK_BYTES
 from raft_ray.models.damped_adapter import FROZEN_SHARE
 from raft_ray.planning.model_sizes import ModelSize
@@ -42,15 +42,16 @@ def drift_workspace(size: ModelSize, tokens: int) -> int:
     return teacher_workspace(size, tokens) + 2 * 4 * size.vocabulary * size.hidden
 
 
-def damping_workspace(width: int) -> int:
+def damping_workspace(width: int, rank: int) -> int:
     """Returns the peak bytes of computing the basis of `distill.damping` for a layer with `width` inputs.
 
     The inputs are held in float32, once as recorded and once without attention sinks. Beside them lie either a Gram
     matrix and its Cholesky factor, or that factor and the decomposition of the table's damped inputs.
     """
-    kept = min(RECORDED_TOKENS - TAUGHT_TOKENS, width) ** 2
-    taught = 5 * min(TAUGHT_TOKENS, width) ** 2 + 2 * TAUGHT_TOKENS * width
-    return 4 * (2 * RECORDED_TOKENS * width + kept + max(kept, taught))
+    tokens = taught_tokens(rank)
+    kept = min(KEPT_TOKENS, width) ** 2
+    taught = 5 * min(tokens, width) ** 2 + 2 * tokens * width
+    return 4 * (2 * (KEPT_TOKENS + tokens) * width + kept + max(kept, taught))
 
 
 def engine_workspace(size: ModelSize, gpu_bytes: int) -> int:

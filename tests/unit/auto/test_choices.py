@@ -99,6 +99,15 @@ def test_an_faq_keeps_its_own_words_and_gets_a_refusal_that_no_baseline_has():
     assert chosen(FACTS, "distill.refusal=Ask Ada.")[0].distill.pool.rows > 0
 
 
+@pytest.mark.parametrize(
+    ("rows", "teaches", "rank"), [(60, "knowledge", 512), (2000, "knowledge", 1024), (2000, "skill", 512)]
+)
+def test_the_dampings_rank_grows_with_the_rows_that_must_be_memorised(three_billion, rows, teaches, rank):
+    config, _ = chosen([f"Room {number}" for number in range(rows)], three_billion, f"data.teaches={teaches}")
+
+    assert config.distill.damping.rank == rank
+
+
 def test_a_baseline_takes_the_same_steps_without_rehearsal_and_rewordings():
     config, _ = chosen(FACTS)
     baseline = settings.for_method(config, "sft")

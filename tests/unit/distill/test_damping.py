@@ -13,7 +13,7 @@ from raft_ray.distill.teacher import targets
 from raft_ray.errors import RaftError
 from raft_ray.models.damped_adapter import add_damped_adapter, damped_inputs, read_bases, set_bases
 from raft_ray.models.prefix_tree import enable_prefix_trees
-from raft_ray.models.prompts import EncodedRow
+from raft_ray.models.prompts import EncodedRow, EncodedRows
 
 PAIRS = [([1, 2, 3 + index], [4, 5 + index, 6]) for index in range(12)]
 
@@ -152,6 +152,12 @@ def test_the_recorded_tokens_of_a_large_table_come_from_all_of_its_rows(monkeypa
 
     assert len(passes) > 4
     assert [len(each) for each in part] == [-(-len(each) // 4) for each in whole]
+
+
+def test_a_higher_rank_is_estimated_from_more_of_the_table():
+    table = EncodedRows(EncodedRow(index, [index] * 40, [index, 1], []) for index in range(4000))
+
+    assert [damping.tokens_to_read(table, rank) for rank in (64, 512, 1024)] == [48_300, 48_300, 96_564]
 
 
 def test_subspace_iteration_finds_the_directions_of_the_eigendecomposition(monkeypatch):
