@@ -9,6 +9,7 @@ inputs (`raft_ray.runs.stage_inputs`) are the same.
 
 import shlex
 import time
+from contextlib import nullcontext
 from dataclasses import replace
 from functools import partial
 from pathlib import Path
@@ -19,6 +20,7 @@ from actors.distill.trial import try_model
 from actors.evaluate.evaluation import measure, recorded
 from actors.evaluate.new_wordings import has_wordings, with_new_wordings, with_stored_wordings
 from actors.evaluate.results import check_inputs, check_same_models, described, measured_before, write_evaluation
+from actors.generation.engines import shared_engines
 from actors.question_stage import write_questions
 from actors.refine.fallback import fetch_fallback
 from actors.refine.gap_stage import measure_gap
@@ -71,11 +73,18 @@ def run(config: Config, *, tables: RunTables | None = None) -> Path:
     if plan.config.eval.enabled:
         check_inputs(plan.config, with_stored_wordings(plan, Path(plan.config.run.dir)).test)
     with running(plan.config, plan, trainings=_trainings(plan).values()) as (bars, run_dir):
-        rows = refined_rows(plan.config, plan, bars, run_dir)
-        texts = synthesise(plan.config, plan, rows, bars, run_dir, run_dir)
-        models, failed = _train(plan, rows, texts, bars, run_dir)
-        _evaluate(plan, rows, models, failed, bars, run_dir)
+        texts = _written_examples(plan, bars, run_dir)
+        models, failed = _train(plan, texts, bars, run_dir)
+        _evaluate(plan, texts.rows, models, failed, bars, run_dir)
     return _report(plan.config, run_dir)
+
+
+def _written_examples(plan: Prepared, bars: Bars, run_dir: Path) -> Synthesis:
+    """Refines the rows and writes the training's other texts, on one start of the engine."""
+    config = plan.config
+    # The compatibility gap is measured between the two, by a model that needs the engine's room.
+    with nullcontext() if config.refine.gap else shared_engines():
+        return synthesise(config, plan, refined_rows(config, plan, bars, run_dir), bars, run_dir, run_dir)
 
 
 def _trainings(plan: Prepared) -> dict[str, tuple[Config, Path]]:
@@ -109,9 +118,7 @@ def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: st
         measure_gap(config, out, bars.track("Stage 1: compatibility gap"))
 
 
-def _train(
-    plan: Prepared, rows: data.RowTable, texts: Synthesis, bars: Bars, run_dir: Path
-) -> tuple[dict[str, str], dict[str, str]]:
+def _train(plan: Prepared, texts: Synthesis, bars: Bars, run_dir: Path) -> tuple[dict[str, str], dict[str, str]]:
     """Trains the method and then its baselines. Returns the models' folders, and why any baseline failed."""
     config = plan.config
     models = {"base": whole_path(settled(config.eval.base)) if config.eval.base else plan.folder}
@@ -123,7 +130,7 @@ def _train(
         print_lines([f"The model is in {run_dir / 'model'}; {following}"])
     for name, (baseline, place) in baselines:
         with recorded(name, failed, bars, ResumeError):
-            models[name] = train_method(baseline, plan, rows, bars, run_dir, place)
+            models[name] = train_method(baseline, plan, texts.rows, bars, run_dir, place)
     return models | {main: trained}, failed
 
 
@@ -239,7 +246,7 @@ def prepare(config: Config, *, tables: RunTables | None = None) -> None:
     config, tables = write_questions(config, Scope.ALL, tables)
     plan = settle(config, Scope.ALL, tables)
     with running(plan.config, plan, trainings=_trainings(plan).values()) as (bars, run_dir):
-        synthesise(plan.config, plan, refined_rows(plan.config, plan, bars, run_dir), bars, run_dir, run_dir)
+        _written_examples(plan, bars, run_dir)
     folder = shlex.quote(str(run_dir))
     print_lines([f"Read and correct the examples: raft-ray export {folder} examples.xlsx"])
     print_lines([f"Or train on them as they are:  raft-ray run {folder} --resume"])

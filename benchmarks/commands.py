@@ -66,16 +66,16 @@ TIMED = {
     "api.ask": Timed("api.ask(run, [row['question'] for row in rows], max_new_tokens=16)", 2000, is_python=True),
     "api.load_config": Timed("api.load_config('auto', ['data.train=' + table])", 50_000, is_python=True),
     "api.grade": Timed(
-        "for row in rows: api.grade(row['question'], 'I believe: ' + row['answer'], row['answer'])", 300, is_python=True
+        "for row in rows: api.grade(row['question'], 'I believe: ' + row['answer'], row['answer'])", 130, is_python=True
     ),
     "api.check_rewrite": Timed(
         "for row in rows: api.check_rewrite(row['question'], row['answer'], 'I believe: ' + row['answer'])",
-        300,
+        130,
         is_python=True,
     ),
     "api.check_rewording": Timed(
         "for row in rows: api.check_rewording(row['question'], row['answer'], 'Tell me: ' + row['question'])",
-        300,
+        130,
         is_python=True,
     ),
 }

@@ -15,7 +15,8 @@ import asyncio
 import math
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, contextmanager, suppress
+from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from functools import cached_property
 from itertools import count
@@ -101,20 +102,46 @@ def plan_pool(config: Config, name: str) -> PoolPlan:
     return PoolPlan(name, model, folder, section.actors, own)
 
 
+class _RunningPools:
+    """The pools that run at one time. Pools of other plans end them, since those may need their GPUs."""
+
+    def __init__(self) -> None:
+        self._plans: list[PoolPlan] = []
+        self._handles: dict[str, Any] = {}
+
+    def of(self, plans: Sequence[PoolPlan], run_dir: str) -> dict[str, Any]:
+        """Returns an `EnginePool` for each plan, by model name."""
+        if list(plans) != self._plans:
+            self.close()
+            self._plans = list(plans)
+            overlapped = sum(plan.engines for plan in plans) > 1
+            for plan in plans:
+                actor: Any = ray.remote(EnginePool).options(**no_cpu_options(), **on_node(), **plan.restarts)
+                self._handles[plan.name] = actor.remote(plan, sized_by(plan.resources, overlapped=overlapped), run_dir)
+        return self._handles
+
+    def close(self) -> None:
+        """Ends the pools, and with them their engines."""
+        for handle in self._handles.values():
+            ray.kill(handle)
+        self._plans, self._handles = [], {}
+
+
+_shared: ContextVar[_RunningPools] = ContextVar("shared")
+
+
+@contextmanager
+def shared_engines() -> Iterator[None]:
+    """Lets consecutive stages in the block use the same engines, if their plans agree. No other model may need room."""
+    with closing(_RunningPools()) as pools, _shared.set(pools):
+        yield
+
+
 @contextmanager
 def engine_pools(plans: Sequence[PoolPlan], run_dir: str) -> Iterator[dict[str, Any]]:
-    """Starts an `EnginePool` per plan and yields the handles by model name. Pools and vLLM engines end with the
-    block."""
-    overlapped = sum(plan.engines for plan in plans) > 1
-    pools = {}
-    for plan in plans:
-        actor: Any = ray.remote(EnginePool).options(**no_cpu_options(), **on_node(), **plan.restarts)
-        pools[plan.name] = actor.remote(plan, sized_by(plan.resources, overlapped=overlapped), run_dir)
-    try:
-        yield pools
-    finally:
-        for handle in pools.values():
-            ray.kill(handle)
+    """Yields an `EnginePool` for each plan, by model name. They end with the block, or with `shared_engines`."""
+    with closing(_RunningPools()) as own:
+        yield _shared.get(own).of(plans, run_dir)
 
 
 class EngineActor:

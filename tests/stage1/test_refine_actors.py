@@ -175,6 +175,31 @@ def test_small_models_compute_in_an_engines_process_with_all_its_cores_and_start
     assert place()[0] == os.getpid()
 
 
+def test_stages_share_an_engine_until_another_model_or_the_end_of_the_block_needs_its_room(tmp_path: Path) -> None:
+    import os
+
+    import psutil
+
+    from actors.generation.engines import shared_engines, single_model
+    from raft_ray.models.small_models import computed
+
+    config = make_config(tmp_path / "run", [])
+    config.refine.models["other"] = RefineModelConfig(path=TINY)
+
+    def engine_of(name: str) -> psutil.Process:
+        with single_model(config, name, config.run.dir) as generate:
+            generate([Request([{"role": "user", "content": "a"}])], temperature=0.0, max_new_tokens=1, seed=0)
+            return psutil.Process(computed(lambda _: [os.getpid()], [0])[0])
+
+    with shared_engines():
+        first = engine_of("self")
+        assert engine_of("self") == first
+        other = engine_of("other")
+        first.wait(timeout=30)
+        assert other.is_running()
+    other.wait(timeout=30)
+
+
 def test_what_cannot_start_ends_stage_1_with_its_own_words(tmp_path: Path) -> None:
     (tmp_path / "model").mkdir()
     (tmp_path / "model" / "config.json").write_text("{}", encoding="utf-8")
