@@ -50,7 +50,7 @@ CLUSTER: dict[str, str] = {
     # Of actors; each may import all of raft_ray but the command line.
     "self_test": "run distill runtime",
     "compare": "run run_context question_stage settle stage2 distill evaluate runtime",
-    "run": "run_context question_stage settle stage2 refine synthesis distill evaluate runtime",
+    "run": "run_context question_stage settle stage2 refine synthesis generation distill evaluate runtime",
     "run_context": "distill engine runtime",
     "question_stage": "settle synthesis runtime",
     "settle": "migration runtime",

@@ -286,7 +286,7 @@ def test_a_baseline_whose_training_fails_keeps_no_other_method_from_its_own(
     config.run.dir, config.refine.enabled = str(tmp_path), False
     for name, value in (
         ("settle", lambda *_: replace(prepared(config), others=baselines(config))),
-        ("synthesise", lambda *_: None),
+        ("synthesise", lambda *_: SimpleNamespace(rows=RowTable())),
         ("train_student", lambda *_: "r"),
         ("running", lambda *_, **__: nullcontext((Bars(Console(quiet=True)), tmp_path))),
         ("refined_rows", lambda *_: RowTable()),
