@@ -5,7 +5,8 @@
 Each is timed in a new process, imports included. The functions that train or evaluate are timed through their commands,
 which only call them. Those commands have the preset `smoke`, whose model computes next to nothing, so that their time
 is raft-ray's own. The commands that only read have the preset `auto` with its default model. Every ratio is a time
-divided by that of importing PyTorch and transformers, which any trainer has to do.
+divided by that of importing PyTorch and transformers, which any trainer has to do. `serve` and `scale` read no table,
+and are left out.
 """
 
 import argparse
