@@ -33,7 +33,7 @@ def measure(student: Student, config: Config, turns: int, file: Path) -> dict[st
     table, _ = encode(config, models.source(config.model), read_table(str(file), config.data, split="train"))
     encoded = time.perf_counter()
 
-    rows, tokens, depth = list(table.values()), config.learner.max_tokens_per_microbatch, tree_depth(student.model)
+    rows, tokens, depth = list(table.values()), config.learner.planned_tokens, tree_depth(student.model)
     batches = make_micro_batches(rows, None, total=turns, tokens=tokens, share_prompt=True, tree_depth=depth)
     weights = {parameter.data_ptr() for parameter in student.parameters()}
     kept: dict[int, int] = {}

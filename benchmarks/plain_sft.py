@@ -42,7 +42,7 @@ def fine_tune(config: Config, rate: float) -> Any:
     student, optimizer = Student(model, temperature=1.0), make_optimizer(learner, model.parameters())
     for step in track(range(order.steps), f"SFT at {rate:g}", transient=True):
         rows = [table[sample.row] for sample in order.batch_of(step)]
-        tokens, depth = learner.max_tokens_per_microbatch, tree_depth(model)
+        tokens, depth = learner.planned_tokens, tree_depth(model)
         for batch in make_micro_batches(
             rows, None, total=len(rows), tokens=tokens, share_prompt=False, tree_depth=depth
         ):
@@ -84,7 +84,7 @@ def main() -> None:
         print(json.dumps({"model": str(arguments.run), "accuracy": accuracy(own, config, test)}), flush=True)
     base = models.load_model(models.source(config.model), config.model, torch.float32).eval()
     pairs = json.loads((arguments.run / "base_answers.json").read_text())[:: arguments.drift_every]
-    reference = DriftReference(base, pairs, tokens=config.teacher.tokens)
+    reference = DriftReference(base, pairs, tokens=config.teacher.planned_tokens)
     for rate in arguments.rates:
         model = fine_tune(config, rate)
         result = {"lr": rate, "accuracy": accuracy(model, config, test), "drift": reference.compare(model).kl}

@@ -97,7 +97,7 @@ def child(role: str, overrides: list[str]) -> None:
     for _ in work(small, models.resolve("random:tiny"), 64):
         pass
     config = settings.load("raft", overrides)
-    tokens = config.learner.max_tokens_per_microbatch if role == "learner" else config.teacher.tokens
+    tokens = config.learner.planned_tokens if role == "learner" else config.teacher.planned_tokens
     stages = work(config, models.resolve(config.model.path), tokens)
     next(stages)
     gc.collect()

@@ -71,7 +71,6 @@ run:
     - learner.num_workers
     - learner.zero_stage
     - learner.max_tokens_per_microbatch
-    - learner.gradient_checkpointing
     - learner.lora.rank
     - learner.lora.base
     - learner.lora.target_modules

@@ -25,11 +25,8 @@ teacher:
 
 learner:
   num_gpus: 0.6
-  # Nothing is split on one GPU, but stage 2 keeps 4 bytes of gradients per parameter, stage 1 up to 8. Less memory
-  # comes from the next two as well.
+  # Nothing is split on one GPU, but stage 2 keeps 4 bytes of gradients per parameter, stage 1 up to 8.
   zero_stage: 2
-  gradient_checkpointing: true
-  max_tokens_per_microbatch: 4096
   schedule: cosine
   warmup_steps: 10
 

@@ -53,7 +53,7 @@ def score_with_base(
     passes: list[tuple[list[Trajectory], list[Pair]]] = []
     for part in by_batch.values():
         pairs = [(teacher_prompt(table, each.info.sample_id, config), each.token_ids.tolist()) for each in part]
-        for group in forward_passes(pairs, config.teacher.tokens, tree_depth):
+        for group in forward_passes(pairs, config.teacher.planned_tokens, tree_depth):
             passes.append(([part[i] for i in group], [pairs[i] for i in group]))
     # Reduce before the first pass: later, a finished rank would block here while another gathers parameters.
     idle = most(len(passes)) - len(passes) if config.learner.zero_stage == 3 else 0

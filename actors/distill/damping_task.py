@@ -116,7 +116,7 @@ def _compute(
     targets = partial(group_targets, model, config, output_identity(model, folder))
     shared = [SharedPass([(row.prompt, list(row.response)) for row in rows], partial(targets, rows)) for rows in groups]
     # Otherwise the teacher would pad a group, or read it in several passes.
-    if shared and all(_is_one_tree(model, each.pairs, config.teacher.tokens) for each in shared):
+    if shared and all(_is_one_tree(model, each.pairs, config.teacher.planned_tokens) for each in shared):
         kept = []
     else:
         shared = []

@@ -272,7 +272,10 @@ class Flow:
             actor.now(Activity.IDLE)
             was_idle = self._generated.empty()
             first = await self._teachers.while_alive(actor, self._generated.get)
-            work = [first, *self._generated.companions(first, self._config.teacher.tokens, self._teachers.placed)]
+            work = [
+                first,
+                *self._generated.companions(first, self._config.teacher.planned_tokens, self._teachers.placed),
+            ]
             actor.batch = first.batch
             try:
                 if was_idle or first.batch.failures:  # Otherwise it has answered a moment ago.

@@ -298,7 +298,7 @@ class Rank:
                 self._call(partial(pipeline.measures_rate.remote, done, BATCHES, rate))
 
         general = general_pairs(models.load_chat(self.task.folder, self.config.model))
-        probe = FirstStep(self.deepspeed_engine, general, learner.max_tokens_per_microbatch)
+        probe = FirstStep(self.deepspeed_engine, general, learner.planned_tokens)
         effect = wanted_effect(self.task.order.steps, is_damped=self.config.distill.damping.rank > 0)
         rate = measure_rate(probe, probe_batches(self.table), guess=learner.lr, effect=effect, progress=report)
         report(BATCHES, rate)
@@ -381,7 +381,7 @@ class Rank:
             [row for row, _ in mine],
             [sample for _, sample in mine] if stream.scored else None,
             total=int(self._all_reduce_sum([float(len(mine))])[0]) + left_out,
-            tokens=self.config.learner.max_tokens_per_microbatch,
+            tokens=self.config.learner.planned_tokens,
             share_prompt=self.share_prompt,
             stream=stream,
             tree_depth=tree_depth(self.student.model),
@@ -390,7 +390,7 @@ class Rank:
 
     def _joined(self, batches: list[MicroBatch]) -> list[MicroBatch]:
         """Returns the step's micro-batches as one prefix tree if they fit into one on all ranks, and else unchanged."""
-        joined = join_streams(batches, self.config.learner.max_tokens_per_microbatch)
+        joined = join_streams(batches, self.config.learner.planned_tokens)
         return batches if self.all_reduce_max(int(joined is None)) or joined is None else [joined]
 
     def _keeps_graphs(self, batches: list[MicroBatch]) -> bool:

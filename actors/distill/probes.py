@@ -155,7 +155,7 @@ class DriftMeter:
             return mean_answer_loss(head, hidden_nD, pairs)
 
     def _hidden(self, pairs: Sequence[Pair]) -> torch.Tensor:
-        tokens = self._learner.max_tokens_per_microbatch
+        tokens = self._learner.planned_tokens
         with evaluating(self._engine):
             hidden = self._engine(lambda student: response_hidden(student.model, pairs, tokens=tokens)).float()
         # ZeRO-3 has prefetched parameters for a backward pass. None can be gathered until they are released.

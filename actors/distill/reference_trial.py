@@ -47,4 +47,6 @@ def _score_ways(
     use_threads(config.teacher.threads)
     model = load_teacher(config, folder, on_gpu=on_gpu)
     rows = len(pairs[min(pairs)])
-    return choose_reference(list(pairs), lambda turns: follow_rate(model, pairs[turns], config.teacher.tokens), rows)
+    return choose_reference(
+        list(pairs), lambda turns: follow_rate(model, pairs[turns], config.teacher.planned_tokens), rows
+    )

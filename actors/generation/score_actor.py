@@ -99,7 +99,7 @@ class ScoreActor:
         """
         if self.reference is None:
             self.reference = DriftReference(
-                self.model, pairs, tokens=self.config.teacher.tokens, identity=self.identity
+                self.model, pairs, tokens=self.config.teacher.planned_tokens, identity=self.identity
             )
             return asdict(self.reference.unchanged())
         return asdict(self.reference.compare(self.model))
@@ -112,7 +112,7 @@ class ScoreActor:
     def choose(self, batch: int) -> None:
         """Records the loaded model's most likely choices for one batch of multiple-choice questions."""
         name, questions = self.batches[batch]
-        self.chosen[name] += choose(self.model, questions, limit=self.limit, tokens=self.config.teacher.tokens)
+        self.chosen[name] += choose(self.model, questions, limit=self.limit, tokens=self.config.teacher.planned_tokens)
 
     def measure(self) -> dict[str, Any]:
         """Returns the loaded model's `choice_scores`, once it has chosen in every batch."""
@@ -131,4 +131,4 @@ class ScoreActor:
         self.batches = [(name, some) for name, part in parts.items() for some in equal_parts(part, BATCH_SIZE)]
 
     def _mean_log_likelihoods(self, pairs: list[Pair]) -> list[float]:
-        return mean_log_likelihoods(self.model, pairs, tokens=self.config.teacher.tokens)
+        return mean_log_likelihoods(self.model, pairs, tokens=self.config.teacher.planned_tokens)

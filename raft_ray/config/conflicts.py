@@ -128,7 +128,7 @@ def _learners(config: Config) -> Iterator[str]:
         yield "$learner.offload: ranks have whole weights at $learner.zero_stage; set it to 3"
     if states and stage < 2:
         yield "$learner.offload: $learner.zero_stage keeps all gradients on the GPU as well; set learner.zero_stage=2"
-    if inputs and (not learner.gradient_checkpointing):
+    if inputs and not learner.may_checkpoint:
         yield "$learner.offload: would offload each layer's weights too; set learner.gradient_checkpointing=true"
     if weights and (not states):
         yield "$learner.offload: weights lie in host memory only where their optimizer does; add optimizer"

@@ -15,6 +15,9 @@ from raft_ray.config.kinds import (
     ZeroStage,
 )
 
+PASS_TOKENS = 4096
+"""The tokens of a forward pass on a CPU, and the tokens for which a memory plan leaves room on a GPU."""
+
 
 class TeacherPlace(StrEnum):
     """Which processes hold the teacher (`teacher.place`)."""
@@ -189,8 +192,9 @@ class TeacherConfig:
     reference_dropout: DecayRate = 0.0
     """Share of the rows, drawn anew in each epoch, of which the teacher of `raft` is not shown the answer."""
     on_long_reference: OnLongReference = OnLongReference.error
-    tokens: PositiveInt = 4096
-    """Tokens per forward pass (padded)."""
+    tokens: PositiveInt | None = None
+    """The most tokens per forward pass, counting padding. Null takes 4,096 on a CPU, and on a GPU as many as its free
+    memory allows."""
     num_cpus: ResourceUnits = 1.0
     """Logical CPUs that Ray reserves for each process."""
     num_gpus: ResourceUnits = 0.0
@@ -205,6 +209,11 @@ class TeacherConfig:
     reference: ShowReference = ShowReference.template
     reference_turns: PositiveInt = 2
     """How many earlier turns show the reference with `teacher.reference=turn`, and the most that `auto` tries."""
+
+    @property
+    def planned_tokens(self) -> int:
+        """The tokens of a forward pass whose size does not follow from a GPU's free memory."""
+        return self.tokens or PASS_TOKENS
 
     @property
     def earlier_turns(self) -> int:
@@ -282,8 +291,9 @@ class LearnerConfig:
     """Steps during which the learning rate rises linearly."""
     schedule: Schedule = Schedule.constant
     """How the learning rate goes after the warm-up: `linear` and `cosine` fall to 0. With rehearsal, try `linear`."""
-    max_tokens_per_microbatch: PositiveInt = 4096
-    """Tokens per micro-batch, counting padding, and counting a prefix that rows share once."""
+    max_tokens_per_microbatch: PositiveInt | None = None
+    """The most tokens per micro-batch, counting padding, and counting a prefix that rows share once. Null takes 4,096
+    on a CPU, and on a GPU as many as its free memory allows."""
     share_prompt: bool | None = None
     """Answer and response of a row share one pass over the prompt: less work. Null does so where a measurement at the
     start finds that the model computes the same; true refuses a model that does not. Learners and teachers also
@@ -292,8 +302,9 @@ class LearnerConfig:
     """Keep the dropout that the model's own config has. Without it, losses do not depend on chance or packing."""
     lora: LoraConfig = field(default_factory=LoraConfig)
     graphs: Graphs = Graphs.auto
-    gradient_checkpointing: bool = False
-    """Compute each layer again in the backward pass, which saves memory and costs time."""
+    gradient_checkpointing: bool | None = None
+    """Compute each layer again in the backward pass, which saves memory and costs time. Null does so on a GPU for as
+    few layers as each step needs, and never on a CPU."""
     offload: list[Offload] = field(default_factory=list)
     """What lies in host memory: some of `optimizer`, `parameters`, `activations`. Less GPU memory, slower steps."""
     liger: bool = False
@@ -331,6 +342,16 @@ class LearnerConfig:
     """A row is learned once the student gives its whole answer this probability in two epochs in a row. It is then
     left out of more and more epochs, and the training ends soon after all rows are learned, unless `eval.every` is
     set. Null trains every row in every epoch."""
+
+    @property
+    def planned_tokens(self) -> int:
+        """The tokens of a micro-batch whose size does not follow from a GPU's free memory."""
+        return self.max_tokens_per_microbatch or PASS_TOKENS
+
+    @property
+    def may_checkpoint(self) -> bool:
+        """Whether layers may be computed again in the backward pass, so that a memory plan can count on it."""
+        return self.num_gpus > 0 if self.gradient_checkpointing is None else self.gradient_checkpointing
 
 
 @dataclass

@@ -45,7 +45,7 @@ class ReusingTeacher:
 
     def __init__(self, model: Any, config: Config, table: Mapping[int, EncodedRow], identity: Any) -> None:
         self._model, self._config, self._table, self._identity = model, config, table, identity
-        self._score = partial(score, model, top_k=config.distill.top_k, tokens=config.teacher.tokens)
+        self._score = partial(score, model, top_k=config.distill.top_k, tokens=config.teacher.planned_tokens)
         self._known: dict[_Key, TopK] = {}
         self._groups = {(row.row, row.response): group for group in stored_groups(config, table) for row in group}
         self._free_tokens = _room(config.distill) - sum(len(response) for _, response in self._groups)
@@ -118,7 +118,7 @@ def group_targets(model: Any, config: Config, identity: Any, rows: Sequence[Enco
     """Returns the concatenated `ids`, `logprobs` and `masses` of a group of stored responses, by way of the cache."""
     prompts = [row.teacher_prompt for row in rows]
     responses = [row.response for row in rows]
-    top_k, tokens = config.distill.top_k, config.teacher.tokens
+    top_k, tokens = config.distill.top_k, config.teacher.planned_tokens
 
     def compute() -> dict[str, np.ndarray]:
         scored = score(model, prompts, list(map(np.array, responses)), top_k=top_k, tokens=tokens)

@@ -88,7 +88,7 @@ def as_trained(model: Any, config: Config, adapter: str | None) -> Any:
         load_adapter(model, adapter, allow_pickle=config.model.allow_pickle, lora=learner.lora)
     if training_dtype(config) is torch.bfloat16 and not learner.num_gpus:
         attend_in_float32(model)
-    if learner.gradient_checkpointing:
+    if learner.gradient_checkpointing or (learner.may_checkpoint and model.supports_gradient_checkpointing):
         checkpoint_layers(model)
     return model
 

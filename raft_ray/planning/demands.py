@@ -79,12 +79,14 @@ def estimated_plan(config: Config, folder: str, machine: Machine) -> Plan:
     length = memory.row_tokens(config, size.context)
     fuses = machine.has_bfloat16 or config.model.dtype is Dtype.float32
     # The batch size may be chosen later, so a micro-batch counts as full.
-    tokens = max(memory.microbatch_tokens(config, length), config.learner.max_tokens_per_microbatch)
+    tokens = max(memory.microbatch_tokens(config, length), config.learner.planned_tokens)
     learner = working_memory.learner_workspace(config, size, tokens, length, fuses_attention=fuses)
     config = memory.with_planned_sync(config, folder, teacher, machine)
     activations = Activations(
         learner=learner + memory.learner_holdings(config, folder).beside,
-        teacher=working_memory.teacher_workspace(model_size(config, teacher), max(config.teacher.tokens, length)),
+        teacher=working_memory.teacher_workspace(
+            model_size(config, teacher), max(config.teacher.planned_tokens, length)
+        ),
         # New weights arrive in parts, outside vLLM's share. An engine that wakes takes them before its KV cache.
         engine=0 if config.takes_turns else size.incoming_bytes,
     )
@@ -134,7 +136,7 @@ def engine_demand(config: Config, folder: str, machine: Machine) -> Demand:
 
 
 def _scored_tokens(config: Config) -> int:
-    return max(config.teacher.tokens, config.model.context or 0)
+    return max(config.teacher.planned_tokens, config.model.context or 0)
 
 
 def _on_gpus(part: str, weights: int, workspace: int, machine: Machine, gpus: float) -> Demand:

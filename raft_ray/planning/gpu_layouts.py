@@ -20,7 +20,6 @@ LayoutKeys = dict[str, Any]
 
 _ON_GPU: LayoutKeys = {
     "learner.zero_stage": 2,
-    "learner.gradient_checkpointing": True,
     "sync.backend": SyncBackend.auto,
     "sync.adapter": SyncAdapter.auto,
     "refine.batch": 256,

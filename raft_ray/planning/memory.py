@@ -158,7 +158,7 @@ def make_plan(config: Config, folder: str, teacher: str, machine: Machine, *, pa
         settle_meta_attention(other)
     length = longest_row(config, model)
     held = learner_holdings(config, folder)
-    tokens = {"learner": microbatch_tokens(config, length), "teacher": max(config.teacher.tokens, length)}
+    tokens = {"learner": microbatch_tokens(config, length), "teacher": max(config.teacher.planned_tokens, length)}
     lines = {"learner": _peaks(lambda n: _training(config, model, n, length, held)[0], length, tokens["learner"])}
     if config.uses_rollouts:
         scores = partial(scoring_bytes, other, length=length, top_k=config.distill.top_k)
@@ -424,7 +424,7 @@ def row_tokens(config: Config, model_context: int | None) -> int:
 def microbatch_tokens(config: Config, length: int) -> int:
     """Returns the most tokens whose activations a learner rank holds at once, for sequences of `length` tokens."""
     learner, distill = config.learner, config.distill
-    limit = max(learner.max_tokens_per_microbatch, length)
+    limit = max(learner.planned_tokens, length)
     # The scored rows of all streams are shared out together, so one rank may get more than its share of the table's.
     scored = learner.global_batch_size + distill.rehearsal.rows + distill.neighbours.rows
     table = min(learner.global_batch_size, -(-scored // learner.num_workers)) * length

@@ -203,7 +203,7 @@ def _fit_micro_batches(chooser: Chooser, folder: str, room: int) -> None:
     config = chooser.config
     size = model_size(config, folder)
     length = row_tokens(config, size.context)
-    usual = tokens = config.learner.max_tokens_per_microbatch
+    usual = tokens = config.learner.planned_tokens
     while tokens > MIN_MICRO_BATCH and learner_workspace(config, size, tokens, length, fuses_attention=True) > room:
         tokens //= 2
     if tokens < usual:

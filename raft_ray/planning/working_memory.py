@@ -24,7 +24,7 @@ def learner_workspace(config: Config, size: ModelSize, tokens: int, length: int,
     """
     scores = 0 if fuses_attention else 3 * 4 * size.heads * length
     layer = size.itemsize * (6 * size.mlp_width + 12 * _attention_width(size) + 2 * length) + scores
-    kept = size.itemsize * size.hidden if config.learner.gradient_checkpointing else layer
+    kept = size.itemsize * size.hidden if config.learner.may_checkpoint else layer
     logits = 4 * max(GPU_CHUNK_BYTES, 4 * CHUNK_SIZE * size.vocabulary)
     head_gradients = 0 if config.trains_adapter else 2 * 4 * size.vocabulary * size.hidden
     # No gradient flows through the layers below a damped update.

@@ -67,7 +67,7 @@ def measured(configs, folder, store, rank, ranks):
             torch.manual_seed(rank)
             engine = make_engine(config, folder, checked=False)
             if measures:
-                probe = FirstStep(engine, general, learner.max_tokens_per_microbatch)
+                probe = FirstStep(engine, general, learner.planned_tokens)
                 rate = measure_rate(probe, [batch, batch], guess=learner.lr, effect=effect)
             for _ in range(2):
                 train_step(engine, own, balancer=EmaBalancer(), ranks=ranks, keep_graph=True, reduce=list)

@@ -316,7 +316,7 @@ def test_the_presets_of_a_gpu_fit_it(
     assert [need.role for need in gpu.needs] == roles
     assert gpu.sum() < 0.96 * size
     if run.learner.graphs is Graphs.two_pass:
-        assert plan.most["learner.max_tokens_per_microbatch"] >= run.learner.max_tokens_per_microbatch
+        assert plan.most["learner.max_tokens_per_microbatch"] >= run.learner.planned_tokens
     # Keys and values of several whole rows.
     context, kept = MIN_CONTEXT, 2 * 2 * values["num_key_value_heads"] * values["num_hidden_layers"] * 128
     assert gpu.needs[1].kv_cache > 8 * context * kept
