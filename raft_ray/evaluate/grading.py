@@ -1,7 +1,8 @@
 """Grades a written response to a domain question by each measure of `eval.domain_metric` that reads text.
 
 The rules of `contains` and `exact` are in `raft_ray.matching.right_answers`, and `entailment` asks a model in
-`raft_ray.evaluate.inference`. This module compares lists as sets, and gives no credit for a copied passage.
+`raft_ray.evaluate.inference`. This module compares lists as sets, grades a worked solution by its final result, and
+gives no credit for a copied passage.
 """
 
 import re
@@ -21,6 +22,7 @@ from raft_ray.matching.faq_parts import without_markup
 from raft_ray.matching.item_lists import lists_same_items, split_items
 from raft_ray.matching.normalise import visible
 from raft_ray.matching.options import Options
+from raft_ray.matching.worked_solutions import reaches_result
 from raft_ray.models.entailment import nli_model, reads
 
 _ASKS_FOR_MARKUP = re.compile(r"(?i)html|markup|\btags?\b|<\w")
@@ -52,6 +54,8 @@ class Grader:
             response, answers = without_markup(response), plain
         if any(map(options.is_choice, answers)):
             return self._states(response, answers, options)
+        if not options.are_exclusive and (is_reached := reaches_result(response, answers, options.prompt)) is not None:
+            return is_reached
         if not any(answer_kind(answer) is AnswerKind.formal for answer in answers):
             response = max((without_copied_passage(response, options.prompt, answer) for answer in answers), key=len)
 
