@@ -23,7 +23,7 @@ BELOW: dict[str, str] = {
     # Of raft_ray: what each room may import, beside itself.
     "cli": "serving review documents synthesis api auto compare checks report evaluate refine generation planning "
     "distill runs models data config base",
-    "serving": "api models data config base",
+    "serving": "api planning models data config base",
     "api": "documents synthesis auto checks report evaluate refine runs models data matching config base",
     "auto": "synthesis generation planning distill models data matching config base",
     "compare": "checks report evaluate runs models data config base",

@@ -3,6 +3,7 @@
 import os
 import shutil
 import socket
+from importlib.util import find_spec
 from pathlib import Path
 from types import SimpleNamespace
 
@@ -12,11 +13,13 @@ from http_status import free_port
 from transformers import AutoTokenizer
 from typer.testing import CliRunner
 
+from benchmarks.layouts import write_shapes
 from raft_ray.cli import app
 from raft_ray.config import settings
 from raft_ray.data.chats.tools import read_tools
 from raft_ray.data.taught_rows import Taught, TaughtRow
-from raft_ray.serving.vllm_server import TOOL_PARSERS, tool_flags
+from raft_ray.serving.vllm_server import TOOL_PARSERS, server_command, tool_flags
+from raft_ray.system.machine import GIB, Machine
 
 AWKWARD = "Say \"hi\" 'so' {{ 7 * 7 }} %} \\n\nGrüße 🙂"
 
@@ -47,6 +50,36 @@ def test_the_server_is_private_and_has_the_runs_precision(serve):
     assert (server.value("--host"), server.value("--dtype")) == ("127.0.0.1", "float32")
     assert server.env["VLLM_NO_USAGE_STATS"] == "1"
     assert not {"--tool-call-parser", "--chat-template", "--trust-remote-code"} & set(server.command)
+
+
+def test_the_server_compiles_no_sampler_unless_the_user_asks_for_it(serve, monkeypatch):
+    monkeypatch.delenv("VLLM_USE_FLASHINFER_SAMPLER", raising=False)
+    assert serve().env["VLLM_USE_FLASHINFER_SAMPLER"] == "0"
+
+    monkeypatch.setenv("VLLM_USE_FLASHINFER_SAMPLER", "1")
+    assert serve().env["VLLM_USE_FLASHINFER_SAMPLER"] == "1"
+
+
+def test_the_servers_module_is_not_deprecated(serve):
+    source = Path(find_spec(serve().value("-m")).origin).read_text()
+
+    assert '__name__ == "__main__"' in source
+    assert "DeprecationWarning" not in source
+
+
+@pytest.mark.parametrize(
+    ("size", "gpu", "held", "share"), [("0.6B", 80, 0, 0.15), ("8B", 24, 0, 0.92), ("4B", 24, 8, 0.62)]
+)
+def test_the_server_takes_the_gpu_memory_that_it_can_use_and_that_is_free(
+    tmp_path, monkeypatch, size, gpu, held, share
+):
+    machine = Machine(64 * GIB, [gpu * GIB, 8 * GIB], held=[held * GIB, 0])
+    monkeypatch.setattr("raft_ray.serving.vllm_server.has_cpu_vllm", lambda: False)
+    monkeypatch.setattr("raft_ray.serving.vllm_server.usable_machine", lambda: machine)
+    config = settings.load("raft", ["model.context=768", "model.dtype=bfloat16"])
+    command = server_command(config, Path(write_shapes(tmp_path)[size]))
+
+    assert float(command[command.index("--gpu-memory-utilization") + 1]) == share
 
 
 def test_keys_change_the_run_and_flags_go_to_vllm(serve):
