@@ -18,6 +18,7 @@ steps, so the oldest step never starves.
 """
 
 import logging
+import math
 from dataclasses import replace
 from functools import partial
 from itertools import islice
@@ -387,9 +388,23 @@ class Flow:
             return self.evaluation.take() if self._phase in (None, Phase.evaluating) else None
         if not self._config.samples or self._phase not in (None, Phase.sampling):
             return None
-        if self._config.merges_steps and self._rollouts.placed == 1:
+        config, engines = self._config, self._rollouts.placed
+        if config.merges_steps and config.rollout.num_gpus and not (self._in_bursts and engines == 1):
+            return self._take_for_gpu(engines)
+        if config.merges_steps and engines == 1:
             return self.ledger.take_admitted(waits=self._in_bursts)
-        return self.ledger.take(self._rollouts.placed, self._config.rollout.batch_rows)
+        return self.ledger.take(engines, config.rollout.batch_rows)
+
+    def _take_for_gpu(self, engines: int) -> RolloutBatch | None:
+        """Takes an engine's share of all steps that the staleness bound admits, where sampling overlaps with training.
+
+        A GPU takes about as long for a hundred responses as for a few, so a step is cut only if there are more engines
+        than steps. A single engine samples half of the steps while the learners train on the other half.
+        """
+        steps = self._config.sync.max_staleness + 1
+        if engines >= steps:
+            return self.ledger.take(math.ceil(engines / steps))
+        return self.ledger.take_admitted(math.ceil(steps / max(2, engines)), waits=True)
 
     def _release(self) -> None:
         """Wakes the idle rollout actors that were told to shut down, so that they exit.

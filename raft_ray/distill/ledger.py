@@ -120,20 +120,24 @@ class Ledger:
             self._remaking.discard((batch.step, batch.index))
         return None
 
-    def take_admitted(self, *, waits: bool = False) -> RolloutBatch | None:
-        """Returns one batch of all rows whose responses may be generated now without exceeding `max_staleness`.
+    def take_admitted(self, steps: int | None = None, *, waits: bool = False) -> RolloutBatch | None:
+        """Returns one batch of the steps whose responses may be generated now without exceeding `max_staleness`.
 
         A requeued batch is returned first, by itself.
 
         Args:
-            waits: hand out no new rows while the learners have any left, so that the batch is as large as it can be.
+            steps: the most steps in the batch; by default all that the bound can admit.
+            waits: hand out no smaller batch while the learners have rows left.
         """
         if self._back:
             return self.take(1)
-        if waits and self._version in self._records and not (self._cut and self._cut[0].step == self._version):
+        window = self.capacity.max_staleness + 1
+        steps = steps or window
+        first = self._cut[0].step if self._cut else self._next_step
+        if waits and self._version in self._records and first + steps > self._version + window:
             return None
         parts: list[RolloutBatch] = []
-        while (part := self.take(1)) is not None:
+        while len(parts) < steps and (part := self.take(1)) is not None:
             parts.append(part)
         if len(parts) < 2:
             return parts[0] if parts else None

@@ -515,3 +515,33 @@ async def test_waiting_for_a_node_is_no_failed_start(
     with nullcontext() if lives else pytest.raises(RaftError, match="failed twice in a row"):
         await running.shard(0)
     assert len(running.made) == (1 if lives else MAX_FAILED_STARTS)
+
+
+@pytest.mark.parametrize(
+    ("gpus", "actors", "staleness", "in_bursts", "rows"),
+    [
+        (0.25, 1, 7, True, [32, 32]),
+        (1, 1, 7, False, [16] * 4),
+        (1, 1, 1, False, [4] * 16),
+        (1, 3, 7, False, [12] * 5 + [4]),
+        (1, 4, 1, False, [2] * 32),
+        (1, 2, 0, False, [2] * 32),
+        (0, 2, 7, False, [2] * 32),
+    ],
+)
+async def test_engines_on_gpus_share_out_the_steps_that_the_staleness_admits(
+    start: Start, monkeypatch: pytest.MonkeyPatch, gpus: float, actors: int, staleness: int, in_bursts: bool, rows: Any
+) -> None:
+    calls = []
+
+    async def generate(actor: Actor, batch: RolloutBatch) -> Any:
+        calls.append(len(batch.sample_ids))
+        return await actor._generate(batch)
+
+    monkeypatch.setattr(flow, "samples_in_bursts", lambda _: in_bursts)
+    keys = (f"rollout.num_gpus={gpus}", f"rollout.actors={actors}", f"sync.max_staleness={staleness}")
+    running = start(64, *keys, generate=generate)
+    for step in range(16):
+        await running.settled()
+        assert all(0 <= step - info.version <= staleness for info in await running.train(step))
+    assert calls == rows
