@@ -8,6 +8,7 @@
 
 Who waits for whom: no rollout is dispatched while parts are open, and the learners publish nothing before the decision.
 So all answers are of version v, and rollouts are what they would be without. A part whose actor dies is asked again.
+If too many of the domain's answers are cut off, those are asked again with more room, which later versions get too.
 
 Version 0, the original model, comes first: its answers to general prompts, on which drift is measured, lie in
 `evaluations_base.json`. Evaluations before version v are on record when the checkpoint of step v is written; its own is
@@ -29,10 +30,13 @@ from actors.distill.model_export import adapter_folder_of, move_model
 from raft_ray.config import Config, EvalConfig, Keep
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.evaluate.answers import Answer
+from raft_ray.evaluate.token_limits import MAX_RAISES, next_limit
 from raft_ray.evaluate.validation import (
+    BATCH_SIZE,
     Question,
     ValidationSet,
     best,
+    best_trained,
     evaluation_line,
     format_merit,
     kept_steps,
@@ -79,19 +83,30 @@ class Decision:
 
 
 class ValidationRound:
-    """Tracks the pending questions and the answers while one step's weights are evaluated during training."""
+    """Tracks the pending questions and the answers while one step's weights are evaluated during training.
 
-    def __init__(self, version: int, asked: ValidationSet) -> None:
+    Args:
+        least_limit: the token limit of the domain's answers that earlier versions have needed.
+    """
+
+    def __init__(self, version: int, asked: ValidationSet, least_limit: int = 0) -> None:
         self.version, self.asked, self.begun = version, asked, time.perf_counter()
         self.answers: dict[int, Answer] = {}
-
-        def cut(one: Question) -> Question:
-            return replace(one, limit=min(one.limit, asked.context - len(one.prompt)))
-
-        self._open = deque(
-            ValidationBatch(version, {i: cut(asked.questions[i]) for i in part}) for part in asked.parts()
-        )
+        self._domain = [index for index, one in enumerate(asked.questions) if one.kind == "domain"]
+        self._first_limit = max((asked.questions[index].limit for index in self._domain), default=0)
+        self.domain_limit = max(self._first_limit, least_limit)
+        self._open = deque(map(self._batch, asked.parts()))
         self.total = sum(len(part.questions) for part in self._open)
+        self.most_left = self.total + MAX_RAISES * len(self._domain)
+        """An upper bound of the answers yet to come, which falls with every batch that is answered."""
+
+    def _batch(self, indices: list[int]) -> ValidationBatch:
+        questions = {index: self.asked.questions[index] for index in indices}
+        return ValidationBatch(self.version, {i: replace(one, limit=self._limit(one)) for i, one in questions.items()})
+
+    def _limit(self, question: Question) -> int:
+        wanted = self.domain_limit if question.kind == "domain" else question.limit
+        return min(wanted, self.asked.context - len(question.prompt))
 
     def take(self) -> ValidationBatch | None:
         return self._open.popleft() if self._open else None
@@ -102,6 +117,19 @@ class ValidationRound:
 
     def answered(self, part: ValidationBatch, answers: list[Answer]) -> None:
         self.answers |= zip(part.questions, answers, strict=True)
+        self.most_left -= len(answers)
+        if self.complete:
+            self._ask_with_more_room()
+
+    def _ask_with_more_room(self) -> None:
+        """Raises the domain's token limit if needed, and requeues the cut answers that gain room by it."""
+        questions = self.asked.questions
+        cut = {i: self._limit(questions[i]) for i in self._domain if self.answers.get(i, Answer()).truncated}
+        self.domain_limit = next_limit(self.domain_limit, self._first_limit, len(cut), len(self._domain))
+        again = [index for index, limit in cut.items() if self._limit(questions[index]) > limit]
+        for index in again:
+            del self.answers[index]
+        self._open += (self._batch(again[start : start + BATCH_SIZE]) for start in range(0, len(again), BATCH_SIZE))
 
     @property
     def complete(self) -> bool:
@@ -135,14 +163,15 @@ class Validation:
         """Starts and returns the evaluation of `version`, or returns None if it is not due or already recorded."""
         self.going = None
         if self.questions is not None and self._config.evaluates(version, self._steps) and version not in self.lines:
-            self.going = ValidationRound(version, self.questions)
+            earlier = (line.get("token_limit", 0) for step, line in self.lines.items() if step < version)
+            self.going = ValidationRound(version, self.questions, max(earlier, default=0))
         return self.going
 
     def unanswered(self, version: int) -> float:
-        """Returns the number of questions that `version` has yet to answer; infinite before its evaluation begins."""
-        if version in self.lines:
+        """Returns the most answers that `version` may yet have to write; infinite before its evaluation begins."""
+        if version in self.lines or (self.going and self.going.complete):
             return 0
-        return self.going.total - len(self.going.answers) if self.going else math.inf
+        return self.going.most_left if self.going else math.inf
 
     def base_pairs(self) -> list[Pair] | None:
         """Returns the original model's (prompt ids, response ids) on general prompts, or None before it has
@@ -162,6 +191,8 @@ class Validation:
         seconds, found = time.perf_counter() - going.begun, going.asked.measure(going.answers)
         if loss is not None:
             found["loss"] = loss
+        else:
+            found["token_limit"] = going.domain_limit
         line = evaluation_line(going.version, found, drift, self.lines.get(0), seconds=seconds)
         self._records.add_evaluation(line)
         self.lines[going.version] = line
@@ -169,17 +200,20 @@ class Validation:
     def decision(self, version: int) -> Decision:
         """Decides from the evaluations up to `version` whether to keep its weights and whether to stop training."""
         lines = [line for step, line in self.lines.items() if step <= version]
-        chosen = best(lines, self._asked.max_drift)
+        chosen, trained = best(lines, self._asked.max_drift), best_trained(lines, self._asked.max_drift)
         ends = version < self._steps and stops(lines, self._asked)
         if self._asked.keep is Keep.best and chosen is not None:
             keeps = _folder(self._run_dir, version) if chosen["step"] == version and version not in self._kept else None
             said, before = reason(chosen, self._asked.max_drift), self.lines[0]
-            if merit(chosen) <= merit(before):
+            if chosen is before:
+                said = f"the original model, whose validation score is {format_merit(before)}"
+                said += f"; the best trained weights reach only {format_merit(trained)}" if trained else ""
+            elif merit(chosen) <= merit(before):
                 said += f"; no better than the original model's {format_merit(before)}"
             return Decision(keeps, ends, chosen["step"], said)
         why, most = [], self._asked.max_drift
-        if ends and chosen is not None:
-            since = f"no better evaluation since step {chosen['step']} (eval.patience={self._asked.patience})"
+        if ends and trained is not None:
+            since = f"no better evaluation since step {trained['step']} (eval.patience={self._asked.patience})"
             why.append(f"training stopped: {since}")
         if (ends or version == self._steps) and most and self.lines[version]["drift"] > most:
             why.append(f"these weights are beyond eval.max_drift={most:g}, which eval.keep=best would heed")
@@ -258,7 +292,7 @@ def best_model(run_dir: Path, step: int) -> Path:
     if folder.exists():
         return folder
     model = run_dir / "model"
-    if (found := read_trained(model)) is not None and (found.weights_of or found.steps) == step:
+    if (found := read_trained(model)) is not None and found.kept_step == step:
         return model
     raise RaftError(
         f"{folder}: the best model so far is not there; put it back, or go on with eval.keep=last and "

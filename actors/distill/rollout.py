@@ -88,7 +88,7 @@ class RolloutActor(WeightReceiver):
             completions = self._engine.generate([each.prompt for each in asked], max_new_tokens=limits, temperature=0.0)
         texts = [self._chat.text(each.token_ids) for each in completions]
         return [
-            Answer(text, each.token_ids, each.truncated, question.correct(text, is_cut=each.truncated))
+            question.graded(Answer(text, each.token_ids, each.truncated))
             for question, each, text in zip(asked, completions, texts, strict=True)
         ]
 

@@ -13,7 +13,7 @@ from actors.engine.completions import Completer
 from actors.runtime.cluster import log_to_file
 from actors.runtime.remote_counts import RemoteCount
 from raft_ray import models as sources
-from raft_ray.config import Config
+from raft_ray.config import Config, DomainMetric
 from raft_ray.config.references import shown
 from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
@@ -21,10 +21,18 @@ from raft_ray.evaluate.domain_grader import DomainGrader, Marks
 from raft_ray.evaluate.facts_kept import FACTS_CONTEXT
 from raft_ray.evaluate.grading import Grader, written_metric
 from raft_ray.evaluate.judged import Answered, domain_cases, open_cases
-from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, recall_part, text_part, unanswerable_part
+from raft_ray.evaluate.learning_scores import (
+    GradedResponse,
+    accuracy_part,
+    hidden_context_part,
+    recall_part,
+    text_part,
+    unanswerable_part,
+)
 from raft_ray.evaluate.questions import KINDS, RECALL, ROW_KINDS, UNANSWERABLE, AnswerId, Questions, sampled
 from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.evaluate.table_questions import question_source
+from raft_ray.evaluate.token_limits import highest_limit, next_limit
 from raft_ray.evaluate.versions import VLLM
 from raft_ray.generation.cache import CachedGenerate, Store, across_runs
 from raft_ray.generation.named_models import shared_identity
@@ -41,6 +49,8 @@ _OPENING = 32
 """Spare tokens of an answer, for the words with which a model opens it."""
 _TEMPLATE = 128
 """Spare context tokens, since later models' chat templates may be longer than the first model's."""
+_ANSWERABLE = ("domain", RECALL)
+"""The kinds of questions whose token limit grows if it cuts many answers off."""
 
 
 class EvalActor:
@@ -48,10 +58,13 @@ class EvalActor:
 
     Args:
         store: the run's cache of texts, in which a resumed evaluation finds its answers.
+        least_limit: the token limit of the domain's answers that models which were evaluated earlier have needed.
     """
 
-    def __init__(self, folder: str, config: Config, asked: Questions, store: Store) -> None:
+    def __init__(self, folder: str, config: Config, asked: Questions, store: Store, least_limit: int = 0) -> None:
         self.folder, self.config, self.asked, self.store = folder, config, asked, store
+        self.domain_limit = max(config.eval.domain_max_new_tokens, least_limit)
+        """The token limit of the domain's answers. It only grows, from one model to the next too."""
 
     def start(self) -> list[int]:
         """Tokenise the questions and start the engine. Returns how many questions each batch has."""
@@ -70,6 +83,8 @@ class EvalActor:
         needed = _TEMPLATE + max(
             len(self.prompts[key]) + limit * (3 if key.turn else 1) for key, limit in self.token_limits.items()
         )
+        highest = highest_limit(self.config.eval.domain_max_new_tokens)
+        needed = max([needed, *(_TEMPLATE + len(ids) + highest for key, ids in self.prompts.items() if _grows(key))])
         if self.config.eval.facts_rows != 0:
             needed = max(needed, FACTS_CONTEXT + (self.config.eval.ifeval_max_new_tokens if model.thinking else 0))
         if earlier := self.asked.earlier:
@@ -79,7 +94,7 @@ class EvalActor:
             needed = max(needed, longest_prompt + self.earlier_limit)
         if self.asked.has_contexts:
             longest_prompt = max(len(self.chat.prompt(request.chat)) for request in self._open_book_requests())
-            needed = max(needed, longest_prompt + self.config.eval.domain_max_new_tokens)
+            needed = max(needed, longest_prompt + highest)
         self.context = min(sources.model_context(folder, model), needed)
         several = self.config.eval.ifeval_samples > 1
         self.engine = Engine(folder, model, self.config.lone_engine, context=self.context, own_seeds=several)
@@ -108,6 +123,7 @@ class EvalActor:
                 self._read(chat)
         self.identity = sources.model_identity(folder)
         self.answers = dict.fromkeys(self.token_limits, Answer())
+        self.given_limits: dict[AnswerId, int] = {}
         self.marks = [Marks({metric.value: False for metric in self.grader.metrics})] * len(self.asked.domain)
         self.admitted = [False] * len(self.asked.unanswerable)
         self.recalled = [False] * len(self.asked.recall)
@@ -115,29 +131,58 @@ class EvalActor:
     def answer(self, batch: int, done: RemoteCount | None = None) -> None:
         """Answers and grades one batch of questions. Batches must be run in order.
 
+        As soon as too many of the domain's answers are cut off, those of all batches so far are written again with
+        more room (`raft_ray.evaluate.token_limits`).
+
         `done` is set to the number of answers that are written so far, counting unfinished ones in part.
         """
         announce("evaluate", "answering", batch)
         requests = {key: request for key in self.batches[batch] if (request := self._request(key))}
-        if not requests:
-            return
+        written = dict.fromkeys(requests)
+        while requests:
+            self._write(requests, done)
+            written |= dict.fromkeys(requests)
+            requests, done = self._with_more_room(), None
+        judged_together(lambda: list(map(self._grade, written)))
+
+    def _with_more_room(self) -> dict[AnswerId, Request]:
+        """Raises the domain's token limit if needed, and returns requests for the cut answers that gain room by it."""
+        asked = self.config.eval
+        if self.asked.choices and (asked.needs_choices or asked.domain_metric is DomainMetric.auto):
+            return {}  # The accuracy is that of the likeliest choices.
+        cut = [key for key in self.token_limits if _grows(key) and self.answers[key].truncated]
+        limit = self.domain_limit
+        for kind in _ANSWERABLE:
+            counts = sum(key.kind == kind for key in cut), len(getattr(self.asked, kind))
+            self.domain_limit = max(self.domain_limit, next_limit(limit, asked.domain_max_new_tokens, *counts))
+        requests = {key: request for key in cut if (request := self._request(key))}
+        return {key: request for key, request in requests.items() if request.limit != self.given_limits[key]}
+
+    def _write(self, requests: dict[AnswerId, Request], done: RemoteCount | None) -> None:
+        """Stores the loaded model's answers to `requests`, which are either all sampled or all not."""
+        self.given_limits |= {key: request.limit or 0 for key, request in requests.items()}
         is_sampled = sampled(next(iter(requests)), self.config.eval)
         temperature = self.config.eval.temperature or (ifeval.SAMPLES_TEMPERATURE if is_sampled else 0.0)
         seed = self.config.run.seed if temperature else 0
-        sampling = Sampling(temperature=temperature, max_new_tokens=self.context, seed=seed)
+        # The context depends on the table, so it must stay out of the key under which other runs find these answers.
+        longest = max(self.given_limits[key] for key in requests)
+        sampling = Sampling(temperature=temperature, max_new_tokens=longest, seed=seed)
         generate: Generate = Completer(self.engine, self.chat, self.context, is_sampled, done.set if done else None)
         if self.is_base:
             generate = across_runs(generate, self.cache_key())
         for key, completion in zip(requests, self._cached(generate, list(requests.values()), sampling), strict=True):
             self.answers[key] = Answer(completion.text, completion.token_ids or [], completion.truncated)
-        judged_together(lambda: list(map(self._grade, requests)))
 
     def _request(self, key: AnswerId) -> Request | None:
         """Returns a question's request with its limit cut to the context, or None if its prompt leaves no room."""
-        before = [self.answers[key._replace(turn=turn)].text for turn in range(key.turn)]
+        before = self._earlier_turns(key)
         chat = self.asked.chat(key, before)
         room = self.context - len(self.chat.prompt(chat) if before else self.prompts[key])
-        return Request(chat, key.sample, limit=min(self.token_limits[key], room)) if room > 0 else None
+        limit = self.domain_limit if _grows(key) else self.token_limits[key]
+        return Request(chat, key.sample, limit=min(limit, room)) if room > 0 else None
+
+    def _earlier_turns(self, key: AnswerId) -> list[str]:
+        return [self.answers[key._replace(turn=turn)].text for turn in range(key.turn)]
 
     def _cached(self, generate: Generate, requests: Sequence[Request], sampling: Sampling) -> list[Completion]:
         """Returns the completions that the run's cache holds for the loaded model, and generates the others."""
@@ -176,8 +221,13 @@ class EvalActor:
     def answer_open_book(self, first: int) -> list[bool]:
         """Grades the loaded model on a batch of the test questions, each with its context in view."""
         batch = slice(first, first + self.config.eval.batch)
-        sampling = Sampling(temperature=0.0, max_new_tokens=self.config.eval.domain_max_new_tokens, seed=0)
-        completions = self.complete(self._open_book_requests(batch), sampling)
+        requests = [
+            Request(
+                request.chat, limit=max(1, min(self.domain_limit, self.context - len(self.chat.prompt(request.chat))))
+            )
+            for request in self._open_book_requests(batch)
+        ]
+        completions = self.complete(requests, Sampling(temperature=0.0, max_new_tokens=self.domain_limit, seed=0))
         return self.grader.grade_all([Answer(completion.text) for completion in completions], first)
 
     def _open_book_requests(self, batch: slice = slice(None)) -> list[Request]:
@@ -209,6 +259,11 @@ class EvalActor:
             # An answer without tokens means that its prompt did not fit the context.
             "too_long": {kind: sum(not self.answers[key].token_ids for key in self._of(kind)) for kind in KINDS},
             "truncated": truncated_shares(written),
+            "hidden_context": hidden_context_part(
+                (self.asked.chat(key, self._earlier_turns(key)), one.text)
+                for key, one in self.answers.items()
+                if one.token_ids
+            ),
         }
         if asked.domain:
             result |= self._domain_parts()
@@ -235,6 +290,7 @@ class EvalActor:
             for text, row in zip(texts, asked.domain, strict=True)
         ]
         parts: dict[str, Any] = {"domain": grades, "questions": question_source(self.config, asked.domain)}
+        parts["token_limit"] = self.domain_limit
         if grader.finds_declines:
             parts["declines"] = [marks.declined for marks in self.marks]
         if grader.search_grades:
@@ -290,3 +346,7 @@ class EvalActor:
     def _shown(self, answers: Iterable[Any]) -> list[Any]:
         """Selects the example answers for the report, from the same questions for every model."""
         return subset(list(answers), self.config.eval.samples, self.config.run.seed)
+
+
+def _grows(key: AnswerId) -> bool:
+    return key.kind in _ANSWERABLE

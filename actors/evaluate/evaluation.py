@@ -49,6 +49,7 @@ from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_a
 from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, earlier_part, outcomes_part
 from raft_ray.evaluate.questions import Questions, load_questions, taught_table
 from raft_ray.evaluate.subset import subset
+from raft_ray.evaluate.token_limits import highest_limit
 from raft_ray.generation.cache import CachedGenerate, Store
 from raft_ray.generation.named_models import generator_identity
 from raft_ray.models.architectures import computes_alike
@@ -100,7 +101,7 @@ def measure(
             answers.unlink(missing_ok=True)
         try:
             file = answers if "base" in models else None
-            return evaluate_models(models, config, test_rows, report, file, train, earlier)
+            return evaluate_models(models, config, test_rows, report, file, train, earlier, _most_room(known))
         except Died as error:
             if not retries or interrupts.received is not None:
                 raise
@@ -155,6 +156,7 @@ def evaluate_models(
     base_answers: Path | None = None,
     train: RowTable | None = None,
     earlier: Taught | None = None,
+    least_limit: int = 0,
 ) -> dict[str, dict[str, Any]]:
     """Evaluates models, and returns their scores by name, as `eval.json` stores them under `methods`.
 
@@ -170,6 +172,7 @@ def evaluate_models(
             exists, the base was already evaluated on these questions and is left out of the result.
         train: the training rows, from which the near facts are written, and which search looks through.
         earlier: the rows of `run.earlier` that still hold, if a training's plan has found them already.
+        least_limit: the token limit of the domain's answers that models which were evaluated earlier have needed.
 
     Raises:
         RaftError: if an actor dies or times out. The message names the actor and its node.
@@ -198,7 +201,7 @@ def evaluate_models(
         if "base" in models and config.eval.facts_rows != 0:
             file = base_answers.with_name(FACTS_FILE) if base_answers else None
             facts = FactProbe(config, train or RowTable(), file, progress, store, earlier.rows)
-        evaluation = Evaluation(models, config, asked, measured, progress, store, facts=facts)
+        evaluation = Evaluation(models, config, asked, measured, progress, store, facts=facts, least_limit=least_limit)
         evaluation.weigh()
         pairs, answered = evaluation.answer()
         if known is not None:
@@ -228,6 +231,8 @@ class Evaluation:
     probes: dict[str, Probe | None] = field(default_factory=dict)
     """vLLM's log-probabilities for one answer of each model, which `score` checks against transformers."""
     facts: FactProbe | None = None
+    least_limit: int = 0
+    """The token limit of the domain's answers that models which were evaluated earlier have needed."""
 
     def weigh(self) -> None:
         """Measures each model's weight distance from the base model, if there is one."""
@@ -249,10 +254,14 @@ class Evaluation:
         """
         rollout = self.config.lone_engine
         longest = max(self.asked.token_limits(self.config.eval).values())
+        if self.asked.domain:
+            longest = max(longest, highest_limit(self.config.eval.domain_max_new_tokens))
         options = sized_by(rollout)
-        pairs, answered = None, {}
+        pairs = None
+        answered: dict[str, Answered] = {}
         for names in self._by_engine():
-            arguments = (self.models[names[0]], self.config, self.asked, self.store)
+            least_limit = max(self.least_limit, _most_room(self.measured))
+            arguments = (self.models[names[0]], self.config, self.asked, self.store, least_limit)
             with process("EvalActor", EvalActor, arguments, options, timeout_of(self.config, "rollout")) as actor:
                 self.report("engine", 0, 1)
                 sizes = actor.call("start")
@@ -261,18 +270,9 @@ class Evaluation:
                 before = self._answers_before(actor)
                 for name in names:
                     block = self.measured[name]
-                    with _timed(block, "load"):
-                        actor.call("load", self.models[name], name == "base")
-                    with _timed(block, "answers"):
-                        report = partial(self.report, f"answers of {name}")
-                        actor.work("answer", sizes, report, counts_items=True)
+                    self._answer_with(actor, name, sizes, answered)
                     if name == "base":
                         pairs = actor.call("general_pairs") or None
-                    if self.config.eval.judges:
-                        answered[name] = actor.call("answered")
-                    with _timed(block, "score"):
-                        block |= actor.call("measure")
-                        self.probes[name] = actor.call("probe")
                     if name == "base" and self.asked.has_contexts:
                         with _timed(block, "open book"):
                             block["open_book"] = self._open_book(actor)
@@ -282,7 +282,24 @@ class Evaluation:
                     if self.facts:
                         with _timed(block, "facts"):
                             block["facts"] = self.facts.measure(actor, name, self.models[name])
+                for name in names:  # A model whose answers were cut off gets the room that a later one has needed.
+                    block = self.measured[name]
+                    if block.get("token_limit", 0) < _most_room(self.measured) and block["truncated"].get("domain"):
+                        self._answer_with(actor, name, sizes, answered)
         return pairs, answered
+
+    def _answer_with(self, actor: Process, name: str, sizes: list[int], answered: dict[str, Answered]) -> None:
+        """Loads the model `name`, has it answer all batches, and stores its scores and its answers for the judges."""
+        block = self.measured[name]
+        with _timed(block, "load"):
+            actor.call("load", self.models[name], name == "base")
+        with _timed(block, "answers"):
+            actor.work("answer", sizes, partial(self.report, f"answers of {name}"), counts_items=True)
+        if self.config.eval.judges:
+            answered[name] = actor.call("answered")
+        with _timed(block, "score"):
+            block |= actor.call("measure")
+            self.probes[name] = actor.call("probe")
 
     def _open_book(self, actor: Process) -> dict[str, Any]:
         """Returns the base's accuracy with each question's context in view, which is the ceiling of a training."""
@@ -391,6 +408,11 @@ class Evaluation:
                     report = partial(self.report, f"{judge} on answers of {name}")
                     found[name] = judge_answers(config, judge, cached, answers, report)
         return found
+
+
+def _most_room(blocks: Blocks) -> int:
+    """Returns the highest token limit with which any of these models has answered the domain's questions, or 0."""
+    return max((block.get("token_limit") or 0 for block in blocks.values()), default=0)
 
 
 def _distance(base: str, tuned: str, config: ModelConfig, threads: int | None) -> dict[str, Any] | None:

@@ -58,6 +58,8 @@ class ModelScores:
     """The share of the unanswerable test questions to which it invents an answer. It admits the others."""
     search_accuracy: float | None = None
     """The share of the answerable test questions for which the nearest training row's answer is right."""
+    hidden_context: int | None = None
+    """The number of its answers that cite a reference, a passage or a given answer which their chat lacks."""
 
 
 @dataclass(frozen=True)

@@ -30,6 +30,7 @@ from raft_ray.data.chats.tools import has_tools, split_calls
 from raft_ray.data.rows import MAX_VERBATIM_WORDS, UNREAD_SAMPLE_ROWS, too_long_to_match
 from raft_ray.distill.order import RowOrder
 from raft_ray.evaluate.grading import Grader, matched_literally
+from raft_ray.evaluate.token_limits import highest_limit
 from raft_ray.generation.embed import Embed, semantic_filter
 from raft_ray.matching.code import marked_results
 from raft_ray.matching.languages import may_be_english
@@ -70,12 +71,12 @@ def blind_filters(methods: list[Config], rows: RowTable, embedder: Callable[[str
     return notes
 
 
-def _short_limit(key: str, limit: int, tokens: list[int], effect: str) -> str | None:
+def _short_limit(key: str, limit: int, tokens: list[int], effect: str, highest: int = 0) -> str | None:
     """Returns a warning if at least a quarter of the answer lengths in `tokens` exceed the generation `limit`.
 
-    This is common when a demo preset is used with real data.
+    This is common when a demo preset is used with real data. `highest` is the room to which the limit can grow.
     """
-    if not tokens or (share := np.mean(np.array(tokens) > limit)) < 0.25:
+    if not tokens or (share := np.mean(np.array(tokens) > max(limit, highest))) < 0.25:
         return None
     return f"{key}={limit}: {share:.0%} of the answers have more tokens, up to {max(tokens):,}, and {effect}; raise it"
 
@@ -87,11 +88,12 @@ def short_rewrites(config: RefineConfig, rows: RowTable, encode: Callable[[str],
 
 
 def short_responses(config: EvalConfig, test: RowTable, encode: Callable[[str], Sized]) -> str | None:
-    """Returns a warning if many test answers are longer than `eval.domain_max_new_tokens`."""
+    """Returns a warning if many test answers are longer than the room to which `eval.domain_max_new_tokens` grows."""
     asked = [row for row in _sample(test) if not (row.choices or row.is_unanswerable)]
     tokens = [_response_tokens(row, encode) for row in asked]
-    limit = config.domain_max_new_tokens
-    return _short_limit("eval.domain_max_new_tokens", limit, tokens, "responses are scored as they are cut")
+    limit, highest = config.domain_max_new_tokens, highest_limit(config.domain_max_new_tokens)
+    effect = f"responses are cut at {highest:,} tokens at the latest"
+    return _short_limit("eval.domain_max_new_tokens", limit, tokens, effect, highest)
 
 
 def _response_tokens(row: Row, encode: Callable[[str], Sized]) -> int:

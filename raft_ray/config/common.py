@@ -260,14 +260,16 @@ class Keep(StrEnum):
 
     last = "last"
     best = "best"
-    """The weights that validate best (`eval.best_by`) within `eval.max_drift`. The earliest win a tie."""
+    """The weights that validate best (`eval.best_by`) within `eval.max_drift`. The earliest win a tie. If
+    their accuracy is clearly below the original model's, the run keeps the original weights and its verdict is red."""
 
 
 class BestBy(StrEnum):
     """The measure that is taken of the validation rows while a method trains (`eval.best_by`)."""
 
     accuracy = "accuracy"
-    """The share of right answers among those that the model writes."""
+    """The share of right answers among those that the model writes, or their text score (such as chrF) where the
+    final evaluation would take one."""
     loss = "loss"
     """The cross-entropy of the gold answers, which is much faster. IFEval and the length of answers are left out, and
     drift is measured on a few short answers unless `eval.max_drift` is set."""
@@ -282,7 +284,8 @@ class EvalConfig:
     domain_rows: PositiveInt | None = None
     """Test questions at most (a seeded subset); null takes all."""
     domain_max_new_tokens: PositiveInt = 64
-    """The token limit of an answer. Any answer that is cut off is scored as it is; the report tells their share."""
+    """The first token limit of an answer. While more than a tenth of a model's answers are cut off, they are written
+    again with four times the room, at most twice and up to 1,024 tokens or twice this limit."""
     domain_metric: DomainMetric = DomainMetric.auto
     ifeval_rows: NonNegativeInt | None = None
     """IFEval prompts (a seeded subset); null takes all 541, 0 leaves IFEval out."""

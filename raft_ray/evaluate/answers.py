@@ -26,6 +26,8 @@ class Answer:
     truncated: bool = False
     correct: bool = False
     """Whether the answer is right. Only set if it is graded immediately, as during training."""
+    text_value: float = 0.0
+    """Its partial credit from 0 to 1, if it is graded immediately and the questions have a text score."""
 
 
 def answer_lengths(answers: Sequence[Answer]) -> dict[str, float | int]:

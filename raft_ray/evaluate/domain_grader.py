@@ -6,7 +6,7 @@ from dataclasses import dataclass, field, replace
 from functools import cached_property
 from typing import NamedTuple
 
-from raft_ray.config import Config, DomainMetric, Teaches
+from raft_ray.config import Config, DomainMetric, EvalConfig, Teaches
 from raft_ray.data import Row
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.answers import Answer
@@ -40,17 +40,33 @@ class ResponseGrader:
     """Grades a response that is neither a recited row nor the refusal."""
     recitals: Recitals = field(default_factory=lambda: Recitals([]))
     refusal: str | None = None
+    text_score: TextScore | None = None
+    """The score that gives partial credit, if the questions have one."""
 
     @classmethod
     def of(cls, config: Config, asked: Questions) -> ResponseGrader:
         """Returns the grader with the measure that suits the domain's questions."""
         rules = Grader(written_metric(config.eval, asked.domain), config.eval.entailment_model)
-        return cls(rules, Recitals(asked.table), config.distill.refusal)
+        return cls(
+            rules,
+            Recitals(asked.table),
+            config.distill.refusal,
+            text_score_for(config.eval, asked.recall or asked.domain),
+        )
 
     def __call__(self, response: Answer, answers: Sequence[str], options: Options | None) -> bool:
         if self.rules.metric is not DomainMetric.exact and (known := self.by_table(response, answers)) is not None:
             return known
         return self.rules(response.text, answers, options)
+
+    def text_value(self, response: Answer, answers: Sequence[str]) -> float:
+        """Returns the partial credit of `response` from 0 to 1, or 0 if the questions have no text score."""
+        if self.text_score is None:
+            return 0.0
+        known = self.by_table(response, answers) if self.text_score is TextScore.entailed else None
+        if known is not None:
+            return float(known)
+        return score_responses(self.text_score, [response.text], [answers], entailment_model=self.rules.model)[0]
 
     def by_table(self, response: Answer, answers: Sequence[str]) -> bool | None:
         """Grades a response that recites a row or the refusal, and returns None for any other."""
@@ -66,9 +82,7 @@ class DomainGrader:
         self._grader = ResponseGrader.of(config, asked)
         self.metric = self._grader.rules.metric
         self.metrics = list(dict.fromkeys((DomainMetric.contains, DomainMetric.exact, self.metric)))
-        self.text_score = None
-        if config.eval.domain_metric is DomainMetric.auto:  # A measure that the user names stands alone.
-            self.text_score = choose_text_score(asked.recall or asked.domain, can_entail=self.model is not None)
+        self.text_score = self._grader.text_score
         may_decline = bool(asked.unanswerable) or (config.data.teaches is Teaches.knowledge and not asked.choices)
         self.finds_declines = may_decline and bool(self.model or config.distill.refusal)
         self._options = options_of(asked.domain)
@@ -78,7 +92,7 @@ class DomainGrader:
         row, options = self.asked.domain[question], self._options[question]
         correct = {metric.value: self.is_right(response, row, options, metric) for metric in self.metrics}
         declined = self.finds_declines and not correct[self.metric] and self.declines(response)
-        return Marks(correct, declined, self._text_value(response, row))
+        return Marks(correct, declined, self._grader.text_value(response, row.answers))
 
     def is_right(self, response: Answer, row: Row, options: Options, metric: DomainMetric | None = None) -> bool:
         """Returns whether `response` answers `row`, by `metric` or else by the measure that suits the test."""
@@ -110,10 +124,9 @@ class DomainGrader:
         rows, options = self.asked.domain[first:], self._options[first:]
         return judged_together(lambda: list(map(self.is_right, responses, rows, options, strict=False)))
 
-    def _text_value(self, response: Answer, row: Row) -> float:
-        if self.text_score is None:
-            return 0.0
-        known = self._grader.by_table(response, row.answers) if self.text_score is TextScore.entailed else None
-        if known is not None:
-            return float(known)
-        return score_responses(self.text_score, [response.text], [row.answers], entailment_model=self.model)[0]
+
+def text_score_for(config: EvalConfig, rows: Sequence[Row]) -> TextScore | None:
+    """Returns the score that gives partial credit for `rows`, unless none suits them or the user names a measure."""
+    if config.domain_metric is not DomainMetric.auto:
+        return None
+    return choose_text_score(rows, can_entail=config.entailment_model is not None)

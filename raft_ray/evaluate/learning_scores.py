@@ -1,13 +1,15 @@
 """Builds the parts of a model's scores in `eval.json` that stand beside its domain accuracy."""
 
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from statistics import fmean
 from typing import Any, NamedTuple
 
 from raft_ray.data import Row
+from raft_ray.data.chats.messages import Messages
 from raft_ray.evaluate.answers import Answer
 from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.text_scores import TextScore
+from raft_ray.matching.hidden_context import speaks_of_hidden_context
 from raft_ray.maths.stats import estimate
 
 KEPT_UNANSWERABLE = 30
@@ -75,6 +77,14 @@ def unanswerable_part(rows: Sequence[Row], responses: Sequence[Answer], admitted
         "admitted": list(admitted),
         "answers": subset(answers, KEPT_UNANSWERABLE, 0),
     }
+
+
+def hidden_context_part(responses: Iterable[tuple[Messages, str]]) -> dict[str, int] | None:
+    """Counts the responses that speak of a context which their chat lacks. Returns None if there are no responses."""
+    found = [
+        speaks_of_hidden_context(text, "\n".join(message["content"] for message in chat)) for chat, text in responses
+    ]
+    return {"answers": sum(found), "n": len(found)} if found else None
 
 
 def earlier_part(now: Sequence[GradedResponse], before: Sequence[GradedResponse]) -> dict[str, Any]:

@@ -411,6 +411,17 @@ MEASURES: list[Measure] = [
         shown=Shown.REPORT,
     ),
     Measure(
+        name="hidden_context",
+        path="hidden_context.answers",
+        label="answers that speak of a hidden context",
+        heading=("Hidden context", "answers"),
+        direction=Direction.LOWER,
+        notation=Notation.NUMBER,
+        sample="{n:,} answers of all kinds for hidden contexts",
+        explanation="An answer speaks of a hidden context if it cites a reference, a passage or a given answer that "
+        "its chat does not contain. Only English phrases are found.",
+    ),
+    Measure(
         name="weight_distance",
         path="weight_distance.total",
         label="weight distance",

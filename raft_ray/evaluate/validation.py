@@ -8,15 +8,19 @@
 
 Scores are those of the evaluation at the end (`domain`, `ifeval`, `answers`, `drift`), of greedy answers. With
 `eval.best_by=loss`, no domain question is answered: the learners compute the loss of the gold answers instead.
+
+The original model is a candidate for the best weights too. It wins only if the trained weights are clearly worse, since
+a few dozen questions often put a model that has improved a little behind it.
 """
 
 from __future__ import annotations
 
+import math
 import random
 from bisect import bisect
 from collections.abc import Iterable, Mapping, Sequence
 from dataclasses import dataclass, field, replace
-from statistics import fmean
+from statistics import fmean, stdev
 from typing import TYPE_CHECKING, Any
 
 from raft_ray.config import BestBy, Config, DomainMetric, EvalConfig, Keep, Teaches
@@ -28,11 +32,12 @@ from raft_ray.errors import ConfigError, DataError
 from raft_ray.evaluate import ifeval
 from raft_ray.evaluate.answer_loss import answer_pairs
 from raft_ray.evaluate.answers import Answer, answer_lengths, truncated_shares
-from raft_ray.evaluate.domain_grader import ResponseGrader
+from raft_ray.evaluate.domain_grader import ResponseGrader, text_score_for
 from raft_ray.evaluate.grading import matched_literally
 from raft_ray.evaluate.questions import Questions
 from raft_ray.evaluate.subset import subset
 from raft_ray.evaluate.table_questions import hold_out
+from raft_ray.evaluate.text_scores import TextScore
 from raft_ray.matching.options import Options, options_of
 
 if TYPE_CHECKING:
@@ -74,6 +79,11 @@ class Question:
             return ifeval.accuracies([self.ifeval], [text])["correct"][0]
         return bool(self.answers) and self.grader(Answer(text, truncated=is_cut), self.answers, self.options)
 
+    def graded(self, answer: Answer) -> Answer:
+        """Returns `answer` with its grade and its partial credit."""
+        is_correct = self.correct(answer.text, is_cut=answer.truncated)
+        return replace(answer, correct=is_correct, text_value=self.grader.text_value(answer, self.answers))
+
 
 @dataclass(frozen=True)
 class ValidationSet:
@@ -84,6 +94,8 @@ class ValidationSet:
     context: int
     gold: list[Pair] = field(default_factory=list)
     """The token ids of the prompts and gold answers whose loss is measured, in place of domain questions."""
+    may_keep_original: bool = False
+    """Whether the original weights can become the model. A baseline shows what its method does, however bad that is."""
 
     def parts(self) -> list[list[int]]:
         """Returns the indices of the questions that fit the context, in one batch per engine call."""
@@ -107,10 +119,13 @@ class ValidationSet:
                 "n": {"domain": len(self.gold), "ifeval": 0, "general": len(given["general"])},
                 "too_long": len(self.questions) - len(answers),
             }
+        grader = self._of("domain")[0][1].grader
+        scores = [one.text_value if grader.text_score else float(one.correct) for one in given["domain"]]
         return {
             "accuracy": fmean(one.correct for one in given["domain"]),
-            # No other measure is taken while a method trains.
-            "metric": self._of("domain")[0][1].grader.rules.metric.value,
+            "metric": grader.rules.metric.value,
+            **({"text_metric": grader.text_score.value, "text_score": fmean(scores)} if grader.text_score else {}),
+            **({"scores": scores} if self.may_keep_original else {}),
             "ifeval": fmean(one.correct for one in given["ifeval"]) if given["ifeval"] else None,
             "words": answer_lengths(given["general"])["words_mean"],
             "truncated": truncated_shares(given),
@@ -133,6 +148,8 @@ def evaluation_line(
     """
     found = {"step": step, **figures, "drift": drift.kl, "drift_first": drift.kl_first, "top1": drift.top1_agreement}
     base = base or found
+    # A run that an earlier release began is judged to its end by the measures that its step 0 has.
+    found = {key: value for key, value in found.items() if key in base}
     return found | {
         "of_base": {
             key: found[key] / base[key] if found[key] is not None and base[key] else None
@@ -143,16 +160,36 @@ def evaluation_line(
 
 
 def merit(line: ValidationRecord) -> float:
-    """Returns the accuracy of a line of `evaluations.jsonl`, or else its negated loss, so that higher is better."""
-    return float(-line["loss"] if line["accuracy"] is None else line["accuracy"])
+    """Returns the text score or accuracy of a line of `evaluations.jsonl`, or its negated loss. Higher is better."""
+    return float(-line["loss"] if line["accuracy"] is None else line.get("text_score", line["accuracy"]))
 
 
 def format_merit(line: ValidationRecord) -> str:
-    """Formats the accuracy of a line of `evaluations.jsonl`, or else its loss."""
-    return f"{line['loss']:.3g}" if line["accuracy"] is None else f"{line['accuracy']:.1%}"
+    """Formats the text score or accuracy of a line of `evaluations.jsonl`, or else its loss."""
+    return f"{line['loss']:.3g}" if line["accuracy"] is None else f"{merit(line):.1%}"
 
 
 def best(lines: Iterable[ValidationRecord], max_drift: float | None) -> ValidationRecord | None:
+    """Returns the line of `evaluations.jsonl` whose weights become the model with `eval.keep=best`.
+
+    That is step 0, if it is a candidate, until the `best_trained` weights are no longer clearly worse than it. Once it
+    has lost it cannot win again, so its weights need not be kept.
+    """
+    lines = sorted(lines, key=lambda line: line["step"])
+    if lines and lines[0]["step"] == 0 and "scores" in lines[0]:
+        leaders = (best_trained(lines[:count], max_drift) for count in range(1, len(lines) + 1))
+        if all(is_clearly_worse(leader, lines[0]) for leader in leaders if leader):
+            return lines[0]
+    return best_trained(lines, max_drift)
+
+
+def is_clearly_worse(line: ValidationRecord, original: ValidationRecord) -> bool:
+    """Returns whether the mean score of `line` is below the original's by more than the difference's standard error."""
+    losses = [before - now for now, before in zip(line["scores"], original["scores"], strict=True)]
+    return len(losses) > 1 and round(fmean(losses) - stdev(losses) / math.sqrt(len(losses)), 9) > 0
+
+
+def best_trained(lines: Iterable[ValidationRecord], max_drift: float | None) -> ValidationRecord | None:
     """Returns the line of `evaluations.jsonl` with the highest `merit` among those whose drift is within `max_drift`.
 
     Drift is the KL divergence from the base model. The earliest line wins a tie.
@@ -170,11 +207,11 @@ def best(lines: Iterable[ValidationRecord], max_drift: float | None) -> Validati
 def stops(lines: Sequence[ValidationRecord], asked: EvalConfig) -> bool:
     """Whether `eval.patience` evaluations have come after the best one. New facts may take many steps to the first
     right answer, which is waited for as long as the drift stays within `eval.max_drift`."""
-    chosen = best(lines, asked.max_drift)
+    chosen = best_trained(lines, asked.max_drift)
     if asked.patience is None or chosen is None:
         return False
     within = asked.max_drift is None or lines[-1]["drift"] <= asked.max_drift
-    if within and all(line["accuracy"] == 0 for line in lines):
+    if within and all(merit(line) == 0 and line["accuracy"] is not None for line in lines):
         return False
     return sum(line["step"] > chosen["step"] for line in lines) >= asked.patience
 
@@ -182,6 +219,8 @@ def stops(lines: Sequence[ValidationRecord], asked: EvalConfig) -> bool:
 def reason(chosen: ValidationRecord, max_drift: float | None) -> str:
     """Returns a phrase that explains why the weights of the `chosen` evaluation become the final model."""
     measure, rank = ("loss", "the lowest loss") if chosen["accuracy"] is None else ("accuracy", "the most accurate")
+    if "text_metric" in chosen:
+        measure, rank = TextScore(chosen["text_metric"]).label, "the highest score"
     said = f"validation {measure} {format_merit(chosen)}, drift {chosen['drift']:.3g} nats per token"
     if max_drift is None:
         return f"{rank}: {said}"
@@ -243,12 +282,14 @@ def _tokenised(config: Config, chat: Chat, asked: Questions) -> list[Question]:
 def check_matchable(asked: EvalConfig, rows: Sequence[Row]) -> str | None:
     """Returns a warning if at least half of the validation answers are too long to be matched word for word.
 
+    Answers that have a text score are not judged by such a match.
+
     Raises:
         ConfigError: instead, if validation accuracy selects the weights. It would stay at 0, and the earliest, least
             trained weights would win the tie.
     """
     long = too_long_to_match(matched_literally(asked, rows))
-    if 2 * long < len(rows):
+    if 2 * long < len(rows) or text_score_for(asked, rows):
         return None
     said = (
         f"{long:,} of {len(rows):,} validation answers have more than {MAX_VERBATIM_WORDS} words, and a response "

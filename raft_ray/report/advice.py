@@ -28,6 +28,11 @@ def advise(run: Run) -> list[str]:
     The list is empty unless the run's main method forgot known facts or earlier rows, learned little, is no better
     than search, or declines too seldom or too often.
     """
+    if at(run.evaluation.get(run.main), "weights_of") == 0:
+        return [
+            "Every validated step was worse than the original model; try a lower learner.lr, or answers that show "
+            "their working. With eval.keep=last the trained weights are kept in any case."
+        ]
     lost = _lost_facts(run)
     causes = [lost, earlier_advice(run.evaluation.get(run.main))]
     if _learned_little(run):

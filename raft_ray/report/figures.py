@@ -80,6 +80,7 @@ def evaluation_figures(run: Run) -> list[Figure | None]:
     followed = "IFEval prompts followed strictly, as a share of the original model's."
     return [
         share("Validation accuracy", "accuracy", accuracy, zero=True),
+        share("Validation text score", "text_score", "Partial credit, which chooses the best weights.", zero=True),
         curve("Validation loss", "loss", "Cross-entropy of the validation rows' answers, nats per token.", zero=True),
         curve("Drift", "drift", "From the original model on its own answers, nats per token.", zero=True),
         share("Words of general answers", "of_base.words", words, reference=1.0),

@@ -303,6 +303,8 @@ _PARTS = {
         judges=(_JUDGES, {}),
         scores=_List[StrictFloat],
     ),
+    "hidden_context": _shape("answers", "n"),
+    "token_limit": StrictInt,
     "too_long": _Dict[str, StrictInt],
     "truncated": _Dict[str, StrictFloat],
     "length": _shape("words_mean", "words_median", "n"),

@@ -60,7 +60,7 @@ def _card(config: Config, folder: Path) -> str:
     trained = read_trained(folder)
     version = trained.version if trained else __version__
     training = {
-        "Steps": trained and (trained.weights_of or trained.steps),
+        "Steps": trained and trained.kept_step,
         "Rows per step": config.learner.global_batch_size,
         "Rehearsal prompts per step": config.distill.rehearsal.rows,
         "Learning rate": f"{read_rate(folder.parent) or config.learner.lr:g} ({config.learner.schedule})",

@@ -15,7 +15,7 @@ from functools import partial
 from raft_ray.evaluate.comparison import BASE, REFERENCE, against_aim, summarise_methods
 from raft_ray.evaluate.measures import TEXT_MEASURES, Measure, Shown, find_measure, is_domain_score, measures_in
 from raft_ray.evaluate.points import ONLY
-from raft_ray.maths.stats import describe_retention
+from raft_ray.maths.stats import describe_retention, mcnemar
 from raft_ray.report.inputs import Record, Run, at
 from raft_ray.report.learned import describe_questions
 from raft_ray.report.unanswered import against_search, declines_often, invents_mostly, share_at
@@ -350,13 +350,27 @@ def verdict(main: str, methods: dict[str, Record], budget: float | None = None) 
         claims.append(Claim(source))
     if missing := _unmeasured(own, comparison["methods"][main]):
         claims.append(Claim(missing))
+    if main != BASE and own.get("weights_of") == 0:
+        failure = f"{name} made the model worse on the validation questions, so the run kept the original weights."
+        return Verdict(failure, claims, "bad")
     opening = " ".join([headline(comparison), *(_answering_faults(own) if main != BASE else [])])
+    if _cites_more(own, others.get(BASE)):
+        return Verdict(f"{opening} It has learned to speak of a context that its user cannot see.", claims, "bad")
     return Verdict(opening, claims, headline_tone(comparison))
 
 
 def run_verdict(run: Run) -> Verdict | None:
     """Returns the verdict on a run's main model, or None if the run has no evaluation."""
     return verdict(run.main, run.evaluation, run.budget) if run.evaluation else None
+
+
+def _cites_more(own: Record, base: Record | None) -> bool:
+    """Returns whether significantly more of a model's answers than of the base's speak of a hidden context.
+
+    The test takes the two models' answers to be to different questions, which can only raise its p value.
+    """
+    count, before = (at(block, "hidden_context.answers") for block in (own, base))
+    return None not in (count, before) and count > before and mcnemar(int(count), int(before)) < SIGNIFICANT
 
 
 def _answering_faults(own: Record) -> list[str]:
@@ -396,6 +410,8 @@ def _claims(
         return [_outcomes(own)]
     if measure.name == "invented":
         return [_invented(own, others)]
+    if measure.name == "hidden_context":
+        return [_hidden_context(own, others)]
     if measure.name == "drift":
         return _drift(value, comparison, trained, budget)
     if measure.name == "words":
@@ -432,6 +448,12 @@ def _invented(own: Record, others: dict[str, Record]) -> Claim:
     text = f"Of {part['n']:,} unanswerable questions, it admits {form(1 - part['invented'])} and invents an answer to "
     text += f"{form(part['invented'])}{_listed(others, 'unanswerable.invented', form)}."
     return Claim(text, "bad" if invents_mostly(own) else "even")
+
+
+def _hidden_context(own: Record, others: dict[str, Record]) -> Claim:
+    part, listed = own["hidden_context"], _listed(others, "hidden_context.answers", "{:,.0f}".format)
+    text = f"Answers that speak of a context which the user cannot see: {part['answers']:,.0f} of {part['n']:,.0f}"
+    return Claim(f"{text}{listed}.", "bad" if _cites_more(own, others.get(BASE)) else "even")
 
 
 def _unmeasured(own: Record, result: Record) -> str:

@@ -37,6 +37,11 @@ class Trained:
     why: str | None = None
     """The reason why the weights of step `weights_of` were chosen."""
 
+    @property
+    def kept_step(self) -> int:
+        """The step whose weights the model has. It is 0 for the original weights."""
+        return self.steps if self.weights_of is None else self.weights_of
+
     def write(self, folder: Path) -> None:
         said = {key: value for key, value in asdict(self).items() if value is not None}
         write_whole(folder / FILE, json.dumps(said, indent=1) + "\n")

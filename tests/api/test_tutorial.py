@@ -25,13 +25,12 @@ from raft_ray.cli import app
 from raft_ray.data.taught_rows import read_taught
 
 EXAMPLES = Path(__file__).parents[2] / "examples"
-ANSWER_TOKENS = 12
 TINY = [
     *("model.dtype=float32", "rollout.kv_cache_gib=0.125", "learner.max_steps=3", "learner.checkpoint_every=2"),
     *("refine.entailment_model=null", "eval.entailment_model=null", "teacher.reference=turn", "sync.max_staleness=0"),
     *("distill.rehearsal.prompts=domain:chemistry", "distill.neighbours.count=4", "distill.neighbours.general=8"),
     *("eval.general_rows=2", "eval.general_max_new_tokens=4", "eval.facts_rows=4", "eval.samples=12"),
-    f"eval.domain_max_new_tokens={ANSWER_TOKENS}",
+    "eval.domain_max_new_tokens=2",
     *(f"{role}.threads=1" for role in ("rollout", "teacher", "learner")),
 ]
 
@@ -54,6 +53,10 @@ def evaluated_answers(result, name):
     return {each["prompt"]: each["answer"] for each in result.evaluation["methods"][name]["answers"]}
 
 
+def token_limit(result):
+    return result.evaluation["methods"]["raft"]["token_limit"]
+
+
 def test_a_run_goes_on_with_the_gold_answers_if_the_other_writer_cannot_be_downloaded(notebook):
     assert "cannot be used, so more rows keep their gold answers" in notebook.printed
     assert "Mill Lane" in {
@@ -63,10 +66,11 @@ def test_a_run_goes_on_with_the_gold_answers_if_the_other_writer_cannot_be_downl
 
 def test_ask_gives_the_evaluations_answers(notebook):
     trained, base = (evaluated_answers(notebook.second, name) for name in ("raft", "base"))
+    limit = token_limit(notebook.second)
 
     assert trained != base
-    assert api.ask(notebook.second, trained, max_new_tokens=ANSWER_TOKENS) == list(trained.values())
-    assert api.ask(notebook.second, base, max_new_tokens=ANSWER_TOKENS, base=True) == list(base.values())
+    assert api.ask(notebook.second, trained, max_new_tokens=limit) == list(trained.values())
+    assert api.ask(notebook.second, base, max_new_tokens=limit, base=True) == list(base.values())
 
 
 def test_the_printed_command_serves_the_evaluations_answers(notebook, tmp_path):
@@ -81,7 +85,7 @@ def test_the_printed_command_serves_the_evaluations_answers(notebook, tmp_path):
             reply = client.chat.completions.create(
                 model=notebook.first.run_dir.name,
                 messages=[{"role": "user", "content": question}],
-                max_tokens=ANSWER_TOKENS,
+                max_tokens=token_limit(notebook.first),
             )
             # The random model writes parts of characters, which a server holds back at the end.
             assert reply.choices[0].message.content.rstrip("\ufffd") == answer.rstrip("\ufffd")

@@ -125,6 +125,8 @@ def test_every_model_is_measured_against_the_base(whole: Evaluated) -> None:
         assert block["ifeval"]["n"] == 3
         assert set(block["length"]) == {"words_mean", "words_median", "tokens_mean", "n"}
         assert set(block["truncated"]) == {"domain", "ifeval", "general"}
+        assert block["token_limit"] > config.eval.domain_max_new_tokens, "a random model seldom ends its turn"
+        assert block["hidden_context"] == {"answers": 0, "n": QUESTIONS + 2 * 3 + 5}
         assert 0 < block["length"]["tokens_mean"] <= 16
         assert set(block["drift"]) == {"kl", "kl_first", "top1_agreement", "tokens", "rows"}
         assert block["drift"]["rows"] == block["length"]["n"] == 5

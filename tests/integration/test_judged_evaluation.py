@@ -36,7 +36,7 @@ def _config(tmp_path: Path, url: str) -> Config:
     config.eval.judges = ["remote", "self"]
     config.eval.domain_metric = DomainMetric.judged
     config.eval.ifeval_rows = config.eval.general_rows = 0
-    config.eval.domain_max_new_tokens = 8
+    config.eval.domain_max_new_tokens = 1
     config.eval.open_max_new_tokens = 12
     config.rollout.timeout = 400.0
     for key in ("judge_prompt", "open_prompt"):
@@ -130,7 +130,7 @@ def test_every_models_answers_are_judged_by_an_endpoint_and_by_the_original_mode
     for part in ("domain", "open", "open_answers"):
         assert result["again"][part] == result["base"][part]
 
-    _check_what_was_asked(server, config, base)
+    _check_what_was_asked(server, config, base, result["base"]["token_limit"])
     stages = list(dict.fromkeys(stage for stage, _, _ in seen))
     judged = [f"{judge} on answers of {name}" for judge in config.eval.judges for name in ("base", "again")]
     assert stages[-4:] == judged
@@ -145,12 +145,12 @@ def test_every_models_answers_are_judged_by_an_endpoint_and_by_the_original_mode
             assert now[name]["usage"]["asks"] == 0
 
 
-def _check_what_was_asked(server: FaultyServer, config: Config, base: str) -> None:
+def _check_what_was_asked(server: FaultyServer, config: Config, base: str, limit: int) -> None:
     """The judge reads what transformers answers, and in the second turn the chat before it."""
     texts = [request["messages"][-1]["content"] for request in server.requests]
     assert len(texts) == 14
     question = [{"role": "user", "content": "What is 3?"}]
-    assert f"D Q: What is 3?\nR: four\nC: {_greedy(base, config, question, 8)}" in texts
+    assert f"D Q: What is 3?\nR: four\nC: {_greedy(base, config, question, limit)}" in texts
     chat = [{"role": "user", "content": "Say hi."}]
     first = _greedy(base, config, chat, 12)
     assert f"O Q: Say hi.\nR: Hi.\nC: {first}" in texts

@@ -162,8 +162,8 @@ def test_a_run_goes_on_without_a_missing_model_unless_its_measure_was_asked_for(
 @pytest.mark.usefixtures("workspace")
 def test_a_run_notes_another_language_and_a_limit_that_cuts_worked_solutions():
     assert sum("mDeBERTa" in note for note in preflight(run_config(GERMAN, DEFAULT_NLI_MODEL)).notes) == 2
-    notes = preflight(run_config(f"{FEES}\n#### 42", "null")).notes
-    assert any(note.startswith("eval.domain_max_new_tokens=8: 100%") for note in notes)
+    notes = preflight(run_config(f"{FEES}\n#### 42", "null", "eval.domain_max_new_tokens=1")).notes
+    assert any(note.startswith("eval.domain_max_new_tokens=1: 100%") for note in notes)
 
 
 @pytest.mark.usefixtures("workspace")

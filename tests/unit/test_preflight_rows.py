@@ -144,26 +144,32 @@ def test_long_answers_that_no_response_repeats_are_told_where_words_count(tmp_pa
     assert notes(long, PLAIN, PLAIN) == notes({**long, "answers": ["that"]}) == []
 
 
-@pytest.mark.parametrize("key", ["refine.max_new_tokens", "eval.domain_max_new_tokens"])
-def test_a_limit_of_tokens_that_many_answers_exceed_is_told(tmp_path: Path, key: str) -> None:
-    rows: list[dict[str, object]] = [{"prompt": "Why?", "answer": "because " * 15}, PLAIN, OTHER]
+@pytest.mark.parametrize(
+    ("key", "short", "enough"), [("refine.max_new_tokens", 10, 100), ("eval.domain_max_new_tokens", 1, 10)]
+)
+def test_a_limit_of_tokens_that_many_answers_exceed_is_told(tmp_path: Path, key: str, short: int, enough: int) -> None:
+    rows: list[dict[str, object]] = [{"prompt": "Why?", "answer": "because " * 17}, PLAIN, OTHER]
 
     def notes(limit: int) -> list[str]:
         config = on_rows(tmp_path, rows, "refine.enabled=true", f"{key}={limit}")
         config.data.test, config.eval.enabled = config.data.sources[0], True
         return [note for note in preflight(config).notes if note.startswith(key)]
 
-    (note,) = notes(10)
-    assert note.startswith(f"{key}=10: 33% of the answers have more tokens, up to ")
-    assert notes(100) == []
+    (note,) = notes(short)
+    assert note.startswith(f"{key}={short}: 33% of the answers have more tokens, up to ")
+    assert notes(enough) == []
 
 
 @pytest.mark.parametrize("key", ["eval.keep=best", "eval.patience=2"])
-def test_long_answers_choose_no_weights(tmp_path: Path, key: str) -> None:
-    def watched(answer: str, *keys: str) -> Config:
+def test_long_answers_choose_no_weights_by_a_literal_match(tmp_path: Path, key: str) -> None:
+    def validated(answer: str, *keys: str) -> Config:
         rows = [{"prompt": f"Why {number}?", "answer": answer} for number in range(4)]
         return on_rows(tmp_path, rows, "eval.every=1", "eval.validation_rows=2", *keys)
 
+    def watched(answer: str, *keys: str) -> Config:
+        return validated(answer, "eval.domain_metric=contains", *keys)
+
+    assert preflight(validated("because " * 21, key)).notes == []  # A text score gives partial credit.
     said = "2 of 2 validation answers have more than 20 words"
     with pytest.raises(ConfigError, match=f"^{key}: {said}"):
         preflight(watched("because " * 21, key))

@@ -3,6 +3,7 @@
 import os
 from collections.abc import Callable
 from contextlib import suppress
+from dataclasses import replace
 from itertools import count
 from pathlib import Path
 from types import SimpleNamespace
@@ -14,7 +15,9 @@ from actors.distill.evaluations import BASE, Validation, check_continues
 from raft_ray.config import Config, DomainMetric, settings
 from raft_ray.errors import RaftError
 from raft_ray.evaluate.answers import Answer
+from raft_ray.evaluate.domain_grader import ResponseGrader
 from raft_ray.evaluate.drift import Drift
+from raft_ray.evaluate.text_scores import TextScore
 from raft_ray.evaluate.validation import Question, ValidationSet
 from raft_ray.runs.trained import Trained, read_trained
 from raft_ray.storage.json_files import append_lines
@@ -40,7 +43,7 @@ def validation(config: Config, folder: Path) -> Validation:
 def evaluated(made: Validation, step: int, text: str, drift: float) -> None:
     going = made.evaluation_of(step)
     while (part := going.take()) is not None:
-        going.answered(part, [Answer(text, [7], False, one.correct(text)) for one in part.questions.values()])
+        going.answered(part, [one.graded(Answer(text, [7])) for one in part.questions.values()])
     if step == 0:
         made.base_pairs()
     made.record(Drift(drift, drift, 1.0, 1, 1))
@@ -78,6 +81,86 @@ def test_the_best_model_stays_for_every_checkpoint_that_may_be_gone_on_from_and_
         "no better than the original model's 100.0%",
     )
     assert not (tmp_path / "best").exists()
+
+
+SUMS = ValidationSet(
+    [Question("general", [1, 2], 4), *(Question("domain", [3], 4, answers=["42"]) for _ in range(20))],
+    DomainMetric.contains,
+    100,
+    may_keep_original=True,
+)
+
+
+def answers_sums(made: Validation, step: int, right: range, tokens: int = 1) -> list[int]:
+    """Validates a model whose answers take so many `tokens`, and returns the highest limit of each call."""
+    going, limits, left = made.evaluation_of(step), [], [made.unanswered(step)]
+    while (part := going.take()) is not None:
+        limits.append(max(one.limit for one in part.questions.values()))
+        answers = [
+            one.graded(Answer("42" * (index - 1 in right and tokens <= one.limit), [7], tokens > one.limit))
+            for index, one in part.questions.items()
+        ]
+        going.answered(part, answers)
+        left.append(made.unanswered(step))
+    assert left == sorted(set(left), reverse=True), "the learners wait for this number to fall"
+    assert left[-1] == 0
+    made.base_pairs()
+    made.record(Drift(0.1, 0.1, 1.0, 1, 1))
+    return limits
+
+
+def test_cut_validation_answers_get_more_room_and_later_versions_begin_with_it(tmp_path: Path) -> None:
+    made = validation(config(), tmp_path)
+    made.questions = SUMS
+
+    assert answers_sums(made, 0, range(6), tokens=10) == [4, 16]
+    assert answers_sums(made, 10, range(1)) == [16]
+    assert answers_sums(made, 20, range(20), tokens=1000) == [16, 64]
+    assert [line["accuracy"] for line in made.lines.values()] == [0.3, 0.05, 0]
+
+
+def test_the_original_weights_become_the_model_if_all_trained_ones_are_clearly_worse(tmp_path: Path) -> None:
+    made = validation(config("eval.keep=best"), tmp_path)
+    made.questions = SUMS
+    answers_sums(made, 0, range(6))
+    keep_model(made.decision(0).keeps)
+    for step in (10, 20):
+        answers_sums(made, step, range(step // 10))
+        assert made.decision(step).keeps is None
+    check_continues(config("eval.keep=best").eval, tmp_path, SUMS, 20)
+    decision = made.decision(20)
+    made.adopt(Trained(20, "rows", {}, weights_of=decision.weights_of, why=decision.why))
+
+    found = read_trained(tmp_path / "model")
+    assert found.kept_step == 0
+    assert found.why.endswith("validation score is 30.0%; the best trained weights reach only 10.0%")
+    check_continues(config("eval.keep=best").eval, tmp_path, SUMS, 20)  # The run can be trained on.
+
+
+@pytest.mark.parametrize(("may_keep_original", "right"), [(True, range(3, 8)), (False, range(0))])
+def test_trained_weights_win_if_they_trail_by_chance_or_belong_to_a_baseline(
+    tmp_path: Path, may_keep_original: bool, right: range
+) -> None:
+    made = validation(config("eval.keep=best"), tmp_path)
+    made.questions = replace(SUMS, may_keep_original=may_keep_original)
+    answers_sums(made, 0, range(6))
+    answers_sums(made, 10, right)
+
+    assert made.decision(10).weights_of == 10
+
+
+@pytest.mark.parametrize(("first_score", "chosen"), [(TextScore.set_f1, 20), (None, 10)])
+def test_a_text_score_chooses_the_weights_if_the_run_began_with_it(
+    tmp_path: Path, first_score: TextScore | None, chosen: int
+) -> None:
+    made = validation(config("eval.keep=best"), tmp_path)
+    for step, text in ((0, "oak"), (10, "tin"), (20, "tin, zinc")):
+        grader = ResponseGrader(text_score=TextScore.set_f1 if step else first_score)
+        metals = Question("domain", [3], 4, answers=["tin, zinc, lead"], grader=grader)
+        made.questions = replace(ASKED, questions=[ASKED.questions[0], metals])
+        evaluated(made, step, text, 0.1)
+
+    assert made.decision(20).weights_of == chosen
 
 
 def test_a_best_model_goes_with_the_last_checkpoint_that_needs_it_at_whatever_steps_they_are(tmp_path: Path) -> None:

@@ -4,6 +4,7 @@ import json
 import shutil
 from collections.abc import Iterator
 from contextlib import contextmanager
+from dataclasses import replace
 from functools import cache
 from itertools import count
 from pathlib import Path
@@ -127,7 +128,7 @@ def test_an_engine_is_probed_also_where_every_prompt_is_long(config: Config) -> 
 def test_answers_that_a_limit_cuts_off_are_told_with_its_key(
     config: Config, monkeypatch: pytest.MonkeyPatch, kind: str
 ) -> None:
-    monkeypatch.setattr(Engine, "words", [20, 21, 22])
+    monkeypatch.setattr(Engine, "words", [20, 21, 22] * 11)
     setattr(config.eval, f"{kind}_max_new_tokens", 2)
     config.eval.ifeval_samples = 2
     row = Row(0, 1, [{"role": "user", "content": "Why?"}], "So.", ["So."])
@@ -137,6 +138,78 @@ def test_answers_that_a_limit_cuts_off_are_told_with_its_key(
     [told] = unscored({"raft": {"truncated": shares}})
     assert f"eval.{kind}_max_new_tokens" in told
     assert told.endswith(": RAFT 100%.")
+
+
+def _sums(count: int) -> Questions:
+    rows = [Row(n, n + 1, [{"role": "user", "content": f"Sum {n:02}?"}], "42", ["42"]) for n in range(count)]
+    return Questions(rows, [], ["Hi"])
+
+
+def _wordy(config: Config, monkeypatch: pytest.MonkeyPatch, rows: dict[str, int]) -> None:
+    """Has each model reach 42 at once, but only after 20 tokens on as many questions as `rows` gives for its folder."""
+    chat = models.load_chat(models.resolve(models.TINY), config.model)
+    brief, padding = chat.content("42"), chat.content("\n")[-1:] * 20
+
+    def generate(self: Any, prompts: list[list[int]], *, max_new_tokens: list[int], **_: Any) -> list[SampledTokens]:
+        wordy = [f"Sum {n:02}?" for n in range(rows[getattr(self, "folder", "base")])]
+        self.calls.append(max_new_tokens)
+        texts = [padding * any(one in chat.tokenizer.decode(ids) for one in wordy) + brief for ids in prompts]
+        return [SampledTokens(ids[:most], len(ids) > most) for ids, most in zip(texts, max_new_tokens, strict=True)]
+
+    monkeypatch.setattr(Engine, "generate", generate)
+    monkeypatch.setattr(Engine, "logprobs", lambda *_: [], raising=False)
+    monkeypatch.setattr(Engine, "load_weights", lambda self, path: setattr(self, "folder", Path(path).name), False)
+    config.eval.domain_max_new_tokens, config.eval.general_max_new_tokens = 4, 3
+    config.eval.entailment_model, config.eval.batch = None, 10
+
+
+@pytest.mark.parametrize(
+    ("wordy", "right", "calls"),
+    [(2, 18, [[3], [4] * 10, [4] * 10]), (3, 20, [[3], [4] * 10, [16] * 3, [64] * 3, [64] * 10])],
+)
+def test_cut_answers_are_written_again_with_more_room_if_they_are_more_than_a_tenth(
+    config: Config, monkeypatch: pytest.MonkeyPatch, wordy: int, right: int, calls: list[list[int]]
+) -> None:
+    _wordy(config, monkeypatch, {"base": wordy})
+    actor = _answered(config, _sums(20))
+
+    assert sum(actor.measure()["domain"]["contains"]) == right
+    assert actor.engine.calls == calls
+
+
+@pytest.mark.parametrize("wordy", [{"base": 20, "tuned": 1}, {"base": 1, "tuned": 20}])
+def test_every_model_gets_the_room_that_any_of_them_needs(
+    config: Config, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, wordy: dict[str, int]
+) -> None:
+    _wordy(config, monkeypatch, wordy)
+    folders = {name: str(shutil.copytree(models.resolve(models.TINY), tmp_path / name)) for name in wordy}
+    monkeypatch.setattr(models, "model_identity", str)
+
+    @contextmanager
+    def start(name: str, kind: type, arguments: tuple[Any, ...], *_: Any) -> Iterator[Any]:
+        actor = kind(*arguments)
+        yield SimpleNamespace(
+            call=lambda method, *given: getattr(actor, method)(*given),
+            work=lambda _, sizes, *__, **___: list(map(actor.answer, range(len(sizes)))),
+            timeout=1.0,
+        )
+
+    monkeypatch.setattr(evaluation, "process", start)
+    blocks: dict[str, Any] = {name: {"seconds": {}} for name in folders}
+    evaluation.Evaluation(folders, config, _sums(20), blocks, lambda *_: None, _store(config.run.dir)).answer()
+
+    assert [(sum(block["domain"]["contains"]), block["token_limit"]) for block in blocks.values()] == [(20, 64)] * 2
+
+
+def test_answers_that_speak_of_a_context_which_their_chat_lacks_are_counted(
+    config: Config, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    chat = models.load_chat(models.resolve(models.TINY), config.model)
+    monkeypatch.setattr(Engine, "words", chat.content("According to the passage, 42."))
+    config.eval.entailment_model = None
+    asked = replace(_sums(2), general=["Hi", "The sum is 42. What is it?"])
+
+    assert _answered(config, asked).measure()["hidden_context"] == {"answers": 3, "n": 4}
 
 
 def test_each_model_is_asked_by_its_own_chat_template(

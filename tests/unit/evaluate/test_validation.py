@@ -144,7 +144,7 @@ LINES = lines((0.9, 0.0), (0.4, 0.02), (0.6, 0.05), (0.6, 0.04), (0.8, 0.3))
         (0.01, 10, "the least drift, since no evaluation lies within eval.max_drift=0.01"),
     ],
 )
-def test_the_best_is_the_most_accurate_within_the_drift_and_never_the_original(
+def test_the_best_is_the_most_accurate_trained_step_within_the_drift(
     max_drift: float | None, step: int, why: str
 ) -> None:
     chosen = best(LINES, max_drift)
