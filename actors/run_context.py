@@ -29,6 +29,7 @@ from raft_ray.runs.lock import locked
 from raft_ray.runs.records import write_event
 from raft_ray.system.machine import Machine, this_machine
 from raft_ray.system.printable import plain
+from raft_ray.system.timeline import timed
 
 
 @contextmanager
@@ -103,6 +104,7 @@ def running(
                     yield bars, run_dir
 
 
+@timed("plans the memory")
 def _check_memory(trainings: Iterable[Config], prepared: Prepared, machine: Machine) -> None:
     for config in trainings:
         teacher = teacher_folder(config, prepared.folder)

@@ -55,6 +55,7 @@ from raft_ray.storage.hashing import hashed
 from raft_ray.synthesis.interface import Synthesis
 from raft_ray.system.machine import this_machine
 from raft_ray.system.printable import plain
+from raft_ray.system.timeline import timed
 
 
 def train_method(
@@ -67,7 +68,8 @@ def train_method(
     name: str | None = None,
 ) -> str:
     """Has a method's texts written, and trains it. The arguments and the result are those of `train_student`."""
-    texts = synthesise(config, prepared, rows, bars, root, root / place)
+    with timed("has the texts written"):
+        texts = synthesise(config, prepared, rows, bars, root, root / place)
     return train_student(prepared, texts, bars, root, place, name)
 
 
@@ -89,7 +91,8 @@ def train_student(
     config, run_dir = texts.config, root / place
     name = name or config.distill.method.value
     phase = f"Stage 2: {name}"
-    made = encode_rows_and_texts(prepared, texts, bars, root, run_dir, phase)
+    with timed("encodes the rows"):
+        made = encode_rows_and_texts(prepared, texts, bars, root, run_dir, phase)
     inputs = training_inputs(config)
     selection = selection_inputs(config.eval, prepared.validation)
     goal = Trained(made.order.steps, rows_digest(made.encoded), hashed(inputs | selection))
@@ -106,7 +109,8 @@ def train_student(
     unload_nli_models()  # The damping that follows is the peak of a large model's memory.
     release_freed_memory()
     if config.distill.damping.rank:
-        training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, made.streams, run_dir, bars))
+        with timed("has the damping's bases computed"):
+            training.bases = ray.put(training_bases(config, prepared.folder, made.encoded, made.streams, run_dir, bars))
     prepare_rate(run_dir, is_measured=config.learner.measure_lr)
     training.forecast = partial(forecast, prepared.scope.of(config))
     rows_ref = ray.put(made.encoded)
@@ -117,7 +121,8 @@ def train_student(
         chat = load_chat(prepared.folder, config.model)
         table = taught_table(config.data, texts.rows, prepared.earlier.rows)
         questions = make_validation_set(config, chat, prepared.context, prepared.validation, table)
-    training.train(rows_ref, questions)
+    with timed("has the model trained and written"):
+        training.train(rows_ref, questions)
     training.write_cards()
     tell(chosen_weights({name: described(str(training.model))}))
     return str(training.model)
@@ -195,6 +200,7 @@ class _Training:
             # Rollout and teacher actors belong to the pipeline actor and end with it.
             ray.kill(pipeline)
 
+    @timed("prepares the learners' task")
     def _task(
         self, config: Config, pipeline: Any, table: list[ray.ObjectRef], questions: ValidationSet | None
     ) -> LearnerTask:

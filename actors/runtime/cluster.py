@@ -13,6 +13,7 @@ import signal
 import socket
 import sys
 import tempfile
+import time
 from collections.abc import Iterator
 from contextlib import contextmanager, redirect_stderr, suppress
 from pathlib import Path
@@ -38,6 +39,7 @@ from raft_ray.storage.user_cache import REUSE_VARIABLE
 from raft_ray.system import announce
 from raft_ray.system.interrupts import interrupts
 from raft_ray.system.machine import GIB, cores, gpu_users, memory
+from raft_ray.system.timeline import close_timeline, note, open_timeline, timed
 
 _TMP = "RAFT_RAY_TMP"
 """Names the temporary folder of a run's actors, in their environment."""
@@ -69,7 +71,8 @@ def cluster(config: Config, *others: Config, scope: Scope = Scope.ALL, store_byt
     ours = not ray.is_initialized()
     fork_server.start_for(config, *others)
     try:
-        claim = start(config, *others, scope=scope, store_bytes=store_bytes)
+        with timed("starts or joins Ray"):
+            claim = start(config, *others, scope=scope, store_bytes=store_bytes)
     except BaseException:
         fork_server.stop()
         raise
@@ -415,6 +418,8 @@ def log_to_file(run_dir: Path, name: str) -> None:
         with not_linked(folder / f"{name}.log").open("ab") as log:
             os.dup2(log.fileno(), 1)
             os.dup2(log.fileno(), 2)
+    open_timeline(folder, name)
+    note("its process has started", time.time() - psutil.Process().create_time())
     if run := os.environ.get(_TMP):
         # What torch compiles stays for the next run.
         os.environ.setdefault("TORCHINDUCTOR_CACHE_DIR", f"{tempfile.gettempdir()}/torchinductor_{os.getuid()}")
@@ -428,10 +433,12 @@ def log_to_file(run_dir: Path, name: str) -> None:
 @contextmanager
 def notices_logged(run_dir: Path) -> Iterator[None]:
     """For the block Ray's notices, which C++ code writes to this process's stderr, go to `RUN/logs/driver.log` and not
-    between the progress bars. What Python writes there stays on the terminal."""
+    between the progress bars. What Python writes there stays on the terminal. The driver's timeline is open, too."""
     folder = run_dir / "logs"
     folder.mkdir(exist_ok=True)
     path = not_linked(folder / "driver.log")
+    open_timeline(folder, "driver")
+    note("the run's stages begin, counted from the start of its process", time.time() - psutil.Process().create_time())
     before, terminal = os.dup(2), sys.stderr
     with suppress(OSError):  # The stream may have no file descriptor.
         if terminal.fileno() == 2:  # Never closed: loggers created in the block keep using it.
@@ -443,6 +450,8 @@ def notices_logged(run_dir: Path) -> Iterator[None]:
         finally:
             os.dup2(before, 2)
             os.close(before)
+            note("the run's stages have ended")
+            close_timeline()
 
 
 @contextmanager
