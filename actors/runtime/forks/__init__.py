@@ -10,8 +10,10 @@ raylet ──starts──► setup_worker.py ──► worker_proxy.py ──soc
 ```
 
 The server has imported everything but Ray, whose core reads its environment on import. A template has also imported
-Ray, with the variables of one raylet's workers for one job. If either fails, workers start in Ray's usual way. Runs
-with GPUs do not use forks, because a process that has initialised CUDA cannot be forked.
+Ray, with the variables of one raylet's workers for one job. If either fails, workers start in Ray's usual way.
+
+A process that has initialised CUDA cannot be forked. So the server of a run with GPUs leaves vLLM out, and it and its
+templates ask the CUDA driver whether an import has done that before they fork.
 """
 
 import atexit
@@ -28,10 +30,11 @@ from pathlib import Path
 from typing import Any
 
 from actors.runtime.cpu_settings import cpu_environment, takes_all_cores
-from actors.runtime.forks.preload import IMPORT_ENVIRONMENT
+from actors.runtime.forks.preload import import_environment
 from actors.runtime.forks.worker_proxy import SCRIPTS_VARIABLE, SOCKET_VARIABLE
 from raft_ray.config import Config
 from raft_ray.system.machine import cores
+from raft_ray.system.timeline import timed
 
 SWITCH_VARIABLE = "RAFT_RAY_FORK"
 """Setting this environment variable to 0 makes every worker start by itself."""
@@ -45,24 +48,30 @@ class ForkServer:
     def __init__(self) -> None:
         self._process: subprocess.Popen[bytes] | None = None
         self._socket = Path()
+        self._for_gpus = False
 
     def start_for(self, *configs: Config) -> None:
-        """Starts the process from which Ray workers are forked, if `configs` will use a new local Ray without GPUs.
+        """Starts the process from which Ray workers are forked, if `configs` will use a new local Ray.
 
-        A process that is running already is kept, unless a config uses GPUs.
+        A process that is running already is kept if it was started for the same kind of device.
         """
         has_ray = "ray" in sys.modules and sys.modules["ray"].is_initialized()
         joins = has_ray or os.environ.get("RAY_ADDRESS") or configs[0].run.ray_address
         if joins or sys.platform != "linux" or os.environ.get(SWITCH_VARIABLE) == "0":
             return
-        if any(map(_uses_gpus, configs)):
+        for_gpus = any(map(_uses_gpus, configs))
+        if for_gpus != self._for_gpus:
             self.stop()
-        elif self._process is None:
+        if self._process is not None:
+            return
+        if for_gpus:
+            self.start({"OMP_NUM_THREADS": str(cores())}, for_gpus=True)
+        else:
             # glibc and libgomp read their variables once, so that all workers inherit the server's.
             variables = cpu_environment(overlapped=any(map(_overlaps, configs)), keep_memory=True)
             self.start(variables | {"OMP_NUM_THREADS": str(cores())})
 
-    def start(self, variables: dict[str, str]) -> None:
+    def start(self, variables: dict[str, str], *, for_gpus: bool = False) -> None:
         """Launches the process from which Ray workers are forked, with the extra environment `variables`.
 
         It does not wait for the process to import its libraries.
@@ -70,9 +79,11 @@ class ForkServer:
         # Whoever reaches the socket can run code, and only this user can enter the folder.
         self._socket = Path(tempfile.mkdtemp(prefix="raft-ray-forks-"), "socket")
         modules = os.pathsep.join(filter(None, [os.environ.get("PYTHONPATH"), str(_HERE.parents[2])]))
+        self._for_gpus = for_gpus
+        arguments = str(self._socket), str(os.getpid()), "gpu" if for_gpus else "cpu"
         self._process = subprocess.Popen(
-            [sys.executable, "-P", "-m", f"{__name__}.server", str(self._socket), str(os.getpid())],
-            env=IMPORT_ENVIRONMENT | dict(os.environ) | variables | {"PYTHONPATH": modules, "CUDA_VISIBLE_DEVICES": ""},
+            [sys.executable, "-P", "-m", f"{__name__}.server", *arguments],
+            env=import_environment(dict(os.environ) | variables | {"PYTHONPATH": modules}, for_gpus=for_gpus),
             stdin=subprocess.DEVNULL,
             stdout=subprocess.DEVNULL,
             stderr=subprocess.DEVNULL,
@@ -88,7 +99,10 @@ class ForkServer:
         """
         with workers_from(self._socket) if self._process else nullcontext():
             yield
-        self.wait(timeout=START_SECONDS)
+        with timed("waits for the imports of the workers' fork server"):
+            serves = self.wait(timeout=START_SECONDS)
+        if self._process and not serves:
+            print("workers cannot be forked here, so each takes some seconds for its own imports", file=sys.stderr)
 
     def wait(self, timeout: float = START_SECONDS) -> bool:
         """Waits up to `timeout` seconds for the fork server's imports, and returns whether it can fork workers."""

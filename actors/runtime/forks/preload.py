@@ -1,5 +1,6 @@
 """What the fork server and its templates import and prepare, so that no worker has to."""
 
+import ctypes
 import gc
 import importlib
 import os
@@ -11,37 +12,42 @@ from typing import Any
 
 from actors.runtime.ray_internals import PRELOADED_MODULES
 
-IMPORT_ENVIRONMENT = {
+_IMPORT_ENVIRONMENT = {
     "ARROW_DEFAULT_MEMORY_POOL": "system",
-    "DS_ACCELERATOR": "cpu",
     "HF_HUB_DISABLE_PROGRESS_BARS": "1",
     "OPENBLAS_NUM_THREADS": "1",
     "TOKENIZERS_PARALLELISM": "false",
+}
+"""Variables that libraries read on import. Threads that a library starts then would be lost in a fork."""
+_CPU_ENVIRONMENT = {
     "TORCH_COMPILE_DISABLE": "1",
     "VLLM_CPU_OMP_THREADS_BIND": "nobind",
     "VLLM_ENABLE_V1_MULTIPROCESSING": "0",
     "VLLM_LOGGING_LEVEL": "WARNING",
     "VLLM_NO_USAGE_STATS": "1",
 }
-"""Variables that libraries read on import. Threads that a library starts then would be lost in a fork."""
+_CUDA_NOT_INITIALIZED = 3
+"""The error code with which the CUDA driver answers every call before `cuInit`."""
 
 _WITHOUT_RAY = (
     "datasets",
     "deepspeed",
     "pyarrow.parquet",
-    "vllm.v1.worker.cpu_worker",
-    "vllm.entrypoints.llm",
     "raft_ray.distill.student",
     "raft_ray.models.loading",
     "raft_ray.refine.refiner",
-    "compressed_tensors",
-    "deepspeed.module_inject.auto_ep_layer",
     "nltk",
     "peft",
     "pydantic.v1",
     "raft_ray.checks.preflight",
     "torch.utils.tensorboard",
     "transformers.models.llama.modeling_llama",
+)
+_ON_CPU = (
+    "vllm.v1.worker.cpu_worker",
+    "vllm.entrypoints.llm",
+    "compressed_tensors",
+    "deepspeed.module_inject.auto_ep_layer",
     "vllm.distributed.elastic_ep.elastic_execute",
     "vllm.entrypoints.launchers.cli_args",
     "vllm.model_executor.layers.quantization.online.base",
@@ -53,11 +59,26 @@ _WITH_RAY = (
     "ray.train.torch",
     "ray.util.state",
     "actors.run",
-    "actors.engine.weight_engines",
     "ray.dag.compiled_dag_node",
     *PRELOADED_MODULES,
     "ray.tune",
 )
+
+
+def import_environment(given: dict[str, str], *, for_gpus: bool) -> dict[str, str]:
+    """Returns the environment variables `given`, with those under which the libraries are safe to import and fork."""
+    if for_gpus:  # NVML answers whether there is a GPU without initialising CUDA.
+        return _IMPORT_ENVIRONMENT | given | {"DS_ACCELERATOR": "cuda", "PYTORCH_NVML_BASED_CUDA_CHECK": "1"}
+    return _IMPORT_ENVIRONMENT | _CPU_ENVIRONMENT | given | {"DS_ACCELERATOR": "cpu", "CUDA_VISIBLE_DEVICES": ""}
+
+
+def has_initialised_cuda() -> bool:
+    """Returns whether any library has initialised CUDA in this process, whose forks could then use no GPU."""
+    try:
+        driver = ctypes.CDLL("libcuda.so.1", mode=os.RTLD_NOLOAD)
+    except OSError:
+        return False
+    return bool(driver.cuDeviceGetCount(ctypes.byref(ctypes.c_int())) != _CUDA_NOT_INITIALIZED)
 
 
 def _import_all(names: Iterable[str]) -> None:
@@ -66,21 +87,23 @@ def _import_all(names: Iterable[str]) -> None:
             importlib.import_module(name)
 
 
-def import_libraries() -> None:
+def import_libraries(*, for_gpus: bool) -> None:
     """Imports torch, vLLM, DeepSpeed and other slow libraries, so that workers forked from this process have them.
 
-    Ray is left out, because its core reads its environment variables on import.
+    Ray is left out, because its core reads its environment variables on import. With GPUs vLLM is left out too, since
+    its modules ask the GPU what it can do.
     """
     import torch
 
     torch.set_num_threads(1)  # A fork of a process that has started OpenMP's threads would wait for them for ever.
     # vLLM would import it for engines on several GPUs.
     sys.modules["ray"] = None  # type: ignore[assignment]
-    _import_all(_WITHOUT_RAY)
+    _import_all(_WITHOUT_RAY if for_gpus else (*_WITHOUT_RAY, *_ON_CPU))
     del sys.modules["ray"]
     _fill_tables()
-    with suppress(ImportError):
-        quicken_engines()
+    if not for_gpus:
+        with suppress(ImportError):
+            quicken_engines()
 
 
 def _fill_tables() -> None:
@@ -108,7 +131,7 @@ def quicken_engines() -> None:
     gc.unfreeze = lambda: None
 
 
-def import_ray() -> None:
+def import_ray(*, for_gpus: bool) -> None:
     """Imports Ray and our actor classes in a way that is safe to fork.
 
     Ray's core draws ids with a generator that is seeded at its first use, so it must not be used before the fork: two
@@ -122,7 +145,7 @@ def import_ray() -> None:
             return ray.ActorClassID(os.urandom(cls.size()))
 
     vars(ray.actor)["ActorClassID"] = ActorClassID
-    _import_all(_WITH_RAY)
+    _import_all(_WITH_RAY if for_gpus else (*_WITH_RAY, "actors.engine.weight_engines"))
     vars(ray.actor)["ActorClassID"] = ray.ActorClassID
     quicken_exports()
 

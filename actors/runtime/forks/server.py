@@ -13,7 +13,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
-from actors.runtime.forks.preload import IMPORT_ENVIRONMENT, import_libraries, import_ray
+from actors.runtime.forks.preload import has_initialised_cuda, import_environment, import_libraries, import_ray
 
 
 def _listen(path: Path) -> socket.socket:
@@ -26,12 +26,13 @@ def _listen(path: Path) -> socket.socket:
     return listener
 
 
-def _serve(listener: socket.socket, parent: int, raylet: Path = Path("/proc/self")) -> None:
+def _serve(listener: socket.socket, parent: int, for_gpus: bool, raylet: Path = Path("/proc/self")) -> None:
     """Forks a process for each request on `listener`, for as long as the process `parent` lives.
 
     The child becomes a Ray worker, or a template: a process that imports Ray and then forks workers itself.
 
     Args:
+        for_gpus: the libraries were imported for a run with GPUs.
         raylet: a folder that exists as long as the raylet lives whose workers are forked.
     """
     # Otherwise each collection in a fork (an engine's start asks for five) would touch, and so copy, all there is.
@@ -63,7 +64,9 @@ def _serve(listener: socket.socket, parent: int, raylet: Path = Path("/proc/self
             client.close()  # Its process was killed before it had said what it wants.
             continue
         template = request.get("template")
-        if template in templates:
+        if template in templates or (for_gpus and not template and _has_model_on_cpu(request["environment"])):
+            for file in files:
+                os.close(file)
             client.close()
             continue
         # The template's socket exists before its imports, so that clients queue there and notice if it dies.
@@ -73,7 +76,7 @@ def _serve(listener: socket.socket, parent: int, raylet: Path = Path("/proc/self
             for other in (listener, client, *waiting.values()):
                 other.close()
             if template_listener:
-                _become_template(template_listener, own, request["environment"])
+                _become_template(template_listener, own, for_gpus, request["environment"])
             _become_worker(request, files)
         for file in files:
             os.close(file)
@@ -87,6 +90,14 @@ def _serve(listener: socket.socket, parent: int, raylet: Path = Path("/proc/self
                 client.sendall(f"{pid}\n".encode())
 
 
+def _has_model_on_cpu(environment: dict[str, str]) -> bool:
+    """Returns whether a worker has the settings for a model on the CPU, which glibc reads only as a process starts.
+
+    In a run with GPUs such a worker is not forked, and starts by itself.
+    """
+    return environment.get("DS_ACCELERATOR") == "cpu" and "MALLOC_TRIM_THRESHOLD_" in environment
+
+
 def _received(client: socket.socket) -> tuple[dict[str, Any], list[int]]:
     data, files, _, _ = socket.recv_fds(client, 1 << 20, maxfds=3)
     while not data.endswith(b"\n"):
@@ -96,16 +107,17 @@ def _received(client: socket.socket) -> tuple[dict[str, Any], list[int]]:
     return json.loads(data), files
 
 
-def _become_template(listener: socket.socket, parent: int, environment: dict[str, str]) -> None:
+def _become_template(listener: socket.socket, parent: int, for_gpus: bool, environment: dict[str, str]) -> None:
     """Turns this forked process into a server that imports Ray once and forks a Ray worker for each request.
 
     Requests arrive on the socket `listener`. The function never returns.
     """
     try:
         os.environ.clear()
-        os.environ.update(IMPORT_ENVIRONMENT | environment)
-        import_ray()
-        _serve(listener, parent, Path("/proc", environment["RAY_RAYLET_PID"]))
+        os.environ.update(import_environment(environment, for_gpus=for_gpus))
+        import_ray(for_gpus=for_gpus)
+        if not (for_gpus and has_initialised_cuda()):
+            _serve(listener, parent, for_gpus, Path("/proc", environment["RAY_RAYLET_PID"]))
     finally:
         os._exit(0)
 
@@ -144,9 +156,14 @@ def _become_worker(request: dict[str, Any], files: list[int]) -> None:
         os._exit(code)
 
 
-if __name__ == "__main__":
+def _main(path: Path, parent: int, for_gpus: bool) -> None:
     gc.disable()  # Imports create no garbage worth collecting.
-    import_libraries()
-    _serve(_listen(Path(sys.argv[1])), int(sys.argv[2]))
-    shutil.rmtree(Path(sys.argv[1]).parent, ignore_errors=True)  # The driver was killed before it could clean up.
+    import_libraries(for_gpus=for_gpus)
+    if not (for_gpus and has_initialised_cuda()):
+        _serve(_listen(path), parent, for_gpus)
+    shutil.rmtree(path.parent, ignore_errors=True)  # The driver may have been killed before it could clean up.
     os._exit(0)
+
+
+if __name__ == "__main__":
+    _main(Path(sys.argv[1]), int(sys.argv[2]), sys.argv[3] == "gpu")
