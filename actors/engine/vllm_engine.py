@@ -55,6 +55,15 @@ FREE_SHARE = 0.97
 """The largest fraction of a GPU's free memory that a vLLM engine takes."""
 
 
+def gpu_start_lock() -> FileLock:
+    """Returns the lock that a process holds while it loads a model beside engines that start on its GPUs.
+
+    vLLM counts the memory that other processes take or free during its start as its own.
+    """
+    gpus = os.environ.get("CUDA_VISIBLE_DEVICES", "").replace("/", "-")
+    return FileLock(Path(tempfile.gettempdir(), f"raft-ray-gpu-{gpus}.lock"))
+
+
 class FairLock:
     """A thread lock that goes to a waiting thread before the releasing thread can acquire it again."""
 
@@ -170,9 +179,7 @@ class Engine:
         layers = models.swapped_layers(folder, model, adapter, on_gpu=on_gpu) if adapter else []
         # Refers to the adapter that the workers have already loaded. The path is a placeholder and is never read.
         self._lora_request = LoRARequest(*ADAPTER, "swapped") if adapter else None
-        # Start one vLLM engine per GPU at a time: it counts others' allocations during start-up as its own.
-        gpus = os.environ.get("CUDA_VISIBLE_DEVICES", "").replace("/", "-")
-        alone = FileLock(Path(tempfile.gettempdir(), f"raft-ray-gpu-{gpus}.lock"))
+        alone = gpu_start_lock()
         if on_gpu:
             alone.acquire(timeout=resources.timeout)
         try:

@@ -15,7 +15,7 @@ import asyncio
 import math
 import time
 from collections.abc import AsyncIterator, Callable, Iterator, Mapping, Sequence
-from contextlib import asynccontextmanager, closing, contextmanager, suppress
+from contextlib import asynccontextmanager, closing, contextmanager, nullcontext, suppress
 from contextvars import ContextVar
 from dataclasses import dataclass, replace
 from functools import cached_property
@@ -26,6 +26,7 @@ from typing import Any, Unpack
 import ray
 
 from actors.engine.completions import Completer
+from actors.engine.vllm_engine import gpu_start_lock
 from actors.runtime.cluster import here, log_to_file, no_cpu_options, on_node, sized_by, use_threads
 from actors.runtime.remote import MAX_FAILED_STARTS, ActorLost, Hung, Limits, Timeout, failed_twice, patiently, within
 from raft_ray.config import Config, ModelConfig, RefineConfig, RolloutConfig
@@ -34,11 +35,13 @@ from raft_ray.errors import ModelError, RaftError
 from raft_ray.generation.named_models import is_local_model, model_config
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.models import load_chat, model_context, settled, source
-from raft_ray.models.probe import reference_probe
+from raft_ray.models.chat import Chat
+from raft_ray.models.probe import Probe, reference_probe
 from raft_ray.models.small_models import Host, hosted_by, share_gpu
 from raft_ray.planning.model_sizes import model_size
 from raft_ray.system.announce import announce
 from raft_ray.system.machine import GIB
+from raft_ray.system.timeline import timed
 
 PING = 60.0
 """Seconds within which a pool must answer a ping, although its vLLM engines' work may take hours."""
@@ -63,7 +66,7 @@ class PoolPlan:
 
     @property
     def checked(self) -> bool:
-        """Whether the first vLLM engine is checked against transformers on the CPU.
+        """Whether the first vLLM engine is checked against transformers.
 
         Only the original model is, and only if it does not span GPUs, which would be too large for the check.
         """
@@ -165,8 +168,9 @@ class EngineActor:
         plan, folder = self._plan, self._plan.folder
         context, chat = model_context(folder, plan.model), load_chat(folder, plan.model)
         # First: the two models need not fit together, and vLLM changes some of transformers' classes.
-        probe = reference_probe(folder, plan.model, chat, context) if self._checked else None
-        engine = Engine(folder, plan.model, plan.resources, context=context, own_seeds=True)
+        probe = self._reference(chat, context) if self._checked else None
+        with timed("starts vLLM"):
+            engine = Engine(folder, plan.model, plan.resources, context=context, own_seeds=True)
         if probe and (by := probe.difference(engine.logprobs(probe.prompt, probe.answer))):
             raise ModelError(
                 f"model.path={plan.model.path}: vLLM and transformers compute it differently, {by}, so {self._name} on "
@@ -175,6 +179,15 @@ class EngineActor:
         if plan.resources.tensor_parallel == 1:
             share_gpu()
         return Completer(engine, chat, context)
+
+    def _reference(self, chat: Chat, context: int) -> Probe:
+        """Returns the log-probabilities that transformers computes, on the device that the engine takes afterwards."""
+        import torch
+
+        plan = self._plan
+        gpus = plan.resources.num_gpus if torch.cuda.is_available() else 0
+        with gpu_start_lock().acquire(timeout=plan.resources.timeout) if gpus else nullcontext():
+            return reference_probe(plan.folder, plan.model, chat, context, gpus)
 
     def ready(self) -> str:
         """Starts the vLLM engine, and returns the actor's host name."""

@@ -16,6 +16,13 @@ def role_devices(num_gpus: float) -> list[torch.device]:
     return [torch.device("cuda", index) for index in range(max(1, int(num_gpus)))]
 
 
+def free_bytes(device: torch.device) -> int:
+    """Returns the memory of a GPU that this process can still allocate, or 0 for the CPU."""
+    if device.type != "cuda":
+        return 0
+    return torch.cuda.mem_get_info(device)[0] + torch.cuda.memory_reserved(device) - torch.cuda.memory_allocated(device)
+
+
 def place_model(model: Any, devices: Sequence[torch.device]) -> None:
     """Moves a model to `devices`, with about the same bytes on each.
 

@@ -6,7 +6,7 @@ All functions take such names. Torch and transformers are imported inside the fu
 from __future__ import annotations
 
 import os
-from collections.abc import Callable, Hashable, Iterable, Iterator
+from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from contextlib import contextmanager
 from functools import lru_cache, partial
 from pathlib import Path
@@ -27,6 +27,7 @@ from raft_ray.models.weight_files import as_stored, finish_weights, passed_over,
 from raft_ray.storage.hashing import text_hash
 from raft_ray.storage.json_files import read_json
 from raft_ray.system.hub import fetch
+from raft_ray.system.timeline import timed
 
 if TYPE_CHECKING:
     import torch
@@ -169,10 +170,16 @@ def load_chat(folder: str, config: ModelConfig) -> Chat:
             locations.base_folder(folder), f"eos_token_id of its generation_config.json is {eos!r}; {fix}"
         )
     files = Path(_local_folder(locations.tokenizer_folder(folder)))
-    stamps = sorted((str(file), file.stat().st_ctime_ns) for file in files.absolute().iterdir() if file.exists())
-    tokenizer = _shared_tokenizer(folder, config.thinking, config.trust_remote_code, config.allow_pickle, tuple(stamps))
+    tokenizer = _shared_tokenizer(
+        folder, config.thinking, config.trust_remote_code, config.allow_pickle, _stamps(files)
+    )
     where = f"model.path={locations.tokenizer_folder(folder)}"
     return Chat(tokenizer, size=text.vocab_size, stops=stops, thinking=config.thinking, date=config.date, where=where)
+
+
+def _stamps(folder: Path) -> Hashable:
+    """Returns a value that changes whenever a file in `folder` does."""
+    return tuple(sorted((str(file), file.stat().st_ctime_ns) for file in folder.absolute().iterdir() if file.exists()))
 
 
 @lru_cache(maxsize=2)
@@ -193,8 +200,9 @@ def load_model(
     base: LoraBase = LoraBase.full,
     checked: bool = True,
     frozen_on_cpu: bool = False,
+    devices: Sequence[torch.device] = (),
 ) -> PreTrainedModel:
-    """Loads a causal language model on the CPU, and verifies that it computes what the run assumes.
+    """Loads a causal language model, by default on the CPU, and verifies that it computes what the run assumes.
 
     Every tensor comes from the checkpoint, all rows use the rotary factors of `model.context`, attention omits nothing,
     and `Head` reproduces the logits. Only safetensors are read, unless `model.allow_pickle` is set.
@@ -206,6 +214,7 @@ def load_model(
         checked: if false, the caller must call `check_model`.
         frozen_on_cpu: the weights are never trained and stay on the CPU. Those of a large float32 model then keep the
             precision of their files (`raft_ray.models.half_storage`).
+        devices: the model moves to these before its first forward pass (`raft_ray.models.devices`).
 
     Raises:
         ModelError: if loading or a check fails.
@@ -213,6 +222,7 @@ def load_model(
     import torch
 
     from raft_ray.models import half_storage, quantised
+    from raft_ray.models.devices import place_model
 
     dtype = dtype if dtype is not None else getattr(torch, config.dtype.value)
     # cuDNN's attention plans anew for every shape, and most batches have a new one.
@@ -224,12 +234,16 @@ def load_model(
         and half_storage.is_large(load_config(folder, config).get_text_config())
     ):
         arguments["dtype"] = _dtype_of_files(folder, config) or dtype
-    model = _from_checkpoint(resolve(folder, config), config, dropout=bool(dropout), **arguments)
+    with timed("opens the model's files"):
+        model = _from_checkpoint(resolve(folder, config), config, dropout=bool(dropout), **arguments)
     if arguments["dtype"] is not dtype:
         half_storage.compute_in_float32(model)
     quantised.settle_layers(model, dtype)
     quantised.check_reads(model)
-    with _as_model_error(folder, "its forward pass failed"):
+    if devices:
+        with timed("moves the model to its device"):
+            place_model(model, devices)
+    with timed("runs the model's first pass"), _as_model_error(folder, "its forward pass failed"):
         load_checks.settle_attention(model)
     if checked:
         check_model(model, folder, dropout)
@@ -249,6 +263,7 @@ def _dtype_of_files(folder: str, config: ModelConfig) -> torch.dtype | None:
         return None
 
 
+@timed("checks the model")
 def check_model(model: Any, folder: str, dropout: bool | None = None) -> None:
     """Runs test forward passes on the model's device to check that it is causal and `Head` reproduces its logits.
 
@@ -276,20 +291,31 @@ def load_frozen(folder: str, config: ModelConfig, num_gpus: float, *, trees: boo
     Raises:
         ModelError: as `load_model` does.
     """
-    from raft_ray.models.devices import place_model, role_devices
-    from raft_ray.models.prefix_tree import enable_prefix_trees
+    from raft_ray.models.devices import role_devices
 
     devices = role_devices(num_gpus)
-    model: Any = load_model(folder, config, checked=not num_gpus, frozen_on_cpu=not num_gpus)
+    model: Any = load_model(folder, config, checked=not num_gpus, frozen_on_cpu=not num_gpus, devices=devices)
+    model.eval().requires_grad_(False)
     if trees and len(devices) == 1:
-        enable_prefix_trees(model, on_gpu=num_gpus > 0)
-    place_model(model.eval().requires_grad_(False), devices)
+        _try_prefix_trees(model, devices[0])
     if num_gpus:
         try:
             check_model(model, folder)
         except ModelError:  # A GPU's kernels may add up in another order each time, so the CPU has the last word.
             load_model(folder, config, frozen_on_cpu=True)
     return model
+
+
+@timed("tries prefix trees")
+def _try_prefix_trees(model: Any, device: torch.device) -> None:
+    """Lets a model on `device` read prefix trees if a trial shows that they are exact."""
+    from raft_ray.models.prefix_tree import enable_prefix_trees
+
+    on_gpu = device.type != "cpu"
+    if not enable_prefix_trees(model, on_gpu=on_gpu) and on_gpu and adapters.packs_experts(model):
+        # How a GPU rounds an expert's product can depend on the number of its tokens, which fails the trial.
+        enable_prefix_trees(model.cpu(), on_gpu=True)
+        model.to(device)
 
 
 def empty_model(folder: str, config: ModelConfig, dtype: torch.dtype | None = None) -> Any:
@@ -427,9 +453,8 @@ def checkpoint_tensors(
     """
     from transformers.core_model_loading import revert_weight_conversion
 
-    # Load the checkpoint, since the architecture alone does not determine the stored layout.
-    model = _from_checkpoint(folder := locations.base_folder(folder), config, device_map="meta")
-    files = weights_folder(folder, config)
+    files = weights_folder(folder := locations.base_folder(folder), config)
+    model = _stored_layout(folder, config.context, config.trust_remote_code, config.allow_pickle, _stamps(Path(files)))
     others = passed_over(files, model) if with_others else {}
     stored = as_stored(files, model.config.get_text_config(), revert_weight_conversion(model, state))
     # Copies of parts: safetensors wants memory of its own for each tensor.
@@ -437,6 +462,18 @@ def checkpoint_tensors(
         name: tensor if tensor.untyped_storage().nbytes() == tensor.nbytes else tensor.clone()
         for name, tensor in stored.items()
     }
+
+
+@lru_cache(maxsize=1)
+def _stored_layout(
+    folder: str, context: int | None, trust_remote_code: bool, allow_pickle: bool, stamps: Hashable
+) -> Any:
+    """Loads a checkpoint on the meta device, since the architecture alone does not determine its stored layout.
+
+    An export asks once for each of its files, and gets the same model while the `stamps` of the folder stay the same.
+    """
+    config = ModelConfig(context=context, trust_remote_code=trust_remote_code, allow_pickle=allow_pickle)
+    return _from_checkpoint(folder, config, device_map="meta")
 
 
 def model_context(folder: str, config: ModelConfig) -> int:

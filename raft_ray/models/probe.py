@@ -6,13 +6,15 @@ Example:
         raise ModelError(f"vLLM and transformers differ {by}")
 """
 
+import gc
+from contextlib import suppress
 from dataclasses import dataclass
 from statistics import fmean
 from typing import Any
 
 from raft_ray.config import Dtype, ModelConfig
 from raft_ray.models.chat import Chat
-from raft_ray.models.loading import load_model
+from raft_ray.models.loading import load_frozen
 
 PROBE_TOKENS = 128
 LOGPROB_ERROR = {Dtype.float32: 0.02, Dtype.bfloat16: 0.3, Dtype.float16: 0.3}
@@ -62,9 +64,21 @@ def model_logprobs(model: Any, prompt: list[int], answer: list[int]) -> list[flo
     return logits_LV.log_softmax(-1)[range(len(answer)), answer].tolist()
 
 
-def reference_probe(folder: str, config: ModelConfig, chat: Chat, context: int) -> Probe:
-    """Scores a fixed chat with transformers, loading the model temporarily on the CPU. Raises `ModelError`."""
+def reference_probe(folder: str, config: ModelConfig, chat: Chat, context: int, num_gpus: float = 0) -> Probe:
+    """Scores a fixed chat with transformers, on this process's `num_gpus` GPUs or else on the CPU.
+
+    The model's memory is free again when this returns. Raises `ModelError`.
+    """
+    import torch
+
     half = (context - 1) // 2  # vLLM needs room to generate one more token.
     prompt, answer = shortened(chat.prompt(_QUESTION))[:half], chat.turn(_QUESTION, _ANSWER)[:half]
-    model = load_model(folder, config, frozen_on_cpu=True).eval()
-    return Probe(prompt, answer, model_logprobs(model, prompt, answer), config.dtype)
+    logprobs = None
+    with suppress(torch.OutOfMemoryError):  # The engine that follows names the GPU's lack of memory, and the fix.
+        logprobs = model_logprobs(load_frozen(folder, config, num_gpus), prompt, answer)
+    if num_gpus:
+        gc.collect()
+        torch.cuda.empty_cache()
+    if logprobs is None:
+        logprobs = model_logprobs(load_frozen(folder, config, 0), prompt, answer)
+    return Probe(prompt, answer, logprobs, config.dtype)

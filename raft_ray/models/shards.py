@@ -37,8 +37,8 @@ def name_shards(folder: Path) -> None:
     for number, file in enumerate(files, 1):
         named = file.rename(folder / f"model-{number:05d}-of-{len(files):05d}.safetensors")
         with safe_open(named, framework="pt") as shard:
-            names = shard.keys()
-            weight_map |= dict.fromkeys(names, named.name)
-            total_size += sum(shard.get_tensor(name).nbytes for name in names)
+            weight_map |= dict.fromkeys(shard.keys(), named.name)
+        with named.open("rb") as stored:  # The tensors follow a header, whose length is in the first eight bytes.
+            total_size += named.stat().st_size - 8 - int.from_bytes(stored.read(8), "little")
     index = {"metadata": {"total_size": total_size}, "weight_map": weight_map}
     (folder / INDEX).write_text(json.dumps(index, indent=2) + "\n")
