@@ -31,6 +31,7 @@ from raft_ray.models.output_identity import output_identity
 from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow, EncodedRows
 from raft_ray.planning.memory import student
+from raft_ray.planning.working_memory import damping_workspace
 from raft_ray.runs.records import has_begun
 from raft_ray.storage.files import write_whole
 from raft_ray.system.machine import this_machine
@@ -125,7 +126,8 @@ def _compute(
         percent.set(int(99 * share))
 
     room = min(psutil.virtual_memory().available, this_machine().memory) // 2
-    return save(dict(damped_bases(model, layers, kept, taught, rank, progress, stressed, shared, room)))
+    workspace = damping_workspace(max(model.get_submodule(name).in_features for name in layers), rank)
+    return save(dict(damped_bases(model, layers, kept, taught, rank, progress, stressed, shared, room, workspace)))
 
 
 def _is_one_tree(model: Any, pairs: list[Pair], tokens: int) -> bool:

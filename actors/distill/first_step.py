@@ -1,8 +1,9 @@
 """Takes Adam's first step in the learners and undoes it, to measure the learning rate (`raft_ray.distill.rate`).
 
 The passes go through the DeepSpeed engine, so they fit wherever the training does. Every rank computes the same batch.
-Rank 0 keeps the original weights and the gradient in host memory, and the other ranks wait for the weights that it
-moves. The optimizer takes no part, so the training is the same as that of learners which are told the rate.
+Rank 0 keeps the original weights and the gradient, and the other ranks wait for the weights that it moves. It computes
+on its device, and keeps the copies in host memory only if the device has no room for them. The optimizer takes no part,
+so the training is the same as that of learners which are told the rate.
 
 Shapes: n answer tokens, V vocabulary.
 """
@@ -19,10 +20,14 @@ from actors.distill.probes import evaluating
 from actors.engine.weights import gathered
 from raft_ray.distill.step import Measures, random_state, set_random_state
 from raft_ray.distill.student import Student, make_micro_batches
+from raft_ray.models.devices import free_bytes
 from raft_ray.models.head import Head, Pair
 from raft_ray.models.prefix_tree import predicting_hidden, tree_depth
 from raft_ray.models.prompts import EncodedRow
 from raft_ray.models.rounding import Noise, dither
+
+COPIES_SHARE = 1 / 3
+"""The share of a GPU's free memory that the copies may take. The backward pass needs the rest."""
 
 
 class FirstStep:
@@ -41,10 +46,13 @@ class FirstStep:
         self._gradients: dict[nn.Parameter, Tensor] = {}
         self._originals: dict[nn.Parameter, Tensor] = {}
         self._before_nV = self._logprobs()
+        size = sum(getattr(each, "ds_numel", each.numel()) * each.element_size() for each in self._trained)
+        self._store = engine.device if 2 * size <= COPIES_SHARE * free_bytes(engine.device) else torch.device("cpu")
+        """The device of the original weights and the gradient."""
         for parameter in self._trained:
             with gathered([parameter], self._zero_stage):
                 if self._is_first:
-                    self._originals[parameter] = parameter.detach().to("cpu", copy=True)
+                    self._originals[parameter] = parameter.detach().to(self._store, copy=True)
 
     def aim(self, batch: Sequence[Pair]) -> float:
         """Takes the gradient of the batch's cross-entropy, without dropout, and returns its L1 norm."""
@@ -67,7 +75,8 @@ class FirstStep:
                 engine.backward(Measures(*engine(part.to(engine.device))).cross_entropy)
         engine.zero_grad()
         engine.empty_partition_cache()
-        return self._of_first_rank(sum(float(each.abs().sum(dtype=torch.float32)) for each in self._gradients.values()))
+        norms = (each.to(engine.device).abs().sum(dtype=torch.float32) for each in self._gradients.values())
+        return self._of_first_rank(sum(map(float, norms)))
 
     def drift(self, rate: float) -> float:
         """Returns the mean KL divergence of the general answers' tokens after a step at `rate`, which is above 0."""
@@ -78,18 +87,19 @@ class FirstStep:
         return max(self._of_first_rank(divergence), 1e-12)
 
     def _divert(self, parameter: nn.Parameter, gradient: Tensor) -> Tensor:
-        """Adds a gradient to the host's sum. DeepSpeed gets zeros, which change nothing in its first real step."""
+        """Adds a gradient to rank 0's sum. DeepSpeed gets zeros, which change nothing in its first real step."""
         if parameter in self._gradients:
-            self._gradients[parameter] += gradient.cpu()
+            self._gradients[parameter] += gradient.to(self._store)
         elif self._is_first:
-            self._gradients[parameter] = gradient.to("cpu", copy=True)
+            self._gradients[parameter] = gradient.to(self._store, copy=True)
         return torch.zeros_like(gradient)
 
     def _moved(self, rate: float, parameter: nn.Parameter) -> Tensor:
         original = self._originals[parameter]
         if parameter not in self._gradients:  # No token has reached this expert.
             return original
-        moved = original.float() - rate * self._gradients[parameter].sign().float()
+        original, gradient = (each.to(parameter.device) for each in (original, self._gradients[parameter]))
+        moved = original.float() - rate * gradient.sign().float()
         # A learner's master weights round in the same way.
         return dither(moved, parameter.dtype, Noise.training)
 

@@ -16,10 +16,11 @@ Shapes: N tokens, I inputs of a layer, R rank, M principal directions.
 import math
 import random
 import sys
+import time
 from collections import Counter
 from collections.abc import Callable, Iterator, Mapping, Sequence
-from functools import partial
-from itertools import chain
+from functools import lru_cache, partial
+from itertools import accumulate, chain
 from typing import Any, NamedTuple
 
 import numpy as np
@@ -29,9 +30,11 @@ from torch import Tensor
 from raft_ray.distill.teacher import forward_passes
 from raft_ray.errors import ModelError
 from raft_ray.maths.sequences import common_prefix_length
+from raft_ray.models.devices import free_bytes
 from raft_ray.models.head import Pair
-from raft_ray.models.prefix_tree import build_tree, predicting_hidden, tree_depth
+from raft_ray.models.prefix_tree import PrefixTree, build_tree, predicting_hidden, tree_depth, tree_hidden
 from raft_ray.models.prompts import EncodedRow, EncodedRows
+from raft_ray.system.timeline import note, timed
 
 SAMPLE_TOKENS = 12288
 """About the most tokens that are read of the rehearsed text."""
@@ -45,9 +48,12 @@ QUESTION_TOKENS = 16
 KEPT_TOKENS = 2 * SAMPLE_TOKENS + STRESSED_TOKENS
 """About the most tokens that are recorded beside the table's, with prefixes that are read again."""
 PASS_TOKENS = 512
-"""The tokens of a forward pass. Each pass reads the chat template's opening again, which gives it its weight in C."""
+"""The tokens of a prefix tree. Each tree reads the chat template's opening again, which gives it its weight in C."""
+JOINED_TOKENS = 8192
+"""The tokens of a forward pass on a GPU, which reads several trees side by side. A CPU reads one at a time."""
 MAX_BYTES = 2**32
-"""The host memory that recorded inputs may always take. If they need more, the model is read per group of layers."""
+"""The host memory that recorded inputs may always take. If they need more, the model is read per group of layers.
+A GPU keeps the recorded inputs itself if it has at least this much room."""
 EXACT_SIZE = 2560
 """The size of the largest eigendecomposition. Beyond it, subspace iteration finds the table's directions sooner."""
 GAIN = 28.0
@@ -144,9 +150,15 @@ def damped_basis(kept_NI: Tensor, taught_NI: Tensor, rank: int) -> Tensor:
     variance_R, directions_RI = (each[:rank] for each in _principal(damp(taught_NI), rank))
     basis_RI = damp(directions_RI) * (variance_R.mean() / variance_R).pow(WHITENING).clamp(max=2)[:, None]
     # Adam treats all coordinates alike, so a random rotation gives each of them the same mixture of directions.
-    noise = torch.randn(rank, len(basis_RI), generator=torch.Generator().manual_seed(0))
-    rotation: Tensor = torch.linalg.qr(noise).Q.to(basis_RI.device)
-    return GAIN * rotation @ basis_RI
+    return GAIN * _rotation(rank, len(basis_RI), basis_RI.device) @ basis_RI
+
+
+@lru_cache(maxsize=1)
+def _rotation(rank: int, directions: int, device: torch.device) -> Tensor:
+    """Returns a reproducible random matrix with orthonormal columns, [rank, directions]. Most layers share one."""
+    noise = torch.randn(rank, directions, generator=torch.Generator().manual_seed(0))
+    rotation: Tensor = torch.linalg.qr(noise.to(device)).Q
+    return rotation
 
 
 def _damping_of(kept_NI: Tensor) -> Callable[[Tensor], Tensor]:
@@ -229,6 +241,7 @@ def damped_bases(
     stressed: Sequence[Pair] = (),
     shared: Sequence[SharedPass] = (),
     room: int = 0,
+    workspace: int = 0,
 ) -> Iterator[tuple[str, np.ndarray]]:
     """Yields the name of each of the original model's `layers`, and the input directions that its updates may use.
 
@@ -240,12 +253,21 @@ def damped_bases(
         stressed: further pairs to keep, whose tokens count more than those of `kept`.
         shared: further pairs to keep, in the passes in which they are read. The model must read prefix trees.
         room: the bytes of host memory that recorded inputs may take, if that is more than `MAX_BYTES`.
+        workspace: the bytes that computing one layer's basis takes. A GPU has the rest for passes and their inputs.
     """
     widest = max(model.get_submodule(name).in_features for name in layers)
-    passes = [*shared, *_own_passes(model, kept)], _own_passes(model, taught), _own_passes(model, stressed)
+    own = [_own_passes(model, pairs) for pairs in (kept, taught, stressed)]
+    passes = [[*shared, *own[0]], *own[1:]]
     read = [sum(_tree_tokens(each.pairs) for each in kind) for kind in passes]
     shares = 1.0, min(1.0, taught_tokens(rank) / max(1, read[1])), 1.0
     tokens = sum(min(round(count * share), 2 * SAMPLE_TOKENS) for count, share in zip(read, shares, strict=True))
+    # The other half is for the forward passes, and for other programs.
+    device_room = (min(free_bytes(model.get_submodule(name).weight.device) for name in layers) - workspace) // 2
+    on_device = device_room >= MAX_BYTES
+    if on_device:
+        room = device_room
+        own = [_joined(model, each, share) for each, share in zip(own, shares, strict=True)]
+        passes = [[*shared, *own[0]], *own[1:]]
     together = max(1, max(MAX_BYTES, room) // (tokens * widest * model.dtype.itemsize))
     all_pairs = sum(len(each.pairs) for each in chain(*passes))
     done = 0.0
@@ -259,9 +281,12 @@ def damped_bases(
         names = layers[start : start + together]
         # Reading the pairs and decomposing the inputs each count as half of the work.
         read_pair = partial(advance, len(names) / (2 * len(layers) * all_pairs))
-        recorded = [
-            _layer_inputs(model, names, each, read_pair, share) for each, share in zip(passes, shares, strict=True)
-        ]
+        with timed(f"reads {sum(read)} tokens for {len(names)} layers in {sum(map(len, passes))} passes"):
+            recorded = [
+                _layer_inputs(model, names, each, read_pair, share, on_device=on_device)
+                for each, share in zip(passes, shares, strict=True)
+            ]
+        begun = time.perf_counter()
         for name in names:
             device = model.get_submodule(name).weight.device
             kept_NI, taught_NI, stressed_NI = (torch.cat(each.pop(name)).to(device, torch.float32) for each in recorded)
@@ -269,6 +294,7 @@ def damped_bases(
             kept_NI = torch.cat([kept_NI, min(max(stress, 1), MAX_STRESS) ** 0.5 * stressed_NI])
             yield name, damped_basis(kept_NI, taught_NI, rank).half().cpu().numpy()
             advance(1 / (2 * len(layers)))
+        note(f"computes the bases of {len(names)} layers", time.perf_counter() - begun)
 
 
 def _own_passes(model: Any, pairs: Sequence[Pair]) -> list[SharedPass]:
@@ -281,18 +307,69 @@ def _own_passes(model: Any, pairs: Sequence[Pair]) -> list[SharedPass]:
     return [SharedPass([pairs[index] for index in group], lambda: None) for group in groups]
 
 
+def _joined(model: Any, passes: list[SharedPass], share: float) -> list[SharedPass]:
+    """Joins passes of `_own_passes` into a few large ones, in which every token has the same inputs as before.
+
+    Passes are left out once their recorded `share` has reached the limit of `_layer_inputs`.
+    """
+    if any(len(prompt) + len(answer) > tree_depth(model) for each in passes for prompt, answer in each.pairs):
+        return passes
+    groups: list[list[tuple[list[Pair], PrefixTree]]] = []
+    size = read = 0
+    for pairs, _ in passes:
+        if share * read >= 2 * SAMPLE_TOKENS:
+            break
+        tree = build_tree(pairs)[0]
+        if not groups or size + len(tree.ends_N) > JOINED_TOKENS:
+            groups.append([])
+            size = 0
+        groups[-1].append((pairs, tree))
+        size += len(tree.ends_N)
+        read += len(tree.ends_N)
+    return [
+        SharedPass(
+            [pair for pairs, _ in group for pair in pairs],
+            partial(tree_hidden, model, _side_by_side([tree for _, tree in group])),
+        )
+        for group in groups
+    ]
+
+
+def _side_by_side(trees: Sequence[PrefixTree]) -> PrefixTree:
+    """Returns one flat sequence of `trees`, which share no prefix and do not attend to each other."""
+    starts = accumulate((len(tree.ends_N) for tree in trees[:-1]), initial=0)
+    return PrefixTree(
+        torch.cat([tree.input_ids for tree in trees], dim=1),
+        torch.cat([tree.position_ids for tree in trees], dim=1),
+        torch.cat([tree.ends_N + start for tree, start in zip(trees, starts, strict=True)]),
+    )
+
+
 def _layer_inputs(
-    model: Any, names: Sequence[str], passes: Sequence[SharedPass], read_pair: Callable[[], None], share: float = 1.0
+    model: Any,
+    names: Sequence[str],
+    passes: Sequence[SharedPass],
+    read_pair: Callable[[], None],
+    share: float = 1.0,
+    *,
+    on_device: bool = False,
 ) -> dict[str, list[Tensor]]:
-    """Returns the inputs of the named layers for a reproducible random `share` of each pass's tokens."""
-    inputs = {name: [torch.empty(0, model.get_submodule(name).in_features, dtype=model.dtype)] for name in names}
+    """Returns the inputs of the named layers for a reproducible random `share` of each pass's tokens.
+
+    They are in host memory, or with `on_device` on each layer's device.
+    """
+    inputs = {}
+    for name in names:
+        layer = model.get_submodule(name)
+        device = layer.weight.device if on_device else "cpu"
+        inputs[name] = [torch.empty(0, layer.in_features, dtype=model.dtype, device=device)]
 
     def record(name: str, layer: Any, arguments: tuple[Tensor, ...]) -> None:
         inputs_NI = arguments[0].reshape(-1, layer.in_features)
         if share < 1:
             drawn = random.Random(len(inputs[name])).sample(range(len(inputs_NI)), math.ceil(share * len(inputs_NI)))
             inputs_NI = inputs_NI[drawn]
-        inputs[name].append(inputs_NI.cpu())
+        inputs[name].append(inputs_NI.to(inputs[name][0].device))
 
     hooks = [model.get_submodule(name).register_forward_pre_hook(partial(record, name)) for name in names]
     try:

@@ -170,3 +170,26 @@ def test_subspace_iteration_finds_the_directions_of_the_eigendecomposition(monke
     assert len(values) < len(exact)
     assert (inputs @ directions[:32].T).square().sum() > 0.99 * exact[:32].sum()
     torch.testing.assert_close(damping._principal(inputs, 32)[1], directions)
+
+
+def test_a_gpus_large_passes_record_the_inputs_of_the_small_ones(monkeypatch):
+    pairs = [([1, 2, 1 + index // 7, 1 + index % 7], [4, 5, 6, 7, 8 + index % 3, 9, 10]) for index in range(40)]
+    monkeypatch.setattr(damping, "PASS_TOKENS", 36)
+    monkeypatch.setattr(damping, "JOINED_TOKENS", 120)
+    model, layer, passes = tiny_model(0).eval(), "model.layers.1.mlp.down_proj", []
+    assert enable_prefix_trees(model)
+    model.model.register_forward_hook(lambda *_: passes.append(1))
+    monkeypatch.setattr(damping, "damped_basis", lambda kept, taught, _: torch.cat([kept, taught]))
+
+    def recorded(free):
+        passes.clear()
+        monkeypatch.setattr(damping, "free_bytes", lambda _: free)
+        ((_, inputs),) = damping.damped_bases(
+            model, [layer], pairs[:30], pairs[10:], 4, stressed=pairs[:2], workspace=9
+        )
+        return inputs, len(passes)
+
+    (small, many), (large, few) = recorded(2 * damping.MAX_BYTES), recorded(3 * damping.MAX_BYTES)
+
+    assert 2 * few <= many
+    np.testing.assert_allclose(large, small, rtol=2e-3, atol=1e-5)
