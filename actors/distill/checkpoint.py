@@ -30,11 +30,11 @@ from unittest.mock import patch
 
 import ray.train
 import torch
-from torch.utils.serialization import config as serialization
 
 from actors.distill.checkpoint_uploads import STAGING_PREFIX, CheckpointUploads
 from actors.distill.learner_task import LearnerTask
 from actors.distill.storage import Storage, locate, read_key
+from actors.distill.tensor_files import TensorFiles
 from actors.runtime.cluster import here
 from actors.runtime.remote import Hung, for_bytes, timeout_of, waited
 from raft_ray.config import Config, Optimizer
@@ -45,6 +45,7 @@ from raft_ray.errors import RaftError, ResumeError
 from raft_ray.runs.stage_inputs import training_inputs
 from raft_ray.storage.files import writing
 from raft_ray.storage.hashing import text_hash
+from raft_ray.system.timeline import timed
 
 _logger = logging.getLogger(__name__)
 
@@ -214,6 +215,7 @@ class Checkpoints:
         balancer: dict[str, float],
         *,
         in_background: bool = False,
+        is_last: bool = False,
         learned: dict[str, Any] | None = None,
     ) -> None:
         """Saves the model, optimizer, random states and loss-weight state (`balancer`) as the checkpoint of `step`.
@@ -223,6 +225,7 @@ class Checkpoints:
 
         Args:
             in_background: return once DeepSpeed has written its files. Rank 0's `finish` awaits the registration.
+            is_last: no step follows, so the tensors are written in the background too, beside the model's export.
             learned: the state of the learned rows.
         """
         self.finish()
@@ -230,18 +233,26 @@ class Checkpoints:
             return
         self._saved = step
         folder = self._uploads.new_folder()
+        files = TensorFiles()
+
+        def fill() -> None:
+            with timed(f"writes the tensors of checkpoint {step}"), _writing(folder):
+                files.fill()
+
         try:
-            # The seal covers every byte, and `torch.load` never reads the zip format's own checksums.
-            with _writing(folder), serialization.patch({"save.compute_crc32": False}):  # type: ignore[attr-defined]
+            with timed(f"lays out checkpoint {step}"), _writing(folder):
                 torch.save(random_state(), folder / f"random-{self._rank}.pt")
-                engine.save_checkpoint(str(folder), tag=TAG, exclude_frozen_parameters=True)
+                with patch.object(engine.checkpoint_engine, "save", files.save):
+                    engine.save_checkpoint(str(folder), tag=TAG, exclude_frozen_parameters=True)
+            if not is_last:
+                fill()
         except BaseException:
             shutil.rmtree(folder, ignore_errors=True)
             raise
         place, digest = self._task.order.done(step), self._task.trained.rows
         settings = self._task.settings
         state = TrainingState(step, balancer, self._ranks, self._zero_stage, place, digest, settings, learned or {})
-        self._uploads.start(folder, asdict(state))
+        self._uploads.start(folder, asdict(state), fill if is_last else None)
         if not in_background:
             self.finish()
 

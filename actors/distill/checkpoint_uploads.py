@@ -12,6 +12,7 @@ A rank that dies before the registration leaves the checkpoint before as the new
 
 import shutil
 import tempfile
+from collections.abc import Callable
 from concurrent.futures import Future, wait
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,7 @@ from actors.distill.storage import Storage, seal
 from actors.runtime.daemon_calls import call_in_daemon
 from raft_ray.storage.files import writing
 from raft_ray.system.announce import announce
+from raft_ray.system.timeline import timed
 
 STAGING_PREFIX = "raft-ray-staging-"
 
@@ -56,9 +58,14 @@ class CheckpointUploads:
         with writing(self._mounted or tempfile.gettempdir()):
             return Path(tempfile.mkdtemp(prefix=STAGING_PREFIX if self._mounted else self._prefix, dir=self._mounted))
 
-    def start(self, folder: Path, state: dict[str, Any]) -> None:
-        """Begins to upload `folder`, which is removed afterwards. `state` is the checkpoint's `TrainingState`."""
-        self._upload = call_in_daemon(lambda: self._store(folder, state), "checkpoint-upload")
+    def start(self, folder: Path, state: dict[str, Any], complete: Callable[[], None] | None = None) -> None:
+        """Begins to upload `folder`, which is removed afterwards.
+
+        Args:
+            state: the checkpoint's `TrainingState`.
+            complete: writes what the folder's files still lack. The thread calls it first.
+        """
+        self._upload = call_in_daemon(lambda: self._store(folder, state, complete), "checkpoint-upload")
 
     def wait(self, timeout: float) -> bool:
         """Returns whether the last upload ends within `timeout` seconds. Raises its error if it has failed."""
@@ -68,14 +75,16 @@ class CheckpointUploads:
             self._upload.result(timeout=0)
         return True
 
-    def _store(self, folder: Path, state: dict[str, Any]) -> None:
+    def _store(self, folder: Path, state: dict[str, Any], complete: Callable[[], None] | None) -> None:
         step = state["step"]
         train: Any = ray.train  # Ray's annotations are those of Train v1.
         try:
-            with writing(folder):
+            if complete:
+                complete()
+            with timed(f"seals checkpoint {step}"), writing(folder):
                 seal(folder, self._key, self._rank, state)
             announce(f"learner-{self._rank}", "checkpoint", step)
-            with writing(f"checkpoint in {self._storage}"):
+            with timed(f"stores checkpoint {step}"), writing(f"checkpoint in {self._storage}"):
                 train.report(
                     {"step": step},
                     train.Checkpoint.from_directory(folder),

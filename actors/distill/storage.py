@@ -7,6 +7,8 @@
  reader:     part-R.json, its own mac ──> files ── hashed while they are copied or read ──> the same macs?
 ```
 
+A large file is cut into equal segments with a MAC each, so that several threads can hash it.
+
 The newest whole checkpoint is the one from which a driver goes on; it hands its name to the learners. A checkpoint is
 whole when every rank's part is there as it was sealed. A process that dies in between leaves a folder that is not
 whole, which the next start deletes. A folder that was registered and is no longer whole was damaged: that is said, and
@@ -26,7 +28,7 @@ import os
 import re
 import secrets
 import uuid
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Callable, Collection, Iterator, Mapping
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager, suppress
 from dataclasses import asdict, dataclass
@@ -52,6 +54,9 @@ _NAME = re.compile(r"checkpoint_\d{8,}_[0-9a-f]{8}")
 _CONTENT = {"state", "state.json", "part-0.json"}
 """Any of these makes a folder a checkpoint of some release."""
 _BLOCK = 8 << 20
+MAX_THREADS = 16
+SEGMENT_BYTES = 2**29
+"""The most bytes of a file that get one MAC when it is sealed."""
 _BRING = "bring it along with the run folder, or start a new run with --run-dir: no checkpoint opens without it"
 
 
@@ -63,7 +68,7 @@ class RankManifest:
     state: dict[str, Any]
     """The training state, identical in all manifests. Its `ranks` is the number of manifests."""
     files: dict[str, tuple[int, str]]
-    """Each file's size in bytes and MAC, by its path in the checkpoint."""
+    """Each file's size in bytes and its segments' MACs, joined by spaces, by its path in the checkpoint."""
 
     def pack(self, key: bytes) -> str:
         """Returns the manifest as JSON signed with `key`: the content of `part-R.json`."""
@@ -113,12 +118,14 @@ def read_key(run_dir: Path) -> bytes:
 def seal(folder: Path, key: bytes, rank: int, state: dict[str, Any]) -> None:
     """Writes the signed manifest `part-R.json` for a rank's checkpoint files in `folder`, which must be complete."""
 
-    def measure(name: str) -> tuple[int, str]:
+    def read(name: str, start: int, stop: int) -> str:
         with (folder / name).open("rb") as file:
-            return (folder / name).stat().st_size, _copy(file, key)
+            return _copy(file, start, stop, key)
 
-    names = [str(path.relative_to(folder)) for path in folder.rglob("*") if path.is_file()]
-    (folder / f"part-{rank}.json").write_text(RankManifest(rank, state, _map_in_threads(measure, names)).pack(key))
+    sizes = {str(path.relative_to(folder)): path.stat().st_size for path in folder.rglob("*") if path.is_file()}
+    macs = _segment_macs(read, {name: (size, max(1, -(-size // SEGMENT_BYTES))) for name, size in sizes.items()})
+    files = {name: (size, macs[name]) for name, size in sizes.items()}
+    (folder / f"part-{rank}.json").write_text(RankManifest(rank, state, files).pack(key))
 
 
 @dataclass(frozen=True)
@@ -280,15 +287,17 @@ class Storage:
         if not (files := self._sealed(name, key)):
             return "a file"
 
-        def read(file: str) -> str:
-            with self._files.open_input_stream(f"{name}/{file}") as source:
+        def read(file: str, start: int, stop: int) -> str:
+            with self._files.open_input_file(f"{name}/{file}") as source:
                 if to is None:
-                    return _copy(source, key)
+                    return _copy(source, start, stop, key)
                 (to / file).parent.mkdir(parents=True, exist_ok=True)
-                with writing(to / file), (to / file).open("wb") as target:
-                    return _copy(source, key, target)
+                # The threads of a file's other segments write into it too, so it is not truncated.
+                with writing(to / file), open(os.open(to / file, os.O_WRONLY | os.O_CREAT, 0o666), "wb") as target:
+                    target.seek(start)
+                    return _copy(source, start, stop, key, target)
 
-        macs = _map_in_threads(read, files)
+        macs = _segment_macs(read, {file: (size, len(macs.split())) for file, (size, macs) in files.items()})
         return ", ".join(file for file in sorted(files) if not hmac.compare_digest(macs[file], files[file][1])) or None
 
     def _bytes(self, name: str, file: str) -> bytes:
@@ -372,17 +381,31 @@ def _path(storage: str) -> str:
     return str(local.absolute()) if local else storage
 
 
-def _copy(source: BinaryIO, key: bytes, target: BinaryIO | None = None) -> str:
-    """Read all of `source`, into `target` if there is one. Returns the HMAC-SHA-256 of its bytes."""
+def _copy(source: BinaryIO, start: int, stop: int, key: bytes, target: BinaryIO | None = None) -> str:
+    """Reads the bytes `start` to `stop` of `source`, into `target` if there is one. Returns their HMAC-SHA-256."""
     mac = hmac.new(key, digestmod=hashlib.sha256)
-    while block := source.read(_BLOCK):
+    source.seek(start)
+    while start < stop and (block := source.read(min(_BLOCK, stop - start))):
         mac.update(block)
+        start += len(block)
         if target is not None:
             target.write(block)
     return mac.hexdigest()
 
 
-def _map_in_threads(work: Callable[[str], Any], names: Collection[str]) -> dict[str, Any]:
-    """Runs `work` on each name in threads, and returns the results by name. Hashing and reading release the GIL."""
-    with ThreadPoolExecutor(min(8, os.cpu_count() or 1)) as pool:
-        return dict(zip(names, pool.map(work, names), strict=True))
+def _segment_macs(read: Callable[[str, int, int], str], files: Mapping[str, tuple[int, int]]) -> dict[str, str]:
+    """Returns the MACs of each file's segments, joined by spaces. They are read in threads, which release the GIL.
+
+    Args:
+        read: returns the MAC of a file's bytes from one offset to another.
+        files: each file's size in bytes, and the number of its segments.
+    """
+    with ThreadPoolExecutor(min(MAX_THREADS, os.cpu_count() or 1)) as pool:
+        calls = {
+            name: [pool.submit(read, name, size * at // count, size * (at + 1) // count) for at in range(count)]
+            for name, (size, count) in files.items()
+        }
+        try:
+            return {name: " ".join(call.result() for call in segments) for name, segments in calls.items()}
+        finally:
+            pool.shutdown(cancel_futures=True)

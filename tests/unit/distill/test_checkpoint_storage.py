@@ -260,3 +260,20 @@ def test_a_part_with_any_other_mac_is_none(mac: object) -> None:
     part = json.loads(RankManifest(0, {}, {}).pack(KEY))
     assert RankManifest.unpack(json.dumps(part).encode(), KEY)
     assert RankManifest.unpack(json.dumps(part | {"mac": mac}).encode(), KEY) is None
+
+
+@pytest.mark.parametrize("segment_bytes", [1, 5, 1000], ids=["bytes", "segments", "whole, as earlier releases did"])
+def test_a_file_that_is_sealed_in_segments_is_copied_whole_and_has_every_byte_checked(
+    root: Path, storage: Storage, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, segment_bytes: int
+) -> None:
+    with monkeypatch.context() as patch:
+        patch.setattr("actors.distill.storage.SEGMENT_BYTES", segment_bytes)
+        (only,) = register(root, 1)
+    path, content = only / "state" / "shard-0", b"weights of step 1"
+    storage.fetch(only.name, KEY, tmp_path / "copy")
+    assert (tmp_path / "copy" / "state" / "shard-0").read_bytes() == content
+
+    for at in range(len(content)):
+        path.write_bytes(content[:at] + b"?" + content[at + 1 :])
+        with pytest.raises(RaftError, match="shard-0 is not what was written"):
+            storage.fetch(only.name, KEY, tmp_path / "copy")
