@@ -121,6 +121,7 @@ def train_student(
         chat = load_chat(prepared.folder, config.model)
         table = taught_table(config.data, texts.rows, prepared.earlier.rows)
         questions = make_validation_set(config, chat, prepared.context, prepared.validation, table)
+        questions = replace(questions, may_keep_original=place == Path())
     with timed("has the model trained and written"):
         training.train(rows_ref, questions)
     training.write_cards()

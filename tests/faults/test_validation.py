@@ -52,6 +52,7 @@ def test_evaluations_are_on_record_and_training_is_what_it_is_without(
     assert 0 < found[1]["drift"] < found[-1]["drift"]
     for line in found:
         assert line["n"] == {"domain": 3, "ifeval": 2, "general": 3}
+        assert len(line["scores"]) == 3, "the original model is a candidate"
     ours, theirs = outcome(watched), outcome(undisturbed_run)
     assert ours["metrics"] == theirs["metrics"]
     assert ours["trace"] == theirs["trace"]
