@@ -372,9 +372,12 @@ def role_options(config: Config, role: str) -> dict[str, Any]:
 def samples_in_bursts(config: Config) -> bool:
     """Returns whether sampling and training alternate, with vLLM generating several steps' responses at once.
 
-    Roles that each take all cores of one machine gain nothing by overlapping, whereas a larger batch samples faster.
+    An engine and a learner that compute on the same cores or the same GPU gain nothing by overlapping, whereas a larger
+    batch samples faster.
     """
-    return config.merges_steps and takes_all_cores(config) and ray.is_initialized() and is_local()
+    is_single = config.samples and config.rollout.actors == 1 and config.rollout.max_actors is None
+    shares_gpu = is_single and config.shares_gpus and config.learner.num_gpus > 0 and config.max_colocated_rollouts > 0
+    return config.merges_steps and (shares_gpu or takes_all_cores(config)) and ray.is_initialized() and is_local()
 
 
 def enter_folder() -> None:
