@@ -6,7 +6,7 @@ with documents imports Ray here.
 
 from functools import partial
 
-from actors.settle import joined_machine, pinned_config
+from actors.settle import check_before_choices, joined_machine, pinned_config
 from raft_ray.config import Config
 from raft_ray.config.scope import Scope
 from raft_ray.data.run_tables import RunTables
@@ -36,7 +36,8 @@ def write_questions(
         from actors.runtime.nodes import check_shared
         from actors.synthesis.document_rows import write_document_rows
 
-        # The run's own check comes only after the writing, which may take hours.
+        # The run's own checks come only after the writing, which may take hours.
+        check_before_choices(config)
         if Scope.TRAIN in scope and is_on_cluster(config.run):
             with cluster(config, scope=Scope.NONE):
                 check_shared(config, scope)

@@ -19,7 +19,7 @@ from raft_ray.config import Config, settings
 from raft_ray.config.choices import Chooser
 from raft_ray.config.resume import settle_names
 from raft_ray.config.scope import Scope
-from raft_ray.system.machine import Machine
+from raft_ray.system.machine import Machine, has_cpu_vllm
 
 if TYPE_CHECKING:
     from raft_ray.checks.preflight import Prepared
@@ -73,7 +73,7 @@ def final_config(
     tables = tables or RunTables()
     config = pinned_config(config, scope, overrides, tables)
     if overrides is not None and scope is Scope.ALL and not (compares or chooses_recipe(config.run)):
-        check_values(config)  # Before the model and the rows are read for their limits.
+        check_before_choices(config)
     suggests = not settings.names(overrides or [], "model.path")
     machine = joined_machine(config)
     print_choices(config, scope, machine, compares=compares, suggests_model=suggests, tables=tables, brief=True)
@@ -82,6 +82,15 @@ def final_config(
             check_values(config)
         config.refine.enabled &= needs_stage1(config)
     return config
+
+
+def check_before_choices(config: Config) -> None:
+    """Refuses a config before its model and rows are read, unless GPUs may yet be chosen for it.
+
+    Keys such as `learner.offload` conflict with the default devices, so such a run is checked once it is placed.
+    """
+    if has_cpu_vllm() and not config.learner.num_gpus:
+        check_values(config)
 
 
 def _choose_model(config: Config) -> None:
@@ -98,7 +107,9 @@ def _choose_model(config: Config) -> None:
 def joined_machine(config: Config) -> Machine | None:
     """Returns the cluster for which the keys of `run.auto` are chosen, or None if they are for this machine."""
     may_join = config.run.ray_address or os.environ.get("RAY_ADDRESS") or "ray" in sys.modules
-    if not (chooses_recipe(config.run) and may_join):  # A local run does not wait for the import of Ray here.
+    # A method's preset has only GPUs to choose, which the CPU build of vLLM cannot use.
+    needs_nodes = chooses_recipe(config.run) or (config.run.auto and not has_cpu_vllm())
+    if not (needs_nodes and may_join):  # A local run does not wait for the import of Ray here.
         return None
     from actors.runtime.survey import survey_cluster
 

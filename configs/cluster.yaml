@@ -1,4 +1,5 @@
-# RAFT for a 3B model on several nodes: 4 rollout GPUs, 2 teacher GPUs and 8 learner GPUs, all at work at once.
+# RAFT for a 3B model on several nodes. It needs 14 GPUs: 4 for rollouts, 2 for teachers and 8 for learners, all at
+# work at once. The preset `raft` with run.ray_address=auto fits itself to a cluster of any other size.
 # `run.dir` must be a folder that every node sees.
 #   raft-ray run cluster data.train=/mnt/shared/train.jsonl run.dir=/mnt/shared/runs/raft
 # or, from outside the cluster: cluster/submit.sh cluster data.train=...

@@ -39,8 +39,6 @@ learner:
   warmup_steps: 4
   # A batch of this size fits into memory as a whole.
   graphs: keep_graph
-  # Sharding over one rank changes nothing, but gradients add up in float32.
-  zero_stage: 1
 
 distill:
   # A student close to its teacher has a KL near 0, and λ = SFT / KL explodes.

@@ -17,16 +17,14 @@ rollout:
   max_new_tokens: 512
   # Shares of the one GPU; together they may not exceed 1.
   num_gpus: 0.25
-  # vLLM reserves this share of the GPU's memory for weights and KV cache.
-  gpu_memory_utilization: 0.15
+  # vLLM reserves this share of the GPU's memory for weights and KV cache. The learner needs nearly all the rest.
+  gpu_memory_utilization: 0.13
 
 teacher:
   num_gpus: 0.15
 
 learner:
   num_gpus: 0.6
-  # Nothing is split on one GPU, but stage 2 keeps 4 bytes of gradients per parameter, stage 1 up to 8.
-  zero_stage: 2
   schedule: cosine
   warmup_steps: 10
 

@@ -41,6 +41,7 @@ from raft_ray.models.adapters import FIELDS
 from raft_ray.models.architectures import has_recurrent_layers, trained_part
 from raft_ray.models.locations import tokenizer_folder
 from raft_ray.models.weight_files import settle_tie
+from raft_ray.system.vllm_defaults import SHARED_GPU_SEQUENCES, VLLM_DEFAULTS
 
 if TYPE_CHECKING:
     from torch import Tensor
@@ -124,10 +125,8 @@ class Engine:
         # vLLM reads these when it is imported; in one process an engine starts in 3 s instead of 27 s.
         os.environ.setdefault("VLLM_ENABLE_V1_MULTIPROCESSING", "0")
         os.environ.setdefault("VLLM_LOGGING_LEVEL", "WARNING")
-        os.environ.setdefault("VLLM_NO_USAGE_STATS", "1")
-        # It would compile these kernels, and fail on a machine without the CUDA toolkit.
-        os.environ.setdefault("VLLM_USE_FLASHINFER_SAMPLER", "0")
-        os.environ.setdefault("VLLM_ALLREDUCE_USE_FLASHINFER", "0")
+        for name, value in VLLM_DEFAULTS.items():
+            os.environ.setdefault(name, value)
         # With these set, vLLM could resolve a name to a different model than the learners do.
         for name in ("VLLM_USE_MODELSCOPE", "VLLM_MODEL_REDIRECT_PATH"):
             os.environ.pop(name, None)
@@ -201,6 +200,7 @@ class Engine:
                 distributed_executor_backend="uni" if resources.tensor_parallel == 1 else "mp",
                 async_scheduling=False if in_flight else None,
                 gpu_memory_utilization=share,
+                max_num_seqs=SHARED_GPU_SEQUENCES if on_gpu and resources.num_gpus < 1 else None,
                 kv_cache_memory_bytes=None if on_gpu else round(resources.kv_cache_gib * 1024**3),
                 block_size=None if on_gpu else smallest_block(model.dtype, resources.tensor_parallel),
                 enforce_eager=not on_gpu,

@@ -60,7 +60,6 @@ def write_document_rows(
     """
     if not config.run.resume:
         check_run_dir(config)
-    check_values(config)
     check_model_judges("data.documents.writer", [config.data.documents.writer], config.refine)
     with Bars(console) as bars:
         collection = read_collection(sources, config.data, bars.track("Documents: reading"))
@@ -93,6 +92,7 @@ def _writer_config(config: Config, machine: Machine | None) -> Config:
     needed = WRITER_CONTEXT + THINKING_TOKENS * config.model.thinking
     writer.model.context = min(needed, models.model_context(models.source(config.model), writer.model))
     choose_settings(writer, Scope.REFINE, machine, suggests_model=False)
+    check_values(writer, Scope.NONE)
     return writer
 
 

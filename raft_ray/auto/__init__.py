@@ -7,18 +7,20 @@ measurement.py    test questions from the table, and validation
 recipe.py         target, token limits, learning rate, batch size and passes
 people.py         the written messages, the pool and the refusal
 protection.py     rehearsal, neighbours and damping, which keep what the model knew
-row_limits.py     the context, the KV cache and the length of rewrites, in the other presets
+row_limits.py     the context and the length of rewrites, in the other presets
 
 The devices are chosen by `raft_ray.planning.placement`.
 """
 
 from __future__ import annotations
 
-from contextlib import suppress
+from contextlib import nullcontext, suppress
+from copy import deepcopy
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from raft_ray.config import Config, RunConfig
+from raft_ray.config.choices import Chooser
 from raft_ray.config.resume import keep_choices
 from raft_ray.config.scope import Scope
 from raft_ray.errors import RaftError
@@ -31,11 +33,20 @@ if TYPE_CHECKING:
 
 ROW_LIMITS = frozenset({"model.context", "refine.max_new_tokens", "rollout.kv_cache_gib"})
 """The keys that every preset leaves to be fitted to the rows."""
+DEVICE_KEYS = frozenset(
+    {
+        *("model.dtype", "rollout.actors", "rollout.num_gpus", "rollout.tensor_parallel", "rollout.sleep_mode"),
+        *("rollout.gpu_memory_utilization", "teacher.actors", "teacher.num_gpus", "teacher.place"),
+        *("learner.num_workers", "learner.num_gpus", "learner.zero_stage", "learner.offload"),
+        *("sync.backend", "sync.adapter", "refine.batch", "eval.batch"),
+    }
+)
+"""The keys that the methods' presets leave to be fitted to the GPUs. None of them changes the method."""
 
 
 def chooses_recipe(config: RunConfig) -> bool:
-    """Returns whether `run.auto` leaves more to choose than `ROW_LIMITS`, as in the preset `auto`."""
-    return not ROW_LIMITS.issuperset(config.auto)
+    """Returns whether `run.auto` leaves more to choose than limits and devices, as in the preset `auto`."""
+    return not (ROW_LIMITS | DEVICE_KEYS).issuperset(config.auto)
 
 
 def choose_settings(
@@ -63,7 +74,7 @@ def choose_settings(
         One line for each group of chosen keys, with their values and the reason.
 
     Raises:
-        RaftError: if the rows or the model cannot be read.
+        RaftError: if the rows or the model cannot be read, or a method's preset has no room on the GPUs.
     """
     config.run.auto = [key for key in config.run.auto if not _is_changed(config, key)]
     keep_choices(config)
@@ -85,14 +96,11 @@ def choose_settings(
         choose_target,
         choose_teaching,
     )
-    from raft_ray.auto.row_limits import choose_row_limits
-    from raft_ray.config.choices import Chooser
     from raft_ray.planning.placement import choose_placement, usable_machine
 
     chooser = Chooser(config, compares=compares)
     if not chooses_recipe(config.run):
-        with suppress(RaftError):  # The checks that follow name the first fault of the config, the model or the rows.
-            choose_row_limits(chooser, scope, tables)
+        _fit_method(chooser, scope, machine or usable_machine(), tables)
         config.run.auto = []
         return chooser.lines
     if scope is not Scope.EVALUATE:
@@ -107,12 +115,33 @@ def choose_settings(
     choose_protection(chooser, profile)
     choose_context_teacher(chooser, profile)
     choose_limits(chooser, profile)
-    choose_placement(chooser, profile, machine or usable_machine(), scope, suggests_model=suggests_model)
+    # A layout must suit the whole recipe, whose batch size must in turn suit the number of learners.
+    draft = Chooser(deepcopy(config), compares=compares)
+    choose_batches(draft, profile)
+    machine = machine or usable_machine()
+    choose_placement(chooser, profile, machine, scope, suggests_model=suggests_model, planned=draft.config)
     choose_first_base(chooser)
     choose_batches(chooser, profile)
     choose_rate(chooser, profile)
     config.run.auto = []
     return chooser.main_lines() if brief else chooser.lines
+
+
+def _fit_method(chooser: Chooser, scope: Scope, machine: Machine, tables: RunTables | None) -> None:
+    """Fits a method's preset to the rows and the machine."""
+    from raft_ray import models
+    from raft_ray.auto.row_limits import choose_row_limits
+    from raft_ray.planning.placement import choose_gpus, choose_kv_cache
+
+    config = chooser.config
+    # The checks that follow name the first fault of the config, the model or the rows. With GPUs, they would name
+    # the engine that was not placed instead.
+    with nullcontext() if machine.gpus else suppress(RaftError):
+        choose_row_limits(chooser, scope, tables)
+        folder = models.settled(models.source(config.model))
+        choose_gpus(chooser, folder, machine, scope)
+        if not config.rollout.num_gpus:
+            choose_kv_cache(chooser, folder, models.model_context(folder, config.model))
 
 
 def _is_changed(config: Config, key: str) -> bool:

@@ -1,4 +1,4 @@
-"""Fits the context, the KV cache and the length of rewrites to the rows, for the presets that choose nothing else."""
+"""Fits the context and the length of rewrites to the rows, for the presets that choose no recipe."""
 
 import math
 
@@ -9,7 +9,6 @@ from raft_ray.config import Config
 from raft_ray.config.choices import Chooser
 from raft_ray.config.scope import Scope
 from raft_ray.data.run_tables import RunTables
-from raft_ray.planning.placement import choose_kv_cache
 
 MIN_CONTEXT = 4096
 """Room for the prompts that are not the table's: those of the evaluation, of judges and of rehearsal."""
@@ -18,7 +17,7 @@ PROMPT_ROOM = 2048
 
 
 def choose_row_limits(chooser: Chooser, scope: Scope, tables: RunTables | None) -> None:
-    """Proposes a longer limit for rewrites, a shorter context and a larger KV cache, each only where it is needed."""
+    """Proposes a longer limit for rewrites and a shorter context, each only where it is needed."""
     config = chooser.config
     folder = models.settled(models.source(config.model))
     chat, whole = models.load_chat(folder, config.model), models.model_context(folder, config.model)
@@ -34,8 +33,6 @@ def choose_row_limits(chooser: Chooser, scope: Scope, tables: RunTables | None) 
     needed = _needed_context(config, prompt + answer, max(train.longest_context, test.longest_context))
     if needed < whole:
         chooser.propose({"model.context": needed}, f"No row needs the model's {whole:,} tokens")
-    if not config.rollout.num_gpus:
-        choose_kv_cache(chooser, folder, config.model.context or whole)
 
 
 def _needed_context(config: Config, row: int, teacher_context: int) -> int:

@@ -51,7 +51,7 @@ from raft_ray.config.references import (
 )
 from raft_ray.errors import ConfigError, first_line
 from raft_ray.storage.files import exists, home, write_whole
-from raft_ray.system.machine import gpus_lack_bfloat16
+from raft_ray.system.machine import gpus_lack_bfloat16, has_cpu_vllm, this_machine
 
 MISSING = "???"
 """The value of a key that has none yet (`data.train`)."""
@@ -117,8 +117,9 @@ def load(preset_or_path: str | Config, overrides: list[str] | None = None) -> Co
 
 
 def device_dtype(config: Config) -> Dtype:
-    """Returns what `model.dtype=auto` means on the devices that `config` uses."""
-    if not any(role.num_gpus for role in (config.rollout, config.teacher, config.learner)):
+    """Returns what `model.dtype=auto` means on the devices that `config` uses, or will be placed on."""
+    gets_gpus = "learner.num_gpus" in config.run.auto and not has_cpu_vllm() and this_machine().gpus
+    if not (gets_gpus or any(role.num_gpus for role in (config.rollout, config.teacher, config.learner))):
         return of_cpu()
     return Dtype.float32 if gpus_lack_bfloat16() else Dtype.bfloat16
 
@@ -150,7 +151,10 @@ def _left_to_choose(config: Config, defaults: Config, layers: list[_Layer]) -> l
     for key in config.run.auto:
         if key not in values:
             raise ConfigError(f"run.auto: there is no key {key}{removal_hint(key) or nearest(key, list(values))}")
-    return [key for key in config.run.auto if key not in set_later and values[key] == usual[key]]
+    left = [key for key in config.run.auto if key not in set_later]
+    if "model.dtype" in left and config.model.dtype is not Dtype.auto:  # `load` has resolved the default.
+        usual["model.dtype"] = shown(device_dtype(config))
+    return [key for key in left if values[key] == usual[key]]
 
 
 def set_value(config: Config, key: str, value: Any) -> None:

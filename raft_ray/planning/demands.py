@@ -58,7 +58,8 @@ def engine_bytes(config: Config, folder: str, machine: Machine, gpus: int, conte
     """Returns the bytes that a vLLM engine needs on each of its `gpus` GPUs, with a cache of `contexts` contexts."""
     size = model_size(config, folder)
     cache = size.cache_bytes(contexts * (config.model.context or size.context or config.data.max_prompt), gpus)
-    return size.weight_bytes // gpus + working_memory.engine_workspace(size, min(machine.gpus)) + cache
+    workspace = working_memory.engine_workspace(size, min(machine.gpus), shares_gpu=config.rollout.num_gpus < 1)
+    return size.weight_bytes // gpus + workspace + cache
 
 
 def engine_room(config: Config, folder: str, machine: Machine) -> float:

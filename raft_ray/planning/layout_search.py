@@ -1,7 +1,7 @@
 """Finds the first GPU layout for which every stage of a run has room, and sizes vLLM's share of the memory."""
 
 import math
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from copy import copy, deepcopy
 from dataclasses import dataclass, replace
 from itertools import chain, product
@@ -22,8 +22,8 @@ from raft_ray.system.machine import GIB, Machine, NodeResources
 AMPLE_CONTEXTS = 64
 AMPLE_ENGINE_BYTES = 4 * GIB
 """Beside a learner, an engine asks for a KV cache of `AMPLE_CONTEXTS` contexts, and for at least these bytes in all."""
-UNSTABLE_IN_FLOAT16 = ("gemma2", "gemma3", "gemma3_text", "glm4")
-"""The model types that vLLM refuses to run in float16."""
+UNSTABLE_IN_FLOAT16 = ("gemma2", "gemma3", "glm4", "granite")
+"""The beginnings of the model types whose activations are known to overflow float16. vLLM refuses the first three."""
 
 
 @dataclass(frozen=True)
@@ -71,13 +71,18 @@ def contradicts_user(config: Config) -> bool:
     return any(conflicts(replace(config, learner=learner)))
 
 
-def gpu_dtype(config: Config, folder: str, machine: Machine) -> Dtype:
-    """Returns the fastest precision in which vLLM runs the model in `folder` on all GPUs of `machine`."""
+def gpu_dtypes(config: Config, folder: str, machine: Machine) -> list[Dtype]:
+    """Returns the precisions in which the model in `folder` may run on the GPUs of `machine`, the best one first.
+
+    Before Ampere, vLLM has no bfloat16. A model that was not trained in float16 may exceed its range on any prompt, so
+    float16 is only for a model that has no room in float32.
+    """
+    if "model.dtype" not in config.run.auto:
+        return [config.model.dtype]
     if machine.has_bfloat16:
-        return Dtype.bfloat16
-    half = replace(config, model=replace(config.model, dtype=Dtype.float16))
-    is_unstable = model_size(half, folder).model_type in UNSTABLE_IN_FLOAT16
-    return Dtype.float32 if is_unstable or config.learners_score else Dtype.float16
+        return [Dtype.bfloat16]
+    is_unstable = model_size(config, folder).model_type.startswith(UNSTABLE_IN_FLOAT16)
+    return [Dtype.float32] if is_unstable or config.learners_score else [Dtype.float32, Dtype.float16]
 
 
 @dataclass(frozen=True)
@@ -99,21 +104,23 @@ class LayoutSearch:
 
     def best(self) -> RatedLayout:
         """Returns the first layout that fits or, if none does, the one that comes closest."""
-        failed = []
-        for layout in self._rated_layouts():
-            if layout.fits:
-                return layout
-            failed.append(layout)
-        if failed:
-            return min(failed, key=attrgetter("excess"))
+        if layout := _first_fitting(self._rated_layouts()):
+            return layout
         # The user's keys rule out every layout. The run's checks will name the conflict.
-        return self.rate(next(candidate_layouts(self.config, {}, 1, 1, 1)))
+        return self.complete(next(candidate_layouts(self.config, {}, 1, 1, 1)))
 
-    def rate(self, values: LayoutKeys, *, trains: bool = True) -> RatedLayout:
-        """Completes a layout with the precision, vLLM's share and the weight sync, and compares it with the memory."""
+    def complete(self, values: LayoutKeys) -> RatedLayout:
+        """Returns a layout in the first precision in which it fits, or else in the one in which it comes closest."""
+        dtypes = gpu_dtypes(self.config, self.folder, self.machine)
+        layout = _first_fitting(self._rate(values | {"model.dtype": dtype}) for dtype in dtypes)
+        assert layout is not None
+        return layout
+
+    def _rate(self, values: LayoutKeys, *, trains: bool = True) -> RatedLayout:
+        """Completes a layout with vLLM's share and the weight sync, and compares it with the memory."""
         folder = self.folder
         machine = self.machine
-        values = values | {"model.dtype": gpu_dtype(self.config, folder, machine)}
+        values = dict(values)
         config = with_layout(self.config, values)
         values["rollout.gpu_memory_utilization"] = self._engine_share(config, trains)
         if (fitted := with_fitting_adapter(config, folder, teacher_folder(config, folder), machine)) is not config:
@@ -127,15 +134,17 @@ class LayoutSearch:
         return RatedLayout(values, config, found)
 
     def _rated_layouts(self) -> Iterator[RatedLayout]:
-        config = with_layout(self.config, {"model.dtype": gpu_dtype(self.config, self.folder, self.machine)})
+        precisions = [{"model.dtype": dtype} for dtype in gpu_dtypes(self.config, self.folder, self.machine)]
         searches = [replace(self, machine=machine) for machine in _equal_gpus(self.machine)]
-        for kind, search in product(training_kinds(self.adapter), searches):
+        for kind, precision, search in product(training_kinds(self.config, self.adapter), precisions, searches):
+            config = with_layout(self.config, precision)
             for values in candidate_layouts(config, kind, len(search.machine.gpus), *search._gpus_per_process(config)):
                 if search._is_allowed(with_layout(config, values)):
-                    yield search.rate(values)
+                    yield search._rate(values | precision)
         # The layouts above come first, since a later command may train with this command's stored config.
-        for search in searches if Scope.TRAIN not in self.scope else ():
-            yield search.rate(inference_layout(*search._gpus_per_process(config)), trains=False)
+        for precision, search in product(precisions, searches) if Scope.TRAIN not in self.scope else ():
+            gpus = search._gpus_per_process(with_layout(self.config, precision))
+            yield search._rate(inference_layout(*gpus) | precision, trains=False)
 
     def _gpus_per_process(self, config: Config) -> tuple[int, int]:
         """Returns the fewest GPUs of one node that hold an engine, and that hold a teacher; 1 if no number does."""
@@ -145,7 +154,8 @@ class LayoutSearch:
 
         def holds_engine(gpus: int) -> bool:
             size = model_size(config, folder)
-            needed = demands.engine_bytes(config, folder, machine, gpus) + CUDA_CONTEXT_BYTES + size.incoming_bytes
+            alone = replace(config, rollout=replace(config.rollout, num_gpus=float(gpus)))
+            needed = demands.engine_bytes(alone, folder, machine, gpus) + CUDA_CONTEXT_BYTES + size.incoming_bytes
             splits = gpus.bit_count() == 1 and size.splits_over(gpus)
             return splits and needed + min(machine.gpus) / 100 <= demands.usable_gpu_bytes(machine)
 
@@ -196,6 +206,16 @@ class LayoutSearch:
         for training in self._trainings(config) if trains else ():
             share = min(share, demands.engine_room(training, self.folder, self.machine) / size)
         return min(MAX_ENGINE_SHARE, max(math.ceil(100 * least), math.floor(100 * share)) / 100)
+
+
+def _first_fitting(layouts: Iterable[RatedLayout]) -> RatedLayout | None:
+    """Returns the first layout that fits, or else the one that comes closest, or None if there are no layouts."""
+    failed = []
+    for layout in layouts:
+        if layout.fits:
+            return layout
+        failed.append(layout)
+    return min(failed, key=attrgetter("excess"), default=None)
 
 
 def _equal_gpus(machine: Machine) -> Iterator[Machine]:

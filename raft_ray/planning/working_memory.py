@@ -10,6 +10,7 @@ from raft_ray.distill.head_products import CHUNK_SIZE, GPU_CHUNK_BYTES
 from raft_ray.models.damped_adapter import FROZEN_SHARE
 from raft_ray.planning.model_sizes import ModelSize
 from raft_ray.system.machine import GIB
+from raft_ray.system.vllm_defaults import SHARED_GPU_SEQUENCES
 
 CUDA_GRAPH_BYTES = GIB // 2
 LARGE_GPU_BYTES = 70 * GIB
@@ -54,9 +55,11 @@ def damping_workspace(width: int, rank: int) -> int:
     return 4 * (2 * (KEPT_TOKENS + tokens) * width + kept + max(kept, taught))
 
 
-def engine_workspace(size: ModelSize, gpu_bytes: int) -> int:
+def engine_workspace(size: ModelSize, gpu_bytes: int, *, shares_gpu: bool) -> int:
     """Returns the bytes of its share that vLLM sets aside for activations, its sampler and CUDA graphs."""
     sequences, tokens = (1024, 16384) if gpu_bytes >= LARGE_GPU_BYTES else (256, 8192)
+    if shares_gpu:
+        sequences = SHARED_GPU_SEQUENCES
     sampler = 10 * 4 * sequences * size.vocabulary  # Sorting takes several float32 copies of the logits.
     return max(_forward_bytes(size, tokens), sampler) + CUDA_GRAPH_BYTES
 

@@ -22,7 +22,7 @@ from raft_ray.planning.layout_search import AMPLE_CONTEXTS, AMPLE_ENGINE_BYTES
 from raft_ray.planning.memory import CUDA_CONTEXT_BYTES
 from raft_ray.planning.placement import usable_machine
 from raft_ray.system.machine import Machine, has_cpu_vllm
-from raft_ray.system.vllm_environment import VLLM_DEFAULTS
+from raft_ray.system.vllm_defaults import VLLM_DEFAULTS
 
 HOST = "127.0.0.1"
 SERVER_MODULE = "vllm.entrypoints.launchers.api_server.entry"
@@ -91,7 +91,8 @@ def _gpu_share(config: Config, model: Path, machine: Machine) -> float:
     By default vLLM takes 92% for any model, and refuses to start if another program holds a part of that.
     """
     gpu = replace(machine, gpus=machine.gpus[:1], held=machine.held[:1])
-    wanted = max(engine_bytes(config, str(model), gpu, 1, AMPLE_CONTEXTS), AMPLE_ENGINE_BYTES)
+    alone = replace(config, rollout=replace(config.rollout, num_gpus=1.0))
+    wanted = max(engine_bytes(alone, str(model), gpu, 1, AMPLE_CONTEXTS), AMPLE_ENGINE_BYTES)
     share = min(wanted, usable_gpu_bytes(gpu) - CUDA_CONTEXT_BYTES) / gpu.gpus[0]
     return min(MAX_GPU_SHARE, max(1, math.floor(100 * share)) / 100)
 

@@ -10,6 +10,8 @@ import pytest
 from actors.runtime.room import check_room
 from actors.runtime.survey import as_one_machine
 from benchmarks.layouts import MACHINES, PAGE, SHAPES, has_room, plan_run, table, write_shapes
+from raft_ray.auto import choose_settings
+from raft_ray.auto.input_profile import profile_inputs
 from raft_ray.checks import check_values
 from raft_ray.config import DEFAULT_MODEL, settings
 from raft_ray.config.scope import Scope
@@ -70,6 +72,7 @@ def test_every_chosen_layout_passes_the_later_checks_with_the_sync_that_it_will_
         machine = random_machine(draw)
         folder = draw.choice(list(folders.values()))
         keys = draw.sample(USER_KEYS, draw.choice([0, 0, 1, 2]))
+        keys += ["learner.lora.rank=16"] * (seed % 5 == 0)
         print(seed, folder, machine, keys)
         chooser = plan_run(folder, machine, *keys, prompt=draw.choice([100, 100, 2000]))
         check_values(chooser.config)
@@ -86,7 +89,7 @@ def test_every_chosen_layout_passes_the_later_checks_with_the_sync_that_it_will_
     assert syncs == {"object_store merged", "object_store hot"}
 
 
-@pytest.mark.parametrize("keys", [[], ["distill.damping.rank=0"]])
+@pytest.mark.parametrize("keys", [[], ["distill.damping.rank=0", "learner.zero_stage=2"]])
 def test_the_formulas_for_activations_agree_with_the_traced_passes(tmp_path, monkeypatch, keys):
     monkeypatch.setattr("raft_ray.planning.memory._LARGE", 4096)
     (tmp_path / "config.json").write_text(json.dumps(SHAPES["4B"] | {"num_hidden_layers": 3}))
@@ -158,12 +161,94 @@ def test_an_evaluation_needs_no_room_for_a_training(folders):
     assert chooser.config.rollout.tensor_parallel == 2
 
 
-def test_a_gpu_before_ampere_computes_in_float16_if_vllm_allows_it(folders, tmp_path):
-    (tmp_path / "config.json").write_text(json.dumps({"model_type": "gemma2", "num_hidden_layers": 2}))
-    machine = machine_of(64, 32, has_bfloat16=False)
+@pytest.mark.parametrize(
+    ("model_type", "gpu", "dtype"),
+    [("qwen3", 32, "float32"), ("qwen3", 8, "float16"), ("gemma2", 8, "float32"), ("granite", 8, "float32")],
+)
+def test_a_gpu_before_ampere_takes_float16_only_for_want_of_room_and_never_where_it_overflows(
+    tmp_path, no_suggestions, model_type, gpu, dtype
+):
+    shape = SHAPES["1.7B"] | {"model_type": model_type, "architectures": None}
+    (tmp_path / "config.json").write_text(json.dumps(shape))
 
-    assert plan_run(folders["0.6B"], machine).config.model.dtype == "float16"
-    assert plan_run(str(tmp_path), machine).config.model.dtype == "float32"
+    assert plan_run(str(tmp_path), machine_of(64, gpu, has_bfloat16=False)).config.model.dtype == dtype
+
+
+def test_the_default_model_of_a_t4_computes_in_float32(tmp_path):
+    shape = {"model_type": "granitemoehybrid", "vocab_size": 100352, "hidden_size": 1024, "tie_word_embeddings": True}
+    shape |= {"num_hidden_layers": 28, "layer_types": ["attention"] * 28, "num_local_experts": 0}
+    shape |= {"intermediate_size": 2048, "shared_intermediate_size": 2048, "num_experts_per_tok": 0}
+    shape |= {"num_attention_heads": 16, "num_key_value_heads": 4, "max_position_embeddings": 32768}
+    (tmp_path / "config.json").write_text(json.dumps(shape))
+    chooser = plan_run(str(tmp_path), MACHINES["T4 (16)"])
+
+    assert has_room(chooser)
+    assert chooser.config.model.dtype == "float32"
+
+
+@pytest.mark.parametrize(
+    ("size", "machine", "keys", "staleness"),
+    [
+        ("4B", "80 GB (256)", [], 7),
+        ("4B", "8 × 80 GB (1024)", ["sync.in_flight=true"], 7),
+        ("4B", "80 GB (256)", ["rollout.num_gpus=0.3", "teacher.num_gpus=0.2", "learner.num_gpus=0.5"], 7),
+        ("4B", "80 GB (256)", ["sync.max_staleness=0"], 0),
+        ("4B", "80 GB (256)", ["distill.balance=fixed", "distill.fixed_lambda=0"], 0),
+        ("8B", "24 GB (32)", [], 0),
+    ],
+)
+def test_engines_on_gpus_may_sample_ahead_unless_they_take_turns(folders, size, machine, keys, staleness):
+    config = plan_run(folders[size], MACHINES[machine], *keys).config
+
+    check_values(config)
+    assert config.sync.max_staleness == staleness
+    assert gpus_needed(stage2(config)) == len(MACHINES[machine].gpus)
+
+
+def write_table(kind):
+    """Writes a table of the given kind, and returns the keys with which `auto` reads it."""
+    steps = [
+        f"Hold the rear button for {number} seconds, and wait until the light turns green." for number in range(60)
+    ]
+    rows = [{"question": f"What about item {number}?", "answer": answer} for number, answer in enumerate(steps)]
+    for number, row in enumerate(rows):
+        if kind == "facts":
+            row["answer"] = f"Room {number}"
+        elif kind == "labels":
+            row["answer"] = ("spam", "ham")[number % 2]
+        elif kind == "documents":
+            row["teacher_context"] = f"Page {number // 4} of a manual."
+        elif kind == "contexts":
+            row["teacher_context"] = f"The record of item {number}."
+    Path(f"{kind}.jsonl").write_text("".join(json.dumps(row) + "\n" for row in rows))
+    teaches = "skill" if kind in ("labels", "skill") else "knowledge"
+    return [f"data.train={kind}.jsonl", f"data.teaches={teaches}", *["distill.refusal=Ask Ada."] * (kind == "faq")]
+
+
+@pytest.mark.parametrize("kind", ["facts", "prose", "faq", "documents", "contexts", "labels", "skill"])
+def test_every_kind_of_table_gets_every_layout_of_the_manual(folders, no_suggestions, workspace, monkeypatch, kind):
+    keys = write_table(kind)
+    measured = profile_inputs(settings.load("auto", ["model.path=random:tiny", *keys]), Scope.ALL)
+    rows = [line.strip("| ").split(" | ") for line in PAGE.read_text().splitlines() if line.startswith("| ")]
+    cells = {row[0]: dict(zip(folders, row[1:], strict=True)) for row in rows if row[0] in MACHINES}
+    draw = random.Random(kind)
+    for name, machine in MACHINES.items():
+        sizes = [size for size, cell in cells[name].items() if cell != "no room" and "MoE" not in size]
+        for folder in {folders[sizes[-1]], folders[draw.choice(sizes)]}:
+            print(name, folder)
+            config = settings.load("auto", [f"model.path={folder}", *keys])
+            size = model_size(config, folder)
+            profile = replace(
+                measured, folder=folder, parameters=size.parameters, context=size.context, mlp_width=size.mlp_width
+            )
+            monkeypatch.setattr("raft_ray.auto.input_profile.profile_inputs", lambda *_, known=profile: known)
+            lines = choose_settings(config, Scope.ALL, machine)
+
+            assert (config.distill.pool.rows > 0) == (kind in ("faq", "documents"))
+            assert not any(line.startswith("No layout") for line in lines)
+            assert gpus_needed(stage2(config)) > len(machine.gpus) / 2
+            check_values(config)
+            check_memory(config, folder, folder, machine)
 
 
 def test_without_room_the_run_names_the_shortage_and_a_model_that_fits(folders):

@@ -50,7 +50,7 @@ def test_a_submitted_job_does_not_choose_ipc(monkeypatch):
     [
         ("gpu_80gb", 1, 0.85),
         ("gpu_80gb learner.num_gpus=0.1", 0.5, 0.425),
-        ("gpu_80gb refine.actors=4", 0.25, 0.15),
+        ("gpu_80gb refine.actors=4", 0.25, 0.13),
         ("cluster rollout.gpu_memory_utilization=0.5", 1, 0.5),
     ],
 )

@@ -12,6 +12,8 @@ from step_fixture import rows_and_samples, tiny_model
 from raft_ray import models
 from raft_ray.auto.row_limits import MIN_CONTEXT
 from raft_ray.config import Config, Graphs, LearnerConfig, Offload, Optimizer, settings
+from raft_ray.config.choices import Chooser
+from raft_ray.config.scope import Scope
 from raft_ray.distill.student import Student, make_micro_batches
 from raft_ray.errors import ConfigError
 from raft_ray.models.adapters import add_adapter
@@ -21,6 +23,7 @@ from raft_ray.planning.learner_memory import LearnerBytes, learner_bytes
 from raft_ray.planning.live_memory import LiveTensors, scoring_bytes, training_bytes
 from raft_ray.planning.memory import Need, check_memory, make_plan
 from raft_ray.planning.parameter_counts import KnownCounts
+from raft_ray.planning.placement import choose_gpus
 from raft_ray.system.machine import GIB, Machine
 
 QWEN_3B: dict[str, Any] = {
@@ -309,7 +312,9 @@ def test_the_presets_of_a_gpu_fit_it(
     run = settings.load(preset, ["data.train=rows.jsonl", f"model.path={folder}", *overrides])
     # What nvidia-smi says of an RTX 4090 and an H100.
     size = {24: 24564, 80: 81559}[gigabytes] * 2**20
-    plan = make_plan(run, folder, folder, Machine(128 * GIB, [size]))
+    machine = Machine(128 * GIB, [size])
+    choose_gpus(Chooser(run), folder, machine, Scope.ALL)
+    plan = make_plan(run, folder, folder, machine)
 
     gpu, _ = plan.devices
     roles = ["learner rank", "rollout engine", *([] if run.learners_score else ["teacher"])]
