@@ -115,7 +115,7 @@ def _storages_of(state: Any) -> list[torch.UntypedStorage]:
         def persistent_id(self, value: Any) -> int | None:
             if not torch.is_storage(value):
                 return None
-            storage = getattr(value, "_untyped_storage", value)
+            storage: Any = getattr(value, "_untyped_storage", value)
             found.setdefault(storage._cdata, storage)
             return 0
 

@@ -56,6 +56,8 @@ MAX_BYTES = 2**32
 A GPU keeps the recorded inputs itself if it has at least this much room."""
 EXACT_SIZE = 2560
 """The size of the largest eigendecomposition. Beyond it, subspace iteration finds the table's directions sooner."""
+POWER_STEPS = 3
+"""The steps of that iteration."""
 GAIN = 28.0
 """Scales S, so that the learning rate of full fine-tuning suits a damped update too."""
 WHITENING = 0.25
@@ -206,19 +208,30 @@ def _principal(inputs_NI: Tensor, wanted: int = sys.maxsize) -> tuple[Tensor, Te
     Returns the M eigenvalues of XᵀX that exceed rounding error, [M] in falling order, and their eigenvectors, [M, I].
     If X is large, only about the first `wanted` are found.
     """
-    inputs_NI = _without_sinks(inputs_NI)
+    inputs_NI, dtype = _without_sinks(inputs_NI), inputs_NI.dtype
     noise = 1e-4 * inputs_NI.square().sum(1).median()
     if min(inputs_NI.shape) > max(EXACT_SIZE, 2 * wanted):
-        with torch.random.fork_rng([inputs_NI.device] if inputs_NI.is_cuda else []):
-            torch.manual_seed(0)
-            _, singular, vectors = torch.svd_lowrank(inputs_NI, q=wanted + wanted // 4, niter=3)
-        counts = singular.square() > noise
-        return singular.square()[counts], vectors.T[counts]
+        # In float32, the Gram matrix would lose the small directions beside a dominant one.
+        inputs_NI = _sketch(inputs_NI, wanted + wanted // 4).double()
     is_wide = inputs_NI.shape[1] > len(inputs_NI)
     values, vectors = torch.linalg.eigh(_lower_gram(inputs_NI.T if is_wide else inputs_NI))
     counts = values > noise
     values, vectors = values[counts].flip(0), vectors.T[counts].flip(0)
-    return values, torch.nn.functional.normalize(vectors @ inputs_NI) if is_wide else vectors
+    return values.to(dtype), (torch.nn.functional.normalize(vectors @ inputs_NI) if is_wide else vectors).to(dtype)
+
+
+def _sketch(inputs_NI: Tensor, rows: int) -> Tensor:
+    """Returns a matrix of `rows` rows whose leading principal directions and their eigenvalues are about those of X.
+
+    This is the subspace iteration of `torch.svd_lowrank` (Halko et al., arXiv 0909.4061), with about half of its QR
+    factorisations and without its final SVD. Neither makes good use of a GPU.
+    """
+    generator = torch.Generator(inputs_NI.device).manual_seed(0)
+    basis_IM = inputs_NI.new_empty(inputs_NI.shape[1], rows).normal_(generator=generator)
+    for _ in range(POWER_STEPS):
+        basis_IM = torch.linalg.qr(inputs_NI.T @ (inputs_NI @ basis_IM)).Q
+    sketch_MI: Tensor = torch.linalg.qr(inputs_NI @ basis_IM).Q.T @ inputs_NI
+    return sketch_MI
 
 
 def _lower_gram(inputs_NI: Tensor, block: int = 256) -> Tensor:

@@ -172,6 +172,18 @@ def test_subspace_iteration_finds_the_directions_of_the_eigendecomposition(monke
     torch.testing.assert_close(damping._principal(inputs, 32)[1], directions)
 
 
+def test_subspace_iteration_keeps_the_small_directions_beside_a_dominant_one(monkeypatch):
+    torch.manual_seed(0)
+    inputs = (torch.randn(600, 400) / torch.arange(1, 401)) @ torch.linalg.qr(torch.randn(400, 400)).Q + 1
+    exact, _ = damping._principal(inputs.double())
+    monkeypatch.setattr(damping, "EXACT_SIZE", 1)
+    values, directions = damping._principal(inputs, 64)
+
+    assert exact[0] > 1e5 * exact[48]
+    torch.testing.assert_close(values[:48], exact[:48].float(), rtol=0.03, atol=0)
+    torch.testing.assert_close(directions[:48] @ directions[:48].T, torch.eye(48), rtol=0, atol=1e-4)
+
+
 def test_a_gpus_large_passes_record_the_inputs_of_the_small_ones(monkeypatch):
     pairs = [([1, 2, 1 + index // 7, 1 + index % 7], [4, 5, 6, 7, 8 + index % 3, 9, 10]) for index in range(40)]
     monkeypatch.setattr(damping, "PASS_TOKENS", 36)
