@@ -26,7 +26,7 @@ from raft_ray.maths.sequences import common_prefix_length
 from raft_ray.models.architectures import attention_window
 from raft_ray.models.head import Pair, last_hidden, response_hidden
 from raft_ray.models.load_checks import attend_by
-from raft_ray.models.tree_attention import HeadShapes, TreeBlocks, TreeBranches, branches_agree
+from raft_ray.models.tree_attention import HeadShapes, TreeBlocks, TreeBranches, branches_agree, find_branches
 
 _SUFFIX = "_or_tree"
 """The suffix of `attn_implementation` that marks a model with prefix trees enabled."""
@@ -122,11 +122,24 @@ def tree_hidden(model: Any, tree: PrefixTree, device: torch.device | None = None
     The result is [1, N, D] for N packed tokens. `enable_prefix_trees` must have succeeded for the model.
     """
     device = model.get_output_embeddings().weight.device if device is None else device
-    ends_N, positions = tree.ends_N.cpu(), tree.position_ids[0].tolist()
-    layout = TreeBlocks(ends_N, positions) if device.type == "cpu" else TreeBranches(ends_N, positions, device)
-    ids, position_ids = tree.input_ids.to(device), tree.position_ids.to(device)
-    # Without a mask, transformers would take the positions for packed sequences and build an [N, N] mask of its own.
-    return last_hidden(model, ids, position_ids=position_ids, attention_mask=torch.ones_like(ids), tree_layout=layout)
+    ids, position_ids = (each.to(device, non_blocking=True) for each in (tree.input_ids, tree.position_ids))
+    return last_hidden(model, ids, **decoder_inputs(position_ids, tree_layout(tree, device)))
+
+
+def tree_layout(tree: PrefixTree, device: torch.device) -> TreeBlocks | TreeBranches:
+    """Returns the layout that computes attention over `tree` on `device`. The tree itself stays on the host."""
+    positions = tree.position_ids[0].tolist()
+    if device.type == "cpu":
+        return TreeBlocks(tree.ends_N, positions)
+    return TreeBranches.of(find_branches(tree.ends_N, positions), device)
+
+
+def decoder_inputs(position_ids: Tensor, layout: TreeBlocks | TreeBranches) -> dict[str, Any]:
+    """Returns the arguments, beside the token ids, with which a decoder reads a tree."""
+    # transformers passes a mask with four dimensions on unread. For any other it would wait for the GPU, or build an
+    # [N, N] mask of its own.
+    unused_mask = position_ids.new_ones((1, 1, 1, 1), dtype=torch.bool)
+    return {"position_ids": position_ids, "attention_mask": unused_mask, "tree_layout": layout}
 
 
 def predicting_hidden(model: Any, pairs: Sequence[Pair]) -> Tensor:

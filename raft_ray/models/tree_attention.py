@@ -13,11 +13,10 @@ Shapes: N tokens of the flat sequence, Q queries and S keys, H heads, D head siz
 import logging
 import math
 from itertools import accumulate, pairwise
-from typing import Any
+from typing import Any, NamedTuple
 
 import torch
 from torch import Tensor, nn
-from torch.utils.checkpoint import checkpoint
 
 MIN_BLOCK = 128
 """The least number of queries in a block. A block also has at least as many queries as ancestors, so that the keys of
@@ -75,52 +74,83 @@ class TreeBlocks:
         return torch.cat(parts, dim=1).to(query.dtype).contiguous()
 
 
-class TreeBranches:
+class Branches(NamedTuple):
+    """The unbranched runs of a tree's tokens, in their order, and the keys that each attends to."""
+
+    keys_S: Tensor
+    """The indices of each branch's ancestors and own tokens, one branch after the other."""
+    query_counts: list[int]
+    key_counts: list[int]
+
+
+def find_branches(ends_N: Tensor, positions: list[int]) -> Branches:
+    """Cuts a flattened prefix tree into its unbranched runs."""
+    starts = [at for at, position in enumerate(positions) if at == 0 or position != positions[at - 1] + 1]
+    runs = list(pairwise([*starts, len(positions)]))
+    keys = [_visible(ends_N, start, stop) for start, stop in runs]
+    return Branches(torch.cat(keys), [stop - start for start, stop in runs], [len(keys_S) for keys_S in keys])
+
+
+class TreeBranches(NamedTuple):
     """GPU attention for a batch packed as a prefix tree, in which each token attends only to its own prefix.
 
     It uses PyTorch's variable-length kernel, which needs half precision and has no dropout.
     """
 
-    def __init__(self, ends_N: Tensor, positions: list[int], device: torch.device) -> None:
-        starts = [at for at, position in enumerate(positions) if at == 0 or position != positions[at - 1] + 1]
-        branches = list(pairwise([*starts, len(positions)]))
-        keys = [_visible(ends_N, start, stop) for start, stop in branches]
-        lengths = [stop - start for start, stop in branches], [len(keys_S) for keys_S in keys]
-        self.keys_S = torch.cat(keys).to(device)
-        self.query_offsets, self.key_offsets = (
-            torch.tensor([0, *accumulate(each)], dtype=torch.int32, device=device) for each in lengths
+    keys_S: Tensor
+    query_offsets: Tensor
+    key_offsets: Tensor
+    most_queries: int
+    most_keys: int
+
+    @classmethod
+    def of(cls, branches: Branches, device: torch.device) -> TreeBranches:
+        """Returns the layout of a tree's `branches` on `device`."""
+        counts = branches.query_counts, branches.key_counts
+        query_offsets, key_offsets = (torch.tensor([0, *accumulate(each)], dtype=torch.int32) for each in counts)
+        keys_S, query_offsets, key_offsets = (
+            each.to(device, non_blocking=True) for each in (branches.keys_S, query_offsets, key_offsets)
         )
-        self.most_queries, self.most_keys = map(max, lengths)
+        return cls(keys_S, query_offsets, key_offsets, max(branches.query_counts), max(branches.key_counts))
 
     def attend(self, query: Tensor, key: Tensor, value: Tensor, **options: Any) -> Tensor:
         """Computes attention over a packed batch, in which each token sees only itself and its own sequence's prefix.
 
-        The inputs are [1, heads, tokens, dim] and the result is [1, tokens, heads, dim]. Activations are recomputed in
-        the backward pass.
+        The inputs are [1, heads, tokens, dim] and the result is [1, tokens, heads, dim].
         """
-        # Each branch has a copy of its ancestors' keys. The backward pass gathers them again instead of keeping them.
-        return checkpoint(self._attend, query, key, value, options.get("scaling"), use_reentrant=False)
-
-    def _attend(self, query: Tensor, key: Tensor, value: Tensor, scale: float | None) -> Any:
         from torch.nn.attention.varlen import varlen_attn
 
-        # A shared token's gradient is a sum over its branches, which is taken in float32.
-        key_SHD, value_SHD = (
-            each[0].transpose(0, 1).float().index_select(0, self.keys_S).to(query.dtype) for each in (key, value)
-        )
+        # Unlike indexing, `squeeze` makes no copy in the backward pass.
+        query_NHD, key_NHD, value_NHD = (each.squeeze(0).transpose(0, 1) for each in (query, key, value))
         attended_NHD: Any = varlen_attn(
-            query[0].transpose(0, 1).contiguous(),
-            key_SHD,
-            value_SHD,
+            query_NHD.contiguous(),
+            *_CopyToBranches.apply(self.keys_S, key_NHD, value_NHD),
             self.query_offsets,
             self.key_offsets,
             self.most_queries,
             self.most_keys,
-            scale=scale,
+            scale=options.get("scaling"),
             window_size=(-1, 0),  # Causal, with the last query aligned to the last key.
             enable_gqa=True,
         )
         return attended_NHD[None]
+
+
+class _CopyToBranches(torch.autograd.Function):
+    """Gives each branch its ancestors' keys and values. A shared token's gradients are added up in float32."""
+
+    @staticmethod
+    def forward(ctx: Any, keys_S: Tensor, key_NHD: Tensor, value_NHD: Tensor) -> tuple[Tensor, Tensor]:
+        ctx.save_for_backward(keys_S)
+        ctx.tokens = len(key_NHD)
+        return key_NHD.index_select(0, keys_S), value_NHD.index_select(0, keys_S)
+
+    @staticmethod
+    def backward(ctx: Any, *gradients: Tensor) -> tuple[Tensor | None, ...]:
+        (keys_S,) = ctx.saved_tensors
+        sums = [each.new_zeros(ctx.tokens, *each.shape[1:], dtype=torch.float32) for each in gradients]
+        pairs = zip(sums, gradients, strict=True)
+        return None, *(total.index_add_(0, keys_S, each.float()).to(each.dtype) for total, each in pairs)
 
 
 @torch.enable_grad()
@@ -139,7 +169,8 @@ def branches_agree(shapes: HeadShapes, dtype: torch.dtype, device: torch.device)
         inputs = [torch.randn(1, heads, 3 * length, size, generator=random).to(dtype) for heads, size in shapes]
         expected = _with_gradients(TreeBlocks(ends_N, positions), inputs)
         try:
-            found = _with_gradients(TreeBranches(ends_N, positions, device), [each.to(device) for each in inputs])
+            layout = TreeBranches.of(find_branches(ends_N, positions), device)
+            found = _with_gradients(layout, [each.to(device) for each in inputs])
         except (RuntimeError, ValueError) as error:
             logging.info("variable-length attention is not available: %s", error)
             return False

@@ -1,10 +1,10 @@
 """Prefix trees of any shape hold each prefix once and give the hidden states of plain sequences."""
 
 from functools import cache, partial
-from itertools import pairwise
 from unittest.mock import patch
 
 import torch
+from gpu_attention import CPU, KERNEL, gpu_layout, variable_length_attention
 from hypothesis import given, settings
 from hypothesis import strategies as st
 from step_fixture import tiny_model
@@ -45,28 +45,10 @@ def test_a_layer_that_mixes_tokens_outside_of_attention_is_found_in_bfloat16_too
     assert prefix_tree.tree_depth(model) == 0
 
 
-def variable_length_attention(query, key, value, query_offsets, key_offsets, *longest, aligns_ends=True, **options):
-    """Computes what FlashAttention's causal kernel is documented to, which needs a GPU."""
-    parts = []
-    for queries, keys in zip(pairwise(query_offsets), pairwise(key_offsets), strict=True):
-        q, k, v = (each[slice(*at)].transpose(0, 1) for each, at in ((query, queries), (key, keys), (value, keys)))
-        assert q.shape[1] <= longest[0]
-        assert k.shape[1] <= longest[1]
-        mask = torch.ones(q.shape[1], k.shape[1], dtype=torch.bool).tril((k.shape[1] - q.shape[1]) * aligns_ends)
-        parts.append(
-            torch.nn.functional.scaled_dot_product_attention(q, k, v, mask, scale=options["scale"], enable_gqa=True)
-        )
-    return torch.cat(parts, dim=1).transpose(0, 1)
-
-
-KERNEL, CPU = "torch.nn.attention.varlen.varlen_attn", torch.device("cpu")
-
-
 @settings(max_examples=25)
 @given(st.lists(st.tuples(TOKENS, TOKENS), min_size=1, max_size=6))
 def test_the_layout_for_gpus_computes_what_the_sequences_do(pairs):
-    branches = partial(tree_attention.TreeBranches, device=CPU)
-    with patch(KERNEL, variable_length_attention), patch.object(prefix_tree, "TreeBlocks", branches):
+    with gpu_layout():
         hidden = prefix_tree.predicting_hidden(tree_model(), pairs)
 
     assert torch.allclose(hidden, response_hidden(tree_model(), pairs), atol=1e-5)
