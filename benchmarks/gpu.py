@@ -45,7 +45,7 @@ from raft_ray.distill.step import train_step
 from raft_ray.distill.student import MicroBatch, Student, make_micro_batches
 from raft_ray.distill.teacher import score
 from raft_ray.models.adapters import adapted_layers, add_adapter
-from raft_ray.models.load_checks import use_liger
+from raft_ray.models.fused_layers import fuse_layers
 from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.planning.live_memory import HostTensors, training_bytes
 
@@ -142,7 +142,7 @@ def train(
 
     model = made(device)
     if learner.liger:
-        use_liger(model)
+        fuse_layers(model, device)
     offloads = Offload.activations in learner.offload
     (batch,) = make_micro_batches(rows, samples, total=len(rows), tokens=10**9, share_prompt=True)
     batch, count = batch.to(device), batch.input_ids.numel()

@@ -17,6 +17,7 @@ from typing import Any
 from actors.distill.probes import evaluating
 from raft_ray.config import Config
 from raft_ray.distill.order import SampleId
+from raft_ray.distill.pass_sizes import scoring_tokens
 from raft_ray.distill.student import base_targets
 from raft_ray.distill.teacher import forward_passes, teacher_prompt
 from raft_ray.distill.trajectory import Sample, SampleInfo, Trajectory
@@ -51,9 +52,11 @@ def score_with_base(
     for info, made in batch:
         by_batch[id(made)] += [each for each in made if each.info.sample_id == info.sample_id]
     passes: list[tuple[list[Trajectory], list[Pair]]] = []
+    teacher = config.teacher
+    tokens = scoring_tokens(teacher, engine.module.model) if config.learner.num_gpus else teacher.planned_tokens
     for part in by_batch.values():
         pairs = [(teacher_prompt(table, each.info.sample_id, config), each.token_ids.tolist()) for each in part]
-        for group in forward_passes(pairs, config.teacher.planned_tokens, tree_depth):
+        for group in forward_passes(pairs, tokens, tree_depth):
             passes.append(([part[i] for i in group], [pairs[i] for i in group]))
     # Reduce before the first pass: later, a finished rank would block here while another gathers parameters.
     idle = most(len(passes)) - len(passes) if config.learner.zero_stage == 3 else 0

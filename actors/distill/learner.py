@@ -4,7 +4,7 @@
 for step in steps:
     batch = pipeline.next_batch(step, rank)     waits until the step is sampled and scored
     batch = score_with_base(batch)              with teacher.place=learner, which has it sampled alone
-    losses = train_step(...)                    the weighted losses of all streams, one DeepSpeed update
+    losses = runner.step(...)                   the weighted losses of all streams, one DeepSpeed update
     weights = publisher.publish(step + 1)       all ranks: the new weights, by sync.backend
     pipeline.publish(weights, metrics)          rank 0; frees slots, offers the weights to rollout actors
     checkpoint now and then                     and when an interrupted pipeline gives no batch
@@ -16,9 +16,11 @@ the pipeline to start over from there.
 
 import logging
 import math
+from collections import Counter
+from collections.abc import Callable
 from contextlib import nullcontext, suppress
 from dataclasses import replace
-from functools import cached_property, partial
+from functools import partial
 from pathlib import Path
 from time import monotonic
 from typing import Any
@@ -36,31 +38,29 @@ from actors.distill.learner_turns import LearnerTurns
 from actors.distill.metrics import Clock
 from actors.distill.model_export import export_model, export_shard
 from actors.distill.probes import DriftMeter, is_probed_later, make_probe, may_share_prompts, probed_versions
+from actors.distill.ranks import Ranks
+from actors.distill.step_runner import OutOfRoom, Rows, Step, StepRunner
 from actors.distill.student_engine import bind_device, make_engine
 from actors.engine.weight_sync import Publisher, WeightVersion
 from actors.engine.weights import adapter_tensors
-from actors.runtime.cluster import here, log_to_file, on_node, starting_threads, use_threads
-from actors.runtime.cpu_settings import takes_all_cores
+from actors.runtime.cluster import here, log_to_file, on_node, samples_in_bursts, starting_threads, use_threads
 from actors.runtime.remote import ActorLost, DataLost, Hung, across_restarts, root_cause, timeout_of, waited
 from raft_ray import models
-from raft_ray.config import Graphs, Keep
-from raft_ray.distill.balancers import BudgetBalancer, EmaBalancer, make_balancer
+from raft_ray.config import Keep
+from raft_ray.distill.balancers import BudgetBalancer, make_balancer
 from raft_ray.distill.brake import STATE_KEYS, Brake
-from raft_ray.distill.encoding import teacher_folder
 from raft_ray.distill.learned_rows import LearnedRows
 from raft_ray.distill.order import Phase, SampleId, balanced_shards
 from raft_ray.distill.rate import BATCHES, general_pairs, measure_rate, probe_batches, wanted_effect
-from raft_ray.distill.step import StepLosses, learning_rate, train_step
-from raft_ray.distill.streams import Response, Stream
-from raft_ray.distill.student import MicroBatch, Student, empty_micro_batch, join_streams, make_micro_batches
+from raft_ray.distill.step import StepLosses, learning_rate
+from raft_ray.distill.streams import Response
+from raft_ray.distill.student import MicroBatch, Student
 from raft_ray.distill.trajectory import SampleInfo
 from raft_ray.errors import RaftError, first_line
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
-from raft_ray.planning.graph_room import GraphRoom, plan_graph_room
 from raft_ray.system.announce import announce
-from raft_ray.system.machine import this_machine
 
 PATIENCE = 1.5
 """A rank's timeout for calls to the pipeline actor, as a multiple of `learner.timeout`."""
@@ -112,7 +112,7 @@ class Rank:
     def __init__(self, task: LearnerTask, rank: int, ranks: int) -> None:
         config = task.config
         self.task, self.config = task, config
-        self.rank, self.ranks = rank, ranks
+        self.rank, self.world_size = rank, ranks
         self.name = f"learner-{rank}"
         self.table: EncodedRows = ray.get(TableRefs(*task.table).rows, timeout=config.learner.timeout)
         self.streams = [part.stream for part in task.order.parts]
@@ -132,11 +132,26 @@ class Rank:
         with starting_threads(config.learner.threads) if config.uses_rollouts else nullcontext():
             bases = ray.get(task.bases, timeout=config.learner.timeout) if task.bases else None
             self.deepspeed_engine = make_engine(
-                config, task.folder, universal=self.checkpoints.universal, checked=checked, bases=bases
+                config,
+                task.folder,
+                universal=self.checkpoints.universal,
+                checked=checked,
+                bases=bases,
+                notify=self._notify,
             )
         self.student: Student = self.deepspeed_engine.module
         self.device = self.deepspeed_engine.device
-        self.share_prompt = task.order.stream.scored and self._may_share()
+        self.ranks = Ranks(ranks, self.device)
+        self.runner = StepRunner(
+            self.deepspeed_engine,
+            config,
+            task.folder,
+            self.streams,
+            share_prompt=task.order.stream.scored and self._may_share(),
+            ranks=self.ranks,
+            notify=self._notify,
+            max_room=self._call(task.pipeline.room_limit.remote()),
+        )
         self.trained = task.trained
         """The provenance that is saved with the model, updated by each evaluation."""
         pairs = self._call(task.pipeline.known_base.remote()) if config.eval.every else None
@@ -185,7 +200,7 @@ class Rank:
                     self.config,
                     self.table,
                     batch,
-                    self.all_reduce_max,
+                    self.ranks.max,
                     tree_depth(self.student.model),
                 )
                 self._call(self.task.pipeline.scored.remote(step, self.rank, [info for info, _ in batch]))
@@ -194,23 +209,13 @@ class Rank:
             resting = self.learned.resting(step)
             rows = self._unsampled(step, resting)
             rows += [(self._row(info.sample_id), sample) for info, sample in batch if info.sample_id not in resting]
-            batches = [each for stream in self.streams for each in self._micro_batches(rows, stream, resting)]
-            batches = self._joined(batches)
             lr = learning_rate(learner, step, steps) * self.balancer.lr_factor * self.brake.lr_factor
             lr *= self.learned.lr_factor(step)
             for group in self.deepspeed_engine.optimizer.param_groups:
                 group["lr"] = lr
             announce(self.name, "forward", step)
             self.student.answer_nats = {} if learner.learned_at else None
-            losses = train_step(
-                self.deepspeed_engine,
-                [each.to(self.device) for each in batches],
-                balancer=self.balancer,
-                ranks=self.ranks,
-                keep_graph=self._keeps_graphs([each for each in batches if each.stream.balanced]),
-                reduce=partial(self._reduce_losses, step),
-                on_gradients=partial(clock.lap, "forward_backward"),
-            )
+            losses, batches = self._step(step, rows, resting, partial(clock.lap, "forward_backward"))
             self.learned.update(step, self._answer_nats(step))
             clock.lap("optimizer")
             if (notice := self.brake.update(losses.drift)) and self.rank == 0:
@@ -250,7 +255,7 @@ class Rank:
 
         The ranks must agree, since some may have asked the pipeline before the interrupt.
         """
-        if self.all_reduce_max(int(answer is None)) or answer is None:
+        if self.ranks.max(int(answer is None)) or answer is None:
             self._save(step)
             raise Interrupted
         return answer
@@ -274,8 +279,8 @@ class Rank:
             return {}
         own = self.student.answer_nats or {}
         indices = [self.table.wording(each.row, each.epoch) for each in watched]
-        sums = self._all_reduce_sum([float(own.get(index, 0.0)) for index in indices])
-        ranks = self._all_reduce_sum([float(index in own) for index in indices])
+        sums = self.ranks.sum([float(own.get(index, 0.0)) for index in indices])
+        ranks = self.ranks.sum([float(index in own) for index in indices])
         return {each: total / count for each, total, count in zip(watched, sums, ranks, strict=True) if count}
 
     def _checkpoint_due(self, step: int, seconds: float) -> bool:
@@ -283,7 +288,7 @@ class Rank:
         differ.
         """
         every, minutes = self.config.learner.checkpoint_every, self.config.learner.checkpoint_minutes
-        return bool((every and step % every == 0) or (minutes and self.all_reduce_max(int(seconds >= 60 * minutes))))
+        return bool((every and step % every == 0) or (minutes and self.ranks.max(int(seconds >= 60 * minutes))))
 
     def _peak_rate(self) -> float:
         """Returns the peak learning rate. The first learners measure it, while they have the original weights."""
@@ -331,7 +336,7 @@ class Rank:
 
     def _next_batch(self, step: int) -> list[tuple[SampleInfo, Any]] | None:
         """Fetches this rank's samples for `step`, or returns None on an interrupt. Lost samples are generated again."""
-        while (batch := self._call(self.task.pipeline.next_batch.remote(step, self.rank, self.ranks))) is not None:
+        while (batch := self._call(self.task.pipeline.next_batch.remote(step, self.rank, self.world_size))) is not None:
             # Rows of a rollout batch have one reference where nobody has scored them yet.
             found = self._fetch(list({ref for _, ref in batch}))
             if not (lost := [info.sample_id for info, ref in batch if ref not in found]):
@@ -364,61 +369,26 @@ class Rank:
         order = self.task.order
         unscored = (each for each in order.batch_of(step) if not order.stream_of(each).scored)
         rows = [self._row(each) for each in unscored if each not in resting]
-        shards = balanced_shards([len(row.prompt) + len(row.answer) for row in rows], self.ranks)
+        shards = balanced_shards([len(row.prompt) + len(row.answer) for row in rows], self.world_size)
         return [(rows[i], None) for i in shards[self.rank]]
 
-    def _micro_batches(
-        self, rows: list[tuple[EncodedRow, Any]], stream: Stream, resting: set[SampleId]
-    ) -> list[MicroBatch]:
-        """Packs those `rows` that belong to `stream` into micro-batches.
+    def _step(self, step: int, rows: Rows, resting: set[SampleId], on_gradients: Callable[[], None]) -> Step:
+        """Takes the optimizer step. If the learners must start again in smaller pieces, the pipeline remembers that."""
+        try:
+            return self.runner.step(
+                rows,
+                self.balancer,
+                resting=Counter(map(self.task.order.stream_of, resting)),
+                on_losses=partial(announce, self.name, "backward", step),
+                on_gradients=on_gradients,
+            )
+        except OutOfRoom as error:
+            self._call(partial(self.task.pipeline.limit_room.remote, error.room))
+            raise
 
-        Empty ones are added until all ranks have equally many, so that their collective operations match. The `resting`
-        rows count as rows without a loss, so the others keep their weight.
-        """
-        left_out = sum(self.task.order.stream_of(each) == stream for each in resting)
-        mine = [(row, sample) for row, sample in rows if row.stream == stream.name]
-        batches = make_micro_batches(
-            [row for row, _ in mine],
-            [sample for _, sample in mine] if stream.scored else None,
-            total=int(self._all_reduce_sum([float(len(mine))])[0]) + left_out,
-            tokens=self.config.learner.planned_tokens,
-            share_prompt=self.share_prompt,
-            stream=stream,
-            tree_depth=tree_depth(self.student.model),
-        )
-        return batches + [empty_micro_batch(stream)] * (self.all_reduce_max(len(batches)) - len(batches))
-
-    def _joined(self, batches: list[MicroBatch]) -> list[MicroBatch]:
-        """Returns the step's micro-batches as one prefix tree if they fit into one on all ranks, and else unchanged."""
-        joined = join_streams(batches, self.config.learner.planned_tokens)
-        return batches if self.all_reduce_max(int(joined is None)) or joined is None else [joined]
-
-    def _keeps_graphs(self, batches: list[MicroBatch]) -> bool:
-        """Returns whether to keep all micro-batches' autograd graphs until the step's KL weight λ is known.
-
-        That takes more memory, but avoids repeating forward passes. All ranks decide alike.
-        """
-        learner = self.config.learner
-        waits = self.task.order.stream.scored and isinstance(self.balancer, EmaBalancer) and self.balancer.needs_losses
-        # The plan does not count what kept graphs would offload to the host.
-        if learner.graphs is not Graphs.auto or not waits or len(batches) == 1 or learner.offload:
-            return learner.graphs is Graphs.keep_graph
-        fits = self._graph_room.holds([batch.input_ids.numel() for batch in batches])
-        return not self.all_reduce_max(int(not fits))
-
-    @cached_property
-    def _graph_room(self) -> GraphRoom:
-        """Estimates the memory that this learner has for keeping micro-batches' activations until the backward pass.
-
-        Planning takes seconds, so it is deferred to the first step that has several micro-batches.
-        """
-        teacher = teacher_folder(self.config, self.task.folder)
-        return plan_graph_room(self.config, self.task.folder, teacher, this_machine())
-
-    def _reduce_losses(self, step: int, sums: list[float]) -> list[float]:
-        """Sums the losses over all ranks. Called between the forward and the backward pass."""
-        announce(self.name, "backward", step)
-        return self._all_reduce_sum(sums)
+    def _notify(self, text: str) -> None:
+        """Tells the user about a fallback of this rank."""
+        self._call(partial(self.task.pipeline.notice.remote, text, self.name))
 
     def _weights(self, version: int) -> WeightVersion:
         """Publishes the weights if rollouts or an evaluation need them; otherwise returns only the version number."""
@@ -441,10 +411,10 @@ class Rank:
 
     def _is_needed(self, version: int) -> bool:
         """Returns whether a rollout actor may load `version`. All ranks decide alike."""
-        if not (self.config.merges_steps and takes_all_cores(self.config)):
+        if not samples_in_bursts(self.config):
             return True
         is_needed = self.rank == 0 and self._call(self.task.pipeline.needs_weights.remote(version))
-        return bool(self.all_reduce_max(int(is_needed)))
+        return bool(self.ranks.max(int(is_needed)))
 
     def _publish(self, version: int) -> WeightVersion:
         try:
@@ -457,7 +427,7 @@ class Rank:
 
     def _metrics(self, losses: StepLosses, batches: list[MicroBatch]) -> dict[str, Any]:
         counts = sum(batch.tokens for batch in batches), sum(batch.input_ids.numel() for batch in batches)
-        tokens, input_tokens = self._all_reduce_sum([float(count) for count in counts])
+        tokens, input_tokens = self.ranks.sum([float(count) for count in counts])
         others: dict[str, float | None] = {}
         for stream in self.streams[1:]:
             own = losses.by_stream.get(stream.name)
@@ -565,7 +535,7 @@ class Rank:
 
     def _may_share(self) -> bool:
         may, notice = may_share_prompts(
-            self.deepspeed_engine, self.config, self.table, lambda error: self._all_reduce_sum([error])[0] / self.ranks
+            self.deepspeed_engine, self.config, self.table, lambda error: self.ranks.sum([error])[0] / self.world_size
         )
         if notice and self.rank == 0:
             self._call(partial(self.task.pipeline.notice.remote, notice))
@@ -585,14 +555,3 @@ class Rank:
             return across_restarts(ref, limit) if isinstance(ref, partial) else ray.get(ref, timeout=limit)
         except ray.exceptions.GetTimeoutError as error:
             raise Hung(f"{self.name} on {here()}: {what} has not answered for {waited(limit)}") from error
-
-    def all_reduce_max(self, count: int) -> int:
-        """Returns the maximum of `count` over all ranks. Every rank must call it."""
-        found = torch.tensor(count, device=self.device)
-        torch.distributed.all_reduce(found, op=torch.distributed.ReduceOp.MAX)
-        return int(found)
-
-    def _all_reduce_sum(self, values: list[float]) -> list[float]:
-        total = torch.tensor(values, dtype=torch.float64, device=self.device)
-        torch.distributed.all_reduce(total)
-        return [float(v) for v in total]

@@ -17,6 +17,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import math
 import os
 from collections.abc import Callable
 from functools import partial
@@ -90,6 +91,7 @@ class PipelineActor:
         """When the number of rollout actors was last changed, or the run began."""
         self._rate: dict[str, Any] | None = None
         """The progress of the learning rate's measurement, once it has begun."""
+        self._room_limit = math.inf
         self._has_begun = is_restarted()
         self._cause = "the pipeline actor was lost" if self._has_begun else None
 
@@ -147,6 +149,14 @@ class PipelineActor:
     def has_begun(self) -> bool:
         """Returns whether earlier learners of this training have started, and so have checked the model."""
         return self._has_begun
+
+    def limit_room(self, room: float) -> None:
+        """Notes that a step has run out of GPU memory, and that the next learners' passes may take `room` bytes."""
+        self._room_limit = min(self._room_limit, room)
+
+    def room_limit(self) -> float:
+        """Returns the bytes that a learner's passes may take after the failures so far."""
+        return self._room_limit
 
     def stopped(self) -> str | None:
         """Returns the message of the fatal error that a learner has reported, or None if there is none."""

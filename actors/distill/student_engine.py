@@ -1,27 +1,36 @@
 """Loads and checks the student model, and wraps it in a DeepSpeed engine."""
 
 import logging
+from collections.abc import Callable
 from functools import partial
 from typing import Any
+from unittest.mock import patch
 
 import torch
 
 from actors.distill.optimizer import make_optimizer
 from raft_ray import models
 from raft_ray.config import Config, Offload
+from raft_ray.distill.pass_sizes import measure_costs
 from raft_ray.distill.student import Student, as_trained, beneath_adapter, training_dtype
 from raft_ray.errors import ModelError
 from raft_ray.models.damped_adapter import Bases, set_bases
+from raft_ray.models.devices import free_bytes
+from raft_ray.models.fused_layers import fuse_layers, try_fusing
 from raft_ray.models.half_storage import convert_the_rest
 from raft_ray.models.head import Head
-from raft_ray.models.load_checks import use_liger
-from raft_ray.models.prefix_tree import enable_prefix_trees
+from raft_ray.models.loading import try_prefix_trees
 from raft_ray.models.rounding import Noise, dither
 from raft_ray.planning.learner_memory import BUCKET
+from raft_ray.planning.model_sizes import model_size
+from raft_ray.system.timeline import timed
+
+_TRIAL_BYTES = 2**32
+"""The GPU memory that the model's checks and trials need beside its weights."""
 
 
 def load_student(config: Config, folder: str, checked: bool = True) -> Any:
-    """Loads the student model for training, with its adapter if it has one.
+    """Loads the student model for training, with its adapter if it has one, onto the learner's GPU if it fits there.
 
     Args:
         checked: run the forward passes that check the model. One process per training does so.
@@ -39,36 +48,55 @@ def load_student(config: Config, folder: str, checked: bool = True) -> Any:
         base=learner.lora.base,
         checked=False,
         frozen_on_cpu=config.keeps_files_mapped,
+        devices=[_gpu()] if _loads_onto_gpu(config, folder) else (),
     )
-    if checked and not _passes_on_gpu(model, name, config):
-        models.check_model(model, name, learner.dropout)
+    if checked:
+        _check(model, name, config)
     as_trained(model, config, adapter)
     if config.keeps_files_mapped and dtype is torch.float32:
         convert_the_rest(model)  # peft gives an adapter the dtype of the weight beneath it.
-    if learner.liger:
-        # Last: its kernels do not run on the CPU, where the model still is.
-        use_liger(model)
     return model
 
 
-def _passes_on_gpu(model: Any, name: str, config: Config) -> bool:
-    """Returns whether the model passes its checks on the learner's GPU, where they are quick.
+def _gpu() -> torch.device:
+    return torch.device("cuda", torch.cuda.current_device())
 
-    A failure there is not final: the whole model may not fit, and some kernels add up in another order each time.
-    """
+
+def _loads_onto_gpu(config: Config, folder: str) -> bool:
+    """Returns whether the learner has a GPU with room for the whole model, which under ZeRO-3 it may not have."""
     if not (config.learner.num_gpus and torch.cuda.is_available()) or config.trains_on_quantised:
-        return False  # A quantised model is on the GPU already.
-    if model.get_memory_footprint() > torch.cuda.mem_get_info()[0]:
-        return False
+        return False  # A quantised model is loaded there in any case.
+    return config.learner.zero_stage < 3 or model_size(config, folder).weight_bytes + _TRIAL_BYTES <= free_bytes(_gpu())
+
+
+def _check(model: Any, name: str, config: Config) -> None:
+    """Checks the model where it is. A GPU's kernels may add up in another order each time, so the CPU has the last
+    word."""
     try:
-        models.check_model(model.cuda(), name, config.learner.dropout)
+        models.check_model(model, name, config.learner.dropout)
     except (ModelError, torch.OutOfMemoryError) as error:
+        if (device := model.device).type == "cpu" or config.trains_on_quantised:
+            raise
         logging.warning("the model's checks are repeated on the CPU: %s", error)
-        return False
-    finally:
-        model.cpu().eval()
-        torch.cuda.empty_cache()
-    return True
+        models.check_model(model.cpu().eval(), name, config.learner.dropout)
+        model.to(device)
+
+
+@timed("fuses the layers and measures their memory")
+def _prepare_for_gpu(student: Student, config: Config, notify: Callable[[str], None]) -> None:
+    """Fuses the model's layers where that helps, and measures the memory that its passes take."""
+    model, liger = student.model, config.learner.liger
+    is_on_gpu = model.device.type == "cuda"
+    if not is_on_gpu:  # The fused kernels cannot run there, and the costs without them err on the large side.
+        student.costs = measure_costs(model)
+    if liger and not fuse_layers(model, _gpu()):
+        kind = model.config.model_type
+        raise ModelError(f"learner.liger=true: liger-kernel has no kernels for {kind}; set learner.liger=false")
+    if liger is None:
+        try_fusing(model, _gpu(), notify)
+    if is_on_gpu:
+        student.costs = measure_costs(model)
+    logging.info("the passes take %s", student.costs)
 
 
 def bind_device() -> None:
@@ -82,7 +110,12 @@ def bind_device() -> None:
 
 
 def make_engine(
-    config: Config, folder: str, universal: bool = False, checked: bool = True, bases: Bases | None = None
+    config: Config,
+    folder: str,
+    universal: bool = False,
+    checked: bool = True,
+    bases: Bases | None = None,
+    notify: Callable[[str], None] = logging.warning,
 ) -> Any:
     """Loads the student and returns its DeepSpeed engine, with the config's ZeRO stage, precision and optimizer.
 
@@ -90,8 +123,11 @@ def make_engine(
         universal: the engine loads DeepSpeed's universal checkpoints (`Checkpoints.universal`).
         checked: as for `load_student`.
         bases: the bases of `distill.damping`, if that is on.
+        notify: tells the user about a fallback.
     """
     import deepspeed
+
+    from actors.distill.master_weights import MasterWeights
 
     learner = config.learner
     on_gpu = learner.num_gpus > 0
@@ -103,8 +139,8 @@ def make_engine(
     plain = not half and learner.zero_stage == 0
     model = load_student(config, folder, checked)
     set_bases(model, bases or {})
-    may_read_trees = learner.share_prompt is not False and not (on_gpu and (learner.dropout or learner.liger))
-    reads_trees = may_read_trees and enable_prefix_trees(model, on_gpu=on_gpu)
+    may_read_trees = learner.share_prompt is not False and not (on_gpu and learner.dropout)
+    reads_trees = may_read_trees and try_prefix_trees(model, on_gpu=on_gpu)
     logging.info("rows are laid out as %s", "prefix trees" if reads_trees else "padded sequences")
     trained = sum(parameter.numel() for parameter in model.parameters() if parameter.requires_grad)
     on_host = {"device": "cpu", "pin_memory": on_gpu}
@@ -116,7 +152,7 @@ def make_engine(
         "managed_gradient_accumulation": False,
         "gradient_clipping": 0.0 if plain else learner.grad_clip,
         "bf16": {"enabled": half},
-        # Without ZeRO, DeepSpeed has no accumulator of another precision than the model's.
+        # Without ZeRO, DeepSpeed accepts only the model's precision. `MasterWeights` has its own accumulators.
         "data_types": {"grad_accum_dtype": "bf16" if half and learner.zero_stage == 0 else "fp32"},
         "zero_optimization": {
             "stage": learner.zero_stage,
@@ -136,6 +172,8 @@ def make_engine(
     student = Student(
         model, config.distill.temperature, config.distill.loss, offloads=Offload.activations in learner.offload
     )
+    if on_gpu:
+        _prepare_for_gpu(student, config, notify)
     student.register_state_dict_post_hook(_without_frozen)
     optimizer = make_optimizer(learner, student.parameters())
     if plain:
@@ -151,9 +189,10 @@ def make_engine(
                 parameter.data = parameter.bfloat16()
         # Tensor by tensor: by itself DeepSpeed first moves the whole model to each GPU, which may not hold it.
         deepspeed.zero.Init(module=student, config_dict_or_path=settings)
-    engine, *_ = deepspeed.initialize(model=student, optimizer=optimizer, config=settings)
-    if plain and torch.distributed.get_world_size() == 1:  # It would copy all gradients twice, to add nothing to them.
-        engine.enable_backward_allreduce = False
+    with timed("starts DeepSpeed"), patch("deepspeed.runtime.engine.FP16_UnfusedOptimizer", MasterWeights):
+        engine, *_ = deepspeed.initialize(model=student, optimizer=optimizer, config=settings)
+    if learner.zero_stage == 0 and torch.distributed.get_world_size() == 1:
+        engine.enable_backward_allreduce = False  # It would copy all gradients twice, to add nothing to them.
     for buffer in student.buffers():  # DeepSpeed does not move the buffers of a sharded model.
         buffer.data = buffer.to(engine.device)
     if half and learner.zero_stage > 0:

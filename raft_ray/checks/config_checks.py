@@ -101,7 +101,7 @@ def _check_packages(learner: LearnerConfig) -> None:
     for key, value, usual, package, extra in (
         ("learner.lora.base", learner.lora.base, LoraBase.full, "bitsandbytes", "bitsandbytes"),
         ("learner.optimizer", learner.optimizer, Optimizer.adamw, "bitsandbytes", "bitsandbytes"),
-        ("learner.liger", learner.liger, False, "liger_kernel", "liger"),
+        ("learner.liger", bool(learner.liger), False, "liger_kernel", "liger"),
         ("learner.lora.rank", learner.lora.rank, 0, "peft", "lora"),
     ):
         if value != usual and find_spec(package) is None:

@@ -117,8 +117,8 @@ def _learners(config: Config) -> Iterator[str]:
         yield "$learner.warmup_steps: the warm-up would never end within $learner.max_steps; lower it"
     if learner.optimizer is Optimizer.paged and no_gpus:
         yield "$learner.optimizer: pages a GPU's memory, and $learner.num_gpus; set learner.optimizer=adamw"
-    if _is_set(config, "learner.liger") and no_gpus:
-        yield "$learner.liger: its kernels are for GPUs, and $learner.num_gpus; $reset"
+    if learner.liger and no_gpus:
+        yield "$learner.liger: its kernels are for GPUs, and $learner.num_gpus; set learner.liger=false"
     if states and (not adamw):
         yield (
             "$learner.offload: the CPU cannot run $learner.optimizer; set learner.optimizer=adamw, or "

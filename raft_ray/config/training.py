@@ -268,8 +268,8 @@ class LearnerConfig:
     num_workers: PositiveInt = 1
     """Data-parallel ranks (Ray Train workers)."""
     zero_stage: ZeroStage = 1
-    """DeepSpeed ZeRO stage 0-3; a resumed run keeps it, but may change `learner.num_workers`. Stage 0 adds
-    gradients up in the model's precision, so it is best with `model.dtype=float32`."""
+    """DeepSpeed ZeRO stage 0-3; a resumed run keeps it, but may change `learner.num_workers`. Stage 0 is
+    the fastest for a single rank. With several ranks it adds gradients up in the model's precision."""
     global_batch_size: PositiveInt = 16
     """Rows per step, over all ranks. A chat counts as one row, however many of its turns are trained."""
     lr: PositiveFloat = 5e-6
@@ -307,8 +307,9 @@ class LearnerConfig:
     few layers as each step needs, and never on a CPU."""
     offload: list[Offload] = field(default_factory=list)
     """What lies in host memory: some of `optimizer`, `parameters`, `activations`. Less GPU memory, slower steps."""
-    liger: bool = False
-    """Norms, rotary embeddings and MLPs by the Triton kernels of liger-kernel, on a GPU."""
+    liger: bool | None = None
+    """Learners and teachers on a GPU compute norms, rotary embeddings and MLPs with the Triton kernels of liger-kernel.
+    Null does so for each layer whose results they reproduce at the start; true refuses a model without such a layer."""
     checkpoint_every: NonNegativeInt = 0
     """Steps between checkpoints; 0 leaves them to `checkpoint_minutes`. The last step always has one."""
     checkpoint_minutes: PositiveFloat | None = 30.0

@@ -17,6 +17,7 @@ from typing import Any
 import numpy as np
 
 from raft_ray.config import Config, DistillConfig
+from raft_ray.distill.pass_sizes import scoring_tokens
 from raft_ray.distill.teacher import TopK, score, teacher_prompt
 from raft_ray.distill.trajectory import Trajectory
 from raft_ray.models.prompts import EncodedRow, row_in_epoch
@@ -45,7 +46,7 @@ class ReusingTeacher:
 
     def __init__(self, model: Any, config: Config, table: Mapping[int, EncodedRow], identity: Any) -> None:
         self._model, self._config, self._table, self._identity = model, config, table, identity
-        self._score = partial(score, model, top_k=config.distill.top_k, tokens=config.teacher.planned_tokens)
+        self._score = partial(score, model, top_k=config.distill.top_k)
         self._known: dict[_Key, TopK] = {}
         self._groups = {(row.row, row.response): group for group in stored_groups(config, table) for row in group}
         self._free_tokens = _room(config.distill) - sum(len(response) for _, response in self._groups)
@@ -59,7 +60,11 @@ class ReusingTeacher:
         found = {place: self._known[key] for place, key in enumerate(keys) if key in self._known}
         missing = {place: each for place, each in enumerate(trajectories) if place not in found}
         prompts = [teacher_prompt(self._table, each.info.sample_id, self._config) for each in missing.values()]
-        found |= zip(missing, self._score(prompts, [each.token_ids for each in missing.values()]), strict=True)
+        responses, tokens = (
+            [each.token_ids for each in missing.values()],
+            scoring_tokens(self._config.teacher, self._model),
+        )
+        found |= zip(missing, self._score(prompts, responses, tokens=tokens), strict=True)
         for place in missing:
             if (key := keys[place]) and len(key[1]) <= self._free_tokens:
                 ids, logprobs, mass = found[place]

@@ -91,13 +91,11 @@ def train_step(
 
     Raises `RaftError` for a loss that is not finite.
     """
-    # ZeRO frees its gradients' buffer after each step. Activations that settle in that block would make it need two.
-    torch.cuda.empty_cache()
     table = batches[0].stream
     uses_distillation = batches[0].responses is not None
     budget = balancer if isinstance(balancer, BudgetBalancer) else None
     holding_factor = budget.weight if budget else 1.0
-    measured = {part.stream: [0.0] * MEASURES for batch in batches for part in batch.parts}
+    computed: list[tuple[MicroBatch, Tensor]] = []
 
     def weighted[Scalar: (float, Tensor)](stream: Stream, losses: Measures[Scalar], balance: float) -> Scalar:
         factor = 1.0 if stream.teaches else holding_factor
@@ -106,9 +104,7 @@ def train_step(
 
     def counted(batch: MicroBatch) -> Tensor:
         losses = engine(batch)
-        for part, values in zip(batch.parts, losses.detach().split(MEASURES), strict=True):
-            for i, value in enumerate(values.tolist()):
-                measured[part.stream][i] += value
+        computed.append((batch, losses.detach()))  # Reading the values now would make the host wait for the GPU.
         return losses
 
     def backward(batch: MicroBatch, losses: Tensor, balance: float = 0.0) -> None:
@@ -122,6 +118,10 @@ def train_step(
 
     def reduced() -> dict[Stream, Measures[float]]:
         """Returns the step's sums over all micro-batches and ranks, by stream."""
+        measured = {part.stream: [0.0] * MEASURES for batch in batches for part in batch.parts}
+        for batch, losses in computed:
+            for index, value in enumerate(losses.tolist()):
+                measured[batch.parts[index // MEASURES].stream][index % MEASURES] += value
         sums = iter(reduce([value for values in measured.values() for value in values]))
         totals = {stream: Measures(*islice(sums, MEASURES)) for stream in measured}
         if wrong := [stream.name for stream, losses in totals.items() if not all(map(math.isfinite, losses))]:

@@ -36,6 +36,7 @@ from torch.utils._pytree import tree_map_only
 from raft_ray.config import Config, Dtype, LearnerConfig, Loss
 from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.losses import front_loaded, measured_kl, sft_loss
+from raft_ray.distill.pass_sizes import PassCosts, uncheckpoint_frozen
 from raft_ray.distill.streams import TABLE, Stream
 from raft_ray.distill.teacher import TopK, targets
 from raft_ray.distill.trajectory import Sample
@@ -90,6 +91,7 @@ def as_trained(model: Any, config: Config, adapter: str | None) -> Any:
         attend_in_float32(model)
     if learner.gradient_checkpointing or (learner.may_checkpoint and model.supports_gradient_checkpointing):
         checkpoint_layers(model)
+        uncheckpoint_frozen(model)
     return model
 
 
@@ -170,8 +172,10 @@ class MicroBatch:
     """Each row's index and the number of its tokens in `labels`, in their order there."""
 
     def to(self, device: torch.device) -> MicroBatch:
-        moved = MicroBatch(**tree_map_only(Tensor, lambda each: each.to(device), vars(self)))
-        moved.following = self.following.to(device) if self.following else None
+        """Returns a copy on `device`. The tree stays on the host, where its attention layout is computed."""
+        own = vars(self) | {"tree": None}
+        moved = MicroBatch(**tree_map_only(Tensor, lambda each: each.to(device, non_blocking=True), own))
+        moved.tree, moved.following = self.tree, self.following.to(device) if self.following else None
         return moved
 
     @property
@@ -215,6 +219,10 @@ class Student(nn.Module):
         self.temperature = temperature
         self.answer_nats: dict[int, Tensor] | None = None
         """If it is set to a dict, that receives the negative log-likelihood of each row's answer, by row index."""
+        self.costs: PassCosts | None = None
+        """The memory that the model's passes take. It is measured for a learner on a GPU."""
+        self.graphed_hidden: Callable[[], Tensor] | None = None
+        """If it is set, it computes the hidden states of the current step's tree (`raft_ray.models.graphed_trees`)."""
 
     def forward(self, batch: MicroBatch | Callable[[Student], Any]) -> Any:
         """Returns a micro-batch's weighted losses, or `batch(self)` if `batch` is a function."""
@@ -250,7 +258,9 @@ class Student(nn.Module):
             mask = torch.zeros(mask.shape, dtype=self.model.dtype, device=mask.device).masked_fill_(~mask, lowest)
         # `save_on_cpu` also offloads the inputs that checkpointed layers save.
         with save_on_cpu(pin_memory=batch.input_ids.is_cuda) if self.offloads else nullcontext():
-            if batch.tree is not None:
+            if self.graphed_hidden is not None:
+                hidden_BLD = self.graphed_hidden()
+            elif batch.tree is not None:
                 hidden_BLD = tree_hidden(self.model, batch.tree, batch.input_ids.device)
             else:
                 hidden_BLD = last_hidden(

@@ -1,10 +1,11 @@
 """Answer-conditioned scoring: the frozen model's top-K log-probabilities of every response position (Eqs. 7-9).
 
-Only `CHUNK_SIZE` positions at a time have logits over the whole vocabulary.
+Only one chunk of positions at a time has logits over the whole vocabulary.
 
 Shapes: L response tokens, n positions of all responses in one list, D hidden, V vocabulary, K kept.
 """
 
+import logging
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Any
 
@@ -14,8 +15,9 @@ from torch import Tensor
 
 from raft_ray import models
 from raft_ray.config import Config
-from raft_ray.distill.head_products import CHUNK_SIZE
+from raft_ray.distill.head_products import chunk_positions
 from raft_ray.distill.order import SampleId
+from raft_ray.models.fused_layers import try_fusing
 from raft_ray.models.head import Head, Pair, micro_batches
 from raft_ray.models.prefix_tree import predicting_hidden, tree_depth, tree_groups
 from raft_ray.models.prompts import EncodedRow, row_in_epoch
@@ -31,7 +33,11 @@ top-K mass)`."""
 def load_teacher(config: Config, folder: str, *, on_gpu: bool) -> Any:
     """Returns the frozen model in `folder`, ready to score on its device. Raises `ModelError`."""
     gpus = 1 if config.learners_score else max(1, config.teacher.num_gpus)
-    return models.load_frozen(folder, config.model, gpus * on_gpu, trees=config.learner.share_prompt is not False)
+    model = models.load_frozen(folder, config.model, gpus * on_gpu, trees=config.learner.share_prompt is not False)
+    # Stored responses are scored once, which takes less time than compiling the kernels.
+    if on_gpu and gpus == 1 and config.samples and config.learner.liger is not False:
+        try_fusing(model, model.device, logging.warning)
+    return model
 
 
 def teacher_prompt(table: Mapping[int, EncodedRow], sample: SampleId, config: Config) -> list[int]:
@@ -83,6 +89,8 @@ def score(
 ) -> list[TopK]:
     """Computes the teacher's top-K targets for each response, in as many forward passes as needed.
 
+    A pass that runs out of GPU memory is repeated in halves.
+
     Args:
         model: a causal model in evaluation mode.
         prompts: the teacher's prompts.
@@ -92,15 +100,22 @@ def score(
     """
     pairs = [(list(prompt), response.tolist()) for prompt, response in zip(prompts, responses, strict=True)]
     found: dict[int, TopK] = {}
-    for group in forward_passes(pairs, tokens, tree_depth(model)):
-        found |= zip(group, targets(model, [pairs[i] for i in group], top_k), strict=True)
+    groups = list(forward_passes(pairs, tokens, tree_depth(model)))[::-1]
+    while groups:
+        group = groups.pop()
+        try:
+            found |= zip(group, targets(model, [pairs[i] for i in group], top_k), strict=True)
+        except torch.OutOfMemoryError:
+            if len(group) == 1:
+                raise
+            groups += group[len(group) // 2 :], group[: len(group) // 2]
     return [found[i] for i in range(len(pairs))]
 
 
 def top_logprobs(hidden_nD: Tensor, head: Head, kept: int) -> tuple[Tensor, Tensor]:
     """Each position's `kept` likeliest tokens, [n, K] int32, and their log-probabilities, [n, K] float32."""
     ids, values = [], []
-    for part in hidden_nD.split(CHUNK_SIZE):
+    for part in hidden_nD.split(chunk_positions(head, on_gpu=hidden_nD.is_cuda)):
         top = head.logits(part).log_softmax(-1).topk(kept, dim=-1)
         ids.append(top.indices.to(torch.int32))
         values.append(top.values)

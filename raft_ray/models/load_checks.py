@@ -1,8 +1,7 @@
 """Load-time checks that the model being trained is exactly the one stored in its folder.
 
 Every tensor must come from the checkpoint, training passes must be deterministic, and the attention kernel must support
-all options of the layers. `raft_ray.models.head` checks the logits. The learner's layer options (gradient
-checkpointing, Liger kernels) are applied here too.
+all options of the layers. `raft_ray.models.head` checks the logits. Gradient checkpointing is enabled here too.
 """
 
 import logging
@@ -241,20 +240,6 @@ def checkpoint_layers(model: Any) -> None:
     model.gradient_checkpointing_enable(gradient_checkpointing_kwargs={"use_reentrant": False})
     # transformers makes the embeddings require gradients, which sends the backward pass through all frozen layers.
     model.disable_input_require_grads()
-
-
-def use_liger(model: Any) -> None:
-    """Switches a GPU model's norms, rotary embeddings and MLPs to liger-kernel. The losses are not replaced.
-
-    Raises:
-        ModelError: if liger-kernel does not support the architecture, which it would silently leave unchanged.
-    """
-    from liger_kernel.transformers import _apply_liger_kernel_to_instance
-    from liger_kernel.transformers.monkey_patch import MODEL_TYPE_TO_APPLY_LIGER_FN
-
-    if (kind := model.config.model_type) not in MODEL_TYPE_TO_APPLY_LIGER_FN:
-        raise ModelError(f"learner.liger=true: liger-kernel has no kernels for {kind}; set learner.liger=false")
-    _apply_liger_kernel_to_instance(model, cross_entropy=False, fused_linear_cross_entropy=False)
 
 
 def attend_by(model: Any, name: str, forward: Callable[..., Any]) -> None:

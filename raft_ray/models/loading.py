@@ -297,7 +297,7 @@ def load_frozen(folder: str, config: ModelConfig, num_gpus: float, *, trees: boo
     model: Any = load_model(folder, config, checked=not num_gpus, frozen_on_cpu=not num_gpus, devices=devices)
     model.eval().requires_grad_(False)
     if trees and len(devices) == 1:
-        _try_prefix_trees(model, devices[0])
+        try_prefix_trees(model, on_gpu=num_gpus > 0)
     if num_gpus:
         try:
             check_model(model, folder)
@@ -307,15 +307,21 @@ def load_frozen(folder: str, config: ModelConfig, num_gpus: float, *, trees: boo
 
 
 @timed("tries prefix trees")
-def _try_prefix_trees(model: Any, device: torch.device) -> None:
-    """Lets a model on `device` read prefix trees if a trial shows that they are exact."""
+def try_prefix_trees(model: Any, *, on_gpu: bool) -> bool:
+    """Lets a model read prefix trees if a trial shows that they are exact, and returns whether it does.
+
+    Args:
+        on_gpu: the model is on a GPU, or will run on one.
+    """
     from raft_ray.models.prefix_tree import enable_prefix_trees
 
-    on_gpu = device.type != "cpu"
-    if not enable_prefix_trees(model, on_gpu=on_gpu) and on_gpu and adapters.packs_experts(model):
+    is_enabled, device = enable_prefix_trees(model, on_gpu=on_gpu), model.device
+    can_move = device.type != "cpu" and not getattr(model, "is_quantized", False)
+    if not is_enabled and can_move and adapters.packs_experts(model):
         # How a GPU rounds an expert's product can depend on the number of its tokens, which fails the trial.
-        enable_prefix_trees(model.cpu(), on_gpu=True)
+        is_enabled = enable_prefix_trees(model.cpu(), on_gpu=True)
         model.to(device)
+    return is_enabled
 
 
 def empty_model(folder: str, config: ModelConfig, dtype: torch.dtype | None = None) -> Any:

@@ -49,7 +49,10 @@ def learner_bytes(learner: LearnerConfig, total: int, trained: int, *, largest: 
     weights = total * width // (ranks if stage == 3 else 1)
     # ZeRO keeps masters of float32 weights, too.
     states = share * (_MOMENTS[optimizer] + 4 * (half or stage > 0))
-    if stage == 0:
+    if stage == 0 and ranks == 1:
+        # Nothing is reduced. In half precision each gradient moves to float32 as soon as it is computed.
+        gradients, reduction, left = 4 * trained, 0, trained * width
+    elif stage == 0:
         gradients = left = 4 * trained
         reduction = 4 * bucket
     elif stage == 1 and half:

@@ -4,6 +4,7 @@ go on from their checkpoints bit for bit."""
 import os
 import sys
 from collections.abc import Callable
+from functools import partial
 from itertools import product
 from pathlib import Path
 from typing import Any
@@ -18,6 +19,7 @@ from raft_ray.config import Config, Dtype
 from raft_ray.distill.balancers import EmaBalancer
 from raft_ray.distill.step import train_step
 from raft_ray.distill.student import Student, make_micro_batches
+from raft_ray.errors import RaftError
 from raft_ray.models import TINY, resolve
 from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow
@@ -84,6 +86,7 @@ def trained(config: Config, folder: str, checkpoint: Path) -> list[torch.Tensor]
         (2, ("learner.offload=[optimizer,activations]", CHECKPOINTED, HALF, UNCLIPPED), 0.0),
         (3, ("learner.offload=[optimizer,parameters]", HALF), 0.01),
         (0, ("learner.optimizer=adamw_8bit",), 0.3),
+        (0, ("learner.optimizer=adamw_8bit", HALF), 0.3),
         (2, ("learner.optimizer=adamw_8bit", HALF), 0.3),
         (3, ("learner.optimizer=adamw_8bit",), 0.3),
     ],
@@ -119,7 +122,13 @@ def first_steps(configs: list[Config], folder: str, store: Path, rank: int, rank
 
     def weights(engine: Any) -> list[torch.Tensor]:
         seen = dict(adapter_tensors(engine.module, engine.zero_optimization_stage()))
-        masters = [safe_get_full_fp32_param(engine.module.get_parameter(name)) for name in seen]
+        parameters = [engine.module.get_parameter(name) for name in seen]
+        if engine.zero_optimization():
+            masters = list(map(safe_get_full_fp32_param, parameters))
+        else:
+            masters = list(
+                map(dict(zip(engine.optimizer.weights, engine.optimizer.masters, strict=True)).get, parameters)
+            )
         return [torch.cat([each.detach().flatten() for each in kind]).float() for kind in (seen.values(), masters)]
 
     found = []
@@ -140,7 +149,7 @@ def test_in_half_precision_a_small_first_step_reaches_the_model_however_it_is_sh
     run: Any = ray.remote(max_calls=1)(first_steps).options(**actor_options(num_cpus=0, num_gpus=0, threads=1))
     configs = [
         make_config(tmp_path, HALF, "learner.lr=5e-6", f"learner.zero_stage={stage}", f"learner.offload=[{offload}]")
-        for stage, offload in ((1, ""), (2, ""), (2, "optimizer"), (3, ""), (3, "optimizer,parameters"))
+        for stage, offload in ((0, ""), (1, ""), (2, ""), (2, "optimizer"), (3, ""), (3, "optimizer,parameters"))
     ]
     # Three ranks divide few tensors evenly.
     calls = [run.remote(configs, resolve(TINY), tmp_path / "store", rank, 3) for rank in range(3)]
@@ -203,3 +212,89 @@ def test_zero_adds_up_the_gradients_of_kept_graphs(make_config, tmp_path):
     two_passes, kept = ray.get(task, timeout=300)
 
     assert kept == pytest.approx(two_passes, rel=1e-5)
+
+
+def half_precision_steps(config, folder, store):
+    """Returns the gradient norms and the masters' changes in a step of many micro-batches, at ZeRO 0 and 2."""
+    from deepspeed.utils import safe_get_full_fp32_param
+
+    from actors.distill.student_engine import make_engine
+
+    os.environ |= {"RANK": "0", "LOCAL_RANK": "0", "WORLD_SIZE": "1"}
+    torch.distributed.init_process_group("gloo", init_method=f"file://{store}", rank=0, world_size=1)
+    batches, found = make_micro_batches(rows() * 8, None, total=32, tokens=1, share_prompt=True), []
+
+    def masters(engine):
+        own = engine.optimizer.masters if stage == 0 else map(safe_get_full_fp32_param, engine.module.parameters())
+        return torch.cat([each.detach().flatten() for each in own])
+
+    for stage in (0, 2):
+        config.learner.zero_stage = stage
+        engine = make_engine(config, folder)
+        before = masters(engine)
+        train_step(engine, batches, balancer=EmaBalancer(), ranks=1, keep_graph=True, reduce=list)
+        found.append((float(engine.get_global_grad_norm()), masters(engine) - before))
+    return found
+
+
+def test_a_single_rank_without_zero_adds_gradients_up_in_float32_and_takes_the_step_of_zero_2(make_config, tmp_path):
+    task = ray.remote(max_calls=1)(half_precision_steps)
+    config = make_config(tmp_path, HALF, "learner.grad_clip=0.01")
+    (norm, step), (wanted_norm, wanted) = ray.get(task.remote(config, resolve(TINY), tmp_path / "store"), timeout=300)
+
+    assert norm == pytest.approx(wanted_norm, rel=1e-5)
+    assert (step - wanted).norm() <= 1e-3 * wanted.norm()
+
+
+def steps_with_little_memory(config, folder, store):
+    """Takes two steps on a mocked GPU: with room, with a backward pass that fails above 30 tokens, and under ZeRO."""
+    from actors.distill import step_runner
+    from actors.distill.ranks import Ranks
+    from actors.distill.student_engine import make_engine
+    from raft_ray.distill import pass_sizes
+    from raft_ray.distill.streams import table_stream
+
+    os.environ |= {"RANK": "0", "LOCAL_RANK": "0", "WORLD_SIZE": "1"}
+    torch.distributed.init_process_group("gloo", init_method=f"file://{store}", rank=0, world_size=1)
+    step_runner.gpu_room, pass_sizes.MIN_TOKENS = lambda *_: 1e6, 1
+    scored, found = list(zip(*rows_and_samples(6), strict=True)), []
+
+    def limit(most, _, __, hidden):
+        def fail(_):
+            if hidden.shape[1] > most:
+                raise torch.OutOfMemoryError
+
+        if hidden.requires_grad:  # The layers above have their gradients by then.
+            hidden.register_hook(fail)
+
+    for stage, most in ((0, 1000), (0, 30), (0, 1), (2, 30)):
+        config.learner.zero_stage = stage
+        engine, balancer, notices = make_engine(config, folder), EmaBalancer(), []
+        engine.module.costs = pass_sizes.PassCosts(layers=2, per_layer=100, per_checkpoint=50, per_batch=0, logits=0)
+        engine.module.model.get_input_embeddings().register_forward_hook(partial(limit, most))
+        options = {"share_prompt": True, "ranks": Ranks(1, engine.device), "notify": notices.append}
+        runner = step_runner.StepRunner(engine, config, folder, [table_stream(config)], **options)
+        seen = []
+        try:
+            for _ in range(2):
+                step = runner.step(scored, balancer)
+                numbers = [step.losses.sft, step.losses.weight, float(engine.get_global_grad_norm())]
+                seen.append((numbers, len(step.batches), len(notices)))
+        except Exception as error:
+            seen = error
+        found.append(seen)
+    return found
+
+
+@pytest.mark.parametrize(("dtype", "allowed"), [("float32", 1e-4), ("bfloat16", 0.02)])
+def test_a_step_that_runs_out_of_memory_is_repeated_in_smaller_pieces(make_config, tmp_path, dtype, allowed):
+    config = make_config(tmp_path, CHECKPOINTED, f"model.dtype={dtype}")
+    task = ray.remote(max_calls=1)(steps_with_little_memory).remote(config, resolve(TINY), tmp_path / "store")
+    roomy, repeated, hopeless, sharded = ray.get(task, timeout=300)
+
+    for (wanted, whole, _), (numbers, pieces, notices) in zip(roomy, repeated, strict=True):
+        assert numbers == pytest.approx(wanted, rel=allowed)
+        assert whole == 1 < pieces
+        assert notices == repeated[0][2] > 0  # The second step begins with the smaller pieces.
+    assert isinstance(hopeless, RaftError)
+    assert 0 < sharded.room < 1e6

@@ -11,7 +11,7 @@ import pytest
 import ray
 import torch
 
-from actors.distill import learner
+from actors.distill import learner, step_runner
 from actors.engine.weight_sync import WeightVersion
 from actors.runtime.remote import Hung
 from raft_ray.config import settings
@@ -40,7 +40,7 @@ class Run:
         self.weights: list[WeightVersion] = []
         self.published: list[dict[str, Any]] = []
         self.lost = method == "raft"
-        student = SimpleNamespace(model=None)
+        student = SimpleNamespace(model=None, costs=None)
         engine = SimpleNamespace(
             module=student,
             device=torch.device("cpu"),
@@ -60,6 +60,8 @@ class Run:
             for name in ("begin", "next_batch", "publish", "regenerate", "scored", "notice")
         }
         pipeline["has_begun"] = SimpleNamespace(remote=lambda: start > 0)
+        pipeline["room_limit"] = SimpleNamespace(remote=lambda: math.inf)
+        pipeline["limit_room"] = SimpleNamespace(remote=lambda room: self.said.append(("limit", room)))
         pipeline["adopt"] = SimpleNamespace(remote=lambda _: None)
         pipeline["checkpoint_key"] = SimpleNamespace(remote=lambda: bytes(32))
         checkpoints = SimpleNamespace(
@@ -71,7 +73,7 @@ class Run:
         )
         ready = {
             "Checkpoints": lambda *_: checkpoints,
-            "make_engine": lambda *_, universal, checked, bases: vars(self).update(checked=checked) or engine,
+            "make_engine": lambda *_, universal, checked, **__: vars(self).update(checked=checked) or engine,
             "Publisher": lambda *_, **__: self.publisher,
             "may_share_prompts": lambda *_: (True, None),
             "tree_depth": lambda _: 0,
@@ -79,12 +81,13 @@ class Run:
             "score_with_base": self._score,
             "adapter_tensors": lambda *_: [],
             "adapter_files": lambda *_: {},
-            "train_step": self._train_step,
             "export_model": SimpleNamespace(options=lambda **_: SimpleNamespace(remote=self._export)),
             "on_node": lambda *_: {},
         }
         for name, stand_in in ready.items():
             monkeypatch.setattr(learner, name, stand_in)
+        monkeypatch.setattr(step_runner, "train_step", self._train_step)
+        monkeypatch.setattr(step_runner, "tree_depth", lambda _: 0)
         for name in ("all_reduce", "barrier"):
             monkeypatch.setattr(torch.distributed, name, lambda *_, **__: None)
         monkeypatch.setattr(ray, "get", self._get)
@@ -165,6 +168,20 @@ class Run:
     ) -> None:
         assert (adapter is None) is not self.has_adapter
         self.said.append(("export", weights.packed))
+
+
+def test_a_step_that_is_out_of_room_leaves_its_limit_to_the_next_learners(monkeypatch):
+    said = []
+
+    def out_of_room(self, *_, **__):
+        self.said = said
+        raise step_runner.OutOfRoom(5.0)
+
+    monkeypatch.setattr(Run, "_train_step", out_of_room)
+    with pytest.raises(step_runner.OutOfRoom):
+        Run(monkeypatch, "sft", 0)
+
+    assert said == [("limit", 5.0)]
 
 
 def test_each_step_is_published_before_it_is_checkpointed_and_the_last_is_exported_and_not_given_to_engines(
@@ -322,7 +339,8 @@ def test_each_row_that_nobody_samples_is_on_one_rank() -> None:
     order = RowOrder(6, 4, 1, 0)
     for step in range(order.steps):
         ranks: Any = [
-            SimpleNamespace(task=SimpleNamespace(order=order), table=TABLE, rank=rank, ranks=3) for rank in range(3)
+            SimpleNamespace(task=SimpleNamespace(order=order), table=TABLE, rank=rank, world_size=3)
+            for rank in range(3)
         ]
         for rank in ranks:
             rank._row = lambda sample: TABLE[sample.row]
