@@ -61,6 +61,7 @@ from raft_ray.models.adapters import adapter_files
 from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
 from raft_ray.system.announce import announce
+from raft_ray.system.timeline import note, timed
 
 PATIENCE = 1.5
 """A rank's timeout for calls to the pipeline actor, as a multiple of `learner.timeout`."""
@@ -109,6 +110,7 @@ def train_loop(arguments: dict[str, Any]) -> None:
 class Rank:
     """One data-parallel learner rank, with its DeepSpeed engine and the training loop."""
 
+    @timed("starts the learner")
     def __init__(self, task: LearnerTask, rank: int, ranks: int) -> None:
         config = task.config
         self.task, self.config = task, config
@@ -186,6 +188,7 @@ class Rank:
         start = self._begin()
         done, ends = start, self._evaluate(start) or self._has_learned_all(start)
         clock, saved = Clock(torch.get_device_module(self.device).synchronize), monotonic()
+        note(f"begins step {start}")
         for step in range(start, steps):
             if ends:
                 break
@@ -237,9 +240,10 @@ class Rank:
             done, ends = step + 1, self._evaluate(step + 1) or self._has_learned_all(step + 1)
             clock.skip()
             self.checkpoints.wait(0)
-            if ends or step + 1 == steps or self._checkpoint_due(step + 1, monotonic() - saved):
+            is_last = ends or step + 1 == steps
+            if is_last or self._checkpoint_due(step + 1, monotonic() - saved):
                 is_large = self.task.checkpoint_bytes > BACKGROUND_BYTES
-                self._save(step + 1, in_background=is_large)
+                self._save(step + 1, in_background=is_large, is_last=is_last)
                 saved = monotonic()
                 clock.lap("checkpoint")
         if self.rank == 0 and isinstance(self.balancer, BudgetBalancer) and (text := self.balancer.overrun()):
@@ -260,10 +264,12 @@ class Rank:
             raise Interrupted
         return answer
 
-    def _save(self, step: int, *, in_background: bool = False) -> None:
+    def _save(self, step: int, *, in_background: bool = False, is_last: bool = False) -> None:
         """Saves a checkpoint, which keeps the states of the balancer and of the brake together."""
         averages, learned = self.balancer.state_dict() | self.brake.state_dict(), self.learned.state_dict()
-        self.checkpoints.save(self.deepspeed_engine, step, averages, in_background=in_background, learned=learned)
+        self.checkpoints.save(
+            self.deepspeed_engine, step, averages, in_background=in_background, is_last=is_last, learned=learned
+        )
 
     def _has_learned_all(self, done: int) -> bool:
         """Returns whether the training ends early after `done` steps, and then notes why in the model's provenance."""
@@ -290,6 +296,7 @@ class Rank:
         every, minutes = self.config.learner.checkpoint_every, self.config.learner.checkpoint_minutes
         return bool((every and step % every == 0) or (minutes and self.ranks.max(int(seconds >= 60 * minutes))))
 
+    @timed("finds the learning rate")
     def _peak_rate(self) -> float:
         """Returns the peak learning rate. The first learners measure it, while they have the original weights."""
         learner, pipeline = self.config.learner, self.task.pipeline
@@ -306,6 +313,8 @@ class Rank:
         probe = FirstStep(self.deepspeed_engine, general, learner.planned_tokens)
         effect = wanted_effect(self.task.order.steps, is_damped=self.config.distill.damping.rank > 0)
         rate = measure_rate(probe, probe_batches(self.table), guess=learner.lr, effect=effect, progress=report)
+        del probe
+        torch.cuda.empty_cache()  # Other processes may share the GPU that held the probe's copies.
         report(BATCHES, rate)
         return rate
 
@@ -504,6 +513,7 @@ class Rank:
             pass
         return answered
 
+    @timed("exports the model")
     def _export(self, version: int, target: str) -> None:
         """Writes the current model to `target` on the run folder's node.
 
