@@ -36,7 +36,7 @@ from actors.distill.first_step import FirstStep
 from actors.distill.learner_task import LearnerTask, TableRefs
 from actors.distill.learner_turns import LearnerTurns
 from actors.distill.metrics import Clock
-from actors.distill.model_export import export_model, export_shard
+from actors.distill.model_export import export_model, write_shards
 from actors.distill.probes import DriftMeter, is_probed_later, make_probe, may_share_prompts, probed_versions
 from actors.distill.ranks import Ranks
 from actors.distill.step_runner import OutOfRoom, Rows, Step, StepRunner
@@ -60,6 +60,7 @@ from raft_ray.errors import RaftError, first_line
 from raft_ray.models.adapters import adapter_files
 from raft_ray.models.prefix_tree import tree_depth
 from raft_ray.models.prompts import EncodedRow, EncodedRows, row_in_epoch
+from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.system.announce import announce
 from raft_ray.system.timeline import note, timed
 
@@ -522,15 +523,13 @@ class Rank:
         adapter = None
         place = {"num_cpus": 0, **on_node(self.task.node)}
         original = self.config.model, self.task.folder
-        last = WeightVersion(version)
-        shards = 0
+        # Not longer than the other ranks wait.
+        wait = partial(self._call, what="the export of the model", patience=1)
         # An adapter on a quantised base is merged into the original weights where these are read.
-        for shard in () if self.config.trains_on_quantised else self.publisher.shards(version):
-            if last.packed is not None:
-                written = export_shard.options(**place).remote(*original, last, target, shards)
-                self._call(written, "the export of the model", patience=1)
-                shards += 1
-            last = shard
+        shards = () if self.config.trains_on_quantised else self.publisher.shards(version)
+        # Without a GPU, the training itself takes the host's memory.
+        room = 2 * PACKED_BYTES if self.config.learner.num_gpus else 0
+        last, count = write_shards(*original, shards, target, place, wait, room)
         if self.config.learner.lora.rank:
             tensors = dict(adapter_tensors(self.student.model, self.config.learner.zero_stage))
             if self.rank == 0:
@@ -538,9 +537,7 @@ class Rank:
                 adapter = adapter_files(self.student.model, tensors, base)
         if self.rank == 0:
             task: Any = export_model.options(**place)
-            written = task.remote(*original, last, target, self.trained, adapter, shards)
-            # Not longer than the other ranks wait.
-            self._call(written, "the export of the model", patience=1)
+            wait(task.remote(*original, last or WeightVersion(version), target, self.trained, adapter, count))
         torch.distributed.barrier()
 
     def _may_share(self) -> bool:

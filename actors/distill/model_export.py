@@ -1,12 +1,21 @@
-"""Writing a trained model as a Hugging Face folder that `transformers` and vLLM load, and its adapter beside it."""
+"""Writing a trained model as a Hugging Face folder that `transformers` and vLLM load, and its adapter beside it.
+
+```
+ learner:  write_shards ──> export_shard 0 ──┬──> export_shard 1, 2, ... ──┬──> export_model: the last weight file
+                                             └──> export_settings ─────────┘
+```
+
+The tasks run on the run folder's node. A model of one weight file needs only `export_model`.
+"""
 
 from __future__ import annotations
 
 import json
 import shutil
-from collections.abc import Iterable, Mapping
+from collections import deque
+from collections.abc import Callable, Iterable, Mapping
 from pathlib import Path
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 import ray
 
@@ -23,9 +32,54 @@ from raft_ray.planning.learner_memory import PACKED_BYTES
 from raft_ray.runs.trained import Trained
 from raft_ray.storage.files import writing
 from raft_ray.system.announce import announce
+from raft_ray.system.timeline import timed
 
 if TYPE_CHECKING:
     from torch import Tensor
+
+MAX_WRITERS = 4
+"""The most weight files that are written at the same time."""
+
+
+@timed("has all weight files but the last one written")
+def write_shards(
+    config: ModelConfig,
+    original: str,
+    shards: Iterable[WeightVersion],
+    folder: str,
+    options: Mapping[str, Any],
+    wait: Callable[[ray.ObjectRef], object],
+    room: int = 0,
+) -> tuple[WeightVersion | None, int]:
+    """Has tasks write all of `shards` but the last, and the model's other files if there are several shards.
+
+    Args:
+        options: Ray's options for the tasks.
+        wait: waits for a task, and raises its error.
+        room: the bytes that the shards may take in the object store. With 0, one task runs at a time.
+
+    Returns:
+        The last shard, if there is any, and the number of the others. Both are for `export_model`.
+    """
+    last, count = None, 0
+    running: deque[ray.ObjectRef] = deque()
+    settings = []
+    for shard in shards:
+        if last is not None:
+            running.append(export_shard.options(**options).remote(config, original, last, folder, count))
+            count += 1
+            # The store also holds this shard, and the next one while it is packed. The first task makes the folder.
+            writers = 0 if count == 1 else min(MAX_WRITERS, room // max(last.nbytes, shard.nbytes, 1) - 2)
+            while running and len(running) > writers:
+                wait(running.popleft())
+            if count == 1:
+                settings.append(export_settings.options(**options).remote(config, original, folder))
+                if not room:
+                    wait(settings.pop())
+        last = shard
+    for task in (*running, *settings):
+        wait(task)
+    return last, count
 
 
 @ray.remote(max_retries=0)
@@ -35,7 +89,16 @@ def export_shard(config: ModelConfig, original: str, weights: WeightVersion, fol
     `export_model` later writes the last file and moves the model to `folder`. Raises `RaftError` if writing fails.
     """
     with writing(folder):
-        _write_shard(config, original, ray.get(weights.packed, timeout=FETCH), _partial(folder, index), index)
+        partial = _partial(folder, index)
+        _write_shard(config, original, ray.get(weights.packed, timeout=FETCH), partial, index)
+        finish_weights(partial)  # The disk works while the next files are packed.
+
+
+@ray.remote(max_retries=0)
+def export_settings(config: ModelConfig, original: str, folder: str) -> None:
+    """Writes a large model's config and tokenizer beside its first weight file. Raises `RaftError` if that fails."""
+    with writing(folder):
+        _write_settings(config, original, Path(folder + ".partial"))
 
 
 @ray.remote(max_retries=0)  # Kills for memory would be retried without end; the learners' restarts are counted.
@@ -57,7 +120,7 @@ def export_model(
             is merged into the original weights.
         trained: the provenance to save with the model.
         adapter: the files from `raft_ray.models.adapters.adapter_files`, written to `adapter_folder_of(folder)`.
-        shards_before: the number of files that `export_shard` has already written.
+        shards_before: the number of files that `write_shards` has already had written.
 
     Raises:
         RaftError: if the folder cannot be written.
@@ -82,11 +145,8 @@ def export_model(
             _write_shard(config, original, tensors, partial, shards_before)
         name_shards(partial)
         announce("export", "writing")
-        base = models.weights_folder(models.base_folder(original), config)
-        # A multimodal model needs its processors' configs to load, and transformers saves only part of custom code.
-        copy_files(other_files(base), partial)
-        settle_config(partial, base, config, config.dtype.value)
-        write_chat(original, config, partial)
+        if not shards_before:
+            _write_settings(config, original, partial)
         if adapter:
             copy_own_tokenizer(original, adapter_folder_of(partial))
             # Users delete the large folder, and merge again when they need it.
@@ -110,6 +170,14 @@ def _write_shard(
     config: ModelConfig, original: str, tensors: Iterable[tuple[str, Tensor]], partial: Path, index: int
 ) -> None:
     save_shard(models.checkpoint_tensors(original, config, dict(tensors), with_others=index == 0), partial, index)
+
+
+def _write_settings(config: ModelConfig, original: str, partial: Path) -> None:
+    base = models.weights_folder(models.base_folder(original), config)
+    # A multimodal model needs its processors' configs to load, and transformers saves only part of custom code.
+    copy_files(other_files(base), partial)
+    settle_config(partial, base, config, config.dtype.value)
+    write_chat(original, config, partial)
 
 
 def settle_config(folder: Path, base: str, config: ModelConfig, dtype: str | None = None) -> None:

@@ -196,8 +196,10 @@ class Publisher:
             deque(self._tensors(), maxlen=0)
             return
         size = export_file_bytes(self._model_bytes())
-        for ref in map(ray.put, host_parts(self._tensors(), size, whole_layers=True)):
-            yield WeightVersion(version, ref)
+        for part in host_parts(self._tensors(), size, whole_layers=True):
+            shard = WeightVersion(version, ray.put(part), nbytes=part.nbytes)
+            del part  # Before the next one is copied.
+            yield shard
 
     def _model_bytes(self) -> int:
         parameters: int = sum(getattr(each, "ds_numel", each.numel()) for each in self._model.parameters())

@@ -7,7 +7,9 @@ import signal
 from collections.abc import Iterator
 from contextlib import contextmanager
 from dataclasses import asdict, replace
+from functools import partial
 from pathlib import Path
+from types import SimpleNamespace
 from typing import Any
 
 import pytest
@@ -230,6 +232,39 @@ def test_an_adapter_lies_beside_its_model_and_moves_with_it(
     assert not list((run / "best").iterdir())
     exported(original, run / "model", monkeypatch)
     assert not (run / "adapter").exists()
+
+
+@pytest.mark.parametrize(("room", "most"), [(0, 1), (4, 4), (100, 6)])
+def test_files_that_are_written_side_by_side_make_the_same_model(
+    original: Path, tmp_path: Path, monkeypatch: pytest.MonkeyPatch, room: int, most: int
+) -> None:
+    tensors = dict(full_tensors(load_model(str(original), MODEL), 0))
+    shards = [WeightVersion(3, {name: tensor}, nbytes=1) for name, tensor in tensors.items()]
+    pending: list[Any] = []
+    counts = []
+
+    def start(task: Any, *arguments: Any) -> Any:
+        pending.append(partial(task, *arguments))
+        return pending[-1]
+
+    def wait(task: Any) -> None:
+        counts.append(len(pending))
+        pending.remove(task)
+        task()
+
+    monkeypatch.setattr(model_export.ray, "get", lambda packed, timeout: packed)
+    for name in ("export_shard", "export_settings"):
+        task = SimpleNamespace(remote=partial(start, getattr(model_export, name)._function))
+        monkeypatch.setattr(model_export, name, SimpleNamespace(options=lambda task=task: task))
+    folder = tmp_path / "model"
+    last, count = model_export.write_shards(MODEL, str(original), shards, str(folder), {}, wait, room)
+    model_export.export_model._function(MODEL, str(original), last, str(folder), OF, None, count)
+
+    assert (counts[0], max(counts), pending) == (1, most, [])
+    torch.testing.assert_close(dict(full_tensors(load_model(str(folder), MODEL), 0)), tensors, rtol=0, atol=0)
+    index = json.loads((folder / "model.safetensors.index.json").read_text())
+    assert index["metadata"]["total_size"] == sum(tensor.nbytes for tensor in tensors.values())
+    assert models.load_chat(str(folder), MODEL).stop_ids == models.load_chat(str(original), MODEL).stop_ids
 
 
 def test_an_adapter_that_comes_alone_is_merged_into_the_original_weights(original: Path, tmp_path: Path) -> None:
