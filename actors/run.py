@@ -73,18 +73,22 @@ def run(config: Config, *, tables: RunTables | None = None) -> Path:
     if plan.config.eval.enabled:
         check_inputs(plan.config, with_stored_wordings(plan, Path(plan.config.run.dir)).test)
     with running(plan.config, plan, trainings=_trainings(plan).values()) as (bars, run_dir):
-        texts = _written_examples(plan, bars, run_dir)
-        models, failed = _train(plan, texts, bars, run_dir)
-        _evaluate(plan, texts.rows, models, failed, bars, run_dir)
+        rows, texts = _written_examples(plan, bars, run_dir)
+        models, failed = _train(plan, rows, texts, bars, run_dir)
+        _evaluate(plan, rows, models, failed, bars, run_dir)
     return _report(plan.config, run_dir)
 
 
-def _written_examples(plan: Prepared, bars: Bars, run_dir: Path) -> Synthesis:
-    """Refines the rows and writes the training's other texts, on one start of the engine."""
+def _written_examples(plan: Prepared, bars: Bars, run_dir: Path) -> tuple[data.RowTable, Synthesis]:
+    """Refines the rows and writes the training's other texts, on one start of the engine.
+
+    The returned rows include any that stage 1 has left unsolved, on which a baseline still trains.
+    """
     config = plan.config
     # The compatibility gap is measured between the two, by a model that needs the engine's room.
     with nullcontext() if config.refine.gap else shared_engines():
-        return synthesise(config, plan, refined_rows(config, plan, bars, run_dir), bars, run_dir, run_dir)
+        rows = refined_rows(config, plan, bars, run_dir)
+        return rows, synthesise(config, plan, rows, bars, run_dir, run_dir)
 
 
 def _trainings(plan: Prepared) -> dict[str, tuple[Config, Path]]:
@@ -118,7 +122,9 @@ def _refine(config: Config, prepared: Prepared, bars: Bars, out: Path, phase: st
         measure_gap(config, out, bars.track("Stage 1: compatibility gap"))
 
 
-def _train(plan: Prepared, texts: Synthesis, bars: Bars, run_dir: Path) -> tuple[dict[str, str], dict[str, str]]:
+def _train(
+    plan: Prepared, rows: data.RowTable, texts: Synthesis, bars: Bars, run_dir: Path
+) -> tuple[dict[str, str], dict[str, str]]:
     """Trains the method and then its baselines. Returns the models' folders, and why any baseline failed."""
     config = plan.config
     models = {"base": whole_path(settled(config.eval.base)) if config.eval.base else plan.folder}
@@ -130,7 +136,7 @@ def _train(plan: Prepared, texts: Synthesis, bars: Bars, run_dir: Path) -> tuple
         print_lines([f"The model is in {run_dir / 'model'}; {following}"])
     for name, (baseline, place) in baselines:
         with recorded(name, failed, bars, ResumeError):
-            models[name] = train_method(baseline, plan, texts.rows, bars, run_dir, place)
+            models[name] = train_method(baseline, plan, rows, bars, run_dir, place)
     return models | {main: trained}, failed
 
 

@@ -11,6 +11,7 @@ run:
     - eval.keep
     - eval.best_by
     - eval.validation_rows
+    - eval.validation_ifeval_rows
     # From the table's language.
     - data.language
     - refine.entailment_model
@@ -18,6 +19,8 @@ run:
     # From the answers' kind and the lengths of the rows.
     - distill.target
     - distill.off_policy
+    - refine.solve
+    - refine.may_omit
     - refine.tau
     - refine.attempts
     - refine.fallback_model

@@ -39,12 +39,16 @@ from raft_ray.config.settings import load
 from raft_ray.data import RowTable, Slice
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
 from raft_ray.errors import ConfigError, RaftError
+from raft_ray.evaluate.grading import Grader
 from raft_ray.generation.cache import CachedGenerate, Counts, spending
 from raft_ray.generation.embed import Embed, make_embedder
 from raft_ray.generation.named_models import generator_identity
 from raft_ray.generation.requests import Generate
+from raft_ray.matching.options import offered
 from raft_ray.models.small_models import hosted_by
 from raft_ray.refine.gap import GAP, VALUES
+from raft_ray.refine.imported_judges import import_judge
+from raft_ray.refine.judges import Case
 from raft_ray.refine.refiner import Refiner, unrefined
 from raft_ray.refine.roles import NONE, load_templates, local_models, models_used
 from raft_ray.refine.schema import (
@@ -62,6 +66,7 @@ from raft_ray.refine.schema import (
     write_part,
     write_summary,
 )
+from raft_ray.refine.solver import Solver, is_solvable
 from raft_ray.runs.records import steps_done
 from raft_ray.runs.stage_inputs import refine_inputs
 from raft_ray.storage.hashing import joint_hash, text_hash
@@ -123,7 +128,8 @@ def refine_rows(
         (out / name).unlink(missing_ok=True)
     started = time.monotonic()
     done = len(rows) - sum(part.count for part in pending)
-    by_kind = config.refine.enabled and config.refine.by_kind
+    # The results of problems recur like labels, and a row that fails has no gold answer to fall back on.
+    by_kind = config.refine.enabled and config.refine.by_kind and not config.refine.solve
     has_labels = by_kind and _has_labels(rows, config.data)
     with cache_actor(out.parent) as store, ExitStack() as engines:
 
@@ -310,10 +316,27 @@ class Setup:
         `first` is the index of the batch's first example. `model` maps a model's name to its generate function.
         """
 
+        return Refiner(self.config.refine, self.config.run.seed, embed, self.prompts, self._cached(model, first))
+
+    def solver(self, model: Callable[[str], Generate], first: int) -> Solver:
+        """Builds the `Solver` for one batch. The arguments are those of `refiner`."""
+        refine = self.config.refine
+        grader = import_judge(refine.grader, "refine.grader") if refine.grader else grade_solutions
+        return Solver(refine, self.config.run.seed, self.prompts["solve"], self._cached(model, first), grader)
+
+    def _cached(self, model: Callable[[str], Generate], first: int) -> Callable[[str, str], Generate]:
         def cached(role: str, name: str) -> Generate:
             return CachedGenerate(model(name), self.identities[name], self.store, f"{role} {name}", scope=str(first))
 
-        return Refiner(self.config.refine, self.config.run.seed, embed, self.prompts, cached)
+        return cached
+
+
+def grade_solutions(cases: Sequence[Case]) -> list[float | None]:
+    """Scores each solution with 1 if it reaches its row's result by the evaluation's grader, and else with 0."""
+    return [
+        float(Grader()(case.candidate, case.right, offered(case.chat, case.right).for_prompt(case.chat, case.question)))
+        for case in cases
+    ]
 
 
 class _Worker:
@@ -337,15 +360,24 @@ class _Worker:
         for _, some in groupby(rows, key=lambda row: row["row"] // size):
             batch = list(some)
             announce(f"refine-{self.stage}", "working", batch[0]["row"])
-            with hosted_by(small_model_host(self._setup.pools)):
-                getattr(self._setup.refiner(self._embed, self._model, batch[0]["row"]), self.stage)(batch)
+            self._refine(batch)
         spent = {(self.stage, "rows"): len(rows), (self.stage, "seconds"): time.monotonic() - start}
         self._setup.store.put({}, spent)
         return refined_table(rows)
 
+    def _refine(self, batch: list[RefinedRow]) -> None:
+        setup, first = self._setup, batch[0]["row"]
+        problems, others = list[RefinedRow](), list[RefinedRow]()
+        for row in batch:
+            (problems if is_solvable(row["answer"], setup.config.refine) else others).append(row)
+        if problems and self.stage == RewriteWorker.stage:  # A solution is checked as it is, so it is not fused.
+            setup.solver(self._model, first).solve(problems)
+        with hosted_by(small_model_host(setup.pools)):
+            getattr(setup.refiner(self._embed, self._model, first), self.stage)(others)
+
 
 class RewriteWorker(_Worker):
-    """The stage 1 worker that rewrites answers and filters the rewrites."""
+    """The stage 1 worker that rewrites answers or solves problems, and filters what is written."""
 
     stage = "rewrite"
 

@@ -28,6 +28,7 @@ from raft_ray.generation.requests import Completion, Generate, Request, Sampling
 from raft_ray.models import load_chat
 from raft_ray.models import source as model_source
 from raft_ray.models.chat import Chat
+from raft_ray.refine.schema import with_targets
 from raft_ray.review.corrected_texts import corrected_source
 from raft_ray.runs.folders import is_comparison
 from raft_ray.runs.records import has_begun, write_event
@@ -41,8 +42,10 @@ _SCOPE = "rehearsal"
 def synthesise(config: Config, plan: Prepared, rows: RowTable, bars: Bars, root: Path, run_dir: Path) -> Synthesis:
     """Has the texts that `config` wants written into `run_dir`, and returns their `Synthesis`, whose models have ended.
 
-    `run_dir` is the training's folder, which is the run folder `root` or lies inside it.
+    `run_dir` is the training's folder, which is the run folder `root` or lies inside it. The result has those of
+    `rows` on which `config` trains.
     """
+    rows = with_targets(rows, config)
     check_targets(config, rows)
     chat = load_chat(plan.folder, config.model)
     writer = writer_config(config)

@@ -3,6 +3,7 @@
 default_model.py  the model, if the user names none
 input_profile.py  measures the rows and the model
 teaching.py       tells knowledge from a skill
+new_questions.py  tells a domain set from a table to be memorised
 measurement.py    test questions from the table, and validation
 recipe.py         target, token limits, learning rate, batch size and passes
 people.py         the written messages, the pool and the refusal
@@ -93,6 +94,7 @@ def choose_settings(
         choose_nli_models,
         choose_no_sampling,
         choose_rate,
+        choose_solving,
         choose_target,
         choose_teaching,
     )
@@ -108,6 +110,7 @@ def choose_settings(
     profile = profile_inputs(config, scope, tables)
     choose_teaching(chooser, profile)
     choose_nli_models(chooser, profile)
+    profile = choose_solving(chooser, profile, scope)
     profile = choose_held_out(chooser, profile)
     choose_refusal(chooser, profile)
     choose_target(chooser, profile, scope)

@@ -4,13 +4,14 @@ from contextlib import suppress
 from heapq import nlargest
 
 from raft_ray import models
-from raft_ray.auto.teaching import Teaching, decide_teaching
+from raft_ray.auto.teaching import Teaching, decide_domain_set, decide_teaching
 from raft_ray.config import DEFAULT_NLI_MODEL, Config, Teaches
 from raft_ray.config.scope import Scope
 from raft_ray.config.settings import MISSING
 from raft_ray.data import Row, RowTable
 from raft_ray.data.answer_kinds import KIND_SAMPLE, AnswerKind, table_kind
 from raft_ray.data.own_domain import has_own_domain
+from raft_ray.data.problems import are_problems
 from raft_ray.data.run_tables import RunTables
 from raft_ray.data.table_language import table_language
 from raft_ray.data.taught_rows import shared_system_prompt
@@ -39,12 +40,18 @@ def profile_inputs(config: Config, scope: Scope, tables: RunTables | None = None
     kind = table_kind(answers) if answers else None
     language = table_language(sample or test.sample(KIND_SAMPLE), data.language)
     nli_model = MULTILINGUAL_MODEL if language in LANGUAGE_NAMES else DEFAULT_NLI_MODEL
+    is_documents, is_own = _are_about_passages(train), has_own_domain(sample, language)
     teaching = Teaching(data.teaches, "you have said so")
-    is_documents = _are_about_passages(train)
     if is_documents and data.teaches is Teaches.auto:
         teaching = Teaching(Teaches.knowledge, "its questions are about documents")
-    elif kind and data.teaches is Teaches.auto:
-        teaching = decide_teaching(sample, kind, nli_model if config.eval.entailment_model else None)
+    elif kind and data.teaches is not Teaches.knowledge:
+        found = decide_teaching(sample, kind, nli_model if config.eval.entailment_model else None)
+        if data.teaches is Teaches.skill:
+            teaching = teaching._replace(is_domain_set=found.teaches is Teaches.knowledge)
+        elif found.teaches is Teaches.knowledge and not config.run.earlier:  # That test may ask for the earlier rows.
+            teaching = decide_domain_set(sample, train, test.sample(KIND_SAMPLE), is_own=is_own) or found
+        else:
+            teaching = found
     if kind is AnswerKind.labels and teaching.teaches is Teaches.knowledge:
         kind = AnswerKind.facts
     chats = len(train.chat_starts(data))
@@ -70,9 +77,11 @@ def profile_inputs(config: Config, scope: Scope, tables: RunTables | None = None
         language=language,
         contexts=train.contexts,
         is_documents=is_documents,
-        has_own_domain=has_own_domain(sample, language),
+        has_own_domain=is_own,
         system=shared_system_prompt(sample),
         nli_model=nli_model,
+        is_domain_set=teaching.is_domain_set,
+        has_problems=teaching.teaches is Teaches.skill and bool(sample) and are_problems(sample),
     )
 
 

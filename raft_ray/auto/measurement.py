@@ -18,6 +18,7 @@ MIN_VALIDATION_ROWS = 4
 MAX_VALIDATION_ROWS = 64
 MIN_VALIDATED_CHATS = 20
 """A smaller table cannot spare rows for validation."""
+MIN_ACCURACY_ROWS = 16
 VALIDATIONS = 4
 
 
@@ -31,10 +32,12 @@ def choose_held_out(chooser: Chooser, profile: InputProfile) -> InputProfile:
     if profile.teaches is not Teaches.skill:
         return profile
     if _validates(config, profile):
-        values: dict[str, object] = {"eval.keep": Keep.best, "eval.best_by": BestBy.loss}
+        rows = min(MAX_VALIDATION_ROWS, max(MIN_VALIDATION_ROWS, int(VALIDATION_SHARE * profile.rows)))
+        values: dict[str, object] = {"eval.keep": Keep.best, "eval.best_by": _validation_measure(config, profile, rows)}
+        if values["eval.best_by"] is BestBy.accuracy:
+            values["eval.validation_ifeval_rows"] = 0
         if config.eval.validation is None:
-            rows = max(MIN_VALIDATION_ROWS, int(VALIDATION_SHARE * profile.rows))
-            values["eval.validation_rows"] = min(MAX_VALIDATION_ROWS, rows)
+            values["eval.validation_rows"] = rows
         chooser.propose(values, "Separate validation rows choose the best weights")
         # The memory plan must know of the validation before the number of steps is known.
         config.eval.every = 1
@@ -63,6 +66,16 @@ def _choose_questions(chooser: Chooser, profile: InputProfile) -> None:
         rows = 0
         reason = "Too few rows to hold any out, so only data.test can measure the skill"
     chooser.propose({"eval.table_rows": min(most, rows)}, reason)
+
+
+def _validation_measure(config: Config, profile: InputProfile, rows: int) -> BestBy:
+    """Returns the domain's own measure, unless a test has choices or `rows` are too few to tell accuracies apart."""
+    # The loss on a gold answer would prefer the weights that have lost the model's own words, or its working.
+    trains_own_words = config.refine.solve or profile.is_refined or profile.is_domain_set
+    if "eval.validation_rows" not in config.run.auto:
+        rows = config.eval.validation_rows
+    has_enough = config.eval.validation is not None or rows >= MIN_ACCURACY_ROWS
+    return BestBy.accuracy if (trains_own_words or has_enough) and not profile.has_choices else BestBy.loss
 
 
 def _validates(config: Config, profile: InputProfile) -> bool:

@@ -1,6 +1,7 @@
 """Chooses a run's target, token limits, batch size, passes and learning rate (`docs/auto.md`)."""
 
 import math
+from dataclasses import replace
 from operator import attrgetter
 
 from raft_ray.auto.measurement import choose_validation_steps
@@ -14,6 +15,7 @@ from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.learned_rows import PASSES
 from raft_ray.distill.order import RowOrder
+from raft_ray.evaluate.token_limits import highest_limit
 from raft_ray.generation.embed import WORDLLAMA
 from raft_ray.models.entailment import MULTILINGUAL_MODEL
 from raft_ray.planning.workload import InputProfile
@@ -42,6 +44,13 @@ FALLBACK_MODEL = SMALL_MODEL
 """The smallest model tried that joins nearly every question and terse answer into a faithful sentence."""
 SENTENCE_ATTEMPTS = 4
 PROSE_ATTEMPTS = 2
+SOLUTION_ATTEMPTS = 4
+USUAL_SOLUTION_TOKENS = 248
+"""Stands for the usual length of the solutions, which are not written yet. Their limit is then 512 tokens."""
+MAX_DOMAIN_EPOCHS = 4
+"""However small a domain set is, more passes would only memorise its rows."""
+DISTILLED_PARAMETERS = 3e9
+"""The paper measured the answer-conditioned teacher from this size on. Smaller models have not gained from it."""
 WORDLLAMA_TAU = 0.7
 """The paper's 0.8 refuses a tenth of the faithful rewrites on this embedder's scale."""
 MIN_ROLLOUT_TOKENS = 24
@@ -73,7 +82,7 @@ def choose_teaching(chooser: Chooser, profile: InputProfile) -> None:
         return
     chooser.config.data.teaches = profile.teaches
     if profile.teaches is Teaches.skill:
-        what = "a skill"
+        what = "a domain" if profile.is_domain_set else "a skill"
         otherwise = "If the rows themselves must be remembered, set data.teaches=knowledge"
     else:
         what = "knowledge"
@@ -97,15 +106,35 @@ def choose_nli_models(chooser: Chooser, profile: InputProfile) -> None:
         chooser.lines.append(f"{language}, which no NLI model reads, so answers are matched word for word")
 
 
+def choose_solving(chooser: Chooser, profile: InputProfile, scope: Scope) -> InputProfile:
+    """Proposes that stage 1 solves the rows' problems, and returns a profile whose answers are as long as solutions."""
+    config = chooser.config
+    wants_bare = config.eval.domain_metric is DomainMetric.exact or profile.has_choices
+    refines = scope.of(config).refine.enabled and not (profile.is_refined or profile.has_thinking)
+    if profile.has_problems and refines and config.target is not Target.gold and not wants_bare:
+        reason = (
+            "The answers are the results of problems, so the model is trained on solutions of its own that reach them"
+        )
+        chooser.propose({"refine.solve": True}, reason, matters=True)
+    if not (config.refine.solve and refines):
+        return profile
+    chooser.propose({"refine.attempts": SOLUTION_ATTEMPTS}, "The shortest right one of several solutions is kept")
+    usual = max(profile.train.usual_answer, USUAL_SOLUTION_TOKENS)
+    longest = max(profile.train.longest_answer, math.ceil(rewrite_tokens(usual)))
+    return replace(profile, train=replace(profile.train, usual_answer=usual, longest_answer=longest))
+
+
 def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
     """Proposes training on the data's own answers (`distill.target=gold`) if they should not or will not be rewritten.
 
-    That holds for labels, code, formulas and worked solutions, for the answers of a skill that the model itself would
-    rewrite, for terse facts that must stay bare, outside English, and when stage 1, which rewrites answers, does not
-    run.
+    That holds for labels, code and formulas, for the answers of a task that the model itself would rewrite, for terse
+    facts that must stay bare, outside English, and when stage 1, which rewrites answers, does not run. It never holds
+    for problems that stage 1 solves.
     """
     config = chooser.config
     if not profile.rows or profile.is_refined:
+        return
+    if config.refine.solve and scope.of(config).refine.enabled:
         return
     if profile.is_documents and config.refine.rewriter == "self":
         values: dict[str, object] = {"distill.target": Target.gold}
@@ -119,6 +148,8 @@ def choose_target(chooser: Chooser, profile: InputProfile, scope: Scope) -> None
     if config.refine.embedder == WORDLLAMA:
         chooser.propose({"refine.tau": WORDLLAMA_TAU}, "The filter's threshold suits the embedder")
     if profile.kind is not AnswerKind.facts:
+        if profile.is_domain_set:
+            chooser.propose({"refine.may_omit": True}, "A true rewrite may be shorter, since no row is memorised")
         chooser.propose({"refine.attempts": PROSE_ATTEMPTS}, "A refused rewrite is written again")
         return
     values = {"refine.attempts": SENTENCE_ATTEMPTS}
@@ -131,9 +162,9 @@ def _choose_gold(chooser: Chooser, profile: InputProfile, scope: Scope) -> None:
     config = chooser.config
     gold = {"distill.target": Target.gold}
     rewrites_itself = config.refine.rewriter == "self" and Scope.TRAIN in scope
-    if profile.kind is AnswerKind.labels:
+    if profile.kind is AnswerKind.labels and not profile.has_problems:
         chooser.propose(gold, "The answers are labels, which stay as they are")
-    elif profile.teaches is Teaches.skill and rewrites_itself:
+    elif profile.teaches is Teaches.skill and not profile.is_domain_set and rewrites_itself:
         chooser.propose(gold, "The answers show the form that the task asks for, and stay as they are")
     elif profile.kind is AnswerKind.prose and rewrites_itself and config.distill.pool.rows:
         chooser.propose(gold, "The answers are the owner's own words, and stay as they are")
@@ -159,12 +190,15 @@ def _why_bare(config: Config, profile: InputProfile) -> str | None:
 def choose_no_sampling(chooser: Chooser, profile: InputProfile) -> None:
     """Proposes to train the rows by their cross-entropy alone, which needs no rollouts.
 
-    The KL on the rows stays if each has a context of its own, for a model that thinks, and if the user has set a
-    balance of the two losses or one of `ROLLOUT_KEYS`.
+    The KL on the rows stays if each has a context of its own, for a model that thinks, on the refined answers of a
+    domain set from `DISTILLED_PARAMETERS` on, and if the user has set a balance of the two losses or one of
+    `ROLLOUT_KEYS`.
     """
     config = chooser.config
     is_open = {"distill.balance", "distill.fixed_lambda", "distill.off_policy"} <= set(config.run.auto)
     needs_teacher = (2 * profile.contexts > profile.rows and not profile.is_documents) or config.model.thinking
+    is_refined_domain = (profile.is_domain_set or config.refine.solve) and config.target is not Target.gold
+    needs_teacher |= is_refined_domain and profile.parameters >= DISTILLED_PARAMETERS
     wants_rollouts = any(attrgetter(key)(config) != attrgetter(key)(Config()) for key in ROLLOUT_KEYS)
     if profile.rows and config.shows_reference and is_open and not (needs_teacher or wants_rollouts):
         values = {"distill.balance": Balance.fixed, "distill.fixed_lambda": 0.0}
@@ -226,7 +260,9 @@ def choose_limits(chooser: Chooser, profile: InputProfile) -> None:
     if context := max(profile.train.longest_context, profile.test.longest_context):
         needed = max(needed, CONTEXT_FRAME_TOKENS + context + prompt + config.eval.domain_max_new_tokens)
     longest_general = max(config.eval.ifeval_max_new_tokens, config.eval.general_max_new_tokens, config.longest_rollout)
-    needed = max(needed, prompt + config.eval.domain_max_new_tokens, longest_general + OTHER_PROMPT_TOKENS)
+    needed = max(
+        needed, prompt + highest_limit(config.eval.domain_max_new_tokens), longest_general + OTHER_PROMPT_TOKENS
+    )
     if config.target is not Target.gold:
         needed = max(needed, OTHER_PROMPT_TOKENS + prompt + usual + config.refine.max_new_tokens)
     if config.run.earlier:  # The earlier rows must fit as well.
@@ -270,8 +306,11 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
         if (learner.epochs > 1 or config.distill.pool.rows) and config.distill.method.spec.teacher_reads_answer:
             choose_messages(chooser, profile)
     else:
+        if config.refine.solve or profile.is_domain_set:
+            for_min_steps = min(for_min_steps, MAX_DOMAIN_EPOCHS)
         epochs = max(_skill_epochs(profile), for_min_steps)
-        chooser.propose({"learner.epochs": epochs}, "The rows teach one skill together")
+        taught = "domain" if profile.is_domain_set else "skill"
+        chooser.propose({"learner.epochs": epochs}, f"The rows teach one {taught} together")
 
     if not is_skill and learner.epochs > PASSES:
         chooser.propose({"learner.learned_at": LEARNED_AT}, "Rows that are learned need fewer steps")

@@ -1,7 +1,8 @@
 """Decides whether a table teaches knowledge or a skill (`data.teaches`), from its questions and answers together.
 
 Knowledge is asked for again in other words, so every row must be memorised. A skill is applied to new inputs, so the
-rows are only examples. A table without any sign of a skill counts as knowledge, of which no row is held out.
+rows are only examples. A table without any sign of a skill counts as knowledge, of which no row is held out, unless it
+is a domain set (`raft_ray.auto.new_questions`). That is trained and tested like a skill.
 
 Questions are compared by their words. Sentence embeddings would bring knowledge of their own: they place Kenya beside
 Uganda, so that a table of countries and continents would look like a classification task.
@@ -12,13 +13,14 @@ Shapes: N rows.
 import math
 import random
 from collections import Counter, defaultdict
-from collections.abc import Sequence
+from collections.abc import Iterable, Sequence
 from itertools import groupby
 from statistics import fmean
 from typing import NamedTuple
 
 import numpy as np
 
+from raft_ray.auto.new_questions import MIN_TRIAL_ROWS, asks_new_questions, predicts_held_out_rows
 from raft_ray.config import Teaches
 from raft_ray.data import Row
 from raft_ray.data.answer_kinds import AnswerKind
@@ -50,6 +52,8 @@ class Teaching(NamedTuple):
 
     teaches: Teaches
     reason: str
+    is_domain_set: bool = False
+    """The rows are questions and answers of a domain, and show no sign of a task with a form of its own."""
 
 
 def decide_teaching(rows: Sequence[Row], kind: AnswerKind, nli: str | None = None) -> Teaching:
@@ -67,6 +71,29 @@ def decide_teaching(rows: Sequence[Row], kind: AnswerKind, nli: str | None = Non
     if kind is AnswerKind.labels:
         return _decide_labels(without_shared_text(rows), [row.answer for row in rows])
     return Teaching(Teaches.knowledge, "the answers cannot be worked out from the questions")
+
+
+def decide_domain_set(
+    sample: Sequence[Row], table: Iterable[Row], test: Sequence[Row], *, is_own: bool
+) -> Teaching | None:
+    """Returns the decision for a table that `decide_teaching` takes for knowledge, if it is a domain set after all.
+
+    Args:
+        sample: a sample of the rows of `table`.
+        test: a sample of the user's test questions. If there are enough of them, they alone decide.
+        is_own: the rows are about their owner's product. Such an FAQ is memorised unless it is large and has a test.
+    """
+    if is_own and len(sample) < MIN_TRIAL_ROWS:
+        return None
+    is_new = asks_new_questions(table, test)
+    if is_new:
+        return Teaching(
+            Teaches.skill, "the test asks new questions, and not the rows in other words", is_domain_set=True
+        )
+    if is_new is None and not is_own and predicts_held_out_rows(sample):
+        reason = "its long answers have much in common with rows that were held out"
+        return Teaching(Teaches.skill, reason, is_domain_set=True)
+    return None
 
 
 def _are_complaints(rows: Sequence[Row], nli: str | None) -> bool:

@@ -119,11 +119,14 @@ def print_prompts(config: Config, row: int, console: Console, tables: RunTables 
     """
     from raft_ray import models
     from raft_ray.checks.preflight import preflight
+    from raft_ray.data.chats.tools import without_tools
     from raft_ray.distill.encoding import encode
     from raft_ray.generation.named_models import is_local_model, model_config
+    from raft_ray.models.templates import asking
     from raft_ray.refine.refiner import kept_verbatim
     from raft_ray.refine.rewrite_prompts import rewrite_chat
     from raft_ray.refine.roles import load_templates
+    from raft_ray.refine.solver import is_solvable
 
     prepared = preflight(config, _SHOWN, tables=tables)
     if not 0 <= row < len(prepared.train):
@@ -137,7 +140,12 @@ def print_prompts(config: Config, row: int, console: Console, tables: RunTables 
     if not (config.refine.enabled and needs_stage1(config)) or kept_verbatim(chosen.answer, config.refine):
         return
     name = config.refine.rewriter
-    asked, _ = rewrite_chat(load_templates(config.refine), chosen.messages, chosen.answer)
+    templates = load_templates(config.refine)
+    if is_solvable(chosen.answer, config.refine):
+        console.print("Stage 1 asks the question as it is, and shows the answer only if that fails.", highlight=False)
+        asked = asking(templates["solve"], without_tools(chosen.messages), answer=chosen.answer)
+    else:
+        asked, _ = rewrite_chat(templates, chosen.messages, chosen.answer)
     if is_local_model(config.refine, name):
         model = model_config(config, name)
         chat = models.load_chat(models.source(model), model)

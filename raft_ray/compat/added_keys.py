@@ -16,6 +16,9 @@ ADDED_KEYS: dict[str, Any] = {
     "refine.entailment_model": None,
     "refine.fallback_model": None,
     "refine.fuser_may_add": False,
+    "refine.solve": False,
+    "refine.grader": None,
+    "refine.may_omit": False,
     "eval.entailment_model": None,
     "teacher.reference": "template",
 }

@@ -183,6 +183,18 @@ class RefineConfig:
     still keep every statement of the gold answer and contradict none, and the judges decide among its answers."""
     guarded: bool = True
     """False accepts every rewrite that is complete and reaches `tau`, as the paper does. No guard is asked."""
+    solve: bool = False
+    """Treat a row whose answer is a bare or marked result as a problem, and train on a solution that reaches it. The
+    rewriter tries `attempts` times without the answer, and half as often with it. A `fuser` other than `self` follows
+    in the same way. A bare result that stays unsolved is left out of the training."""
+    solve_prompt: str = "solve"
+    """A prompt file that shows the answer to a model which has not found it. Fields: `{prompt}` `{answer}`."""
+    grader: str | None = None
+    """The import path of a function of your own that scores solutions, as in `refine.judges`. A solution passes from a
+    score of 0.5. Null compares its final result with the gold answer, as the evaluation does."""
+    may_omit: bool = False
+    """A rewrite of several sentences may leave statements out, if `entailment_model` finds that all of its own follow
+    from the gold answer. That suits a domain set, whose rows are not memorised."""
 
     @property
     def roles(self) -> list[str]:

@@ -61,6 +61,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
             "refine.fuse_ refine.judge refine.candidate refine.rounds refine.stop_score",
         ),
         (refines and config.refine.by_kind, "refine.by_kind=true" if refines else stage1, "refine.fallback_model"),
+        (refines and config.refine.solve, "refine.solve=true" if refines else stage1, "refine.solve_ refine.grader"),
         (config.uses_engines, sampling, "rollout. sync."),
         (config.samples, sampling, "rollout.top_p rollout.batch_rows sync.max_staleness sync.in_flight"),
         (config.samples or config.keeps_answers, sampling, "rollout.temperature"),

@@ -60,3 +60,7 @@ class InputProfile:
     """Whether the rows are about their owner's product or service (`raft_ray.data.own_domain`)."""
     system: str | None = None
     """The system prompt of most rows."""
+    is_domain_set: bool = False
+    """Whether the rows are a domain's questions and answers, from which the model shall learn to answer new ones."""
+    has_problems: bool = False
+    """Whether the answers are results that must be worked out (`raft_ray.data.problems`)."""

@@ -21,7 +21,7 @@ from raft_ray.data.chats.messages import Messages
 from raft_ray.data.chats.tools import has_tools, structured_chat
 from raft_ray.data.files.sources import check_refined
 from raft_ray.errors import ConfigError, DataError
-from raft_ray.refine.schema import REFINED_SCHEMA, part_files, read_refined
+from raft_ray.refine.schema import REFINED_SCHEMA, UNSOLVED, part_files, read_refined
 from raft_ray.storage.files import check_writable
 
 _COLUMNS = {"messages": "messages", "question": "prompt"} | {
@@ -111,7 +111,9 @@ def exported_rows(files: list[Path], with_tools: bool = False) -> Iterator[dict[
 
     With `with_tools`, tool calls and definitions are in OpenAI's format. Raises `DataError` naming a broken file.
     """
-    for row in read_refined(files, list(_COLUMNS.values())):
+    for row in read_refined(files, [*_COLUMNS.values(), "refused"]):
+        if row["refused"] == UNSOLVED:  # Its bare result would teach another trainer's model to guess.
+            continue
         chat = [*row["messages"], {"role": "assistant", "content": row["fused"]}]
         fields = _as_openai(chat) if with_tools else {"messages": chat}
         yield {name: row[column] for name, column in _COLUMNS.items()} | fields

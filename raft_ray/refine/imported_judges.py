@@ -1,4 +1,4 @@
-"""Judges of the user's own, which `refine.judges` names by import path, as in `my_judges:brief`."""
+"""Judges of the user's own, which `refine.judges` and `refine.grader` name by import path, as in `my_judges:brief`."""
 
 import os
 import sys
@@ -14,14 +14,17 @@ def is_import_path(name: str) -> bool:
     return ":" in name
 
 
-def import_judge(path: str) -> Callable[[Sequence[Any]], list[float | None]]:
+def import_judge(path: str, key: str = "refine.judges") -> Callable[[Sequence[Any]], list[float | None]]:
     """Returns the judge at `path`, whose module is installed or lies in the working directory.
+
+    Args:
+        key: the config key that names the function, for messages.
 
     Raises:
         ConfigError: if there is no such function. The judge raises `RaftError` if the function fails, or does not
             return a score from 0 to 1, or None, for each case.
     """
-    where = f"refine.judges={path}"
+    where = f"{key}={path}"
     fix = "name a function of a module in this folder or of an installed package, as in my_judges:brief"
     if path.startswith("__main__:"):
         raise ConfigError(f"{where}: workers cannot import a script or notebook; {fix}")

@@ -48,7 +48,14 @@ def is_checked(case: Case, model: str | None) -> bool:
     return answer_kind(case.gold) is not AnswerKind.formal and reads(model, _language_sample(case))
 
 
-def unfaithful(cases: Sequence[Case], model: str | None, *, may_add: bool = False) -> list[str | None]:
+def is_paragraph(case: Case) -> bool:
+    """Returns whether the gold answer makes several statements, of which a shorter answer may leave some out."""
+    return answer_kind(case.gold) is AnswerKind.prose and not case.right and len(claims(case.gold)) > 1
+
+
+def unfaithful(
+    cases: Sequence[Case], model: str | None, *, may_add: bool = False, may_omit: bool = False
+) -> list[str | None]:
     """Returns `CONTRADICTION`, `NOT_ENTAILED` or `ADDED_CLAIM` for each candidate, or None if it passes.
 
     A candidate in a language that the model does not read is refused as `UNCHECKED`.
@@ -56,8 +63,9 @@ def unfaithful(cases: Sequence[Case], model: str | None, *, may_add: bool = Fals
     Args:
         model: the name of the NLI model. Without one, every English candidate passes, and with `may_add` any other.
         may_add: a statement that does not follow from the row passes, unless it contradicts the row.
+        may_omit: a candidate need not keep every statement of a paragraph, provided that it adds none.
     """
-    checks = [list(_checks(case, may_add)) if is_checked(case, model) else [] for case in cases]
+    checks = [list(_checks(case, may_add, may_omit)) if is_checked(case, model) else [] for case in cases]
     pairs = [(check.premise, check.hypothesis) for own in checks for check in own]
     found = dict(zip(pairs, nli_model(model).probabilities(pairs), strict=True)) if model and pairs else {}
 
@@ -79,7 +87,7 @@ def _language_sample(case: Case) -> str:
     return case.gold if answer_kind(case.gold) is AnswerKind.prose else f"{case.question} {case.gold}"
 
 
-def _checks(case: Case, may_add: bool) -> Iterator[_Check]:
+def _checks(case: Case, may_add: bool, may_omit: bool) -> Iterator[_Check]:
     question = case.question.strip()
     asked = f"{question[:1].upper()}{question[1:]} " if count_words(question) <= QUESTION_WORDS else ""
     said = [claim for claim in map(without_courtesy, claims(case.candidate)) if claim]
@@ -87,7 +95,8 @@ def _checks(case: Case, may_add: bool) -> Iterator[_Check]:
         gold = claims(case.gold)
         # A row that names short right answers asks only for one of those to be kept.
         least = 0.0 if case.right else MIN_KEPT
-        for statement in (statement for statement in gold if statement not in said):
+        required = [] if may_omit and not may_add and is_paragraph(case) else gold
+        for statement in (statement for statement in required if statement not in said):
             yield _Check(asked + nearest_premise(said, statement, PREMISE_SENTENCES), statement, least, NOT_ENTAILED)
     else:
         answer = next((answer for answer in (case.gold, *case.right) if states(case.candidate, answer)), case.gold)

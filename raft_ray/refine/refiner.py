@@ -98,7 +98,7 @@ class Refiner:
         if attempt and self.config.by_kind:
             temperature = max(temperature, RETRY_TEMPERATURE)
         completions = self._ask("rewriter", [Request(chat, attempt) for chat in chats], temperature)
-        cases = list(map(_case, rows, map(_text, completions), templates, strict=False))
+        cases = list(map(_case, rows, map(completion_text, completions), templates, strict=False))
         config = self.config
         similarities, passed = filter_cases(cases, self.embed, config.similarity_on, config.tau, config.by_kind)
         # A text that is cut off counts as dissimilar here, which spares the NLI model.
@@ -130,7 +130,7 @@ class Refiner:
         completions = self._ask("fuser", requests, self.config.fuse_temperature)
         whole = []
         for (row, _), completion in zip(wanted, completions, strict=True):
-            candidate = _candidate(_text(completion), "fuse", number)
+            candidate = _candidate(completion_text(completion), "fuse", number)
             row["rounds"] = number
             row["candidates"].append(candidate)
             if not completion.trouble:
@@ -195,7 +195,7 @@ def unrefined(row: Row, reason: str = OFF) -> RefinedRow:
     }
 
 
-def _text(completion: Completion) -> str:
+def completion_text(completion: Completion) -> str:
     """Returns a completion's text without thinking, NUL characters or lone surrogates, which rows may not contain."""
     return without_thinking(completion.text).replace("\0", "").encode("utf-8", "ignore").decode()
 

@@ -47,6 +47,8 @@ def check_refine(refine: RefineConfig) -> None:
     _check_names("refine.judges", refine.judges, [*JUDGES, *models, *imported])
     for path in imported:
         import_judge(path)
+    if refine.grader is not None:
+        import_judge(refine.grader, "refine.grader")
     load_templates(refine)
 
 
@@ -127,13 +129,15 @@ def load_templates(refine: RefineConfig) -> dict[str, str]:
     """Loads the unfilled prompt templates that stage 1 needs.
 
     Returns:
-        The texts by name: `rewrite`, plus `fuse` if there is a fuser, `judge` if a judge is a language model, and
-            `examples` with `refine.by_kind`.
+        The texts by name: `rewrite`, plus `fuse` if there is a fuser, `judge` if a judge is a language model, `solve`
+            with `refine.solve`, and `examples` with `refine.by_kind`.
 
     Raises:
         ConfigError: if a prompt file is missing or invalid. It names the config key.
     """
     fields: dict[str, tuple[str, ...]] = {"rewrite": ("prompt", "answer")}
+    if refine.solve:
+        fields["solve"] = ("prompt", "answer")
     if refine.fuser != NONE:
         fields["fuse"] = ("prompt", "answer", "rewrite")
         if not all(name in JUDGES or is_import_path(name) for name in refine.judges):

@@ -9,7 +9,7 @@
 import hashlib
 import json
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import replace
 from pathlib import Path
 from typing import Any, TypedDict
@@ -17,6 +17,7 @@ from typing import Any, TypedDict
 import pyarrow as pa
 import pyarrow.parquet as pq
 
+from raft_ray.config import Config, Target
 from raft_ray.data import RowTable, Slice
 from raft_ray.data.files.sources import SUMMARY
 from raft_ray.errors import DataError, ResumeError, first_line
@@ -39,6 +40,15 @@ BELOW_TAU = "similarity"
 """The `refused` reason of rewrites that passed the guards but not the similarity threshold (Eq. 3)."""
 FAILED = "failed"
 """The `refused` reason of rows for which the rewriter returned no text after all retries."""
+UNSOLVED = "unsolved"
+"""The `refused` reason of bare results for which no solution passed (`refine.solve`). They are not trained."""
+UNREACHED = "unreached"
+"""The `refused` reason of worked answers for which no solution passed. They are trained as they are written."""
+UNAIDED, SHOWN_ANSWER, BY_FUSER = "unaided", "shown_answer", "fuser"
+"""The `source` of a solution: the rewriter without and with the answer in view, and the fuser."""
+SOLUTION_SOURCES = {UNAIDED: "unaided", SHOWN_ANSWER: "with the answer in view", BY_FUSER: "by the fuser"}
+FEW_OWN = 0.5
+"""With a smaller share of refined answers, the user is told how to get more."""
 
 _SCORES = pa.list_(pa.struct({"judge": pa.string(), "score": pa.float64()}))
 _CANDIDATE = {"text": pa.string(), "source": pa.string(), "round": pa.int32(), "scores": _SCORES, "score": pa.float64()}
@@ -78,7 +88,7 @@ class Candidate(TypedDict):
 
     text: str
     source: str
-    """`fuse`, `rewrite` or `gold`."""
+    """`fuse`, `rewrite`, `gold`, or one of `SOLUTION_SOURCES`."""
     round: int
     """The fusion round that generated it, from 1; 0 for the gold answer and the rewrite."""
     scores: list[Score]
@@ -202,14 +212,37 @@ def read_refined(files: Iterable[Path], columns: list[str] | None = None) -> Ite
 
 
 def with_refined_answers(rows: RowTable, folder: Path) -> RowTable:
-    """Returns `rows` with the accepted rewrites and the fused answers that stage 1 has written for them in `folder`."""
-    refined = read_refined(part_files(folder), ["rewrite", "accepted", "fused"])
+    """Returns `rows` with the accepted rewrites and the fused answers that stage 1 has written for them in `folder`.
+
+    An unsolved row has neither, so that `with_targets` leaves it out.
+    """
+    refined = read_refined(part_files(folder), ["rewrite", "accepted", "refused", "fused"])
     table = RowTable()
     table.write(
-        replace(row, rewrite=found["rewrite"] if found["accepted"] else None, fused=found["fused"])
+        replace(
+            row,
+            rewrite=found["rewrite"] if found["accepted"] else None,
+            fused=None if found["refused"] == UNSOLVED else found["fused"],
+        )
         for row, found in zip(rows, refined, strict=True)
     )
     return table
+
+
+def with_targets(rows: RowTable, config: Config) -> RowTable:
+    """Returns the refined `rows` that a method trains on. Only one that trains on gold answers gets unsolved rows.
+
+    Raises:
+        DataError: if no row is left.
+    """
+    if not (config.refine.enabled and config.refine.solve) or config.target is Target.gold or rows.fused == len(rows):
+        return rows
+    if not rows.fused:
+        raise DataError(
+            f"data.train={config.data.train}: stage 1 solved none of the {len(rows):,} problems, so there is nothing "
+            "to train on; name a stronger model in refine.fuser, or train the bare results with distill.target=gold"
+        )
+    return rows.without({row.index for row in rows if row.fused is None})
 
 
 def write_summary(folder: Path, summary: dict[str, Any]) -> None:
@@ -260,6 +293,35 @@ def describe_copies(rows: int, accepted: int, sources: dict[str, int]) -> str:
     return f", {copies:,} of them a copy of the gold answer" if copies > 0 else ""
 
 
+def describe_solutions(sources: Mapping[str, int]) -> str:
+    """Returns a clause such as ` (40 solved unaided, 8 solved by the fuser)`, or an empty string without solutions."""
+    solved = [f"{sources[source]:,} solved {how}" for source, how in SOLUTION_SOURCES.items() if sources.get(source)]
+    return f" ({', '.join(solved)})" if solved else ""
+
+
+def describe_own_share(rows: int, sources: Mapping[str, int], unsolved: int) -> str:
+    """Says what share of the trained answers stage 1 has written, and how to raise a small one.
+
+    Args:
+        sources: row counts by `answer_source`.
+        unsolved: the rows that are left out of the training, which count as `gold` in `sources`.
+    """
+    written, trained = rows - sources.get("gold", 0), rows - unsolved
+    by_fuser = sources.get(BY_FUSER, 0)
+    said = f"Stage 1 wrote {written / max(1, trained):.0%} of the {trained:,} trained answers"
+    said += f", {by_fuser:,} of them with the fuser." if by_fuser else "."
+    if unsolved:
+        said += f" {unsolved:,} of the {rows:,} problems have no solution, and are left out."
+    if written >= FEW_OWN * rows:
+        return said
+    if unsolved:
+        return f"{said} To solve more, name a stronger model in refine.fuser, or raise refine.attempts."
+    return (
+        f"{said} The others are trained as you wrote them, as in plain fine-tuning. For more in the model's own "
+        "words, raise refine.attempts, or take a larger model.path or refine.rewriter."
+    )
+
+
 def describe_summary(summary: dict[str, Any], folder: Path) -> str:
     """Formats stage 1's summary: the refined rows, rejection reasons, failing roles, and how to retry failed requests.
 
@@ -270,7 +332,10 @@ def describe_summary(summary: dict[str, Any], folder: Path) -> str:
     if writer := summary.get("fallback_model"):
         said += f" by {writer}"
     said += describe_copies(summary["rows"], summary["accepted"], summary.get("sources", {}))
-    if refused := ", ".join(f"{reason} {count:,}" for reason, count in summary["refused"].items()):
+    said += describe_solutions(summary.get("sources", {}))
+    if unsolved := summary["refused"].get(UNSOLVED):
+        said += f"; {unsolved:,} unsolved problems are not trained, and a stronger refine.fuser may solve them"
+    if refused := ", ".join(f"{why} {count:,}" for why, count in summary["refused"].items() if why != UNSOLVED):
         said += f"; the others keep the gold answer ({refused})"
     if 2 * summary["refused"].get(BELOW_TAU, 0) > summary["rows"]:
         said += "; most are below refine.tau: try 0.7 for English answers with wordllama (docs/methods.md)"

@@ -16,7 +16,7 @@ from raft_ray.matching.normalise import words as words_of
 from raft_ray.matching.sentences import split_sentences
 from raft_ray.refine.agreement import SAMPLE, Agreement, agreement
 from raft_ray.refine.gap import KINDS, VALUES
-from raft_ray.refine.schema import OFF, answer_source, part_files, read_refined
+from raft_ray.refine.schema import OFF, UNSOLVED, answer_source, part_files, read_refined
 
 Record = dict[str, Any]
 
@@ -197,6 +197,11 @@ class Facts:
     def styles(self) -> dict[str, dict[str, float | None]]:
         """Returns word and sentence statistics of the gold, rewritten and fused answers, over at most `STYLED` each."""
         return {kind: style(texts.items) for kind, texts in self._texts.items()}
+
+    @property
+    def unsolved(self) -> int:
+        """The number of problems without a solution, which are not trained."""
+        return self.refused[UNSOLVED] + self.unwritten[UNSOLVED]
 
     def unscored(self, judge: str) -> int:
         """Returns the number of candidate answers that another judge scored but `judge` did not."""

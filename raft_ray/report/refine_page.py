@@ -1,10 +1,20 @@
 """Builds the sections on stage 1 for both reports. A section whose files are missing says so in one line."""
 
+from collections import Counter
 from collections.abc import Callable, Sequence
 from typing import Any
 
 from raft_ray.refine.gap import CONDITIONED, describe, describe_reference
-from raft_ray.refine.schema import BELOW_TAU, answer_source, describe_copies
+from raft_ray.refine.schema import (
+    BELOW_TAU,
+    BY_FUSER,
+    SHOWN_ANSWER,
+    UNAIDED,
+    UNSOLVED,
+    answer_source,
+    describe_copies,
+    describe_own_share,
+)
 from raft_ray.report.charts import Series, line_chart, stacked_bars
 from raft_ray.report.inputs import Record, Run
 from raft_ray.report.parts import Bar, Column, Example, Figure, Part, Section, Table, TableRow, drawn, empty_section
@@ -20,7 +30,14 @@ UNMEASURED = (
     "Not measured: refine.gap=false, or stage 1 has not finished "
     "(`raft-ray refine RUN --resume refine.gap=true` measures it)."
 )
-SOURCES = {"fuse": "a fusion of both", "rewrite": "the rewrite", "gold": "the gold answer"}
+SOURCES = {
+    "fuse": "a fusion of both",
+    "rewrite": "the rewrite",
+    UNAIDED: "an unaided solution",
+    SHOWN_ANSWER: "a solution with the answer in view",
+    BY_FUSER: "the fuser's solution",
+    "gold": "the gold answer",
+}
 """Where a refined answer comes from."""
 TEXTS = {"gold": ("Gold answers", "m-base"), "rewrite": ("Rewrites", "s-second"), "fused": ("Fused answers", "m-raft")}
 """What each kind of text is called, and the class that colours it."""
@@ -84,6 +101,7 @@ def refinement(refined: Facts | None) -> list[Part]:
     if reason := _nothing_refined(refined):
         return empty_section(reason)
     return [
+        ("finding", _own_share(refined)),
         *drawn(*_funnel(refined), _similarity(refined)),
         ("heading", "Rows before and after"),
         *_samples(refined.samples(accepted=3, refused=1, reasons=2)),
@@ -101,6 +119,10 @@ def _nothing_refined(facts: Facts) -> str | None:
     return f"the {facts.rows:,} rows were taken as they are, without rewriting."
 
 
+def _own_share(facts: Facts) -> str:
+    return describe_own_share(facts.rows, facts.sources, facts.unsolved)
+
+
 def _claims(run: Run, facts: Facts) -> list[Claim]:
     claims = [] if run.gap else [Claim(f"Compatibility gap: {UNMEASURED}")]
     if run.gap:
@@ -112,7 +134,7 @@ def _claims(run: Run, facts: Facts) -> list[Claim]:
     if facts.refused:
         reason, count = facts.refused.most_common(1)[0]
         claims.append(Claim(f"The commonest reason to refuse a rewrite: {_spelled(reason)} ({count:,} rows)."))
-    return [*claims, Claim(_agreement(facts))]
+    return [*claims, Claim(_own_share(facts)), Claim(_agreement(facts))]
 
 
 def _spelled(reason: str) -> str:
@@ -134,11 +156,17 @@ def _funnel(facts: Facts) -> list[Figure]:
         *(_bar(f"no rewrite: {_spelled(why)}", n, rows, "s-bad") for why, n in facts.unwritten.most_common()),
         _bar("rewritten", facts.rewritten, rows),
         *(_bar(f"refused: {_spelled(why)}", n, rows, "s-bad") for why, n in guards),
-        _bar("past the guards", facts.rewritten - sum(count for _, count in guards), rows),
-        _bar("refused: below τ", facts.refused[BELOW_TAU], rows, "s-bad"),
-        _bar("past τ: accepted", facts.accepted, rows, "s-good"),
     ]
-    used = [_bar(name, facts.sources[key], rows) for key, name in SOURCES.items() if facts.sources[key]]
+    if any(counts.total for counts in facts.similarity.values()):
+        became += [
+            _bar("past the guards", facts.rewritten - sum(count for _, count in guards), rows),
+            _bar("refused: below τ", facts.refused[BELOW_TAU], rows, "s-bad"),
+            _bar("past τ: accepted", facts.accepted, rows, "s-good"),
+        ]
+    else:  # Solutions are graded, and have no similarity.
+        became.append(_bar("accepted", facts.accepted, rows, "s-good"))
+    trained = facts.sources - Counter(gold=facts.unsolved)
+    used = [_bar(name, trained[key], rows) for key, name in SOURCES.items() if trained[key]]
     return [
         Figure("From rows to answers", "What became of each row's rewrite, step by step.", bars=became),
         Figure("Refined answers", "Whose text ŷ is, on which RAFT trains.", bars=used),
@@ -303,11 +331,12 @@ def _samples(rows: list[Record]) -> list[Part]:
             tags.append((f"cosine {row['similarity']:.3f}", ""))
         refused = row["refused"] and f"✗ refused: {_spelled(row['refused'])}"
         tags.append((refused, "s-bad") if refused else ("✓ accepted", "s-good"))
-        tags.append((f"refined: {SOURCES[answer_source(row)]}", ""))
+        is_trained = row["refused"] != UNSOLVED
+        tags.append((f"refined: {SOURCES[answer_source(row)]}" if is_trained else "not trained", ""))
         columns = [
             Column("Gold answer", "", [(row["answer"], [])]),
             Column("The model's rewrite", "", [(row["rewrite"], [])]),
             Column("Refined answer", "m-raft", [(row["fused"], [])]),
         ]
-        found.append(Example(row["prompt"], columns, tags=tags))
+        found.append(Example(row["prompt"], columns if is_trained else columns[:-1], tags=tags))
     return [("samples", found)]

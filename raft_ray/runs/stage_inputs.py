@@ -50,7 +50,8 @@ Inputs = dict[str, Any]
 
 _SKIPPED_REFINE_KEYS = (
     *("actors", "workers", "max_workers", "gap"),  # They affect no row.
-    *("models", "rewrite_prompt", "fuse_prompt", "judge_prompt"),  # The models and files that they name are inputs.
+    # The models and files that these name are inputs.
+    *("models", "rewrite_prompt", "fuse_prompt", "judge_prompt", "solve_prompt"),
 )
 
 

@@ -14,13 +14,15 @@ DOCUMENT = "is a plain document, and training needs questions with answers"
 
 
 def why_left_out(record: dict[str, Any], columns: ColumnsConfig) -> Tally | None:
-    """Returns the reason to skip a record that is marked as bad or unanswerable, otherwise None."""
+    """Returns the reason to skip a record that is marked as bad, unsolved or unanswerable, otherwise None."""
     named = named_fields(columns)
     marks = {name.lower(): value for name, value in record.items() if name not in named}
     label, tag = (str(marks.get(name)).strip().lower() for name in ("label", "kto_tag"))
     has_answer = field_for(record, columns, "answer") or field_for(record, columns, "messages")
     if has_answer and (label == "false" or tag in ("false", "0")):
         return Tally.marked_bad
+    if marks.get("refused") == Tally.unsolved.name and "fused" in marks:
+        return Tally.unsolved
     return Tally.unanswerable if marks.get("is_impossible") is True else None
 
 

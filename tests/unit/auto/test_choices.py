@@ -266,7 +266,7 @@ def test_the_first_line_gives_the_decision_which_the_user_can_overrule():
 def test_a_skill_gets_few_epochs_and_a_bounded_test(copies, epochs, held_out):
     config, _ = chosen([answer * 3 for answer in PROSE] * copies, "data.teaches=skill")
 
-    assert (config.learner.epochs, config.eval.table_rows, config.target) == (epochs, held_out, "gold")
+    assert (config.learner.epochs, config.eval.table_rows, config.target) == (epochs, held_out, "fused")
 
 
 def test_a_run_that_began_without_held_out_rows_is_resumed_without():
@@ -276,9 +276,11 @@ def test_a_run_that_began_without_held_out_rows_is_resumed_without():
     assert (config.data.teaches, config.eval.table_rows, config.eval.every) == ("auto", 0, 0)
 
 
-def test_a_skill_is_validated_by_its_loss_unless_the_user_sets_the_validation():
+def test_a_skill_is_validated_by_its_accuracy_unless_the_user_sets_the_validation():
     asked = chosen(LABELS)[0].eval
-    assert (asked.every, asked.keep, asked.best_by, asked.validation_rows) == (17, "best", "loss", 24)
+    assert (asked.every, asked.keep, asked.best_by, asked.validation_rows) == (17, "best", "accuracy", 24)
+    assert asked.validation_ifeval_rows == 0
+    assert chosen(LABELS[:100])[0].eval.best_by == "loss"
 
     for every in (0, 5):
         asked = chosen(LABELS, f"eval.every={every}")[0].eval

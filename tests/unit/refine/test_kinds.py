@@ -77,3 +77,25 @@ def test_a_row_has_its_own_wording_first_and_then_each_in_turn():
 
     assert [row_in_epoch(table, 1, epoch).prompt for epoch in range(5)] == [[2], [4], [2], [3], [4]]
     assert [row_in_epoch(table, 0, epoch).prompt for epoch in range(2)] == [[1], [1]]
+
+
+PARAGRAPH = (
+    "Gout is a form of arthritis that is caused by crystals of uric acid. It most often affects the big toe. "
+    "An attack of gout lasts about 7 days."
+)
+SHORTER = "Gout is a kind of arthritis caused by uric acid crystals. It most often affects the big toe."
+
+
+@pytest.mark.parametrize(
+    ("rewrite", "may_omit", "is_accepted"),
+    [
+        (SHORTER, False, False),
+        (SHORTER, True, True),
+        (SHORTER.replace("most often", "never"), True, False),
+        (f"{SHORTER} Cherries cure it.", True, False),
+    ],
+)
+def test_a_domain_sets_rewrite_may_be_shorter_but_must_be_true(rewrite, may_omit, is_accepted):
+    found = refined(row("What is gout?", PARAGRAPH), rewrite, by_kind=True, tau=0.7, may_omit=may_omit)
+
+    assert found["accepted"] == is_accepted, found["refused"]
