@@ -29,11 +29,12 @@ _TRIAL_BYTES = 2**32
 """The GPU memory that the model's checks and trials need beside its weights."""
 
 
-def load_student(config: Config, folder: str, checked: bool = True) -> Any:
+def load_student(config: Config, folder: str, checked: bool = True, *, on_host: bool = False) -> Any:
     """Loads the student model for training, with its adapter if it has one, onto the learner's GPU if it fits there.
 
     Args:
         checked: run the forward passes that check the model. One process per training does so.
+        on_host: leave the model in host memory, since this process's GPU is another role's.
 
     Raises:
         ModelError: if the model cannot be loaded or fails a check.
@@ -48,7 +49,7 @@ def load_student(config: Config, folder: str, checked: bool = True) -> Any:
         base=learner.lora.base,
         checked=False,
         frozen_on_cpu=config.keeps_files_mapped,
-        devices=[_gpu()] if _loads_onto_gpu(config, folder) else (),
+        devices=[_gpu()] if not on_host and _loads_onto_gpu(config, folder) else (),
     )
     if checked:
         _check(model, name, config)
@@ -142,6 +143,8 @@ def make_engine(
     may_read_trees = learner.share_prompt is not False and not (on_gpu and learner.dropout)
     reads_trees = may_read_trees and try_prefix_trees(model, on_gpu=on_gpu)
     logging.info("rows are laid out as %s", "prefix trees" if reads_trees else "padded sequences")
+    if on_gpu and half and may_read_trees and not reads_trees:
+        notify("rows are padded, which is slower, since the model or the GPU has failed the trial of prefix trees")
     trained = sum(parameter.numel() for parameter in model.parameters() if parameter.requires_grad)
     on_host = {"device": "cpu", "pin_memory": on_gpu}
     # Stage 2 then reduces one bucket while the backward pass fills a second. Stage 3 overlaps by default.

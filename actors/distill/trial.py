@@ -47,6 +47,7 @@ def _swap(config: Config, folder: str, run_dir: Path) -> None:
     log_to_file(run_dir, "trial")
     use_threads(config.rollout.threads)
     # Nothing is sharded here, and a quantised base would lie on the engine's GPU.
-    config.learner.zero_stage, config.learner.lora.base, config.learner.liger = 0, LoraBase.full, False
-    weights = Publisher(config, load_student(config, folder), 0, hold=lambda _: {}).offer(0)
+    config.learner.zero_stage, config.learner.lora.base = 0, LoraBase.full
+    model = load_student(config, folder, checked=False, on_host=True)  # The learner's trial has checked it.
+    weights = Publisher(config, model, 0, hold=lambda _: {}).offer(0)
     RolloutActor(config, folder, EncodedRows(), "trial", str(run_dir)).load_weights(weights)

@@ -43,6 +43,10 @@ CHANGED_IN_GPU_PRESETS: dict[str, tuple[Any, Any]] = {
 _NLI_MODELS = ("cross-encoder/nli-deberta-v3-xsmall", "MoritzLaurer/DeBERTa-v3-base-mnli-fever-anli")
 CHANGED_IN_PRESETS = CHANGED_IN_GPU_PRESETS | {
     "eval.facts_rows": (None, 4),
+    "teacher.tokens": (4096, None),
+    "learner.max_tokens_per_microbatch": (4096, None),
+    "learner.gradient_checkpointing": (False, None),
+    "learner.liger": (False, None),
     "data.documents.questions": (50, 20),
     "refine.entailment_model": _NLI_MODELS,
     "eval.entailment_model": _NLI_MODELS,

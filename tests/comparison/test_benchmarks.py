@@ -65,6 +65,23 @@ def test_the_benchmark_of_a_gpu_runs_on_a_tiny_shape_without_ray(tmp_path: Path)
     assert found["engines"]["offload"] == found["engines"]["adamw"] == 0 < found["engines"]["adamw_8bit"] < 0.3
 
 
+def test_the_benchmark_of_a_gpus_step_compares_our_gradient_with_that_of_float32_transformers(tmp_path):
+    command = [sys.executable, str(ROOT / "benchmarks" / "gpu_step.py"), "--tiny", "--out", str(tmp_path)]
+    done = subprocess.run(
+        [*command, "paper", "facts", "teacher"],
+        cwd=tmp_path,
+        capture_output=True,
+        text=True,
+        timeout=500,
+        env=_environment() | {"OMP_NUM_THREADS": "1"},
+    )
+    assert done.returncode == 0, done.stderr
+    cases = json.loads((tmp_path / "gpu-step.json").read_text())["cases"]
+    assert all(side["seconds"] > 0 for sides in cases.values() for side in sides.values())
+    for name in ("paper", "facts"):
+        assert 0 < cases[name]["ours"]["gradient_error"] < 1.5 * cases[name]["plain"]["gradient_error"] < 0.03
+
+
 def test_trls_own_trainer_trains_on_the_same_rows(tmp_path: Path) -> None:
     rows = [
         {"prompt": "How many legs has a spider?", "answer": "Eight."},

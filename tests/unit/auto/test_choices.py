@@ -12,6 +12,7 @@ from raft_ray.auto import choose_settings
 from raft_ray.checks import check_values
 from raft_ray.config import settings
 from raft_ray.config.common import DEFAULT_NLI_MODEL
+from raft_ray.config.resume import keep_earlier_values
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
 from raft_ray.models.entailment import MULTILINGUAL_MODEL
@@ -166,6 +167,7 @@ def test_a_stored_run_is_resumed_without_the_later_parts_of_the_recipe(release):
 def test_a_run_that_began_without_damping_is_resumed_without():
     shutil.copy(FOLDER / "40b1e52d/configs/auto.yaml", "config.yaml")
     config, _ = chosen(FACTS, "run.dir=.", "run.resume=true")
+    keep_earlier_values(config, [])
     stored = settings.load("config.yaml")
 
     assert (config.distill, config.learner, config.sync) == (stored.distill, stored.learner, stored.sync)
