@@ -4,7 +4,7 @@
 
 The models have real shapes and random weights in bfloat16, and the rows are random tokens (`step_shapes.py`). The sides
 of each case are measured in turn on the same steps, and a time is the median after the warm-up. The plain side trains
-float32 weights under autocast, or an adapter in bfloat16, with fused AdamW and a constant λ (`peers/plain_step.py`).
+float32 weights under autocast, or an adapter in bfloat16, with fused AdamW and a constant λ (`plain_step.py`).
 
 The gradient that Adam receives in a first step is compared with that of transformers in float32. The plain side's own
 difference shows how much of it is rounding. All cases take about five minutes, and their sizes are for a GPU of 140 GB.
@@ -37,7 +37,7 @@ from transformers import AutoModelForCausalLM
 sys.path.insert(0, str(Path(__file__).parents[1]))
 sys.path.insert(0, str(Path(__file__).parent))
 
-from peers import plain_step
+import plain_step
 from step_shapes import SHAPES, StreamRows, make_step, write_model
 
 from actors.distill.ranks import Ranks
