@@ -130,8 +130,8 @@ def _agree(plain: Forward, fused: Forward, *, inputs: Sequence[Tensor]) -> bool:
         outputs = function(*(each.clone() for each in leaves))  # The kernels work in place.
         outputs = [outputs] if isinstance(outputs, Tensor) else list(outputs)
         values = [each.detach().clone() for each in outputs]
-        loss = sum((each.float() * torch.arange(each.shape[-1], device=each.device).cos()).sum() for each in outputs)
-        return [*values, *torch.autograd.grad(loss, leaves)]
+        losses = [(each.float() * torch.arange(each.shape[-1], device=each.device).cos()).sum() for each in outputs]
+        return [*values, *torch.autograd.grad(losses, leaves)]
 
     try:
         expected = results(plain)

@@ -122,9 +122,11 @@ class TreeBranches(NamedTuple):
 
         # Unlike indexing, `squeeze` makes no copy in the backward pass.
         query_NHD, key_NHD, value_NHD = (each.squeeze(0).transpose(0, 1) for each in (query, key, value))
+        key_SHD, value_SHD = _CopyToBranches.apply(self.keys_S, key_NHD, value_NHD)
         attended_NHD: Any = varlen_attn(
             query_NHD.contiguous(),
-            *_CopyToBranches.apply(self.keys_S, key_NHD, value_NHD),
+            key_SHD,
+            value_SHD,
             self.query_offsets,
             self.key_offsets,
             self.most_queries,
