@@ -13,10 +13,10 @@ from typing import TYPE_CHECKING
 
 from actors.migration import migrate, read_as_before
 from actors.runtime.terminal import console
-from raft_ray.auto import chooses_recipe, print_choices
+from raft_ray.auto import print_choices
 from raft_ray.checks import check_values, needs_stage1
 from raft_ray.config import Config, settings
-from raft_ray.config.choices import Chooser
+from raft_ray.config.choices import Chooser, chooses_recipe
 from raft_ray.config.resume import settle_names
 from raft_ray.config.scope import Scope
 from raft_ray.system.machine import Machine, has_cpu_vllm

@@ -20,8 +20,8 @@ from copy import deepcopy
 from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
-from raft_ray.config import Config, RunConfig
-from raft_ray.config.choices import Chooser
+from raft_ray.config import Config
+from raft_ray.config.choices import Chooser, chooses_recipe
 from raft_ray.config.resume import keep_choices
 from raft_ray.config.scope import Scope
 from raft_ray.errors import RaftError
@@ -31,23 +31,6 @@ from raft_ray.system.printable import printable
 
 if TYPE_CHECKING:
     from raft_ray.data.run_tables import RunTables
-
-ROW_LIMITS = frozenset({"model.context", "refine.max_new_tokens", "rollout.kv_cache_gib"})
-"""The keys that every preset leaves to be fitted to the rows."""
-DEVICE_KEYS = frozenset(
-    {
-        *("model.dtype", "rollout.actors", "rollout.num_gpus", "rollout.tensor_parallel", "rollout.sleep_mode"),
-        *("rollout.gpu_memory_utilization", "teacher.actors", "teacher.num_gpus", "teacher.place"),
-        *("learner.num_workers", "learner.num_gpus", "learner.zero_stage", "learner.offload"),
-        *("sync.backend", "sync.adapter", "refine.batch", "eval.batch"),
-    }
-)
-"""The keys that the methods' presets leave to be fitted to the GPUs. None of them changes the method."""
-
-
-def chooses_recipe(config: RunConfig) -> bool:
-    """Returns whether `run.auto` leaves more to choose than limits and devices, as in the preset `auto`."""
-    return not (ROW_LIMITS | DEVICE_KEYS).issuperset(config.auto)
 
 
 def choose_settings(

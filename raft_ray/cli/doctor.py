@@ -25,6 +25,7 @@ from rich.table import Column, Table
 
 from raft_ray.auto import print_choices
 from raft_ray.cli.app import BEFORE, Overrides, command, named_config
+from raft_ray.cli.described_machine import GpusOption, MemoryOption, described_machine, machine_line
 from raft_ray.cli.doctor_gpu import try_devices
 from raft_ray.config import Config, ModelConfig
 from raft_ray.errors import ConfigError, ModelError
@@ -72,16 +73,18 @@ def doctor(
     model: Annotated[
         str | None, typer.Option("--model", metavar="PATH", help="Check this model folder as well.")
     ] = None,
+    gpus: GpusOption = None,
+    main_memory: MemoryOption = None,
     gpu_gib: Annotated[
-        float | None, typer.Option("--gpu-gib", metavar="GIB", min=1, help="Plan for GPUs of this size.")
+        float | None, typer.Option("--gpu-gib", metavar="GIB", min=1, help="Plan for enough GPUs of this size.")
     ] = None,
     gpu: Annotated[bool, typer.Option("--gpu", help="Try the GPU features on a tiny model.")] = False,
 ) -> None:
     """Check whether this machine has what a run needs.
 
     Versions, memory, GPUs, packages and Ray's token, each with the fix.
-    With CONFIG: what each role takes of memory, from the model's
-    config.json, and how many tokens would still fit.
+    With CONFIG: the steps, the texts to write, what each role takes of
+    memory, from the model's config.json, and how many tokens would fit.
     With --gpu: short trainings that try losses, weight sync, sleep mode,
     adapters and a resume, and then a whole small run. Run it first on a
     machine with GPUs.
@@ -92,10 +95,14 @@ def doctor(
       raft-ray doctor --gpu
       raft-ray doctor --model ./my-model
       raft-ray doctor demo learner.max_tokens_per_microbatch=8192
-      raft-ray doctor single_gpu --gpu-gib 80
+      raft-ray doctor raft data.train=train.jsonl --gpus 8x80
     """
+    described = described_machine(gpus, main_memory)
+    option = f"--gpus {gpus}" if gpus else "--memory"
+    if described and gpu_gib:
+        raise ConfigError(f"--gpu-gib {gpu_gib:g}: {option} describes the machine already; leave one of them out")
     if gpu:
-        if config or model or gpu_gib:
+        if config or model or gpu_gib or described:
             raise ConfigError("--gpu: tries a tiny model of its own; leave the other arguments out")
         return try_devices()
     if config is not None:
@@ -106,9 +113,10 @@ def doctor(
         with previewed_documents(loaded := named_config(config, overrides)) as lines:
             for line in lines:
                 print(printable(line))
-            return _plan(loaded, gpu_gib)
-    if gpu_gib is not None:
-        raise ConfigError(f"--gpu-gib {gpu_gib:g}: goes with a CONFIG, whose memory is planned; name one before it")
+            return _plan(loaded, described, gpu_gib)
+    if described or gpu_gib:
+        option = f"--gpu-gib {gpu_gib:g}" if gpu_gib else option
+        raise ConfigError(f"{option}: goes with a CONFIG, whose memory is planned; name one before it")
     table = Table("", "what", "found", Column("fix", overflow="fold"))
     findings = examine(model)
     colours = {"ok": "green", "warn": "yellow", "fail": "red"}
@@ -120,19 +128,26 @@ def doctor(
         raise typer.Exit(1)
 
 
-def _plan(config: Config, gpu_gib: float | None) -> None:
-    """Print the memory plan of a run, and refuse one that cannot fit."""
+def _plan(config: Config, described: Machine | None, gpu_gib: float | None) -> None:
+    """Prints the work and the memory plan of a run, and refuses one that cannot fit."""
     from raft_ray import models
     from raft_ray.checks import check_values
     from raft_ray.checks.preflight import check_lengths
+    from raft_ray.cli.planned_work import check_gpu_count, work_lines
     from raft_ray.config.scope import Scope
+    from raft_ray.data.run_tables import RunTables
     from raft_ray.distill.encoding import teacher_folder
     from raft_ray.planning.memory import check_memory, make_plan
     from raft_ray.planning.resources import required_resources, stages
 
-    machine = this_machine()
-    print_choices(config, Scope.ALL, None if gpu_gib is None else Machine(machine.memory, [round(gpu_gib * GIB)]))
+    machine, tables, console = described or this_machine(), RunTables(), Console(highlight=False)
+    if described:
+        console.print(machine_line(described))
+    planned_for = described if gpu_gib is None else Machine(machine.memory, [round(gpu_gib * GIB)])
+    print_choices(config, Scope.ALL, planned_for, tables=tables)
     check_values(config, Scope.NONE)
+    if described:
+        check_gpu_count(config, described)
     if gpu_gib is not None:
         # Twice the requested GPUs plus one always suffice: first-fit packing leaves at most one more than half empty.
         most = 2 * math.ceil(required_resources(stages(config))[1]) + 1
@@ -142,7 +157,9 @@ def _plan(config: Config, gpu_gib: float | None) -> None:
     check_lengths(config, models.model_context(folder, config.model))
     models.check_adapter(folder, config)
     teacher = teacher_folder(config, folder)
-    print_plan(make_plan(config, folder, teacher, machine), config, Console(highlight=False))
+    for line in work_lines(config, tables):
+        console.print(plain(line))
+    print_plan(make_plan(config, folder, teacher, machine), config, console)
     check_memory(config, folder, teacher, machine)
 
 

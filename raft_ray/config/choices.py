@@ -4,7 +4,7 @@ from collections.abc import Mapping
 from dataclasses import dataclass, field
 from typing import Any
 
-from raft_ray.config import Config, settings
+from raft_ray.config import Config, RunConfig, settings
 from raft_ray.config.keys import assigned
 from raft_ray.config.references import shown
 
@@ -13,6 +13,22 @@ MAIN_KEYS = {
     *("learner.epochs", "eval.table_rows", "eval.keep", "rollout.num_gpus", "teacher.path"),
 }
 """A run shows the choices of these keys. They decide what is trained and measured, and on which devices."""
+ROW_LIMITS = frozenset({"model.context", "refine.max_new_tokens", "rollout.kv_cache_gib"})
+"""The keys that every preset leaves to be fitted to the rows."""
+DEVICE_KEYS = frozenset(
+    {
+        *("model.dtype", "rollout.actors", "rollout.num_gpus", "rollout.tensor_parallel", "rollout.sleep_mode"),
+        *("rollout.gpu_memory_utilization", "teacher.actors", "teacher.num_gpus", "teacher.place"),
+        *("learner.num_workers", "learner.num_gpus", "learner.zero_stage", "learner.offload"),
+        *("sync.backend", "sync.adapter", "refine.batch", "eval.batch"),
+    }
+)
+"""The keys that the methods' presets leave to be fitted to the GPUs. None of them changes the method."""
+
+
+def chooses_recipe(config: RunConfig) -> bool:
+    """Returns whether `run.auto` leaves more to choose than limits and devices, as in the preset `auto`."""
+    return not (ROW_LIMITS | DEVICE_KEYS).issuperset(config.auto)
 
 
 @dataclass

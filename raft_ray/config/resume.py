@@ -16,6 +16,7 @@ from raft_ray.compat.added_keys import ADDED_KEYS, CHANGED_AFTER_FORMAT_1, CHANG
 from raft_ray.compat.formats import originals
 from raft_ray.compat.old_models import EMBEDDED
 from raft_ray.config import DEFAULT_MODEL, BestBy, Config, Keep, Schedule, ShowReference, Target, Teaches, settings
+from raft_ray.config.choices import DEVICE_KEYS, chooses_recipe
 from raft_ray.config.keys import assigned, typed
 from raft_ray.config.method import BUILTIN
 from raft_ray.config.references import at_commit, texts
@@ -132,7 +133,10 @@ def keep_choices(config: Config) -> None:
     path = Path(config.run.dir) / "config.yaml"
     if config.run.auto and config.run.resume and path.is_file():
         saved = stored_settings(path.parent)
-        for key in config.run.auto:
+        has_gpus = any(role.num_gpus for role in (saved.rollout, saved.teacher, saved.learner))
+        # On a CPU, a method's preset has chosen no devices, so those keys follow the command as all others do.
+        unchosen = frozenset() if has_gpus or chooses_recipe(config.run) else DEVICE_KEYS
+        for key in set(config.run.auto) - unchosen:
             settings.set_value(config, key, attrgetter(key)(saved))
         if config.data.teaches is Teaches.auto:  # The user may have spelled the default out.
             config.data.teaches = saved.data.teaches

@@ -157,6 +157,8 @@ def check_head(model: Any) -> None:
     # Allow 2 ULPs of the model's dtype, relative to each position's largest logit.
     allowed = 2 * torch.finfo(head.weight.dtype).eps * own.abs().amax(-1, keepdim=True).clamp(min=1e-3)
     if not own.isfinite().all():
+        if head.weight.dtype is torch.float16:
+            raise ModelError(f"{type(model).__name__}: its logits overflow float16; set model.dtype=float32")
         raise ModelError(f"{type(model).__name__}: its logits are not finite numbers; its weights are damaged")
     if own.shape != ours.shape or not ((own - ours).abs() <= allowed).all():
         ratio = float((own / ours)[ours != 0].median()) if own.shape == ours.shape else float("nan")

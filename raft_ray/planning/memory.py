@@ -589,8 +589,9 @@ def _fix(config: Config, need: Need, device: Device) -> str:
         return f"lower rollout.kv_cache_gib={rollout.kv_cache_gib:g} or rollout.actors"
     if need.role == "learner rank":
         keys = [] if learner.lora.rank else ["learner.lora.rank=16"]
-        could_offload = learner.zero_stage > 1 and learner.optimizer is Optimizer.adamw and not learner.offload
-        keys += ["learner.offload=[optimizer]"] if keys and on_gpu and could_offload else []
+        could_offload = learner.optimizer is Optimizer.adamw and not learner.offload
+        offload = "learner.offload=[optimizer]" + " learner.zero_stage=2" * (learner.zero_stage < 2)
+        keys += [offload] if keys and on_gpu and could_offload else []
         keys += [_HALF] if config.model.dtype is Dtype.float32 else []
         if not on_gpu and need.count > 1:
             keys.append(f"a lower learner.num_workers than {need.count}")

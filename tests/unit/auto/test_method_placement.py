@@ -8,9 +8,10 @@ import pytest
 
 from actors import settle
 from benchmarks.layouts import MACHINES
-from raft_ray.auto import DEVICE_KEYS, ROW_LIMITS, choose_settings
+from raft_ray.auto import choose_settings
 from raft_ray.checks import check_values
 from raft_ray.config import settings
+from raft_ray.config.choices import DEVICE_KEYS, ROW_LIMITS
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError, ModelError
 from raft_ray.planning.demands import engine_demand, training_demands
@@ -121,6 +122,14 @@ def test_a_resumed_run_keeps_its_devices(load):
 
     assert choose_settings(again, Scope.ALL, EIGHT_GPUS) == []
     assert settings.flatten(again) == settings.flatten(first) | {"run.resume": True}
+
+
+def test_a_run_on_a_cpu_is_resumed_with_the_learners_that_its_command_names(load):
+    settings.save(load("raft", "run.dir=.", "learner.num_workers=2", "run.auto=[]"), "config.yaml")
+    again = load("raft", "run.dir=.", "run.resume=true")
+    choose_settings(again, Scope.ALL, ONE_GPU)
+
+    assert (again.learner.num_workers, again.learner.num_gpus) == (1, 0)
 
 
 @pytest.mark.parametrize(("preset", "shape"), [("single_gpu", SMOLLM3), ("gpu_80gb", QWEN)])

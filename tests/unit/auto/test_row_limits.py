@@ -6,8 +6,9 @@ import shutil
 import pytest
 
 from actors.generation.engines import plan_pool
-from raft_ray.auto import ROW_LIMITS, choose_settings
+from raft_ray.auto import choose_settings
 from raft_ray.config import settings
+from raft_ray.config.choices import ROW_LIMITS
 from raft_ray.planning.model_sizes import model_size
 
 

@@ -85,7 +85,7 @@ def test_module_and_script_are_one_command_whose_output_has_the_escape_of_a_char
 
 def test_show_config_prints_a_config_file(workspace: Path) -> None:
     result = raft_ray("show-config", "demo", "learner.lr=3e-4", "run.overrides.sft.learner.lr=1e-4")
-    Path("mine.yaml").write_text(result.output)
+    Path("mine.yaml").write_text(result.stdout)
 
     assert settings.load("mine.yaml") == settings.load("demo", ["learner.lr=3e-4", "run.overrides.sft.learner.lr=1e-4"])
     # What depends on day and machine is found out where the file is read.

@@ -206,6 +206,11 @@ run smoke run.overrides.sft.distill=5 | run.overrides.sft: must hold sections
 run number.yaml | number.yaml: run.dir=20261220: takes text (a number in quotes)
 doctor smoke --model ./none | --model ./none | set model.path=./none
 doctor --gpu-gib 80 | --gpu-gib 80 | goes with a CONFIG
+doctor --gpus 8x80 | --gpus 8x80 | goes with a CONFIG
+doctor smoke --gpus 8xH100 | --gpus 8xH100 | such as 8x80
+doctor smoke --gpus 0x80 | --gpus 0x80 | such as 8x80
+doctor smoke --gpus 8x80 --gpu-gib 80 | --gpu-gib 80 | leave one of them out
+show-config smoke --memory nan | --memory nan | such as 64
 doctor smoke learner.lora.rank=2 learner.lora.target_modules=[query] | it has down_proj
 doctor smoke rollout.kv_cache_gib=100000 | the rollout engine does not fit
     | lower rollout.kv_cache_gib=100000 or rollout.actors

@@ -77,6 +77,14 @@ def test_logits_made_in_an_unknown_way_are_refused(dtype: torch.dtype, monkeypat
         check_head(model)
 
 
+def test_an_overflow_of_float16_is_not_taken_for_damage() -> None:
+    model = made("plain").half()
+    with torch.no_grad():
+        model.model.norm.weight.fill_(6e4)
+    with pytest.raises(ModelError, match=r"overflow float16; set model\.dtype=float32"):
+        check_head(model)
+
+
 def test_weights_that_are_no_numbers_are_refused_as_such() -> None:
     model = made("plain")
     with torch.no_grad():
