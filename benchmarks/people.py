@@ -47,6 +47,8 @@ PAPER_KEYS = (
     "refine.attempts",
     "refine.fuser",
     "teacher.reference",
+    "teacher.template",
+    "teacher.mask_give_aways",
     "distill.balance",
     "distill.max_lambda",
     "distill.target",

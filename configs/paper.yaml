@@ -12,3 +12,8 @@ refine:
   entailment_model: null
   # The paper's fuser and judges are models of 32B parameters and more. Name yours in refine.models.
   fuser: self
+
+teacher:
+  # The paper's prompt (App. H), and the KL on all of the teacher's top K tokens.
+  template: teacher
+  mask_give_aways: false

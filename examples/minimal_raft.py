@@ -3,7 +3,7 @@
     python examples/minimal_raft.py examples/library.csv runs/minimal [KEY=VALUE ...]
 
 This is the paper's method alone. It lacks the additions of the preset `auto`, so it forgets more. The keys are those of
-the preset `raft`.
+the preset `raft`, whose teacher prompt it uses, but it does not apply `teacher.mask_give_aways`.
 
 Shapes: B rows, L tokens of a response, K kept tokens, V vocabulary.
 """

@@ -16,6 +16,7 @@ from typing import Any
 
 from actors.distill.probes import evaluating
 from raft_ray.config import Config
+from raft_ray.distill.give_aways import without_give_aways
 from raft_ray.distill.order import SampleId
 from raft_ray.distill.pass_sizes import scoring_tokens
 from raft_ray.distill.student import base_targets
@@ -65,7 +66,7 @@ def score_with_base(
         for part, pairs in passes:
             found = base_targets(engine, pairs, config.distill.top_k)
             for trajectory, (ids, logprobs, mass) in zip(part, found, strict=True):
-                sample = Sample(trajectory, ids, logprobs)
+                sample = without_give_aways(Sample(trajectory, ids, logprobs), table)
                 scored[trajectory.info.sample_id] = sample.info(mass), sample
         for _ in range(idle):
             base_targets(engine, _IDLE, 1)

@@ -10,6 +10,7 @@ from pathlib import Path
 from actors.runtime.cluster import here, log_to_file, starting_threads
 from actors.runtime.freed_memory import released_if_long
 from raft_ray.config import Config
+from raft_ray.distill.give_aways import without_give_aways
 from raft_ray.distill.trajectory import Sample, Trajectory
 from raft_ray.models.prompts import EncodedRows
 from raft_ray.system.announce import announce
@@ -29,7 +30,7 @@ class TeacherActor:
         from raft_ray.distill.teacher import load_teacher
         from raft_ray.models.output_identity import output_identity
 
-        self.name = name
+        self.name, self._table = name, table
         with starting_threads(config.teacher.threads):
             model = load_teacher(config, folder, on_gpu=config.teacher.num_gpus > 0)
         self._score = ReusingTeacher(model, config, table, output_identity(model, folder))
@@ -55,6 +56,6 @@ class TeacherActor:
             with released_if_long():
                 targets = self._score(batch)
             for trajectory, (ids, logprobs, mass) in zip(batch, targets, strict=True):
-                samples.append(Sample(trajectory, ids, logprobs))
+                samples.append(without_give_aways(Sample(trajectory, ids, logprobs), self._table))
                 infos.append(samples[-1].info(mass))
         return [(infos, time.perf_counter() - start), *samples]

@@ -21,6 +21,7 @@ ADDED_KEYS: dict[str, Any] = {
     "refine.may_omit": False,
     "eval.entailment_model": None,
     "teacher.reference": "template",
+    "teacher.mask_give_aways": False,
 }
 
 ADDED_AFTER_FORMAT_1: dict[str, Any] = {"learner.dropout": True, "learner.checkpoint_minutes": None}
@@ -48,6 +49,7 @@ CHANGED_IN_PRESETS = CHANGED_IN_GPU_PRESETS | {
     "learner.gradient_checkpointing": (False, None),
     "learner.liger": (False, None),
     "data.documents.questions": (50, 20),
+    "teacher.template": ("teacher", "teacher_own"),
     "refine.entailment_model": _NLI_MODELS,
     "eval.entailment_model": _NLI_MODELS,
 }

@@ -187,8 +187,9 @@ class TeacherConfig:
     """Another frozen teacher with the same vocabulary and end of turn, which reads its own chat template; null takes
     the original model (the paper's choice), which is `model.path` with `model.adapter`. With `run.earlier`, it
     names the model before all fine-tuning, which then writes the rehearsed texts too."""
-    template: str = "teacher"
-    """A prompt file: a name under `configs/prompts/`, or a path. Fields: `{prompt}` `{answer}`."""
+    template: str = "teacher_own"
+    """A prompt file: a name under `configs/prompts/`, or a path. Fields: `{prompt}` `{answer}`. The paper's is
+    `teacher`, with which a small model skips its working and cites the reference."""
     reference_dropout: DecayRate = 0.0
     """Share of the rows, drawn anew in each epoch, of which the teacher of `raft` is not shown the answer."""
     on_long_reference: OnLongReference = OnLongReference.error
@@ -209,6 +210,9 @@ class TeacherConfig:
     reference: ShowReference = ShowReference.template
     reference_turns: PositiveInt = 2
     """How many earlier turns show the reference with `teacher.reference=turn`, and the most that `auto` tries."""
+    mask_give_aways: bool = True
+    """Leave words such as "based" and "reference" out of the KL, so that the student does not learn to cite a context
+    that only the teacher reads. The words of a row's own answer stay. The paper has no such mask."""
 
     @property
     def planned_tokens(self) -> int:

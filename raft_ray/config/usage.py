@@ -70,7 +70,7 @@ def _parts(config: Config) -> list[tuple[bool, str, str]]:
         (
             config.shows_reference,
             "a teacher that reads the answer (distill.method=raft)",
-            "teacher.template teacher.on_long_reference teacher.reference",
+            "teacher.template teacher.on_long_reference teacher.reference teacher.mask_give_aways",
         ),
         (
             config.shows_reference and config.teacher.reference in (ShowReference.turn, ShowReference.auto),

@@ -7,6 +7,7 @@ from dataclasses import replace
 from raft_ray import models
 from raft_ray.config import Config, OnBadRow, Target
 from raft_ray.data import BadRow, Row, RowTable
+from raft_ray.distill.give_aways import give_away_tokens
 from raft_ray.errors import DataError
 from raft_ray.models.chat import Chat
 from raft_ray.models.prompts import EncodedRow, EncodedRows, PromptEncoder, load_teacher_template
@@ -56,6 +57,8 @@ def encode(
     encoder, target = make_encoder(config, models.load_chat(folder, config.model)), config.target
     encode_row = tokens.around(encoder) if tokens else encoder.row
     encoded, unfit = EncodedRows(), []
+    if config.shows_reference and config.teacher.mask_give_aways:
+        encoded.give_aways = give_away_tokens(encoder.chat)
     for row in rows:
         answer = target_answer(row, target)
         try:

@@ -72,6 +72,8 @@ class EncodedRows(Mapping[int, EncodedRow]):
         """For each row, the index of its stream in `_stream_names`."""
         self._wordings: dict[int, list[int]] = {}
         """For a row with reworded questions, the indices of all its wordings, its own first."""
+        self.give_aways: list[list[int]] = []
+        """The token ids of each word that the teacher's targets leave out (`raft_ray.distill.give_aways`)."""
         self.extend(rows)
 
     def add_wording(self, row: EncodedRow) -> None:

@@ -50,9 +50,7 @@ def test_every_rows_numbers_are_those_of_the_model_whatever_the_actors(
     chat = load_chat(resolve(TINY), settings.model)
     model: Any = load_model(resolve(TINY), settings.model).eval()
     values = pq.read_table(folder / VALUES).to_pylist()
-    template = (
-        "Background reference knowledge: {answer}\nAnswer the question based on the reference knowledge: {prompt}"
-    )
+    template = "{prompt}\n\nYou have worked this out before:\n{answer}\n\nWrite out your full answer."
     own = measure_rows(rows, PromptEncoder(chat, 512, teacher_template=template), partial(mean_log_likelihoods, model))
     assert [value["row"] for value in values] == list(range(21))
     for value, mine in zip(values, own, strict=True):
