@@ -161,7 +161,9 @@ def evaluation_line(
 
 def merit(line: ValidationRecord) -> float:
     """Returns the text score or accuracy of a line of `evaluations.jsonl`, or its negated loss. Higher is better."""
-    return float(-line["loss"] if line["accuracy"] is None else line.get("text_score", line["accuracy"]))
+    if "text_score" in line:
+        return float(line["text_score"])
+    return float(-line["loss"] if line["accuracy"] is None else line["accuracy"])
 
 
 def format_merit(line: ValidationRecord) -> str:
