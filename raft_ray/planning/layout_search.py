@@ -185,8 +185,8 @@ class LayoutSearch:
         yield alone
         if self.compares:
             yield replace(alone, distill=settings.as_named(config.distill))
-        for name in self.scope.of(config).run.baselines:
-            if name in list(Method):  # The run's checks refuse other names.
+        for name in [*self.scope.of(config).run.baselines, *(config.compare.methods if self.compares else ())]:
+            if name in list(Method):  # Other names are variants of these, or are refused by the run's checks.
                 yield settings.for_method(config, name)
 
     @staticmethod

@@ -59,6 +59,13 @@ def test_the_presets_leave_the_same_keys_to_choose(preset):
     assert set(settings.load(preset).run.auto) == DEVICE_KEYS | ROW_LIMITS
 
 
+def test_a_comparison_leaves_gpus_to_the_engines_of_its_other_methods(load):
+    config = load("sft", "compare.methods=[sft,raft]")
+    choose_settings(config, Scope.ALL, EIGHT_GPUS, compares=True)
+
+    assert 4 < gpus_needed(stage2(settings.for_method(config, "raft"))) <= 8
+
+
 def test_a_smaller_gpu_trains_all_weights_with_the_optimizer_in_main_memory(load):
     config = load("paper")
     choose_settings(config, Scope.ALL, Machine(128 * GIB, [48 * GIB]))
