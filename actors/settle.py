@@ -16,7 +16,7 @@ from actors.runtime.terminal import console
 from raft_ray.auto import print_choices
 from raft_ray.checks import check_values, needs_stage1
 from raft_ray.config import Config, settings
-from raft_ray.config.choices import Chooser, chooses_recipe
+from raft_ray.config.choices import Chooser, chooses_recipe, plans_for_nodes
 from raft_ray.config.resume import settle_names
 from raft_ray.config.scope import Scope
 from raft_ray.system.machine import Machine, has_cpu_vllm
@@ -107,9 +107,7 @@ def _choose_model(config: Config) -> None:
 def joined_machine(config: Config) -> Machine | None:
     """Returns the cluster for which the keys of `run.auto` are chosen, or None if they are for this machine."""
     may_join = config.run.ray_address or os.environ.get("RAY_ADDRESS") or "ray" in sys.modules
-    # A method's preset has only GPUs to choose, which the CPU build of vLLM cannot use.
-    needs_nodes = chooses_recipe(config.run) or (config.run.auto and not has_cpu_vllm())
-    if not (needs_nodes and may_join):  # A local run does not wait for the import of Ray here.
+    if not (plans_for_nodes(config.run) and may_join):  # A local run does not wait for the import of Ray here.
         return None
     from actors.runtime.survey import survey_cluster
 

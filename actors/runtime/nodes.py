@@ -12,6 +12,7 @@ import ray
 
 from actors.runtime.cluster import here, on_node
 from raft_ray.config import Config
+from raft_ray.config.choices import plans_for_nodes
 from raft_ray.config.scope import Scope
 from raft_ray.errors import ConfigError
 from raft_ray.models import base_folder, source
@@ -96,10 +97,11 @@ def check_shared(config: Config, scope: Scope) -> None:
 
 
 def _learners_nodes(config: Config) -> set[str]:
-    """Returns the nodes with room for a learner. Until `auto` has placed the learners, GPUs are taken to be theirs."""
+    """Returns the nodes with room for a learner. Until a preset has placed the learners, GPUs are taken to be theirs."""
     learner, offers = config.learner, node_resources()
     gpus = learner.num_gpus
-    if "learner.num_gpus" in config.run.auto and any(offer.gpus for offer in offers.values()):
+    is_unplaced = "learner.num_gpus" in config.run.auto and plans_for_nodes(config.run)
+    if is_unplaced and any(offer.gpus for offer in offers.values()):
         gpus = gpus or 1
     return {node for node, offer in offers.items() if offer.cpus >= learner.num_cpus and offer.gpus >= gpus}
 

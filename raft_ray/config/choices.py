@@ -7,6 +7,7 @@ from typing import Any
 from raft_ray.config import Config, RunConfig, settings
 from raft_ray.config.keys import assigned
 from raft_ray.config.references import shown
+from raft_ray.system.machine import has_cpu_vllm
 
 MAIN_KEYS = {
     *("model.path", "distill.target", "distill.refusal", "refine.fallback_model", "refine.entailment_model"),
@@ -29,6 +30,14 @@ DEVICE_KEYS = frozenset(
 def chooses_recipe(config: RunConfig) -> bool:
     """Returns whether `run.auto` leaves more to choose than limits and devices, as in the preset `auto`."""
     return not (ROW_LIMITS | DEVICE_KEYS).issuperset(config.auto)
+
+
+def plans_for_nodes(config: RunConfig) -> bool:
+    """Returns whether the keys of `run.auto` depend on the nodes of a cluster that the run joins.
+
+    A method's preset has only GPUs to choose, which the CPU build of vLLM cannot use.
+    """
+    return chooses_recipe(config) or bool(config.auto and not has_cpu_vllm())
 
 
 @dataclass

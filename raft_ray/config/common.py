@@ -88,8 +88,8 @@ class RunConfig:
     local_cpus: PositiveInt | None = None
     """Logical CPUs of a local Ray; null takes as many as training asks for, and at least the machine's cores."""
     auto: list[str] = field(default_factory=list)
-    """The keys whose values are chosen from the data, the model and the machine when the run starts; the preset `auto`
-    lists all that can be. A key that you set is not chosen. The run's `config.yaml` stores the chosen values."""
+    """The keys whose values are chosen from the data, the model and the machine when the run starts; each preset
+    lists its own. A key that you set is not chosen. The run's `config.yaml` stores the chosen values."""
     earlier: str | None = None
     """The folder of a run whose rows are rehearsed and measured while its model learns more. `--from RUN` sets this key
     together with `model.path` and `eval.base`."""

@@ -365,7 +365,8 @@ class SyncConfig:
 
     max_staleness: NonNegativeInt = 0
     """Versions that a trajectory may be behind the step that trains on it; 0 is strictly on-policy. Above 0, a
-    single rollout actor samples all steps that the bound admits in one call, unless `rollout.batch_rows` is set."""
+    single rollout actor, or each engine on a GPU, samples several steps in one call, unless `rollout.batch_rows` is
+    set."""
     backend: SyncBackend = SyncBackend.object_store
     checksum: bool = True
     """Compare the engine's weights with the learner's after every update."""

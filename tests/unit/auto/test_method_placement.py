@@ -107,6 +107,7 @@ def test_the_zero_stage_follows_from_the_learners(load, monkeypatch, preset, key
 
 def test_keys_for_gpus_are_checked_once_the_roles_are_placed(load, monkeypatch):
     monkeypatch.setattr(settle, "has_cpu_vllm", lambda: False)
+    monkeypatch.setattr("raft_ray.config.choices.has_cpu_vllm", lambda: False)
     monkeypatch.setenv("RAY_ADDRESS", "auto")
     monkeypatch.setattr("actors.runtime.survey.survey_cluster", lambda _: EIGHT_GPUS)
     config = settle.final_config(load("raft", "sync.backend=nccl"), Scope.ALL, [])
