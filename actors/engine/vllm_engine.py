@@ -125,8 +125,8 @@ class Engine:
         # vLLM reads these when it is imported; in one process an engine starts in 3 s instead of 27 s.
         os.environ.setdefault("VLLM_ENABLE_V1_MULTIPROCESSING", "0")
         os.environ.setdefault("VLLM_LOGGING_LEVEL", "WARNING")
-        for name, value in VLLM_DEFAULTS.items():
-            os.environ.setdefault(name, value)
+        for name, default in VLLM_DEFAULTS.items():
+            os.environ.setdefault(name, default)
         # With these set, vLLM could resolve a name to a different model than the learners do.
         for name in ("VLLM_USE_MODELSCOPE", "VLLM_MODEL_REDIRECT_PATH"):
             os.environ.pop(name, None)

@@ -97,7 +97,7 @@ def check_shared(config: Config, scope: Scope) -> None:
 
 
 def _learners_nodes(config: Config) -> set[str]:
-    """Returns the nodes with room for a learner. Until a preset has placed the learners, GPUs are taken to be theirs."""
+    """Returns the nodes with room for a learner. Until the learners are placed, GPUs are taken to be theirs."""
     learner, offers = config.learner, node_resources()
     gpus = learner.num_gpus
     is_unplaced = "learner.num_gpus" in config.run.auto and plans_for_nodes(config.run)

@@ -545,3 +545,23 @@ async def test_engines_on_gpus_share_out_the_steps_that_the_staleness_admits(
         await running.settled()
         assert all(0 <= step - info.version <= staleness for info in await running.train(step))
     assert calls == rows
+
+
+async def test_weights_are_pushed_only_before_a_call_where_engine_and_learner_alternate(
+    start: Start, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr(flow, "samples_in_bursts", lambda _: True)
+    running = start(48, "rollout.num_gpus=0.25", "sync.max_staleness=3")
+    sampled_with, pushed = [], []
+    for step in range(12):
+        sampled_with += {info.version for info in await running.shard(step)}
+        await running.settled()
+        assert not running.flow.stranded(step)
+        if step < 11 and running.flow.needs_weights(step + 1):
+            pushed.append(step + 1)
+            for engine in (await running.flow.hold(step + 1)).values():
+                engine.version = step + 1
+        await running.train(step, pushed=True)
+
+    assert pushed == [4, 8]
+    assert sampled_with == [0] * 4 + [4] * 4 + [8] * 4
