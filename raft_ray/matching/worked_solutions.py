@@ -21,7 +21,10 @@ from raft_ray.matching.right_answers import declares_result
 from raft_ray.matching.sentences import split_sentences
 
 _NUMBERING = re.compile(r"(?im)\bstep \d+\b|^[ \t#*]*\d\d?[.)](?=\** +\S)")
-_CALCULATION = re.compile(r"\d[^=\n\d]{0,30}(?:[-+*/×÷x]|\\times|\\div|\\cdot|\}\{)[^=\n]{0,40}\d[^=\n\d]{0,30}=")
+_OPERATOR = r"(?:[-+*/×÷x]|\\times|\\div|\\cdot|\}\{)"
+_CALCULATION = re.compile(
+    rf"\d[^=\n\d]{{0,30}}{_OPERATOR}[^=\n]{{0,40}}\d[^=\n\d]{{0,30}}=|= \$?\d[\d.,]{{0,20}} {_OPERATOR} \$?\d"
+)
 _AFTERTHOUGHT = re.compile(
     r"(?i)\b(?:(?:check|verification|note|explanation)\**:|to (?:double-check|verify)|this is because|here(?:'s| is) "
     r"(?:how|why))|\n(?:Q|Question|Problem):"

@@ -23,6 +23,7 @@ NUMBERS = ["1", "2", "3", "7", "9", "16", "18", "32"]
         ("She earns 9 * 2 = 18 dollars.\nCheck: 18 / 2 + 7 = 16.", "18"),
         ("She earns $18. This is because 16 - 7 = 9 eggs are sold for $2.", "18"),
         ("Here's how to find it: 16 - 7 = 9. She earns $18.", "18"),
+        ("x = 9 * $2\nx = $18\nSo she earns $18.", "18"),
         ("The answer is 18. She sells 16 - 7 = 9 eggs.", "18"),
         ("9 * 2 = 18, so she earns \\boxed{18} for 9 eggs.", "18"),
     ],
