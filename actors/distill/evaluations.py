@@ -30,7 +30,6 @@ from actors.distill.model_export import adapter_folder_of, move_model
 from raft_ray.config import Config, EvalConfig, Keep
 from raft_ray.errors import RaftError, ResumeError
 from raft_ray.evaluate.answers import Answer
-from raft_ray.evaluate.token_limits import MAX_RAISES, next_limit
 from raft_ray.evaluate.validation import (
     BATCH_SIZE,
     Question,
@@ -44,6 +43,7 @@ from raft_ray.evaluate.validation import (
     reason,
     stops,
 )
+from raft_ray.generation.token_limits import MAX_RAISES, next_limit
 from raft_ray.runs.records import EVALUATIONS, RunRecords, read_evaluations
 from raft_ray.runs.stage_inputs import validation_inputs
 from raft_ray.runs.trained import Trained, read_trained

@@ -32,11 +32,11 @@ from raft_ray.evaluate.learning_scores import (
 from raft_ray.evaluate.questions import KINDS, RECALL, ROW_KINDS, UNANSWERABLE, AnswerId, Questions, sampled
 from raft_ray.evaluate.subset import equal_parts, subset
 from raft_ray.evaluate.table_questions import question_source
-from raft_ray.evaluate.token_limits import highest_limit, next_limit
 from raft_ray.evaluate.versions import VLLM
 from raft_ray.generation.cache import CachedGenerate, Store, across_runs
 from raft_ray.generation.named_models import shared_identity
 from raft_ray.generation.requests import Completion, Generate, Request, Sampling
+from raft_ray.generation.token_limits import highest_limit, next_limit
 from raft_ray.matching.options import options_of
 from raft_ray.models.chat import Chat
 from raft_ray.models.entailment import judged_together
@@ -132,7 +132,7 @@ class EvalActor:
         """Answers and grades one batch of questions. Batches must be run in order.
 
         As soon as too many of the domain's answers are cut off, those of all batches so far are written again with
-        more room (`raft_ray.evaluate.token_limits`).
+        more room (`raft_ray.generation.token_limits`).
 
         `done` is set to the number of answers that are written so far, counting unfinished ones in part.
         """

@@ -49,9 +49,9 @@ from raft_ray.evaluate.judged import Answered, JudgeResult, domain_part, judge_a
 from raft_ray.evaluate.learning_scores import GradedResponse, accuracy_part, earlier_part, outcomes_part
 from raft_ray.evaluate.questions import Questions, load_questions, taught_table
 from raft_ray.evaluate.subset import subset
-from raft_ray.evaluate.token_limits import highest_limit
 from raft_ray.generation.cache import CachedGenerate, Store
 from raft_ray.generation.named_models import generator_identity
+from raft_ray.generation.token_limits import highest_limit
 from raft_ray.models.architectures import computes_alike
 from raft_ray.models.head import Pair
 from raft_ray.models.probe import Probe

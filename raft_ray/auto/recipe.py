@@ -15,8 +15,8 @@ from raft_ray.config.scope import Scope
 from raft_ray.data.answer_kinds import AnswerKind
 from raft_ray.distill.learned_rows import PASSES
 from raft_ray.distill.order import RowOrder
-from raft_ray.evaluate.token_limits import highest_limit
 from raft_ray.generation.embed import WORDLLAMA
+from raft_ray.generation.token_limits import highest_limit
 from raft_ray.models.entailment import MULTILINGUAL_MODEL
 from raft_ray.planning.workload import InputProfile
 from raft_ray.storage.files import home

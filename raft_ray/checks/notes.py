@@ -30,8 +30,8 @@ from raft_ray.data.chats.tools import has_tools, split_calls
 from raft_ray.data.rows import MAX_VERBATIM_WORDS, UNREAD_SAMPLE_ROWS, too_long_to_match
 from raft_ray.distill.order import RowOrder
 from raft_ray.evaluate.grading import Grader, matched_literally
-from raft_ray.evaluate.token_limits import highest_limit
 from raft_ray.generation.embed import Embed, semantic_filter
+from raft_ray.generation.token_limits import highest_limit
 from raft_ray.matching.code import marked_results
 from raft_ray.matching.languages import may_be_english
 from raft_ray.models.chat import Chat

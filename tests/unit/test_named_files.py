@@ -38,6 +38,7 @@ FILES: dict[str, tuple[str, tuple[str, ...]]] = {
     "eval.open_prompt": ("prompt.txt", ROLES),
     "refine.rewrite_prompt": ("prompt.txt", ROLES),
     "refine.fuse_prompt": ("prompt.txt", ROLES),
+    "refine.solve_prompt": ("prompt.txt", (*ROLES, "refine.solve=true")),
     "refine.judge_prompt": ("prompt.txt", (*ROLES, "refine.judges=[self]")),
     "distill.rehearsal.prompts": ("rows.jsonl", ("distill.rehearsal.rows=1",)),
     "teacher.template": ("prompt.txt", ("distill.method=raft",)),
@@ -71,6 +72,7 @@ NAMES = {
     *("refine.models.big.api_key_env", "learner.lora.target_modules", "compare.source"),
     "refine.entailment_model",
     "data.encoding",
+    "refine.grader",
 }
 """Keys with texts that name no file to read, or one without which a run goes on."""
 
