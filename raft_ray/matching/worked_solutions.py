@@ -51,7 +51,7 @@ def reaches_result(response: str, answers: Sequence[str], question: str) -> bool
 def final_result(response: str, question: str) -> str | None:
     """Returns the normalised number at which `response` arrives, or None if it is no worked solution."""
     given = set(_numbers(question))
-    text = _NUMBERING.sub("", response)
+    text = without_numbering(response)
     said = set(_numbers(text))
     if not (_CALCULATION.search(text) or (len(said & given) > 1 and said - given)):
         return None
@@ -74,6 +74,11 @@ def final_result(response: str, question: str) -> str | None:
     new = [number for number in derived if number not in known]
     repeated = [number for sentence in working for number in _computed(sentence) if number in numbers]
     return (new or repeated or derived or numbers)[-1]
+
+
+def without_numbering(response: str) -> str:
+    """Removes the numbers of a solution's steps, which would pass for numbers of its working."""
+    return _NUMBERING.sub("", response)
 
 
 def _bare_number(answer: str) -> str | None:

@@ -22,6 +22,7 @@ from raft_ray.matching.arithmetic import has_false_calculation
 from raft_ray.matching.code import marked_results
 from raft_ray.matching.hidden_context import speaks_of_hidden_context
 from raft_ray.matching.normalise import count_words
+from raft_ray.matching.worked_solutions import without_numbering
 from raft_ray.models.templates import asking
 from raft_ray.models.thinking import begins_with_thinking
 from raft_ray.refine.guards import language, repetition
@@ -133,7 +134,7 @@ def _is_guess(case: Case) -> bool:
     """Returns whether a response gives a result without any working."""
     if "=" in case.candidate:
         return False
-    has_no_steps = bool(numbers_in(case.chat)) and len(set(numbers_in(case.candidate))) < 2
+    has_no_steps = bool(numbers_in(case.chat)) and len(set(numbers_in(without_numbering(case.candidate)))) < 2
     return has_no_steps or count_words(case.candidate) < MIN_WORKING_WORDS
 
 
@@ -145,7 +146,7 @@ def _derives_result(case: Case) -> bool:
     numbers = numbers_in(case.right[0])
     if len(numbers) != 1:
         return True
-    opening, *sides = case.candidate.split("=")
+    opening, *sides = without_numbering(case.candidate).split("=")
     is_foretold = numbers[0] in numbers_in(opening) and numbers[0] not in numbers_in(case.chat)
     return bool(sides) and not is_foretold and any(numbers_in(side)[:1] == numbers for side in sides[-2:])
 

@@ -100,6 +100,14 @@ def test_a_model_that_sees_the_answer_must_derive_it(solution):
     assert not solved(shown=[solution])[0]["accepted"]
 
 
+def test_the_number_of_a_step_is_neither_a_result_nor_working():
+    solution = "Step 1: She eats 2 of the 3 pears.\nStep 2: That leaves 3 - 2 = 1 pear."
+    guess = "Step 1: Count the pears in all of the bags.\nStep 2: The answer is 10."
+
+    assert solved(shown=[solution], row=problem("1"))[0]["fused"] == solution
+    assert not solved([guess])[0]["accepted"]
+
+
 def test_a_users_grader_decides_in_the_place_of_the_shipped_one():
     def wants_five(cases):
         return [float(case.candidate.endswith("5 are left.") and case.gold == "10") for case in cases]
