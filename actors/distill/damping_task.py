@@ -1,11 +1,15 @@
 """Computes the bases of `raft_ray.distill.damping` before step 0, in a Ray task that has the teacher's resources."""
 
-from collections.abc import Sequence
+import logging
+import sys
+from collections.abc import Callable, Iterable, Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
 
+import numpy as np
 import psutil
+import torch
 from safetensors.numpy import save
 
 from actors.runtime.cluster import log_to_file, role_options, use_threads
@@ -127,7 +131,17 @@ def _compute(
 
     room = min(psutil.virtual_memory().available, this_machine().memory) // 2
     workspace = damping_workspace(max(model.get_submodule(name).in_features for name in layers), rank)
-    return save(dict(damped_bases(model, layers, kept, taught, rank, progress, stressed, shared, room, workspace)))
+    compute = partial(damped_bases, model, layers, kept, taught, rank, progress, stressed, shared, room)
+    return save(_within_memory(compute, workspace))
+
+
+def _within_memory(compute: Callable[[int], Iterable[tuple[str, np.ndarray]]], workspace: int) -> dict[str, np.ndarray]:
+    """Returns the bases of `compute(workspace)`. If the GPU runs out of memory, all of it becomes the workspace."""
+    try:
+        return dict(compute(workspace))
+    except torch.OutOfMemoryError:
+        logging.warning("the GPU ran out of memory; the damping begins again, with its inputs in host memory")
+    return dict(compute(sys.maxsize))
 
 
 def _is_one_tree(model: Any, pairs: list[Pair], tokens: int) -> bool:

@@ -7,7 +7,7 @@ Example:
 """
 
 import gc
-from contextlib import suppress
+import logging
 from dataclasses import dataclass
 from statistics import fmean
 from typing import Any
@@ -74,8 +74,10 @@ def reference_probe(folder: str, config: ModelConfig, chat: Chat, context: int, 
     half = (context - 1) // 2  # vLLM needs room to generate one more token.
     prompt, answer = shortened(chat.prompt(_QUESTION))[:half], chat.turn(_QUESTION, _ANSWER)[:half]
     logprobs = None
-    with suppress(torch.OutOfMemoryError):  # The engine that follows names the GPU's lack of memory, and the fix.
+    try:
         logprobs = model_logprobs(load_frozen(folder, config, num_gpus), prompt, answer)
+    except torch.OutOfMemoryError:
+        logging.warning("the GPU has no room for the reference that vLLM is compared with, so the CPU computes it")
     if num_gpus:
         gc.collect()
         torch.cuda.empty_cache()

@@ -1,10 +1,14 @@
 """The damped basis, and the adapter that is confined to it."""
 
+from functools import partial
+
 import numpy as np
 import pytest
 import torch
+from gpu_attention import gpu_layout
 from step_fixture import tiny_model
 
+from actors.distill import damping_task
 from actors.engine.weights import adapter_tensors, full_tensors
 from raft_ray.config import Config
 from raft_ray.distill import damping
@@ -201,7 +205,24 @@ def test_a_gpus_large_passes_record_the_inputs_of_the_small_ones(monkeypatch):
         )
         return inputs, len(passes)
 
-    (small, many), (large, few) = recorded(2 * damping.MAX_BYTES), recorded(3 * damping.MAX_BYTES)
+    small, many = recorded(2 * damping.MAX_BYTES)
+    with gpu_layout():
+        large, few = recorded(3 * damping.MAX_BYTES)
 
     assert 2 * few <= many
     np.testing.assert_allclose(large, small, rtol=2e-3, atol=1e-5)
+
+
+def test_the_inputs_go_to_the_host_if_the_gpu_runs_out_of_memory(monkeypatch, caplog):
+    def full(*_):
+        raise torch.OutOfMemoryError
+
+    model = tiny_model(0).eval()
+    assert enable_prefix_trees(model)
+    compute = partial(damping.damped_bases, model, ["model.layers.1.mlp.down_proj"], PAIRS[:8], PAIRS[8:], 4)
+    expected = dict(compute())
+    monkeypatch.setattr(damping, "free_bytes", lambda _: 3 * damping.MAX_BYTES)
+    monkeypatch.setattr(damping, "tree_hidden", full)
+
+    np.testing.assert_equal(damping_task._within_memory(lambda size: compute(workspace=size), 0), expected)
+    assert "ran out of memory" in caplog.text

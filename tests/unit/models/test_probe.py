@@ -27,3 +27,19 @@ def test_the_reference_is_the_models_own_forward_and_leaves_room_for_a_token(tin
     loss = load_model(str(tiny_model), config)(input_ids=torch.tensor([ids]), labels=torch.tensor([labels])).loss
     assert len(ids) < context
     assert -sum(probe.logprobs) / len(probe.answer) == pytest.approx(loss.item(), abs=1e-5)
+
+
+def test_the_cpu_computes_the_reference_if_the_gpu_has_no_room(
+    tiny_model: Path, monkeypatch: pytest.MonkeyPatch, caplog: pytest.LogCaptureFixture
+) -> None:
+    def full(num_gpus: float) -> list[torch.device]:
+        if num_gpus:
+            raise torch.OutOfMemoryError
+        return [torch.device("cpu")]
+
+    monkeypatch.setattr("raft_ray.models.devices.role_devices", full)
+    config = ModelConfig(dtype=Dtype.float32)
+    arguments = str(tiny_model), config, load_chat(str(tiny_model), config), 64
+
+    assert reference_probe(*arguments, num_gpus=1) == reference_probe(*arguments)
+    assert caplog.text.count("the CPU computes it") == 1
