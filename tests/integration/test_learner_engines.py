@@ -13,6 +13,7 @@ import numpy as np
 import pytest
 import ray
 import torch
+from gpu_attention import gpu_layout
 from step_fixture import rows_and_samples
 
 from raft_ray.config import Config, Dtype
@@ -298,3 +299,41 @@ def test_a_step_that_runs_out_of_memory_is_repeated_in_smaller_pieces(make_confi
         assert notices == repeated[0][2] > 0  # The second step begins with the smaller pieces.
     assert isinstance(hopeless, RaftError)
     assert 0 < sharded.room < 1e6
+
+
+def steps_with_and_without_graphs(config, folder, store):
+    """Returns the gradient norms of two eager steps and of two replayed ones, and how often the stand-in graph ran."""
+
+    from actors.distill import step_runner
+    from actors.distill.ranks import Ranks
+    from actors.distill.student_engine import make_engine
+    from raft_ray.distill.pass_sizes import measure_costs
+    from raft_ray.distill.streams import table_stream
+
+    os.environ |= {"RANK": "0", "LOCAL_RANK": "0", "WORLD_SIZE": "1"}
+    torch.distributed.init_process_group("gloo", init_method=f"file://{store}", rank=0, world_size=1)
+    scored, norms, replays = list(zip(*rows_and_samples(6), strict=True)), [], []
+    step_runner.gpu_room = lambda *_: 1e10
+    torch.cuda.make_graphed_callables = lambda work, *_, **__: lambda *inputs: replays.append(1) or work(*inputs)
+    for may_replay in (False, True):
+        step_runner.StepRunner._may_replay = lambda _, may_replay=may_replay: may_replay
+        config.learner.gradient_checkpointing = True
+        engine, balancer = make_engine(config, folder), EmaBalancer()
+        config.learner.gradient_checkpointing, engine.module.costs = None, measure_costs(engine.module.model)
+        options = {"share_prompt": True, "ranks": Ranks(1, engine.device), "notify": print}
+        runner = step_runner.StepRunner(engine, config, folder, [table_stream(config)], **options)
+        with gpu_layout():
+            for _ in range(2):
+                runner.step(scored, balancer)
+                norms.append(float(engine.get_global_grad_norm()))
+    return norms[:2], norms[2:], len(replays)
+
+
+@pytest.mark.parametrize("keys", [("learner.zero_stage=0", "learner.lora.rank=4"), ("learner.zero_stage=2",)])
+def test_a_replayed_step_gives_deepspeed_the_gradient_of_the_eager_one(make_config, tmp_path, keys):
+    task = ray.remote(max_calls=1)(steps_with_and_without_graphs)
+    config = make_config(tmp_path, *keys)
+    eager, replayed, replays = ray.get(task.remote(config, resolve(TINY), tmp_path / "store"), timeout=300)
+
+    assert replayed == pytest.approx(eager, rel=1e-3)
+    assert replays == 3  # The comparison, and the two steps.
