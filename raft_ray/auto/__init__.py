@@ -21,12 +21,12 @@ from operator import attrgetter
 from typing import TYPE_CHECKING, Any
 
 from raft_ray.config import Config
-from raft_ray.config.choices import Chooser, chooses_recipe
+from raft_ray.config.choices import DEVICE_KEYS, Chooser, chooses_recipe
 from raft_ray.config.resume import keep_choices
 from raft_ray.config.scope import Scope
 from raft_ray.errors import RaftError
 from raft_ray.system.hub import COMMIT
-from raft_ray.system.machine import Machine
+from raft_ray.system.machine import Machine, has_cpu_vllm
 from raft_ray.system.printable import printable
 
 if TYPE_CHECKING:
@@ -62,6 +62,8 @@ def choose_settings(
     """
     config.run.auto = [key for key in config.run.auto if not _is_changed(config, key)]
     keep_choices(config)
+    if DEVICE_KEYS.issuperset(config.run.auto) and not _may_use_gpus(config, machine):
+        config.run.auto = []  # No row and no model need be read.
     if not config.run.auto:
         return []
     # These load torch, without which the command line starts.
@@ -111,6 +113,11 @@ def choose_settings(
     choose_rate(chooser, profile)
     config.run.auto = []
     return chooser.main_lines() if brief else chooser.lines
+
+
+def _may_use_gpus(config: Config, machine: Machine | None) -> bool:
+    """Returns whether a learner has a GPU, or the machine may have one for vLLM. None stands for this machine."""
+    return bool(config.learner.num_gpus or (machine.gpus if machine else not has_cpu_vllm()))
 
 
 def _fit_method(chooser: Chooser, scope: Scope, machine: Machine, tables: RunTables | None) -> None:

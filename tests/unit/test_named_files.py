@@ -214,7 +214,7 @@ def test_a_run_notes_the_commit_of_each_name_that_the_hub_is_asked_for_and_goes_
     others, own = FILES[key][1], f"compare.overrides.mine.{key}"
     of_hub = re.search("the hub|sentence-transformers", _refusal(workspace, *others, f"{key}=nobody/nothing"))
     for number, named in enumerate((f"{key}=acme/tiny", f"{own}=acme/tiny", f"{own}=acme/tiny@v1")):
-        keys = [named, f"run.dir=runs/{number}"]
+        keys = [named, f"run.dir=runs/{number}", "run.auto=[]"]
         first, again = settings.load("smoke", keys), settings.load("smoke", [*keys, "run.resume=true"])
         settle_names(first, [])
         assert (commits[0] in str(settings.flatten(first))) == bool(of_hub)

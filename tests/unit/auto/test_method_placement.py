@@ -83,6 +83,13 @@ def test_a_method_without_room_is_refused_with_keys_that_fit(load):
     assert not any(line.startswith("No layout") for line in choose_settings(load("paper", *keys), Scope.ALL, machine))
 
 
+def test_a_preset_with_only_devices_to_choose_reads_nothing_on_a_cpu(workspace, monkeypatch):
+    monkeypatch.setattr("raft_ray.auto._fit_method", lambda *_: pytest.fail("the model and the rows are read"))
+    config = settings.load("smoke")
+
+    assert (choose_settings(config), config.run.auto) == ([], [])
+
+
 def test_a_missing_model_is_named_before_any_layout(load):
     with pytest.raises(ModelError, match="none"):
         choose_settings(load("raft", "model.path=./none"), Scope.ALL, ONE_GPU)
