@@ -93,7 +93,8 @@ def test_a_restart_while_the_best_model_is_written_does_not_delete_it(
             time.sleep(SLOW_START)
 
     keys = (*EVALUATED, "eval.keep=best", "learner.max_steps=1")
-    rules = first_of([once("export", "writing"), once("pipeline", "starting", count=2)])
+    # The first export is that of the original weights.
+    rules = first_of([once("export", "writing", count=2), once("pipeline", "starting", count=2)])
     with Listener(socket_path, rules, restart, side_by_side=True) as listener:
         made = read_trained(train(make_config(tmp_path / "run", *keys)))
     assert len(listener.killed) == 2
