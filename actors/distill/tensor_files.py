@@ -2,7 +2,7 @@
 
 `torch.save` copies each whole storage from the GPU into new host memory, and then writes it, all in one thread. An
 optimizer's state has three storages of 12 GB at 3B parameters. Here `torch.save` writes a file with holes for the
-storages, and threads fill them through one pinned buffer each. `torch.load` reads the result as usual.
+storages, and threads fill them a piece at a time. `torch.load` reads the result as usual.
 """
 
 import ctypes
@@ -10,7 +10,6 @@ import io
 import os
 import pickle
 import struct
-import threading
 import zipfile
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, nullcontext
@@ -49,8 +48,6 @@ class TensorFiles:
 
     def __init__(self) -> None:
         self._pieces: list[_Piece] = []
-        self._own = threading.local()
-        """Each thread's pinned buffer."""
 
     def save(self, state_dict: Any, path: str | os.PathLike[str]) -> None:
         """Writes everything of `state_dict` but its tensors' values, or all of it to a mounted bucket.
@@ -87,12 +84,7 @@ class TensorFiles:
                 pass
 
     def _write(self, files: dict[str, int], piece: _Piece) -> None:
-        data = piece.data
-        if data.is_cuda:
-            if not hasattr(self._own, "buffer"):
-                torch.cuda.set_device(data.device)  # Otherwise this thread would take memory on the first GPU.
-                self._own.buffer = torch.empty(PIECE_BYTES, dtype=torch.uint8, pin_memory=True)
-            data = self._own.buffer[: len(data)].copy_(data)
+        data = piece.data.cpu()
         # `numpy()` would forbid resizing the storage, which a learner does when it takes turns with an engine.
         view = memoryview((ctypes.c_char * len(data)).from_address(data.data_ptr()))
         done = 0
