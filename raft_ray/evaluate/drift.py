@@ -148,7 +148,8 @@ def drift_between(
     kl_n = torch.cat(divergences)
     if not kl_n.isfinite().all():  # Else a broken model would be called the one that drifted least.
         raise ModelError(
-            f"drift: the tuned model's logits are not finite numbers, its weights are damaged; {TRAIN_AGAIN}"
+            f"drift: the tuned model's logits are not finite numbers, its weights are damaged; {TRAIN_AGAIN}. In "
+            "float16 they may only have overflowed, which model.dtype=float32 avoids"
         )
     count = len(kl_n)
     first = list(accumulate(lengths[:-1], initial=0))
