@@ -524,12 +524,12 @@ class Rank:
         place = {"num_cpus": 0, **on_node(self.task.node)}
         original = self.config.model, self.task.folder
         # Not longer than the other ranks wait.
-        wait = partial(self._call, what="the export of the model", patience=1)
+        finish = partial(self._call, what="the export of the model", patience=1)
         # An adapter on a quantised base is merged into the original weights where these are read.
         shards = () if self.config.trains_on_quantised else self.publisher.shards(version)
         # Without a GPU, the training itself takes the host's memory.
         room = 2 * PACKED_BYTES if self.config.learner.num_gpus else 0
-        last, count = write_shards(*original, shards, target, place, wait, room)
+        last, count = write_shards(*original, shards, target, place, finish, room)
         if self.config.learner.lora.rank:
             tensors = dict(adapter_tensors(self.student.model, self.config.learner.zero_stage))
             if self.rank == 0:
@@ -537,7 +537,7 @@ class Rank:
                 adapter = adapter_files(self.student.model, tensors, base)
         if self.rank == 0:
             task: Any = export_model.options(**place)
-            wait(task.remote(*original, last or WeightVersion(version), target, self.trained, adapter, count))
+            finish(task.remote(*original, last or WeightVersion(version), target, self.trained, adapter, count))
         torch.distributed.barrier()
 
     def _may_share(self) -> bool:

@@ -48,14 +48,14 @@ def write_shards(
     shards: Iterable[WeightVersion],
     folder: str,
     options: Mapping[str, Any],
-    wait: Callable[[ray.ObjectRef], object],
+    finish: Callable[[ray.ObjectRef], object],
     room: int = 0,
 ) -> tuple[WeightVersion | None, int]:
     """Has tasks write all of `shards` but the last, and the model's other files if there are several shards.
 
     Args:
         options: Ray's options for the tasks.
-        wait: waits for a task, and raises its error.
+        finish: waits for a task within a time limit, and raises its error.
         room: the bytes that the shards may take in the object store. With 0, one task runs at a time.
 
     Returns:
@@ -71,14 +71,14 @@ def write_shards(
             # The store also holds this shard, and the next one while it is packed. The first task makes the folder.
             writers = 0 if count == 1 else min(MAX_WRITERS, room // max(last.nbytes, shard.nbytes, 1) - 2)
             while running and len(running) > writers:
-                wait(running.popleft())
+                finish(running.popleft())
             if count == 1:
                 settings.append(export_settings.options(**options).remote(config, original, folder))
                 if not room:
-                    wait(settings.pop())
+                    finish(settings.pop())
         last = shard
     for task in (*running, *settings):
-        wait(task)
+        finish(task)
     return last, count
 
 

@@ -92,7 +92,7 @@ def rows_of(chats):
 @pytest.mark.parametrize("name", [*SKILLS, *KNOWLEDGE])
 def test_a_table_gets_the_right_decision(name):
     rows = rows_of((SKILLS | KNOWLEDGE)[name])
-    teaches, reason = decide_teaching(rows, table_kind([row.answer for row in rows]))
+    teaches, reason, _ = decide_teaching(rows, table_kind([row.answer for row in rows]))
 
     assert teaches == ("skill" if name in SKILLS else "knowledge"), reason
 

@@ -20,7 +20,7 @@ def refine_hash(*keys):
 
 
 def test_the_hashes_are_those_that_stored_runs_hold(tmp_path):
-    config = settings.load("raft", KEYS)
+    config = settings.load("raft", [*KEYS, "teacher.template=teacher"])  # A stored run keeps its template.
     config.model.path = str(tmp_path)
     (tmp_path / "model.safetensors").write_bytes(b"weights")
     validation = ValidationSet([Question("domain", [3], 4, ["yes"])], DomainMetric.auto, 10)
