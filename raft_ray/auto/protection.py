@@ -25,6 +25,7 @@ POOL_WEIGHT_SHARE = 0.8
 """The pool puts all its weight on the first tokens, however long the answers are. Beside a lighter pool the share
 falls less than in proportion, since the table's own first tokens then count too."""
 MAX_DRIFT = 0.1
+SOLUTION_RANK = 16
 
 
 def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
@@ -32,11 +33,17 @@ def choose_protection(chooser: Chooser, profile: InputProfile) -> None:
 
     It prefers to restrict the directions of weight updates (`distill.damping`), and to rehearse related questions and
     stored answers. Where damping cannot work, it rehearses more general prompts.
+
+    Solutions of problems are not damped. A damped update changes the table's own kind of text the most, and there that
+    is the arithmetic which the model must keep. They train a LoRA adapter instead.
     """
     config, distill = chooser.config, chooser.config.distill
     if not profile.rows or not (distill.rehearsal.rows or "distill.rehearsal.rows" in config.run.auto):
         return
-    if obstacle := _damping_obstacle(config.learner, profile):
+    if config.refine.solve and not distill.damping.rank:
+        if not models.split(profile.folder)[1]:
+            chooser.propose({"learner.lora.rank": SOLUTION_RANK}, "Solutions train an adapter, and are not damped")
+    elif obstacle := _damping_obstacle(config.learner, profile):
         reason = f"Updates are not damped, so more facts may be lost ({obstacle})"
         chooser.propose({"distill.damping.rank": 0}, reason, matters=True)
     else:

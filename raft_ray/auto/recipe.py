@@ -30,6 +30,10 @@ RATE_EXPONENT = 0.9
 """The guess falls with this power of the model's size, to the customary 1.5e-5 at 3B parameters."""
 LORA_FACTOR = 10
 MAX_RATE = 1e-3
+SOLUTION_RATE = 1.5e-4
+"""The rate of an adapter on the model's own solutions, up to `SOLUTION_PARAMETERS`. It falls with the square root of a
+larger model's size, to the customary 5e-5 at 3B parameters."""
+SOLUTION_PARAMETERS = 3.5e8
 
 MEMORISING_EPOCHS = {AnswerKind.facts: 10, AnswerKind.prose: 12, AnswerKind.formal: 12}
 """Knowledge is learned row by row, so each row must be seen often."""
@@ -308,7 +312,7 @@ def choose_batches(chooser: Chooser, profile: InputProfile) -> None:
     else:
         if config.refine.solve or profile.is_domain_set:
             for_min_steps = min(for_min_steps, MAX_DOMAIN_EPOCHS)
-        epochs = max(_skill_epochs(profile), for_min_steps)
+        epochs = max(1 if config.refine.solve else _skill_epochs(profile), for_min_steps)
         taught = "domain" if profile.is_domain_set else "skill"
         chooser.propose({"learner.epochs": epochs}, f"The rows teach one {taught} together")
 
@@ -352,8 +356,13 @@ def choose_rate(chooser: Chooser, profile: InputProfile) -> None:
     """Proposes to measure the peak learning rate, from a first guess that suits the model's size."""
     if not profile.rows:
         return
+    config = chooser.config
+    if config.refine.solve and config.learner.lora.rank and not config.distill.damping.rank:
+        # The measurement aims at a fall of the loss, which has little room on the model's own texts.
+        rate = SOLUTION_RATE * min(1.0, SOLUTION_PARAMETERS / profile.parameters) ** 0.5
+        return chooser.propose({"learner.lr": float(f"{rate:.2g}")}, "The model's own solutions need small steps")
     rate = MEASURED_RATE * (MEASURED_PARAMETERS / profile.parameters) ** RATE_EXPONENT
-    if chooser.config.learner.lora.rank:
+    if config.learner.lora.rank:
         rate *= LORA_FACTOR
     values: dict[str, object] = {"learner.lr": float(f"{min(rate, MAX_RATE):.2g}")}
     reason = f"The model has {profile.parameters / 1e6:,.0f} million parameters"

@@ -135,6 +135,23 @@ def test_bare_results_are_solved_and_validated_by_their_accuracy():
     assert config.distill.rehearsal.rows > 0
 
 
+def test_solutions_train_an_adapter_in_small_steps_and_a_domain_set_in_prose_is_damped():
+    problems, _ = chosen(PROBLEMS["recurring results"] * 10, None)
+    prose, _ = chosen(illnesses(range(300)), illnesses(range(300, 330)))
+
+    assert (problems.distill.damping.rank, problems.learner.lora.rank, problems.learner.epochs) == (0, 16, 1)
+    assert (problems.learner.lr, problems.learner.measure_lr) == (1.5e-4, False)
+    assert (problems.distill.rehearsal.rows, problems.distill.rehearsal.kind) == (4, "replay_kl")
+    assert prose.distill.damping.rank > prose.learner.lora.rank == 0
+
+
+@pytest.mark.parametrize("key", ["distill.damping.rank=8", "learner.lora.rank=0"])
+def test_a_user_who_trains_solutions_in_another_way_gets_a_measured_rate(key):
+    config, _ = chosen(None, None, *QUOTES, key)
+
+    assert (config.refine.solve, config.learner.lora.rank, config.learner.measure_lr) == (True, 0, True)
+
+
 def test_a_large_model_gets_the_teacher_and_room_for_its_solutions(large_model):
     config, _ = chosen(None, None, *QUOTES, large_model)
 
