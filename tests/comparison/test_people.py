@@ -24,7 +24,7 @@ def test_a_finished_run_is_in_the_table_and_is_not_repeated(people, ray_cluster,
     monkeypatch.setitem(people.TABLES, "labels", lambda *_: table)
     keys = "model.path=random:tiny learner.max_steps=2 eval.ifeval_rows=0 eval.facts_rows=4 eval.general_rows=2"
     keys += " eval.general_max_new_tokens=4 distill.rehearsal.rows=0 distill.rewordings=0 run.baselines=[sft]"
-    keys += " --only Granite/labels --out out.json"
+    keys += " distill.target=gold --only Granite/labels --out out.json"  # Stage 1 would solve these sums.
     monkeypatch.setattr(sys, "argv", ["people", "data", *keys.split()])
 
     people.main()
