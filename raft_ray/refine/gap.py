@@ -73,6 +73,7 @@ def measure_rows(
         One row of `VALUES_SCHEMA` per input row, in order.
     """
     wanted: dict[tuple[int, str | None], Pair] = {}
+    conditioned: dict[tuple[int, str | None], Pair] = {}
     for number, row in enumerate(rows):
         prompt = encoder.chat.prompt(row["messages"])
         for text in filter(None, (row["answer"], row["rewrite"], row["fused"])):
@@ -80,8 +81,11 @@ def measure_rows(
             if len(prompt) + len(answer) <= encoder.context:
                 wanted[number, text] = prompt, answer
         if pair := _conditioned(row, encoder):
-            wanted[number, None] = pair
-    found = dict(zip(wanted, score(list(wanted.values())), strict=True))
+            conditioned[number, None] = pair
+    found: dict[tuple[int, str | None], float] = {}
+    # In one batch, the length of the teacher's prompt would affect the padding, and so the rounding, of the others.
+    for pairs in filter(None, (wanted, conditioned)):
+        found |= zip(pairs, score(list(pairs.values())), strict=True)
     return [
         {
             "row": row["row"],
